@@ -8,72 +8,97 @@ SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum
 GOTEST     := $(GO) tool gotestsum --format pkgname --
 FUZZTIME   ?= 30s
 
-.PHONY: help demo build test unit race lint smoke fuzz bench summary profile microbench nightly generate clean
+.PHONY: nats help demo build test unit faults race lint smoke fuzz bench summary profile microbench nightly generate release clean deploy-check deploy-test
 
-help: ## list the targets
-	@grep -E '^[a-z]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+help: ## list these targets
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
 
 build: $(BIN) ## build the binary into build/
 
 $(BIN): $(SOURCES)
 	$(GO) build -trimpath -ldflags "-X main.commit=$(VERSION)" -o $@ ./cmd/tidewire
 
-demo: build ## publish a real text, kill -9 the node, read everything back [FILE=path] [KEEP=1]
-	$(BIN) demo $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
+demo: build ## publish a text, kill the node, read everything back [NODES=3] [FILE=path] [KEEP=1]
+	$(BIN) demo $(if $(NODES),--nodes $(NODES)) $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
 
-test: lint unit race smoke ## everything that must pass: lint, all tests (root, for disks and power cuts), race detector, a look at bench
+test: AHEAD := 1
+test: lint deploy-check faults race smoke nats ## run everything that must pass before a change lands: lint, deploy-check, faults, race, smoke, nats; needs root
 
-unit: build ## all tests, with real disks, kills and power cuts; needs root
-	$(GOTEST) -tags faults -timeout 20m ./...
+unit: build ## run all tests without the race detector; needs root
+	$(GOTEST) -tags faults -timeout 30m ./...
 
-race: ## the tests under the race detector, and the node of the kill tests too
-	$(GOTEST) -race -timeout 20m $$($(GO) list ./... | grep -v /test)
-	$(GOTEST) -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
+# raft, storage and the client differ under the race detector, so they also run without it. The end-to-end tests mostly wait. Meanwhile, as part of
+# test, the compiler prepares race with the lowest priority. lint runs go vet, so the tests do without it.
+faults: build ## run the tests that kill nodes and cut the power of disks, and others that race leaves out; needs root
+	$(if $(AHEAD),nice -n 19 $(GO) list -race -test -export ./... > build/ahead.txt 2>&1 & trap "kill $$! 2> /dev/null || true" EXIT;) \
+	$(GOTEST) -vet=off -tags faults -timeout 30m ./raft ./storage ./client/go ./test/...
 
-lint: ## gofmt, vet, staticcheck
+race: ## run the tests under the race detector, some end-to-end tests too
+	$(GOTEST) -vet=off -race -timeout 20m $$($(GO) list ./... | grep -v /test)
+	$(GOTEST) -vet=off -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
+
+lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }
 	$(GO) vet ./...
 	$(GO) vet -tags faults ./test/...
 	$(GO) tool staticcheck ./...
 	staticcheck=$$($(GO) tool -n staticcheck); cd bench/peers && $(GO) vet ./... && $$staticcheck ./...
 
-fuzz: ## every fuzz target for FUZZTIME each (30s)
+fuzz: ## run each fuzz target for FUZZTIME (30s)
 	@for pkg in $$($(GO) list ./...); do \
 		for target in $$($(GO) test -list '^Fuzz' $$pkg | grep ^Fuzz || true); do \
 			echo "$$pkg $$target"; $(GO) test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$pkg; \
 		done; done
 
-# The peers are a module of their own: what only they need is no dependency of Tidewire.
+nats: build build/nats-server ## run programs written for NATS against a node, a cluster and a NATS server [ALL=1: also the nats command and JavaScript]
+	cd test/nats && $(GO) vet . && $(GO) test -count 1 $(if $(ALL),,-run '^Test(Core|Publish|Consume|KV)') .
+	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -run '^Test(Core|Publish|Consume|KV)' .
+	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -run '^Test(Core|Publish|Consume|KV)' .
+
+# bench/peers is a separate module, so that its dependencies are not those of Tidewire.
 build/peers: $(SOURCES) bench/peers/go.mod bench/peers/page.html
 	cd bench/peers && $(GO) build -trimpath -o ../../$@ .
 
 build/nats-server: bench/peers/go.mod
 	cd bench/peers && $(GO) build -trimpath -o ../../$@ github.com/nats-io/nats-server/v2
 
-bench: build build/peers build/nats-server ## Tidewire beside JetStream and Redis: table, JSON, page in build/bench [QUICK=1] [ALL=1] [CASES=regexp] [ROUNDS=5] [DIR=disk]
-	build/peers $(if $(QUICK),-quick) $(if $(ALL),-all) $(if $(CASES),-cases "$(CASES)") $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(DIR),-dir "$(DIR)")
+bench: build build/peers build/nats-server ## compare Tidewire with JetStream and Redis; results in build/bench [NODES=3] [QUICK=1] [ALL=1] [CASES=regexp] [ROUNDS=5] [DIR=disk]
+	build/peers $(if $(NODES),-nodes $(NODES)) $(if $(QUICK),-quick) $(if $(ALL),-all) $(if $(CASES),-cases "$(CASES)") $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(DIR),-dir "$(DIR)")
 
-summary: build/peers ## one table in Markdown of several runs of bench: make summary RUNS="first.json second.json"
+summary: build/peers ## make one Markdown table from several runs of bench: make summary RUNS="first.json second.json"
 	build/peers -summary $(RUNS)
 
-profile: build build/peers ## profiles of node and client under a case of bench, in build/profile: make profile CASE="1024 in flight"
-	build/peers -profile "$(CASE)"
+profile: build build/peers ## profile node and client during a case of bench, into build/profile: make profile CASE="1024 in flight" [NODES=3]
+	build/peers $(if $(NODES),-nodes $(NODES)) -profile "$(CASE)"
 
-smoke: build build/peers build/nats-server ## the tests of bench/peers, and one short round of everything it measures
+# These cases use every client of every system, and each way to measure.
+SMOKE := 1024 in flight|batching, 1 connection|end to end at|replay of 1 of|replay, 1 KiB|acknowledges each|get by key|to a quarter|recycled segments|idle streams|GB under
+
+smoke: build build/peers build/nats-server ## test bench/peers, and run a short round of its cases
 	cd bench/peers && $(GO) test ./...
-	build/peers -quick -all -out build/smoke > build/smoke.txt || { cat build/smoke.txt; exit 1; }
+	build/peers -quick -cases "$(SMOKE)" -out build/smoke > build/smoke.txt || { cat build/smoke.txt; exit 1; }
+	build/peers -nodes 3 -quick -cases "end to end" -out build/smoke > build/smoke.txt || { cat build/smoke.txt; exit 1; }
 
-microbench: ## the Go benchmarks, ten runs, through benchstat
+microbench: ## run the Go benchmarks ten times, and summarize them with benchstat
 	@mkdir -p build
 	$(GO) test -run '^$$' -bench . -benchmem -count 10 ./proto/wire ./storage ./raft ./client/go | tee build/microbench.txt
 	$(GO) tool benchstat build/microbench.txt
 
-nightly: build ## what is too long for test: 500 power cuts, 200 kills, fuzzing, 2 GiB restart; writes docs/results/nightly.md
+nightly: build ## what is too long for test: 500 power cuts, 200 kills, fuzzing, 2 GiB restart; writes build/nightly.md
 	$(GO) run ./test/nightly
 
-generate: ## make the Go code and the reference of proto/admin/v1/*.proto again
+deploy-check: build ## check packages, charts and modules in deploy/ quickly: deploy/*/check.sh
+	deploy/tools/each check.sh 4
+
+deploy-test: build ## test them with the real tools, which takes long: deploy/*/test.sh; needs root
+	deploy/tools/each test.sh
+
+generate: ## generate the Go code and the references from the .proto files
 	cd proto/gen && $(GO) run .
 	$(GO) test ./proto/admin/v1 -update
 
-clean: ## remove what was built
+release: ## build archives, packages, the image, an SBOM and checksums into build/release/ [PLATFORMS=linux/amd64,…] [ONLY=archive,deb,rpm,image]
+	cd deploy/packages && $(GO) run . -commit "$(VERSION)" $(if $(PLATFORMS),-platforms "$(PLATFORMS)") $(if $(ONLY),-only "$(ONLY)")
+
+clean: ## remove build/
 	rm -rf build

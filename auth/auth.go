@@ -1,23 +1,28 @@
-// Package auth says who someone is and what they may do. It does no I/O on the paths of records.
+// Package auth decides what clients may do. It does no I/O, because the node calls it for every publish and read.
 //
-// Every path that shows or changes something asks an Authorizer once, with the identity that
-// stands on the session and the thing it is about.
+// Each operation that shows or changes data calls an Authorizer once, with the identity of the session and the resource.
 package auth
 
 import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
+	"time"
 )
 
-// Identity is who a session belongs to. It does not change while the session lives.
+// Identity identifies the client of a session. It stays the same for the whole session.
 type Identity struct {
-	Name   string // empty: anonymous
-	Method string // how it was established: "none", a mechanism, or "tls"
-	Remote netip.AddrPort
+	Name   string // empty for an anonymous client
+	Method string // how the node verified the identity: "none", "certificate" or "token"
+	Token  string // id of the token, if that is the method
+	Node   bool   // the certificate belongs to a node of the cluster, which may do nothing that clients do
+	// Expires is when the certificate expires, if that is the method. Then the node ends the connection.
+	Expires time.Time
+	Remote  netip.AddrPort
 }
 
-// String gives the name, or the address of someone anonymous.
+// String returns the name, or the address of an anonymous client.
 func (id *Identity) String() string {
 	if id.Name != "" {
 		return id.Name
@@ -25,55 +30,102 @@ func (id *Identity) String() string {
 	return "anonymous@" + id.Remote.String()
 }
 
-// Action is what someone wants to do.
+// Action is an operation that a client asks for.
 type Action string
 
-// The actions there are. What each one's resource is stands beside it.
+// All actions. The comment beside each says which resource it concerns.
 const (
 	Publish      Action = "publish"       // a subject
 	Read         Action = "read"          // a subject, or a filter
-	Describe     Action = "describe"      // a stream, or empty for the list of them
+	Describe     Action = "describe"      // a stream; empty for the list of streams
 	CreateStream Action = "create-stream" // a stream
 	UpdateStream Action = "update-stream" // a stream
-	DeleteStream Action = "delete-stream" // a stream; its purge too
+	DeleteStream Action = "delete-stream" // a stream; also for purging it
 
-	DescribeNode   Action = "describe-node"   // empty: a node, its health, the list of its services
+	EraseRecords Action = "erase-records" // a stream
+
+	ChangeConsumer Action = "change-consumer" // empty; needs the right to read what the consumer reads, too
+
+	DescribeNode   Action = "describe-node"   // empty; covers a node, its health and the list of its services
 	DescribeConfig Action = "describe-config" // empty
 	ReloadConfig   Action = "reload-config"   // empty
 
-	Peer Action = "peer" // empty: to speak Raft as a node of the cluster
+	DescribeAccess Action = "describe-access" // empty; covers rules and tokens
+	ChangeAccess   Action = "change-access"   // empty
+
+	TransferLeadership Action = "transfer-leadership" // a stream; empty for everything that a node leads
+	ChangeNodes        Action = "change-nodes"        // empty; to drain and remove nodes, and to spread replicas
+
+	Peer Action = "peer" // empty; to speak Raft as a node of the cluster
 )
 
-// Authorizer decides. Its methods are called on event loops: they must not block.
+// words says what a client does with an action, for errors. Actions that are missing here say it themselves.
+var words = map[Action]string{
+	Describe:           "see the stream",
+	CreateStream:       "create the stream",
+	UpdateStream:       "change the stream",
+	DeleteStream:       "delete the stream",
+	EraseRecords:       "erase records of the stream",
+	ChangeConsumer:     "change consumers",
+	DescribeNode:       "see the state of nodes",
+	DescribeConfig:     "see settings",
+	ReloadConfig:       "reload settings",
+	DescribeAccess:     "see rules and tokens",
+	ChangeAccess:       "change rules and tokens",
+	TransferLeadership: "move leaderships",
+	ChangeNodes:        "drain or remove nodes, or move replicas",
+	Peer:               "connect as a node",
+}
+
+// Authorizer decides which actions are allowed. The node calls it on event loops, so its methods must not block.
 type Authorizer interface {
-	// Authorize returns nil, or an error that unwraps to ErrDenied. resource is only valid
-	// during the call.
+	// Authorize returns nil, or an error that unwraps to ErrDenied. It must not keep resource after it returns.
 	Authorize(id *Identity, action Action, resource []byte) error
 }
 
-// ErrDenied is what a refusal unwraps to.
+// ErrDenied means that the client may not do what it asked for.
 var ErrDenied = errors.New("auth: denied")
 
-// DeniedError tells who was refused what.
+// DeniedError says which client was refused, and what it asked for.
 type DeniedError struct {
 	Identity string
 	Action   Action
 	Resource string
+	Advice   string // what to do; may be empty
 }
 
 func (e *DeniedError) Error() string {
-	return fmt.Sprintf("%s may not %s %q", e.Identity, e.Action, e.Resource)
+	what := words[e.Action]
+	switch {
+	case what == "":
+		what = string(e.Action)
+	case strings.HasPrefix(e.Resource, "/"): // a page over HTTP
+		what = "see"
+	}
+	said := fmt.Sprintf("%s may not %s", e.Identity, what)
+	switch {
+	case e.Resource != "" && e.Action == TransferLeadership:
+		said += fmt.Sprintf(" of the stream %q", e.Resource)
+	case e.Resource != "":
+		said += fmt.Sprintf(" %q", e.Resource)
+	case e.Action == Describe:
+		said += "s" // the list
+	}
+	if e.Advice != "" {
+		said += ": " + e.Advice
+	}
+	return said
 }
 func (e *DeniedError) Unwrap() error { return ErrDenied }
 
-// AllowClients lets every client do everything, and nobody be a peer. It is for a node that
-// only those can reach who may: one bound to loopback.
+// AllowClients allows every client everything except to be a peer. Use it only if nobody else can reach the node, for example on a
+// loopback address.
 type AllowClients struct{}
 
 // Authorize implements Authorizer.
 func (AllowClients) Authorize(id *Identity, action Action, resource []byte) error {
 	if action == Peer {
-		return &DeniedError{id.String(), action, string(resource)}
+		return &DeniedError{Identity: id.String(), Action: action, Resource: string(resource)}
 	}
 	return nil
 }

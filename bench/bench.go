@@ -1,16 +1,18 @@
-// Package bench drives load against a running node and says what came of it.
+// Package bench sends load to a running node and measures the result.
 //
-// At a fixed rate every latency is counted from the moment the record was *meant* to be sent: when
-// the node stalls, the records that could not be sent meanwhile count with all the time they
-// waited (no "coordinated omission"). Flat out there is no such moment, and latency counts from
-// the call that hands the record over; it is then mostly a statement about how much was in flight.
+// With a fixed rate, latency counts from the planned send time of a record. If the node stalls, records that could not be sent in
+// time count with all the time that they waited (no "coordinated omission"). Without a rate there is no planned time, and latency
+// counts from the call that publishes the record. It then depends mostly on how many records are in flight.
 //
-// A warm-up comes first. Flat out for a time, Publish counts the acks of that time, as much is in
-// flight when it begins as when it ends, and times those of the records handed over in it. A number of
-// records, or those of a fixed rate, it counts from the first handed over to the last ack; a number of
-// them, flat out, begins when the warm-up is acknowledged. Replay counts from before it asks for the
-// first to the last delivered. A workload whose context ends while it measures returns what it has,
-// beside the context's error.
+// A run starts with a warm-up. What is measured after it depends on the workload:
+//
+//   - Publish for a duration without a rate counts the acks that arrive in that time. The latencies are those of the records
+//     sent in it.
+//   - Publish with a number of records, or with a rate, measures from the first counted record to the last ack. With a number
+//     and no rate, it first waits until the warm-up is acknowledged.
+//   - Replay measures from its request for records to the last record delivered.
+//
+// If ctx ends during the measurement, the workload returns both the result so far and the error of ctx.
 package bench
 
 import (
@@ -28,33 +30,33 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Result is what a run measured, and the terms it was measured on.
+// Result is what a run measured, and under which conditions.
 type Result struct {
-	Workload    string  `json:"workload" doc:"pub, sub or rtt"` // "pub", "sub", "rtt"
-	Subject     string  `json:"subject" doc:"that was published to, or the filter"`
-	Stream      string  `json:"stream,omitempty" doc:"that was published to"` // that was published to
-	Partitions  int     `json:"partitions" doc:"of the stream"`
-	Connections int     `json:"connections" doc:"to the node"`
-	InFlight    int     `json:"in_flight,omitempty" doc:"calls without an answer, on each connection"` // API calls a connection
-	Batch       int     `json:"batch,omitempty" doc:"most records in a batch"`                         // most records a batch
-	Size        int     `json:"size_bytes,omitempty" doc:"of a value"`
-	Rate        float64 `json:"rate_wanted,omitempty" doc:"records a second; missing: flat out"` // records/s; 0: flat out
+	Workload    string  `json:"workload" doc:"pub, sub or rtt"`
+	Subject     string  `json:"subject" doc:"subject of the published records, or the filter of the reader"`
+	Stream      string  `json:"stream,omitempty" doc:"the stream that stores the records"`
+	Partitions  int     `json:"partitions" doc:"partitions of the stream, or of all streams that are read"`
+	Connections int     `json:"connections" doc:"connections to the node"`
+	InFlight    int     `json:"in_flight,omitempty" doc:"most publish calls without an answer, on each connection"`
+	Batch       int     `json:"batch,omitempty" doc:"most records in a batch"`
+	Size        int     `json:"size_bytes,omitempty" doc:"bytes in each value"`
+	Rate        float64 `json:"rate_wanted,omitempty" doc:"requested records a second; missing if the rate is not limited"`
 
-	Records uint64        `json:"records" doc:"that were acknowledged or read while it was measured"`
-	Bytes   uint64        `json:"bytes" doc:"of their values"` // of values
-	Took    time.Duration `json:"took_ns" doc:"in nanoseconds"`
-	Latency *Latency      `json:"latency,omitempty" doc:"distribution of times"`
-	From    string        `json:"latency_from,omitempty" doc:"what latency counts from and to"` // what latency counts from and to
+	Records uint64        `json:"records" doc:"records acknowledged or read during the measurement"`
+	Bytes   uint64        `json:"bytes" doc:"bytes in their values"`
+	Took    time.Duration `json:"took_ns" doc:"length of the measurement in nanoseconds"`
+	Latency *Latency      `json:"latency,omitempty" doc:"distribution of the latency"`
+	From    string        `json:"latency_from,omitempty" doc:"between which events latency is measured"`
 
-	Quorum int    `json:"quorum,omitempty" doc:"every ack: fsynced on so many replicas at least"` // every ack: fsynced on Quorum of Voters; the least seen
-	Voters int    `json:"voters,omitempty" doc:"of so many"`
-	Gaps   uint64 `json:"gaps,omitempty" doc:"offsets passed over, by a filter that does not select all"` // offsets passed over, by a filter that does not select all
+	Quorum int    `json:"quorum,omitempty" doc:"fewest replicas on which a record was fsynced before its ack"`
+	Voters int    `json:"voters,omitempty" doc:"replicas of the partition that quorum refers to"`
+	Gaps   uint64 `json:"gaps,omitempty" doc:"offsets skipped, because the filter does not select their records"`
 }
 
-// PerSecond is records a second.
+// PerSecond returns the records per second.
 func (r *Result) PerSecond() float64 { return float64(r.Records) / r.Took.Seconds() }
 
-// BytesPerSecond is bytes of values a second.
+// BytesPerSecond returns the bytes of values per second.
 func (r *Result) BytesPerSecond() float64 { return float64(r.Bytes) / r.Took.Seconds() }
 
 // Latency is a distribution of times.
@@ -65,19 +67,19 @@ type Latency struct {
 
 // latencyJSON is a Latency in microseconds.
 type latencyJSON struct {
-	Count int64   `json:"count" doc:"times measured"`
-	Mean  float64 `json:"mean_us" doc:"in microseconds"`
-	P50   float64 `json:"p50_us" doc:"in microseconds"`
-	P90   float64 `json:"p90_us" doc:"in microseconds"`
-	P99   float64 `json:"p99_us" doc:"in microseconds"`
-	P999  float64 `json:"p999_us" doc:"in microseconds"`
-	Max   float64 `json:"max_us" doc:"in microseconds"`
+	Count int64   `json:"count" doc:"number of measured times"`
+	Mean  float64 `json:"mean_us" doc:"mean, in microseconds"`
+	P50   float64 `json:"p50_us" doc:"median, in microseconds"`
+	P90   float64 `json:"p90_us" doc:"90th percentile, in microseconds"`
+	P99   float64 `json:"p99_us" doc:"99th percentile, in microseconds"`
+	P999  float64 `json:"p999_us" doc:"99.9th percentile, in microseconds"`
+	Max   float64 `json:"max_us" doc:"longest, in microseconds"`
 }
 
-// JSONShape is a value that has the fields MarshalJSON writes, with what they mean in the tag doc.
+// JSONShape returns a value with the fields that MarshalJSON writes. Their tag doc says what they mean.
 func (*Latency) JSONShape() any { return latencyJSON{} }
 
-// MarshalJSON writes microseconds.
+// MarshalJSON writes all times in microseconds.
 func (l *Latency) MarshalJSON() ([]byte, error) {
 	us := func(d time.Duration) float64 { return float64(d) / 1e3 }
 	return json.Marshal(latencyJSON{l.Count, us(l.Mean), us(l.P50), us(l.P90), us(l.P99), us(l.P999), us(l.Max)})
@@ -94,25 +96,25 @@ func (l *Latency) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// Histogram gathers times, to three digits. Not safe for concurrent use.
+// Histogram collects times with three significant digits. It is not safe for concurrent use.
 type Histogram struct{ h *hdrhistogram.Histogram }
 
-const longest = 10 * time.Minute
+const maxLatency = 10 * time.Minute // longer times count as this one
 
-// NewHistogram makes an empty one.
+// NewHistogram returns an empty Histogram.
 func NewHistogram() *Histogram {
-	return &Histogram{hdrhistogram.New(100, int64(longest), 3)}
+	return &Histogram{hdrhistogram.New(100, int64(maxLatency), 3)}
 }
 
-// Record adds one time; longer than ten minutes counts as that.
+// Record adds one time. More than ten minutes count as ten minutes.
 func (h *Histogram) Record(d time.Duration) {
-	_ = h.h.RecordValue(int64(min(max(d, 0), longest))) // in range by now
+	_ = h.h.RecordValue(int64(min(max(d, 0), maxLatency))) // the value is in range, so there is no error
 }
 
-// Add takes in the times of o.
+// Add adds all times of o.
 func (h *Histogram) Add(o *Histogram) { h.h.Merge(o.h) }
 
-// Latency sums up; nil if nothing was recorded.
+// Latency returns the distribution of the recorded times, or nil if there are none.
 func (h *Histogram) Latency() *Latency {
 	if h.h.TotalCount() == 0 {
 		return nil
@@ -122,8 +124,8 @@ func (h *Histogram) Latency() *Latency {
 		P50: at(50), P90: at(90), P99: at(99), P999: at(99.9), Max: time.Duration(h.h.Max())}
 }
 
-// stream finds the stream that captures subject, or makes one named after its first token.
-// partitions 0 takes what is there, or 1.
+// stream returns the stream that captures subject. If there is none, it creates one, named after the first token of subject. With
+// partitions 0, the stream may have any number of partitions, and a new one has 1.
 func stream(ctx context.Context, c *client.Client, subject string, partitions int) (client.Stream, error) {
 	st, err := c.StreamOf(ctx, subject)
 	if errors.Is(err, client.ErrUnknownStream) {
@@ -134,13 +136,13 @@ func stream(ctx context.Context, c *client.Client, subject string, partitions in
 		return st, err
 	}
 	if partitions != 0 && partitions != len(st.Partitions) {
-		return st, fmt.Errorf("stream %s, which captures %s, has %d partitions, not %d: give another subject, or delete the stream",
+		return st, fmt.Errorf("stream %s, which captures %s, has %d partitions, not %d: choose another subject, or delete the stream",
 			st.Name, subject, len(st.Partitions), partitions)
 	}
 	return st, nil
 }
 
-// values gives values that do not compress, cut from one buffer at changing places.
+// values produces the values of records. All of them are parts of one random buffer, at changing positions.
 type values struct {
 	buf  []byte
 	size int
@@ -149,7 +151,8 @@ type values struct {
 
 const valueBytes = 1 << 20
 
-// newValues makes values of size bytes that do not compress, or, redundant, to about a quarter: every fourth byte is drawn.
+// newValues produces values of size bytes. They do not compress, or, if redundant is set, compress to about a quarter: then only 4
+// of every 16 bytes are random.
 func newValues(size int, seed uint64, redundant bool) *values {
 	v := &values{buf: make([]byte, valueBytes+size), size: size}
 	src := rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8)})
@@ -172,7 +175,7 @@ func (v *values) next() []byte {
 	return b
 }
 
-// subjects are n names below subject, or subject itself.
+// subjects returns n names below subject, or subject itself if n is below 2.
 func subjects(subject string, n int) []string {
 	if n < 2 {
 		return []string{subject}
@@ -184,7 +187,7 @@ func subjects(subject string, n int) []string {
 	return names
 }
 
-// keys spreads records over partitions; nil, which is no key, for one partition.
+// keys returns keys that spread records over the partitions. For a single partition it returns one nil key, which means no key.
 func keys(partitions int) [][]byte {
 	if partitions < 2 {
 		return [][]byte{nil}
@@ -196,7 +199,7 @@ func keys(partitions int) [][]byte {
 	return out
 }
 
-// warmup is what a workload's Warmup means: 0 a second, below 0 none.
+// warmup interprets the Warmup of a workload: 0 means one second, and a negative value means none.
 func warmup(d time.Duration) time.Duration {
 	if d == 0 {
 		return time.Second

@@ -19,7 +19,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// gnet's package has a pool of goroutines that lasts as long as the process.
+// The package gnet starts a pool of goroutines that lives as long as the process.
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
@@ -53,7 +53,7 @@ func TestHistogram(t *testing.T) {
 	h.Add(other)
 	l := h.Latency()
 	near := func(got, want time.Duration) bool { return got >= want*99/100 && got <= want*101/100 }
-	if l.Count != 1002 || !near(l.P50, 500*time.Microsecond) || !near(l.P90, 900*time.Microsecond) || !near(l.P99, 991*time.Microsecond) || !near(l.Max, longest) {
+	if l.Count != 1002 || !near(l.P50, 500*time.Microsecond) || !near(l.P90, 900*time.Microsecond) || !near(l.P99, 991*time.Microsecond) || !near(l.Max, maxLatency) {
 		t.Errorf("latency is %+v", l)
 	}
 	b, err := json.Marshal(l)
@@ -66,7 +66,7 @@ func TestHistogram(t *testing.T) {
 	}
 }
 
-// A record's time to be sent does not move when the ones before it are late.
+// The planned send time of a record stays the same when earlier records are late.
 func TestPacer(t *testing.T) {
 	a, b := newPacer(1000, 0, 2), newPacer(1000, 1, 2)
 	for i := range uint64(1000) {
@@ -82,42 +82,42 @@ func TestPacer(t *testing.T) {
 	}
 }
 
-// While nothing is acknowledged, what should have been sent meanwhile counts from when it was meant to be.
+// The latency of records that the sender could not send in time counts from their planned send time.
 func TestLatencyCountsFromTheIntendedTime(t *testing.T) {
 	cfg := PublishConfig{Rate: 1000, Connections: 1, Warmup: 5 * time.Millisecond}
 	s := newSender(nil, &cfg, 0)
-	s.clock = clock{time.Now().Add(-50 * time.Millisecond)} // 50 ms into the run, nothing was sent yet
+	s.clock = clock{time.Now().Add(-50 * time.Millisecond)} // the run began 50 ms ago, and nothing was sent yet
 	for i := range uint64(50) {
 		began, measure, over := s.next(t.Context(), i, 0)
 		if began != int64(i)*1e6 || measure != (i >= 5) || over {
 			t.Fatalf("record %d began at %d, measured %t, over %t", i, began, measure, over)
 		}
 	}
-	began, _, _ := s.next(t.Context(), 60, 0) // in the future: waited for
+	began, _, _ := s.next(t.Context(), 60, 0) // due in the future, so next waits
 	if now := s.clock.now(); began != 60e6 || now < began {
-		t.Errorf("at %d record 60, due at %d, was let go", now, began)
+		t.Errorf("next returned record 60 at %d, before it was due at %d", now, began)
 	}
 }
 
 func TestWindow(t *testing.T) {
-	const places, calls = 7, 200_000
-	w := newWindow(places)
+	const slots, calls = 7, 200_000
+	w := newWindow(slots)
 	inFlight := atomic.Int64{}
-	returned := make(chan *place, places)
+	returned := make(chan *slot, slots)
 	done := make(chan struct{})
 	go func() {
 		for p := range returned {
 			inFlight.Add(-1)
-			w.give(p)
+			w.release(p)
 		}
 		close(done)
 	}()
 	for range calls {
-		p := w.take(t.Context())
+		p := w.acquire(t.Context())
 		if p == nil {
-			t.Fatal("no place")
+			t.Fatal("no slot")
 		}
-		if n := inFlight.Add(1); n > places {
+		if n := inFlight.Add(1); n > slots {
 			t.Fatalf("%d in flight", n)
 		}
 		returned <- p
@@ -130,10 +130,10 @@ func TestWindow(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	w = newWindow(1)
-	w.take(ctx)
+	w.acquire(ctx)
 	cancel()
-	if w.take(ctx) != nil || w.drain(ctx) {
-		t.Error("a place out of nothing")
+	if w.acquire(ctx) != nil || w.drain(ctx) {
+		t.Error("after ctx ended, a slot was acquired or the window drained")
 	}
 }
 
@@ -176,15 +176,15 @@ func TestPublishAndReplay(t *testing.T) {
 	}
 }
 
-// stalling brings so many bytes and then nothing more, until it is closed.
-type stalling struct {
+// stalledConn delivers left bytes and then blocks until it is closed.
+type stalledConn struct {
 	net.Conn
 	left   int
 	closed context.Context
 	close  context.CancelFunc
 }
 
-func (s *stalling) Read(b []byte) (int, error) {
+func (s *stalledConn) Read(b []byte) (int, error) {
 	if s.left <= 0 {
 		<-s.closed.Done()
 		return 0, net.ErrClosed
@@ -194,12 +194,12 @@ func (s *stalling) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (s *stalling) Close() error {
+func (s *stalledConn) Close() error {
 	s.close()
 	return s.Conn.Close()
 }
 
-// A replay of which nothing comes any more ends.
+// A replay ends if no more records arrive.
 func TestReplayTimeout(t *testing.T) {
 	addr := startNode(t)
 	if _, err := Publish(t.Context(), PublishConfig{Server: addr, Records: 20_000, Size: 100, Warmup: -1}); err != nil {
@@ -210,7 +210,7 @@ func TestReplayTimeout(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		s := &stalling{Conn: c, left: 1 << 20}
+		s := &stalledConn{Conn: c, left: 1 << 20}
 		s.closed, s.close = context.WithCancel(context.Background())
 		return s, nil
 	}
@@ -220,7 +220,7 @@ func TestReplayTimeout(t *testing.T) {
 	}
 }
 
-// Warm-up is sent and not counted.
+// Publish sends the warm-up but does not count it.
 func TestWarmup(t *testing.T) {
 	addr := startNode(t)
 	var progress atomic.Uint64
@@ -230,7 +230,7 @@ func TestWarmup(t *testing.T) {
 	}
 }
 
-func TestReplayPassesOverWhatIsNotSelected(t *testing.T) {
+func TestReplaySkipsUnselectedRecords(t *testing.T) {
 	addr := startNode(t)
 	c, err := client.Connect(t.Context(), addr)
 	if err != nil {
@@ -256,7 +256,7 @@ func TestReplayPassesOverWhatIsNotSelected(t *testing.T) {
 
 func TestRoundTrip(t *testing.T) {
 	addr := startNode(t)
-	for range 2 { // the second finds the first one's records, and passes over them
+	for range 2 { // the second run skips the records of the first
 		r, err := RoundTrip(t.Context(), RoundTripConfig{Server: addr, Rate: 2000, Warmup: 25 * time.Millisecond, Duration: 100 * time.Millisecond})
 		if err != nil {
 			t.Fatal(err)
@@ -311,7 +311,7 @@ func TestMeasureDisk(t *testing.T) {
 		t.Errorf("%+v, %v", d, err)
 	}
 	if _, err := MeasureDisk(dir+"/missing", 4<<10); err == nil {
-		t.Error("a disk that is not there")
+		t.Error("a missing directory was measured")
 	}
 }
 
@@ -319,7 +319,7 @@ func BenchmarkWindow(b *testing.B) {
 	w := newWindow(1024)
 	b.ReportAllocs()
 	for b.Loop() {
-		w.give(w.take(b.Context()))
+		w.release(w.acquire(b.Context()))
 	}
 }
 
@@ -335,7 +335,7 @@ func BenchmarkHistogram(b *testing.B) {
 	}
 }
 
-// What ends early, on Ctrl-C say, gives what it has measured.
+// A workload that ends early, for example after Ctrl-C, returns what it has measured.
 func TestInterrupted(t *testing.T) {
 	address := startNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -352,23 +352,23 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// steady is a broker that acknowledges a record each millisecond, however many are in flight.
-type steady struct {
+// steadyBroker acknowledges one record each millisecond, however many are in flight.
+type steadyBroker struct {
 	Publisher
 	queue chan func(client.Ack, error)
 	done  sync.WaitGroup
 }
 
-func (s *steady) PublishAsync(_ context.Context, _ client.Message, done func(client.Ack, error)) error {
+func (s *steadyBroker) PublishAsync(_ context.Context, _ client.Message, done func(client.Ack, error)) error {
 	s.done.Add(1)
 	s.queue <- done
 	return nil
 }
 
-func (s *steady) Flush(context.Context) error { s.done.Wait(); return nil }
-func (s *steady) Close() error                { close(s.queue); return nil }
+func (s *steadyBroker) Flush(context.Context) error { s.done.Wait(); return nil }
+func (s *steadyBroker) Close() error                { close(s.queue); return nil }
 
-func (s *steady) run() {
+func (s *steadyBroker) run() {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for done := range s.queue {
@@ -378,9 +378,9 @@ func (s *steady) run() {
 	}
 }
 
-// What a broker takes in a second is its rate, however much of the warm-up it still has before it, and however much is in
-// flight at the end.
-func TestRateIsThatOfTheBroker(t *testing.T) {
+// The measured rate is that of the broker. It does not depend on how much of the warm-up the broker still has to store, or on how
+// much is in flight at the end.
+func TestRateOfBroker(t *testing.T) {
 	for _, cfg := range []PublishConfig{
 		{Duration: time.Second},
 		{Records: 1000},
@@ -389,7 +389,7 @@ func TestRateIsThatOfTheBroker(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cfg.InFlight, cfg.Warmup = 500, 100*time.Millisecond
 			cfg.Dial = func(context.Context) (Publisher, error) {
-				s := &steady{queue: make(chan func(client.Ack, error), cfg.InFlight)}
+				s := &steadyBroker{queue: make(chan func(client.Ack, error), cfg.InFlight)}
 				go s.run()
 				return s, nil
 			}

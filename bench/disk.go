@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Disk is what one small durable write costs on a disk, without a broker.
+// Disk is the cost of one small durable write to a disk, without a broker.
 type Disk struct {
-	Dir     string   `json:"dir" doc:"where it was measured"`
-	Bytes   int      `json:"write_bytes" doc:"of each write"`
-	Latency *Latency `json:"latency" doc:"of write and fdatasync"`
+	Dir     string   `json:"dir" doc:"directory where the disk was measured"`
+	Bytes   int      `json:"write_bytes" doc:"bytes in each write"`
+	Latency *Latency `json:"latency" doc:"time of a write and its fdatasync"`
 }
 
 const (
@@ -19,8 +19,8 @@ const (
 	diskTime = 2 * time.Second
 )
 
-// MeasureDisk writes size bytes, at most 4 MiB, and syncs them (fdatasync), again and again, into a file in dir whose blocks were
-// written before, as the node's segments are. It takes at most two seconds and leaves nothing behind.
+// MeasureDisk repeatedly writes size bytes (at most 4 MiB) to a file in dir and syncs them with fdatasync. It overwrites blocks
+// that the file already has, as a node does with its segments. It takes at most two seconds and removes the file.
 func MeasureDisk(dir string, size int) (_ *Disk, err error) {
 	f, err := os.CreateTemp(dir, ".tidewire-bench-*")
 	if err != nil {

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// pacer says when each record is meant to be sent: record i at i/rate after the start.
+// pacer computes the planned send time of each record: at rate r, record i is due i/r after the start.
 type pacer struct {
-	interval float64 // nanoseconds; 0: flat out
-	offset   float64 // of the first record, so that connections do not send in step
+	interval float64 // nanoseconds between records of one connection; 0 if the rate is not limited
+	offset   float64 // due time of the first record; it differs between connections, so that they do not send at the same moment
 }
 
 func newPacer(rate float64, connection, connections int) pacer {
@@ -19,29 +19,28 @@ func newPacer(rate float64, connection, connections int) pacer {
 	return pacer{interval: 1e9 / rate * float64(connections), offset: 1e9 / rate * float64(connection)}
 }
 
-// due is when record i is meant to be sent, in nanoseconds on the run's clock.
+// due returns the planned send time of record i, in nanoseconds on the clock of the run.
 func (p *pacer) due(i uint64) int64 { return int64(p.offset + p.interval*float64(i)) }
 
-// clock is a run's: nanoseconds since it began.
+// clock counts the nanoseconds since a run began.
 type clock struct{ began time.Time }
 
 func (c clock) now() int64 { return int64(time.Since(c.began)) }
 
-// until sleeps until the clock says t, unless ctx ends before. The caller has locked its thread with
-// pinned: Go's own timers are late by up to a millisecond when nothing else runs, which would be
-// counted as latency.
-func (c clock) until(ctx context.Context, t int64) {
+// sleepUntil waits until the clock reaches t or ctx ends. Call it inside onOwnThread: Go's own timers can be up to a millisecond
+// late when the program is otherwise idle, and that delay would count as latency.
+func (c clock) sleepUntil(ctx context.Context, t int64) {
 	for ctx.Err() == nil {
 		left := time.Duration(t - c.now())
 		if left <= 0 {
 			return
 		}
-		nap(min(left, 100*time.Millisecond)) // short enough to see ctx end
+		threadSleep(min(left, 100*time.Millisecond)) // short, to notice soon that ctx has ended
 	}
 }
 
-// pinned runs f on a thread of its own, whose sleeps are exact.
-func pinned(f func()) {
+// onOwnThread runs f on an operating-system thread of its own with exact sleeps.
+func onOwnThread(f func()) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	defer exactSleeps()()

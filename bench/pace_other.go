@@ -6,4 +6,4 @@ import "time"
 
 func exactSleeps() func() { return func() {} }
 
-func nap(d time.Duration) { time.Sleep(d) }
+func threadSleep(d time.Duration) { time.Sleep(d) }

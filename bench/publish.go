@@ -11,8 +11,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Publisher takes records on one connection to a broker: a client.Client, or in bench/peers what does the same for another
-// broker. Its callbacks run one at a time.
+// Publisher publishes records on one connection to a broker. A client.Client is one, and bench/peers has others for other brokers.
+// Its callbacks run one at a time.
 type Publisher interface {
 	Publish(context.Context, client.Message) (client.Ack, error)
 	PublishAsync(context.Context, client.Message, func(client.Ack, error)) error
@@ -20,27 +20,27 @@ type Publisher interface {
 	Close() error
 }
 
-// PublishConfig is a publish workload. A zero field means its default.
+// PublishConfig configures Publish. A zero field means its default.
 type PublishConfig struct {
-	Server      string        // of the node; required, unless Dial is given
-	Subject     string        // default "bench"; a stream is made if none captures it
-	Partitions  int           // of that stream; above 1, records carry keys that spread them. Default: as it is
-	Connections int           // default 1; each sends from a goroutine of its own
-	InFlight    int           // calls without an answer, a connection. Default 20,000; 1 waits for each ack
-	Batch       int           // most records a batch. Default 500; 1: a record a frame
-	Size        int           // bytes of a value. Default 128
-	Subjects    int           // above 1: records take turns on so many subjects below Subject, <subject>.0 and so on
-	Redundant   bool          // values compress to about a quarter; else not at all
-	Records     uint64        // to measure, over all connections; 0: as many as Duration allows
-	Duration    time.Duration // to measure for; 0 with no Records: 10 s
-	Warmup      time.Duration // before that. Default 1 s; negative: none
-	Rate        float64       // records a second over all connections; 0: flat out
-	Timeout     time.Duration // without an answer: of a connection and its stream, then of every ack; 0: none
+	Server      string        // address of the node; required, unless Dial is set
+	Subject     string        // default "bench"; Publish creates a stream if none captures it
+	Partitions  int           // partitions that the stream must have. Above 1, records have keys that spread them. Default: any number
+	Connections int           // default 1; each has its own sending goroutine
+	InFlight    int           // most calls without an answer, on each connection. Default 20,000; 1 waits for each ack
+	Batch       int           // most records in a batch. Default 500; 1 sends each record in its own frame
+	Size        int           // bytes in each value. Default 128
+	Subjects    int           // above 1, records take turns on this many subjects below Subject: <subject>.0 and so on
+	Redundant   bool          // values compress to about a quarter; otherwise they do not compress
+	Records     uint64        // number of records to measure, over all connections; 0: as many as Duration allows
+	Duration    time.Duration // length of the measurement. Default 10 s if Records is 0
+	Warmup      time.Duration // time before the measurement. Default 1 s; negative: none
+	Rate        float64       // records a second over all connections; 0: no limit
+	Timeout     time.Duration // longest time without an answer, when connecting and for acks; 0: no limit
 
-	Options  []client.Option // of every connection, after those the fields above make
-	Progress *atomic.Uint64  // counts acknowledged records, warm-up included, if there is one
+	Options  []client.Option // for every connection; they override options that the fields above set
+	Progress *atomic.Uint64  // if set, counts acknowledged records, including the warm-up
 
-	// Dial connects to another broker, where Subject is ready to be published to.
+	// Dial connects to another broker. Subject must be ready there.
 	Dial func(context.Context) (Publisher, error)
 }
 
@@ -67,7 +67,7 @@ func (c PublishConfig) withDefaults() PublishConfig {
 	return c
 }
 
-// Validate reports every bad field at once.
+// Validate returns an error for every invalid field.
 func (c PublishConfig) Validate() error {
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
@@ -86,7 +86,7 @@ func (c PublishConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Publish runs the workload. An error of a single record ends it: there are none in a healthy run.
+// Publish runs the workload. The error of a single record ends it, because a healthy run has none.
 func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 		}
 	}
 	for i := range senders {
-		dialing, stop := within(ctx, cfg.Timeout)
+		dialing, stop := withTimeout(ctx, cfg.Timeout)
 		c, err := dial(dialing)
 		stop()
 		if c != nil {
@@ -127,11 +127,11 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 		}
 	}
 	began, before := clock{time.Now()}, cfg.Progress.Load()
-	stopWatching := Watch(cfg.Timeout, func() (handed, answered uint64) {
+	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) {
 		for _, s := range senders {
-			handed += s.handed.Load()
+			sent += s.sent.Load()
 		}
-		return handed, cfg.Progress.Load() - before
+		return sent, cfg.Progress.Load() - before
 	}, noAnswer(cancel, cfg.Timeout))
 	defer stopWatching()
 	var running sync.WaitGroup
@@ -149,7 +149,7 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 		return nil, err
 	}
 	if interrupted != nil {
-		closeAll(senders) // no more acks come behind this
+		closeAll(senders) // no more acks arrive after this
 	}
 	r := &Result{Workload: "pub", Subject: cfg.Subject, Stream: name, Partitions: partitions, Connections: cfg.Connections,
 		InFlight: cfg.InFlight, Batch: cfg.Batch, Size: cfg.Size, Rate: cfg.Rate, From: "the call to its ack"}
@@ -161,12 +161,12 @@ func Publish(ctx context.Context, cfg PublishConfig) (*Result, error) {
 		return nil, interrupted
 	}
 	if r.Records == 0 {
-		return nil, errors.New("nothing was measured: the run was over within its warm-up")
+		return nil, errors.New("nothing was measured: the run ended during its warm-up; choose a shorter warm-up or a longer run")
 	}
 	return r, interrupted
 }
 
-// closeAll closes those that there are, at once: each may wait for acks.
+// closeAll closes all connections at the same time, because each may wait for acks. An entry may be nil.
 func closeAll(senders []*sender) {
 	var closing sync.WaitGroup
 	for _, s := range senders {
@@ -196,7 +196,7 @@ func collect(r *Result, senders []*sender) {
 		}
 	}
 	r.Took = time.Duration(last - first)
-	if acks > 0 { // flat out, that is what the broker did meanwhile, whenever it was asked to
+	if acks > 0 { // no rate, and a duration: count the acks of that time, no matter when their records were sent
 		cfg := senders[0].cfg
 		r.Records, r.Took = acks, min(time.Duration(last)-cfg.Warmup, cfg.Duration)
 	}
@@ -204,35 +204,36 @@ func collect(r *Result, senders []*sender) {
 	r.Latency = h.Latency()
 }
 
-// sender is one connection's part of the load.
+// sender publishes the records of one connection.
 type sender struct {
 	c     Publisher
 	cfg   *PublishConfig
 	clock clock
 	pacer pacer
 	keys  [][]byte
-	names []string // of the subjects
-	quota uint64   // records to measure; 0: until the time is over
-	share int      // which connection this is
+	names []string // the subjects
+	quota uint64   // number of records to measure; 0: until Duration is over
+	index int      // number of the connection
 
-	first  int64         // when the first measured record was handed over
-	handed atomic.Uint64 // records, warm-up included
+	first int64         // when the first measured record was sent
+	sent  atomic.Uint64 // records sent, including the warm-up
 
-	// Written by who is told of acks: the client's callback goroutine, or the sender itself when it waits for each.
+	// Only the goroutine that receives acks writes these: the callback goroutine of the client, or the sender itself if it waits
+	// for each ack.
 	histogram      *Histogram
-	measured       uint64 // records
-	last           int64  // when the last ack came, of the warm-up too
-	acks           uint64 // while it was measured, flat out for a time
+	measured       uint64 // measured records that are acknowledged
+	last           int64  // when the last ack arrived, including the warm-up
+	acks           uint64 // acks during the measurement, if it has a duration and no rate
 	quorum, voters int
-	failed         chan error // buffered; the first failure
+	failed         chan error // has room for one: the first failure
 }
 
-func newSender(c Publisher, cfg *PublishConfig, share int) *sender {
-	s := &sender{c: c, cfg: cfg, share: share, pacer: newPacer(cfg.Rate, share, cfg.Connections),
+func newSender(c Publisher, cfg *PublishConfig, index int) *sender {
+	s := &sender{c: c, cfg: cfg, index: index, pacer: newPacer(cfg.Rate, index, cfg.Connections),
 		names: subjects(cfg.Subject, cfg.Subjects), histogram: NewHistogram(), failed: make(chan error, 1)}
 	if n := uint64(cfg.Connections); cfg.Records > 0 {
 		s.quota = cfg.Records / n
-		if uint64(share) < cfg.Records%n {
+		if uint64(index) < cfg.Records%n {
 			s.quota++
 		}
 	}
@@ -248,17 +249,18 @@ func (s *sender) run(ctx context.Context) (err error) {
 		send = s.sync
 	}
 	if s.pacer.interval > 0 {
-		pinned(func() { err = send(ctx) })
+		onOwnThread(func() { err = send(ctx) })
 		return err
 	}
 	return send(ctx)
 }
 
-// next says when record i begins to count, whether it is measured, and whether the run is over before it.
+// next waits until record i is due. It returns the time from which the latency of the record counts, whether to measure the record,
+// and whether the run is over before it.
 func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, measure, over bool) {
 	if s.pacer.interval > 0 {
 		began = s.pacer.due(i)
-		s.clock.until(ctx, began)
+		s.clock.sleepUntil(ctx, began)
 	} else {
 		began = s.clock.now()
 	}
@@ -267,15 +269,15 @@ func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, mea
 	return began, measure, over || ctx.Err() != nil
 }
 
-// sync waits for each ack before the next record.
+// sync publishes one record after the other and waits for each ack.
 func (s *sender) sync(ctx context.Context) error {
-	v := newValues(s.cfg.Size, uint64(s.share), s.cfg.Redundant)
+	v := newValues(s.cfg.Size, uint64(s.index), s.cfg.Redundant)
 	for i := uint64(0); ; i++ {
 		began, measure, over := s.next(ctx, i, s.measured)
 		if over {
 			return nil
 		}
-		s.handed.Store(i + 1)
+		s.sent.Store(i + 1)
 		ack, err := s.c.Publish(ctx, client.Message{Subject: s.names[i%uint64(len(s.names))], Key: s.keys[i%uint64(len(s.keys))], Value: v.next()})
 		if err != nil {
 			return err
@@ -287,10 +289,10 @@ func (s *sender) sync(ctx context.Context) error {
 	}
 }
 
-// async keeps InFlight calls without an answer.
+// async publishes records with up to InFlight calls without an answer.
 func (s *sender) async(ctx context.Context) error {
 	w := newWindow(s.cfg.InFlight)
-	w.each(func(p *place) {
+	w.each(func(p *slot) {
 		p.done = func(ack client.Ack, err error) {
 			if err != nil {
 				select {
@@ -300,28 +302,28 @@ func (s *sender) async(ctx context.Context) error {
 			} else {
 				s.acked(ack, p.began, p.measured)
 			}
-			w.give(p)
+			w.release(p)
 		}
 	})
-	v := newValues(s.cfg.Size, uint64(s.share), s.cfg.Redundant)
+	v := newValues(s.cfg.Size, uint64(s.index), s.cfg.Redundant)
 	var m client.Message
-	sent := uint64(0) // measured ones
+	sent := uint64(0) // number of measured records
 	for i := uint64(0); len(s.failed) == 0; i++ {
 		began, measure, over := s.next(ctx, i, sent)
 		if over {
 			break
 		}
-		if measure && sent == 0 && i > 0 && s.quota > 0 && s.pacer.interval == 0 { // what there is of the warm-up is not to hold it up
-			if err := s.settle(ctx, w); err != nil {
+		if measure && sent == 0 && i > 0 && s.quota > 0 && s.pacer.interval == 0 { // the warm-up must not delay the measured records
+			if err := s.awaitAcks(ctx, w); err != nil {
 				return err
 			}
 		}
-		p := w.take(ctx)
+		p := w.acquire(ctx)
 		if p == nil {
 			return nil
 		}
 		if s.pacer.interval == 0 {
-			began = s.clock.now() // flat out, waiting for a place is not latency
+			began = s.clock.now() // without a rate, waiting for a free slot is not latency
 		}
 		if p.began, p.measured = began, measure; measure {
 			if sent == 0 {
@@ -331,13 +333,13 @@ func (s *sender) async(ctx context.Context) error {
 		}
 		m.Subject = s.names[i%uint64(len(s.names))]
 		m.Key, m.Value = s.keys[i%uint64(len(s.keys))], v.next()
-		s.handed.Store(i + 1)
+		s.sent.Store(i + 1)
 		if err := s.c.PublishAsync(ctx, m, p.done); err != nil {
 			return err
 		}
 	}
 	if len(s.failed) == 0 {
-		if err := s.settle(ctx, w); err != nil {
+		if err := s.awaitAcks(ctx, w); err != nil {
 			return err
 		}
 	}
@@ -349,8 +351,8 @@ func (s *sender) async(ctx context.Context) error {
 	}
 }
 
-// settle waits until all that was handed over is answered, or ctx ends.
-func (s *sender) settle(ctx context.Context, w *window) error {
+// awaitAcks waits until every published record is answered, or ctx ends.
+func (s *sender) awaitAcks(ctx context.Context, w *window) error {
 	if err := s.c.Flush(ctx); err != nil && ctx.Err() == nil {
 		return err
 	}
@@ -358,7 +360,7 @@ func (s *sender) settle(ctx context.Context, w *window) error {
 	return nil
 }
 
-// acked is told of an ack, and whether its record is one of those that are measured.
+// acked counts the ack of a record. measure says whether the record is one of the measured ones.
 func (s *sender) acked(ack client.Ack, began int64, measure bool) {
 	s.cfg.Progress.Add(1)
 	s.last = s.clock.now()

@@ -13,15 +13,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ReplayConfig is a workload that reads what is stored, from the first record to the end as it stood
-// when the run began. A zero field means its default.
+// ReplayConfig configures Replay, which reads all stored records that existed when the run began. A zero field means its default.
 type ReplayConfig struct {
 	Server  string
 	Filter  string        // default "bench"
-	Records uint64        // at most; 0: all there are
-	Window  int           // bytes the node may send ahead; 0: the client's default
-	Timeout time.Duration // without a record, once it reads; 0: none
-	Warmup  time.Duration // what arrives so early is checked but not measured. Default none
+	Records uint64        // most records to read; 0: all
+	Window  int           // bytes that the node may send ahead; 0: the client's default
+	Timeout time.Duration // longest time without a record while reading; 0: no limit
+	Warmup  time.Duration // records that arrive in this time are checked but not measured. Default: none
 
 	Options  []client.Option
 	Progress *atomic.Uint64
@@ -32,9 +31,9 @@ type partition struct {
 	number uint32
 }
 
-// Replay runs the workload with one consumer. Every record is decoded, every batch's CRC-32C checked (by
-// the client), and every offset must follow the one before it in its partition, unless the filter
-// does not select everything that the stream captures: then offsets passed over are counted as gaps.
+// Replay runs the workload with one consumer. The client checks the CRC-32C of every batch, and Replay decodes every record and
+// checks that offsets follow each other in each partition. If the filter does not select all records of a stream, skipped offsets
+// count as gaps.
 func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 	if cfg.Filter == "" {
 		cfg.Filter = "bench"
@@ -51,7 +50,7 @@ func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	options := []client.SubscribeOption{client.FromFirst()}
+	options := []client.SubscribeOption{client.FromFirst(), client.LentRecords()}
 	if cfg.Window > 0 {
 		options = append(options, client.Window(cfg.Window))
 	}
@@ -64,7 +63,7 @@ func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	before := cfg.Progress.Load()
-	stopWatching := Watch(cfg.Timeout, func() (handed, answered uint64) { return math.MaxUint64, cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
+	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) { return math.MaxUint64, cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
 	defer stopWatching()
 	r := &Result{Workload: "sub", Subject: cfg.Filter, Partitions: len(plan.next), Connections: 1}
 	if err := plan.read(ctx, sub, &cfg, r, opened); err != nil {
@@ -74,17 +73,17 @@ func Replay(ctx context.Context, cfg ReplayConfig) (*Result, error) {
 		return nil, err
 	}
 	if r.Records == 0 {
-		return nil, errors.New("nothing was measured: the replay was over within its warm-up")
+		return nil, errors.New("nothing was measured: the replay ended during its warm-up; choose a shorter warm-up, or publish more records")
 	}
 	return r, nil
 }
 
-// replay is what a replay expects.
+// replay is what Replay expects to read, and how far it has come.
 type replay struct {
-	next map[partition]uint64 // offset of the next record
-	end  map[partition]uint64 // behind the last record that the filter selects
-	all  bool                 // the filter selects all of the streams: offsets have no gaps
-	left int                  // partitions that have not reached their end
+	next map[partition]uint64 // offset of the next expected record
+	end  map[partition]uint64 // offset after the last record that the filter selects
+	all  bool                 // the filter selects every record, so the offsets have no gaps
+	left int                  // partitions that are not read to their end yet
 }
 
 func plan(ctx context.Context, c *client.Client, filter string) (*replay, error) {
@@ -104,7 +103,7 @@ func plan(ctx context.Context, c *client.Client, filter string) (*replay, error)
 		p.all = p.all && whole
 		for _, part := range st.Partitions {
 			if part.Leader == 0 {
-				return nil, fmt.Errorf("stream %s, partition %d is not served at present: try again", st.Name, part.Number)
+				return nil, fmt.Errorf("stream %s, partition %d: no node serves it at the moment; try again", st.Name, part.Number)
 			}
 			end := part.HighWatermark
 			if !whole {
@@ -124,10 +123,10 @@ func plan(ctx context.Context, c *client.Client, filter string) (*replay, error)
 	return p, nil
 }
 
-// selectedEnd gives the offset behind the last record of a partition that the filter selects, or the log start if it selects none.
-// It looks from the end backwards, further each time.
+// selectedEnd returns the offset after the last record of a partition that the filter selects, or the log start if there is none.
+// It searches backwards from the end, in ranges that grow.
 func selectedEnd(ctx context.Context, c *client.Client, stream string, part client.Partition, filter string) (uint64, error) {
-	stretch := uint64(1) // mostly the last record is one
+	stretch := uint64(1) // the filter usually selects the last record
 	for end := part.HighWatermark; end > part.LogStart; stretch *= 16 {
 		begin := max(part.LogStart, end-min(stretch, end))
 		last := uint64(0)
@@ -154,15 +153,15 @@ func selectedEnd(ctx context.Context, c *client.Client, stream string, part clie
 	return part.LogStart, nil
 }
 
-// read counts records until every partition has reached its end.
+// read reads and counts records until every partition has reached its end.
 func (p *replay) read(ctx context.Context, sub *client.Subscription, cfg *ReplayConfig, r *Result, opened time.Time) error {
 	var (
-		began   time.Time // when measuring began
+		began   time.Time // start of the measurement
 		seen    uint64
 		at      partition
 		expect  uint64
 		end     uint64
-		pending uint64 // records not yet counted in Progress
+		pending uint64 // records that are not counted in Progress yet
 	)
 	if cfg.Warmup == 0 {
 		began = opened
@@ -182,12 +181,12 @@ func (p *replay) read(ctx context.Context, sub *client.Subscription, cfg *Replay
 		}
 		if rec.Offset != expect {
 			if rec.Offset < expect || p.all {
-				return fmt.Errorf("stream %s partition %d: offset %d came where %d belongs", rec.Stream, rec.Partition, rec.Offset, expect)
+				return fmt.Errorf("stream %s, partition %d: offset %d arrived instead of %d", rec.Stream, rec.Partition, rec.Offset, expect)
 			}
 			r.Gaps += rec.Offset - expect
 		}
 		if !p.all && !wire.Match(cfg.Filter, rec.Subject) {
-			return fmt.Errorf("stream %s partition %d: offset %d has the subject %s, which %s does not select", rec.Stream, rec.Partition, rec.Offset, rec.Subject, cfg.Filter)
+			return fmt.Errorf("stream %s, partition %d: offset %d has the subject %s, which the filter %s does not select", rec.Stream, rec.Partition, rec.Offset, rec.Subject, cfg.Filter)
 		}
 		expect = rec.Offset + 1
 		seen++
@@ -199,7 +198,7 @@ func (p *replay) read(ctx context.Context, sub *client.Subscription, cfg *Replay
 			r.Records++
 			r.Bytes += uint64(len(rec.Value))
 		} else if time.Since(opened) >= cfg.Warmup {
-			began = time.Now() // the clock starts with this record, so it is not counted
+			began = time.Now() // the measurement starts when this record arrives, so this record does not count
 		}
 		if expect == end {
 			p.left--

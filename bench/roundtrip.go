@@ -13,35 +13,35 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// RoundTripConfig is a workload that publishes at a fixed rate on one connection and receives on
-// another. A zero field means its default.
+// RoundTripConfig configures RoundTrip, which publishes at a fixed rate on one connection and receives on another. A zero field
+// means its default.
 type RoundTripConfig struct {
 	Server   string
-	Subject  string        // default "bench-rtt"; a stream is made if none captures it
-	Size     int           // bytes of a value. Default 128, at least 16
+	Subject  string        // default "bench-rtt"; RoundTrip creates a stream if none captures it
+	Size     int           // bytes in each value. Default 128, at least 16
 	Rate     float64       // records a second. Default 1000
-	Duration time.Duration // to measure for. Default 10 s
-	Warmup   time.Duration // before that. Default 1 s; negative: none
-	Timeout  time.Duration // without an answer: of the node when it is dialled, then of every record; 0: none
+	Duration time.Duration // length of the measurement. Default 10 s
+	Warmup   time.Duration // time before the measurement. Default 1 s; negative: none
+	Timeout  time.Duration // longest time without an answer, when connecting and for records; 0: no limit
 
 	Options  []client.Option
 	Progress *atomic.Uint64
 
-	// Open finds the way through another broker, where Subject is ready; ctx bounds all that is done on it.
+	// Open connects to another broker. Subject must be ready there. ctx limits everything that is done with the Route.
 	Open func(ctx context.Context) (*Route, error)
 }
 
-// Route is a way through a broker.
+// Route is a pair of connections to a broker: one publishes, the other receives.
 type Route struct {
 	Out    Publisher
-	Values iter.Seq2[[]byte, error] // of the records published from now on, each good until the next
-	Close  func()                   // ends both
+	Values iter.Seq2[[]byte, error] // values of the records published from now on; each is valid until the next
+	Close  func()                   // closes both connections
 
 	stream     string
 	partitions int
 }
 
-const roundTripBytes = 16 // of a value: which run, and which record of it
+const roundTripBytes = 16 // start of each value: 8 bytes identify the run, and 8 the record
 
 func (c RoundTripConfig) withDefaults() RoundTripConfig {
 	if c.Subject == "" {
@@ -63,8 +63,8 @@ func (c RoundTripConfig) withDefaults() RoundTripConfig {
 	return c
 }
 
-// RoundTrip runs the workload: latency is from the time a record was meant to be sent until the
-// consumer has it, decoded; the record is durable by then.
+// RoundTrip runs the workload. Latency counts from the planned send time of a record until the consumer has decoded it. The record
+// is durable by then.
 func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	cfg = cfg.withDefaults()
 	switch {
@@ -81,28 +81,28 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	if open == nil {
 		open = cfg.Tidewire
 	}
-	way, err := open(ctx)
+	route, err := open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer way.Close()
+	defer route.Close()
 	began := clock{time.Now()}
-	t := &trip{cfg: &cfg, clock: began, run: uint64(began.began.UnixNano()), pacer: newPacer(cfg.Rate, 0, 1)}
+	t := &roundTripRun{cfg: &cfg, clock: began, run: uint64(began.began.UnixNano()), pacer: newPacer(cfg.Rate, 0, 1)}
 	t.total = uint64((cfg.Warmup + cfg.Duration).Seconds() * cfg.Rate)
 	t.warm = uint64(cfg.Warmup.Seconds() * cfg.Rate)
 	if t.total <= t.warm {
-		return nil, errors.New("nothing to measure: the duration is too short for this rate")
+		return nil, errors.New("nothing to measure: the duration is too short for this rate; choose a longer one")
 	}
 	before := cfg.Progress.Load()
-	stopWatching := Watch(cfg.Timeout, func() (handed, answered uint64) { return t.handed.Load(), cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
+	stopWatching := Watch(cfg.Timeout, func() (sent, answered uint64) { return t.sent.Load(), cfg.Progress.Load() - before }, noAnswer(cancel, cfg.Timeout))
 	defer stopWatching()
 	sent := make(chan error, 1)
 	go func() {
 		var err error
-		pinned(func() { err = t.send(ctx, way.Out, cancel) })
+		onOwnThread(func() { err = t.send(ctx, route.Out, cancel) })
 		sent <- err
 	}()
-	r, err := t.receive(ctx, way.Values)
+	r, err := t.receive(ctx, route.Values)
 	if err != nil {
 		cancel(err)
 	}
@@ -112,11 +112,11 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 	if err != nil && (r == nil || r.Records == 0) {
 		return nil, err
 	}
-	r.Stream, r.Partitions = way.stream, way.partitions
+	r.Stream, r.Partitions = route.stream, route.partitions
 	return r, err
 }
 
-// Tidewire publishes on one connection to a Tidewire node and subscribes on another.
+// Tidewire opens a Route through a Tidewire node.
 func (c *RoundTripConfig) Tidewire(ctx context.Context) (_ *Route, err error) {
 	options := append([]client.Option{client.WithName("tidewire bench rtt")}, c.Options...)
 	var closers []func() error
@@ -130,7 +130,7 @@ func (c *RoundTripConfig) Tidewire(ctx context.Context) (_ *Route, err error) {
 			closeAll()
 		}
 	}()
-	dialing, stop := within(ctx, c.Timeout)
+	dialing, stop := withTimeout(ctx, c.Timeout)
 	defer stop()
 	var ends [2]*client.Client
 	for i := range ends {
@@ -158,20 +158,20 @@ func (c *RoundTripConfig) Tidewire(ctx context.Context) (_ *Route, err error) {
 	return &Route{Out: ends[0], Values: values, Close: closeAll, stream: st.Name, partitions: len(st.Partitions)}, nil
 }
 
-// trip is a run of RoundTrip.
-type trip struct {
+// roundTripRun is the state of one RoundTrip.
+type roundTripRun struct {
 	cfg         *RoundTripConfig
 	clock       clock
 	pacer       pacer
-	run         uint64 // tells our records from those of another run
-	total, warm uint64 // records to send, and how many of them are warm-up
-	handed      atomic.Uint64
+	run         uint64 // identifies the records of this run
+	total, warm uint64 // number of records to send, and how many of them are warm-up
+	sent        atomic.Uint64
 
-	// Written by the callback goroutine of the publishing client.
+	// Only the callback goroutine of the publishing client writes these.
 	quorum, voters atomic.Int64
 }
 
-func (t *trip) send(ctx context.Context, c Publisher, cancel context.CancelCauseFunc) error {
+func (t *roundTripRun) send(ctx context.Context, c Publisher, cancel context.CancelCauseFunc) error {
 	v := newValues(t.cfg.Size, t.run, false)
 	acked := func(ack client.Ack, err error) {
 		if err != nil {
@@ -184,14 +184,14 @@ func (t *trip) send(ctx context.Context, c Publisher, cancel context.CancelCause
 		}
 	}
 	for i := range t.total {
-		t.clock.until(ctx, t.pacer.due(i))
+		t.clock.sleepUntil(ctx, t.pacer.due(i))
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		b := v.next()
 		binary.LittleEndian.PutUint64(b, t.run)
 		binary.LittleEndian.PutUint64(b[8:], i)
-		t.handed.Store(i + 1)
+		t.sent.Store(i + 1)
 		if err := c.PublishAsync(ctx, client.Message{Subject: t.cfg.Subject, Value: b}, acked); err != nil {
 			cancel(err)
 			return err
@@ -200,7 +200,7 @@ func (t *trip) send(ctx context.Context, c Publisher, cancel context.CancelCause
 	return c.Flush(ctx)
 }
 
-func (t *trip) receive(ctx context.Context, values iter.Seq2[[]byte, error]) (*Result, error) {
+func (t *roundTripRun) receive(ctx context.Context, values iter.Seq2[[]byte, error]) (*Result, error) {
 	h := NewHistogram()
 	expect := uint64(0)
 	for b, err := range values {
@@ -211,15 +211,15 @@ func (t *trip) receive(ctx context.Context, values iter.Seq2[[]byte, error]) (*R
 			if !errors.Is(err, context.Canceled) || expect <= t.warm {
 				return nil, err
 			}
-			return t.result(h, expect-t.warm), err // interrupted
+			return t.result(h, expect-t.warm), err // the run was interrupted
 		}
 		now := t.clock.now()
 		if len(b) < roundTripBytes || binary.LittleEndian.Uint64(b) != t.run {
-			continue // somebody else publishes here too
+			continue // another program publishes here too
 		}
 		i := binary.LittleEndian.Uint64(b[8:])
 		if i != expect {
-			return nil, fmt.Errorf("record %d of the run came where %d belongs", i, expect)
+			return nil, fmt.Errorf("record %d of the run arrived instead of record %d", i, expect)
 		}
 		expect++
 		t.cfg.Progress.Add(1)
@@ -233,8 +233,8 @@ func (t *trip) receive(ctx context.Context, values iter.Seq2[[]byte, error]) (*R
 	return t.result(h, t.total-t.warm), nil
 }
 
-// result is what n measured records came to.
-func (t *trip) result(h *Histogram, n uint64) *Result {
+// result returns the Result for n measured records.
+func (t *roundTripRun) result(h *Histogram, n uint64) *Result {
 	return &Result{Workload: "rtt", Subject: t.cfg.Subject, Connections: 2, Batch: 65535, Size: t.cfg.Size, Rate: t.cfg.Rate,
 		Records: n, Bytes: n * uint64(t.cfg.Size), Took: time.Duration(t.clock.now() - t.pacer.due(t.warm)), Latency: h.Latency(),
 		From:   "the time a record was meant to be sent to its delivery",

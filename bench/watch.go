@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// ErrNoAnswer ends a workload whose Timeout is over, with records on their way.
+// ErrNoAnswer means that a workload stopped because records were in flight and no answer arrived within its Timeout.
 var ErrNoAnswer = errors.New("no answer came")
 
-// Watch calls late, once, when something is on its way and nothing was answered for so long; 0: never. The function it returns
-// stops the watch.
-func Watch(timeout time.Duration, counts func() (handed, answered uint64), late func()) (stop func()) {
+// Watch calls late once, as soon as calls are in flight and no answer has arrived for timeout. With timeout 0 it never does. counts
+// returns the calls sent and answered so far. The returned function stops the watch.
+func Watch(timeout time.Duration, counts func() (sent, answered uint64), late func()) (stop func()) {
 	if timeout == 0 {
 		return func() {}
 	}
@@ -27,8 +27,8 @@ func Watch(timeout time.Duration, counts func() (handed, answered uint64), late 
 			case <-done:
 				return
 			case now := <-tick.C:
-				handed, answered := counts()
-				if answered == handed || answered != last {
+				sent, answered := counts()
+				if answered == sent || answered != last {
 					last, since = answered, now
 				} else if now.Sub(since) > timeout {
 					late()
@@ -40,13 +40,14 @@ func Watch(timeout time.Duration, counts func() (handed, answered uint64), late 
 	return sync.OnceFunc(func() { close(done) })
 }
 
-// noAnswer ends a workload.
+// noAnswer returns a function that ends a workload with ErrNoAnswer.
 func noAnswer(cancel context.CancelCauseFunc, timeout time.Duration) func() {
 	return func() { cancel(fmt.Errorf("%w for %v", ErrNoAnswer, timeout)) }
 }
 
-// within bounds ctx; 0: not, for what was dialled may live on with it.
-func within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+// withTimeout returns ctx with a timeout. With timeout 0 it returns ctx itself, because a connection may live as long as the
+// context with which it was opened.
+func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return ctx, func() {}
 	}

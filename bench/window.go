@@ -7,23 +7,23 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// window bounds the calls in flight and remembers when each began. One goroutine takes places, one
-// gives them back; neither takes a lock while there are places.
+// window limits the calls in flight and remembers when each began. One goroutine acquires slots, and another releases them. Neither
+// takes a lock while there are free slots.
 type window struct {
-	free   []*place // a ring
-	mask   uint64
-	head   atomic.Uint64 // taken so far, by the sender
-	tail   atomic.Uint64 // given back so far; counts the places the ring began with
-	starve atomic.Bool   // the sender waits at wake
-	wake   chan struct{}
-	total  uint64
+	free    []*slot // a ring of the free slots
+	mask    uint64
+	head    atomic.Uint64 // slots acquired so far; only the sender writes it
+	tail    atomic.Uint64 // slots released so far, plus the initial ones
+	waiting atomic.Bool   // the sender waits for wake
+	wake    chan struct{}
+	total   uint64
 }
 
-// place is one call in flight.
-type place struct {
+// slot is one call in flight.
+type slot struct {
 	began    int64 // nanoseconds on the run's clock
 	measured bool
-	done     func(client.Ack, error) // made once, so that a call costs no allocation
+	done     func(client.Ack, error) // created once for each slot, so that a call allocates nothing
 }
 
 func newWindow(n int) *window {
@@ -31,23 +31,23 @@ func newWindow(n int) *window {
 	for size < n {
 		size *= 2
 	}
-	w := &window{free: make([]*place, size), mask: uint64(size - 1), wake: make(chan struct{}, 1), total: uint64(n)}
+	w := &window{free: make([]*slot, size), mask: uint64(size - 1), wake: make(chan struct{}, 1), total: uint64(n)}
 	for i := range n {
-		w.free[i] = &place{}
+		w.free[i] = &slot{}
 	}
 	w.tail.Store(uint64(n))
 	return w
 }
 
-// each visits all places, before the first is taken.
-func (w *window) each(f func(*place)) {
+// each calls f for every slot. Call it before the first acquire.
+func (w *window) each(f func(*slot)) {
 	for i := range w.total {
 		f(w.free[i])
 	}
 }
 
-// take gives a free place, and waits for one until ctx ends: nil.
-func (w *window) take(ctx context.Context) *place {
+// acquire returns a free slot. It waits for one, and returns nil if ctx ends first.
+func (w *window) acquire(ctx context.Context) *slot {
 	head := w.head.Load()
 	if !w.await(ctx, head+1) {
 		return nil
@@ -57,15 +57,15 @@ func (w *window) take(ctx context.Context) *place {
 	return p
 }
 
-// drain waits until every place is back.
+// drain waits until every slot is free. It returns false if ctx ends first.
 func (w *window) drain(ctx context.Context) bool { return w.await(ctx, w.head.Load()+w.total) }
 
-// await waits until tail has reached n.
+// await waits until tail reaches n. It returns false if ctx ends first.
 func (w *window) await(ctx context.Context, n uint64) bool {
 	for w.tail.Load() < n {
-		w.starve.Store(true)
-		if w.tail.Load() >= n { // given back between the look and the flag
-			w.starve.Store(false)
+		w.waiting.Store(true)
+		if w.tail.Load() >= n { // a slot was released before waiting was set, so no wake-up comes
+			w.waiting.Store(false)
 			return true
 		}
 		select {
@@ -77,12 +77,12 @@ func (w *window) await(ctx context.Context, n uint64) bool {
 	return true
 }
 
-// give returns a place.
-func (w *window) give(p *place) {
+// release makes a slot free again.
+func (w *window) release(p *slot) {
 	tail := w.tail.Load()
 	w.free[tail&w.mask] = p
 	w.tail.Store(tail + 1)
-	if w.starve.Load() && w.starve.CompareAndSwap(true, false) {
+	if w.waiting.Load() && w.waiting.CompareAndSwap(true, false) {
 		select {
 		case w.wake <- struct{}{}:
 		default:

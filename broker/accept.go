@@ -15,29 +15,29 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// acceptor takes connections and gives them to the loops. It is not gnet's: that one ends its whole
-// engine, and with it every session, at the first accept that finds no free file descriptor. This one
-// decides about a connection before it costs anything but its descriptor, and when there is none left
-// it refuses with the one it keeps for that.
+// acceptor takes connections and gives them to the loops. It replaces gnet's own acceptor, which ends the whole engine, and with it every
+// session, when an accept finds no free file descriptor. This one decides about a connection before the connection costs more than its
+// descriptor. If there is no free descriptor, the acceptor refuses the connection with a spare one.
 type acceptor struct {
-	node     *Node
-	listener *net.TCPListener
-	spare    *os.File // given up for a moment when descriptors have run out; nil if it was lost meanwhile
-	done     sync.WaitGroup
-	pace     *rate.Limiter // of the nanoseconds it takes
-	told     time.Time     // when the log was told last that connections are refused
-	untold   int           // refused since
+	node       *Node
+	listener   *net.TCPListener
+	spare      *os.File // closed for a moment to refuse a connection when descriptors have run out; nil if another file has taken its descriptor
+	done       sync.WaitGroup
+	limiter    *rate.Limiter // of the nanoseconds that accepting takes
+	lastLogged time.Time     // when the log last said that connections are refused
+	notLogged  int           // connections refused since then
 
-	leaving  [maxLeaving]*net.TCPConn // refused, and about to hear so: a ring; run alone uses it
-	leaveAt  int                      // where the next one goes
-	released sync.WaitGroup           // those who wait for leaving
+	refused     [maxRefused]*net.TCPConn // refused connections that may still read why: a ring; only run uses it
+	nextRefused int                      // where in refused the next connection goes
+	lingering   sync.WaitGroup           // the goroutines that read from refused
 }
 
-// Connections that vanished, without a word of their kernel, are known by keepalive within keepAliveIdle +
-// keepAliveCount*keepAliveInterval. It speaks only while nothing is unacknowledged; see session.vanished.
+// TCP keepalive finds a client that vanished without a word from its kernel, within keepAliveIdle + keepAliveCount*keepAliveInterval. The
+// kernel sends keepalive probes only while nothing is unacknowledged. For the other case see session.vanished.
 const (
 	keepAliveIdle     = 6 * time.Second
 	keepAliveInterval = 3 * time.Second
@@ -46,8 +46,8 @@ const (
 
 // listenTCP binds the address.
 func listenTCP(address string) (*net.TCPListener, error) {
-	lc := net.ListenConfig{Control: keepLittle, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount}}
-	lc.SetMultipathTCP(false) // it knows nothing of keepLittle
+	lc := net.ListenConfig{Control: limitKernelBuffer, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount}}
+	lc.SetMultipathTCP(false) // Multipath TCP does not know the option of limitKernelBuffer
 	l, err := lc.Listen(context.Background(), "tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, &inUseError{address, err}
@@ -78,10 +78,10 @@ func (e *addressError) Unwrap() error { return e.err }
 
 // run accepts until the listener is closed.
 func (a *acceptor) run() {
-	yieldToOthers()
+	lowerPriority()
 	a.keepSpare()
 	defer func() {
-		a.dismiss()
+		a.closeRefused()
 		if a.spare != nil {
 			_ = a.spare.Close()
 		}
@@ -91,45 +91,56 @@ func (a *acceptor) run() {
 		switch {
 		case err == nil:
 			a.admit(c)
-			a.rest()
+			a.throttle()
 		case errors.Is(err, net.ErrClosed):
 			return
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
 			a.shed(err)
-		default: // the kernel is short of memory, say: the connection waits in its queue
-			a.tell("a connection cannot be accepted", err)
+		default: // for example, the kernel is short of memory: the connection waits in its queue
+			a.warn("a connection cannot be accepted", err)
 			a.pause()
 		}
 	}
 }
 
-// Accepting connections gets acceptShare of the machine's time, beyond acceptBurst of it: thousands that come at once, from an
-// attacker or after a failure, are not to keep those waiting that are served. They wait in the kernel's queue. It is about
-// 500 connections a second for each core.
+// Accepting connections gets acceptShare of the machine's processor time, and acceptBurst more. Thousands of connections can come at once,
+// from an attacker or after a failure. They wait in the kernel's queue, so that connected clients do not wait for them. The share allows
+// about 500 connections a second for each core.
 const (
 	acceptShare = 0.125
 	acceptBurst = time.Millisecond
-	acceptCost  = 250 * time.Microsecond // of one, about: a storm's cost 350 each, with its loop's and the kernel's work until the end
+	// acceptCost is about what one connection costs. In a flood it is 350 µs, with the work of its loop and of the kernel until it ends.
+	acceptCost = 250 * time.Microsecond
+	// handshakeCost is about what a TLS handshake costs in addition, most of it for signatures.
+	handshakeCost = 350 * time.Microsecond
 )
 
-// cores is how many this process may use, by its cgroup too. A node has as many loops.
-var cores = runtime.GOMAXPROCS(0) // before anybody sets it
+// cores is how many processors this process may use; its cgroup may limit them. A node has as many loops.
+var cores = runtime.GOMAXPROCS(0) // read before main changes it
 
 func newAcceptor(n *Node, l *net.TCPListener) *acceptor {
 	share := acceptShare * float64(cores)
-	return &acceptor{node: n, listener: l, pace: rate.NewLimiter(rate.Limit(share*float64(time.Second)), int(acceptBurst))}
+	return &acceptor{node: n, listener: l, limiter: rate.NewLimiter(rate.Limit(share*float64(time.Second)), int(acceptBurst))}
 }
 
-// rest waits as long as accepting has to, after one.
-func (a *acceptor) rest() {
-	_ = a.pace.WaitN(a.node.ctx, int(acceptCost)) // fails at the end of the node alone
+// throttle waits after each accepted connection, so that accepting keeps to its share.
+func (a *acceptor) throttle() {
+	cost := acceptCost
+	if a.node.certs != nil {
+		cost += handshakeCost
+	}
+	_ = a.limiter.WaitN(a.node.ctx, int(cost)) // fails only when the node ends
 }
+
+// peerConnections is how many connections above the limit are reserved for hosts of other nodes, so that a flood of clients does not cost
+// the cluster its majority.
+const peerConnections = 64
 
 // admit gives the connection to a loop, or refuses it.
 func (a *acceptor) admit(c *net.TCPConn) {
 	n := a.node
 	limit := int64(n.config().MaxConnections)
-	if n.connections.Add(1) > limit {
+	if have := n.connections.Add(1); have > limit && !(have <= limit+peerConnections && n.peers.mayBePeer(c.RemoteAddr())) {
 		n.connections.Add(-1)
 		a.refuse(c, uint64(limit), "too many connections: close some, or raise the limit")
 		return
@@ -139,44 +150,67 @@ func (a *acceptor) admit(c *net.TCPConn) {
 		a.refuse(c, uint64(openFileLimit()), "this node has almost as many files open as its process may: raise its limit of open files")
 		return
 	}
-	e := &entry{}
-	withoutZone(c.LocalAddr())
-	withoutZone(c.RemoteAddr())
-	if _, err := n.engine.EnrollContext(c, e); err != nil {
-		a.tell("a connection cannot be served", err)
+	if n.certs != nil {
+		n.handshakes.begin(c)
+		return
 	}
-	if !e.opened {
-		n.connections.Add(-1)
+	if err := n.enroll(c, &enrollment{}); err != nil {
+		a.warn("a connection cannot be served", err)
 	}
 }
 
-// entry tells whether OnOpen came for a connection, and with it OnClose. EnrollContext returns after that. It closes c in
-// any case, whose duplicate the loop has; of its errors (gnet v2.9.8) these can come: the duplicate cannot be made, and there
-// is none; the loop's epoll refuses it, and the loop has closed it, which is no error there but OnOpen has not come. Behind
-// others it would leave the duplicate open, so they are made impossible: TCP_NODELAY is set when Go accepts, and left alone
-// by gnet (listen); an address that was a socket's parses; loops are woken until the engine stops, after this.
-type entry struct{ opened bool }
+// enroll gives a connection to a loop.
+func (n *Node) enroll(c net.Conn, e *enrollment) error {
+	withoutZone(c.LocalAddr())
+	withoutZone(c.RemoteAddr())
+	n.enrolling.Lock() // gnet's choice of a loop is not safe for concurrent use
+	defer n.enrolling.Unlock()
+	if n.loopsEnd { // gnet would wait forever for a loop that has ended
+		n.connections.Add(-1)
+		return errors.Join(net.ErrClosed, c.Close())
+	}
+	_, err := n.engine.EnrollContext(c, e)
+	if !e.opened {
+		n.connections.Add(-1)
+	}
+	return err
+}
 
-// withoutZone takes the zone off a link-local address: gnet gives the bytes of that string to its pool of buffers when
-// the connection ends, although the net package goes on using them.
+// enrollment tells whether gnet has called OnOpen for a connection. If so, it will call OnClose too.
+//
+// EnrollContext closes c in any case; the loop has a duplicate of c. In gnet v2.9.8, EnrollContext can return an error here only if the
+// duplicate cannot be made. The loop's epoll can refuse the duplicate: then the loop closes it without an error, and OnOpen is not called.
+// After its other errors gnet would leave the duplicate open, so the node makes them impossible: Go sets TCP_NODELAY when it accepts, and
+// gnet leaves the option alone (see listen); the address comes from a socket, so gnet can parse it; and loops can be woken until the engine
+// stops, which is later.
+type enrollment struct {
+	opened   bool
+	secured  *secured      // nil without TLS
+	first    []byte        // what was read after the TLS handshake
+	identity auth.Identity // what the client's certificate says, if it has one
+	inside   bool          // the client is in a node, which says who it is: identity; see inside.go
+}
+
+// withoutZone removes the zone of a link-local address. When the connection ends, gnet gives the bytes of that string to its pool of
+// buffers, although the net package still uses them.
 func withoutZone(addr net.Addr) {
 	if tcp, ok := addr.(*net.TCPAddr); ok { // the connection's own
 		tcp.Zone = ""
 	}
 }
 
-// fileReserve is how many of so many descriptors no connection gets: segments, and what stands between
-// accepting and serving, need some at any time, and a segment that cannot be begun ends the node.
+// fileReserve is how many of limit descriptors are not for connections that are served. Segments need some at any time, and so do
+// connections on the way to their loop. If the node cannot create a segment, it ends.
 func fileReserve(limit int) int { return max(limit/16, min(limit/4, 32)) }
 
-// filesFor reports whether files are left beside the connection's.
+// filesFor reports whether enough descriptors are left for the reserve when c has one.
 func filesFor(c *net.TCPConn) bool {
 	limit := openFileLimit()
 	return descriptor(c) < limit-fileReserve(limit)
 }
 
-// descriptor is the number of the connection's file. The kernel gives the lowest that is free, so at least as
-// many files are open: nothing has to be counted.
+// descriptor is the number of the connection's file descriptor. The kernel gives the lowest free number, so at least as many files are
+// open, and nothing has to count them.
 func descriptor(c *net.TCPConn) (number int) {
 	if raw, err := c.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { number = int(fd) })
@@ -184,18 +218,18 @@ func descriptor(c *net.TCPConn) (number int) {
 	return number
 }
 
-// shed refuses one connection although there is no descriptor left.
+// shed refuses one connection although no descriptor is free.
 func (a *acceptor) shed(cause error) {
-	a.tell("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
+	a.warn("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
 	if a.spare == nil {
-		a.pause() // somebody else took it, or who was refused last has it; what there is waits in the kernel's queue
-		a.dismiss()
+		a.pause() // a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue
+		a.closeRefused()
 		a.keepSpare()
 		return
 	}
 	_ = a.spare.Close()
 	a.spare = nil
-	_ = a.listener.SetDeadline(time.Now().Add(10 * time.Millisecond)) // it may have given up meanwhile
+	_ = a.listener.SetDeadline(time.Now().Add(10 * time.Millisecond)) // the client may have given up
 	c, err := a.listener.AcceptTCP()
 	_ = a.listener.SetDeadline(time.Time{})
 	if err == nil {
@@ -211,60 +245,60 @@ func (a *acceptor) keepSpare() {
 }
 
 const (
-	// maxLeaving is how many refused connections are held open for a moment; the oldest makes room. Their descriptors
-	// are of those that no connection gets.
-	maxLeaving = 16
-	// leaveTimeout and leaveBytes are for how long, and how much is read of each meanwhile.
-	leaveTimeout = time.Second
-	leaveBytes   = 1 << 20
+	// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use descriptors of the reserve.
+	maxRefused = 16
+	// A refused connection stays open for at most refusedTimeout, and until refusedBytes were read from it.
+	refusedTimeout = time.Second
+	refusedBytes   = 1 << 20
 )
 
-// refuse answers with OVERLOADED and closes. It never waits: the frame fits an empty socket buffer. What the client sends
-// before it has read that, HELLO at least, is read and thrown away: closed with it unread, or arriving behind, the
-// kernel resets the connection, and the client learns of a broken one instead of why.
+// refuse sends OVERLOADED and closes the connection. It never waits, as the frame fits into an empty socket buffer. It sends the frame
+// without TLS, as a handshake costs more than the refusal saves, and clients read it in place of a handshake. The client sends at
+// least HELLO before it reads the answer, so the node reads and discards what comes. If the node closed the connection with unread data, or
+// more data arrived after that, the kernel would reset the connection, and the client would not see the reason.
 func (a *acceptor) refuse(c *net.TCPConn, value uint64, why string) {
-	a.tell(why, nil)
+	a.warn(why, nil)
 	a.node.loops[0].count.Accepted.Add(1)
-	a.node.loops[0].count.Refused.Add(wire.CodeOverloaded, 1) // rare enough to be nobody's own
+	a.node.loops[0].count.Refused.Add(wire.CodeOverloaded, 1) // so few that any loop can count them
 	we := wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second, Value: value, Message: why}
 	_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 	_, _ = c.Write(we.AppendTo(nil, 0))
 	_ = c.CloseWrite()
-	i := a.leaveAt % min(maxLeaving, max(fileReserve(openFileLimit())/4, 1))
-	a.leaveAt = i + 1
-	if oldest := a.leaving[i]; oldest != nil {
-		_ = oldest.Close() // most have gone long ago
+	i := a.nextRefused % min(maxRefused, max(fileReserve(openFileLimit())/4, 1))
+	a.nextRefused = i + 1
+	if oldest := a.refused[i]; oldest != nil {
+		_ = oldest.Close() // most are closed already
 	}
-	a.leaving[i] = c
-	_ = c.SetReadDeadline(time.Now().Add(leaveTimeout))
-	a.released.Go(func() {
-		_, _ = io.CopyN(io.Discard, c, leaveBytes) // until the client closes
+	a.refused[i] = c
+	_ = c.SetReadDeadline(time.Now().Add(refusedTimeout))
+	a.lingering.Go(func() {
+		_, _ = io.CopyN(io.Discard, c, refusedBytes) // until the client closes
 		_ = c.Close()
 	})
 }
 
-// dismiss closes all refused connections.
-func (a *acceptor) dismiss() {
-	for i, c := range a.leaving {
+// closeRefused closes all refused connections and waits for their goroutines.
+func (a *acceptor) closeRefused() {
+	for i, c := range a.refused {
 		if c != nil {
 			_ = c.Close()
-			a.leaving[i] = nil
+			a.refused[i] = nil
 		}
 	}
-	a.released.Wait()
+	a.lingering.Wait()
 }
 
-// tell logs at most once in ten seconds: there may be thousands a second.
-func (a *acceptor) tell(what string, err error) {
-	a.untold++
-	if time.Since(a.told) < 10*time.Second {
+// warn logs at most once in ten seconds, as there may be thousands of refusals a second.
+func (a *acceptor) warn(what string, err error) {
+	a.notLogged++
+	if time.Since(a.lastLogged) < 10*time.Second {
 		return
 	}
-	a.node.log.Warn(what, zap.Int("connections", a.untold), zap.Error(err))
-	a.told, a.untold = time.Now(), 0
+	a.node.log.Warn(what, zap.Int("connections", a.notLogged), zap.Error(err))
+	a.lastLogged, a.notLogged = time.Now(), 0
 }
 
-// pause waits a little, or for the end of the node.
+// pause waits 10 ms, or until the node ends.
 func (a *acceptor) pause() {
 	t := time.NewTimer(10 * time.Millisecond)
 	defer t.Stop()
@@ -274,17 +308,20 @@ func (a *acceptor) pause() {
 	}
 }
 
-// listen starts gnet's loops, which have no listener of their own, and accepts connections for them.
+// listen starts gnet's loops, without a listener of their own, and the acceptor that gives them connections.
 func (n *Node) listen() (err error) {
 	l, err := listenTCP(n.config().Address)
 	if err != nil {
 		return err
 	}
 	n.accepting, n.addr, n.address = newAcceptor(n, l), l.Addr(), l.Addr().String()
+	if n.peers != nil || n.config().Advertise != "" {
+		n.address = n.advertised()
+	}
 	n.engine, err = gnet.NewClient(&server{node: n},
 		gnet.WithNumEventLoop(len(n.loops)),
 		gnet.WithReadBufferCap(readBuffer),
-		gnet.WithTCPNoDelay(gnet.TCPDelay), // as Go has set it: not delayed
+		gnet.WithTCPNoDelay(gnet.TCPDelay), // Go has set TCP_NODELAY; this keeps gnet from changing it
 		gnet.WithLogger(engineLog{n.log.Named("gnet").Sugar()}))
 	if err != nil {
 		return err
@@ -297,13 +334,13 @@ func (n *Node) listen() (err error) {
 	return nil
 }
 
-// engineLog is gnet's log. What it tells by the way says nothing of the node.
+// engineLog is gnet's log. Its informational messages say nothing about the node, so they are logged as debug messages.
 type engineLog struct{ *zap.SugaredLogger }
 
 func (l engineLog) Infof(format string, args ...any) { l.Debugf(format, args...) }
 
-// tryAddress reports whether the address can be had, before anything else is done: a node that cannot listen is
-// to leave its data alone, and one that recovers is to refuse connections, not to let them wait.
+// tryAddress reports whether the node can listen on its addresses. Start calls it first: a node that cannot listen must leave its data
+// alone. The node does not go on listening, so that clients are refused while it recovers, and do not wait.
 func (n *Node) tryAddress() error {
 	for _, address := range []string{n.config().Address, n.config().AdminAddress} {
 		if address == "" {
@@ -320,12 +357,17 @@ func (n *Node) tryAddress() error {
 	return nil
 }
 
-// unlisten ends what listen began. No connection is on its way to a loop any more when loops end.
+// unlisten ends what listen began. The acceptor ends first, and other nodes' gateways are refused from then on (see inside). So no connection is
+// on its way to a loop when the loops end.
 func (n *Node) unlisten() (err error) {
 	if n.accepting != nil {
 		_ = n.accepting.listener.Close()
 		n.accepting.done.Wait()
+		n.handshakes.stop()
 	}
+	n.enrolling.Lock()
+	n.loopsEnd = true
+	n.enrolling.Unlock()
 	if n.booted {
 		for _, l := range n.loops {
 			l.end()

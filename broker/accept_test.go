@@ -13,13 +13,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A client that is turned away reads why and then the end, also if it spoke first, and whatever others who are turned
-// away do: those here before it go on sending and never read.
+// A client that is refused reads why, and then the end of the connection. That holds also if the client sent first, and while other refused
+// clients go on sending and never read.
 func TestRefusedClientsAreTold(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxConnections = 1 })
 	alive(t, connect(t, n))
 	var stubborn sync.WaitGroup
-	for range 2 * maxLeaving {
+	for range 2 * maxRefused {
 		p := dial(t, n)
 		stubborn.Go(func() {
 			for {
@@ -32,22 +32,22 @@ func TestRefusedClientsAreTold(t *testing.T) {
 	for i := range 100 {
 		p := dial(t, n)
 		p.send(hello().AppendTo([]byte(wire.Magic), 0))
-		p.send((&wire.Metadata{}).AppendTo(nil, 1)) // it does not wait for WELCOME
+		p.send((&wire.Metadata{}).AppendTo(nil, 1)) // the client does not wait for WELCOME
 		if e := p.recvError(wire.CodeOverloaded); e.Bits&wire.ErrorEndsConnection == 0 || e.Value != 1 {
 			t.Fatalf("%d: %v", i, &e)
 		}
 		if _, err := p.read(); !errors.Is(err, io.EOF) {
-			t.Fatalf("%d: behind the error %v, want the end", i, err)
+			t.Fatalf("%d: after the error %v, want the end", i, err)
 		}
 		p.conn.Close()
 	}
-	stubborn.Wait() // the node ends them
+	stubborn.Wait() // the node ends their connections
 	if got := n.connections.Load(); got != 1 {
 		t.Errorf("%d connections are counted, one is open", got)
 	}
 }
 
-// Who is turned away and stays does not hold up the end of the node.
+// A client that was refused and stays does not delay the end of the node.
 func TestRefusedClientsDoNotHoldStop(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxConnections = 1 })
 	connect(t, n).conn.Close()
@@ -56,14 +56,14 @@ func TestRefusedClientsDoNotHoldStop(t *testing.T) {
 	p := dial(t, n)
 	p.recvError(wire.CodeOverloaded)
 	stopNode(t, n)
-	for _, c := range n.accepting.leaving {
+	for _, c := range n.accepting.refused {
 		if c != nil {
 			t.Error("a refused connection is still held")
 		}
 	}
 }
 
-// gnet must not get its hands on the zone of an address, a string that belongs to the net package.
+// gnet must not get the zone of an address, as that string belongs to the net package.
 func TestAddressesWithoutZone(t *testing.T) {
 	tcp := &net.TCPAddr{IP: net.ParseIP("fe80::1"), Port: 7, Zone: "eth0"}
 	withoutZone(tcp)
@@ -74,7 +74,7 @@ func TestAddressesWithoutZone(t *testing.T) {
 	withoutZone(nil)
 }
 
-// What refused connections hold is bounded in time.
+// A refused connection stays open for a bounded time.
 func TestRefusedClientsAreLetGo(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxConnections = 1 })
 	connect(t, n)
@@ -82,7 +82,7 @@ func TestRefusedClientsAreLetGo(t *testing.T) {
 	p.recvError(wire.CodeOverloaded)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for { // it stays, and says something now and then, until the node has closed
+	for { // the client sends something now and then, until the node has closed the connection
 		if _, err := p.conn.Write([]byte{0}); err != nil {
 			break
 		}
@@ -90,30 +90,31 @@ func TestRefusedClientsAreLetGo(t *testing.T) {
 	}
 }
 
-// However many come at once, accepting them takes its share of the machine; a few do not wait, and the end does not either.
-func TestAcceptingRests(t *testing.T) {
+// However many connections come at once, accepting them takes only its share of the machine. A few do not wait, and the end of the node
+// does not wait either.
+func TestAcceptingIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithCancel(t.Context())
 		a := newAcceptor(&Node{ctx: ctx}, nil)
 		began := time.Now()
 		for range acceptBurst / acceptCost {
-			a.rest()
+			a.throttle()
 		}
 		if waited := time.Since(began); waited != 0 {
 			t.Errorf("the first wait %s", waited)
 		}
 		const busy = 100 * time.Millisecond
 		for range busy / acceptCost {
-			a.rest() // most of it waiting for a loop
+			a.throttle()
 		}
 		want := time.Duration(float64(busy) / acceptShare / float64(cores))
 		if waited := time.Since(began); waited < want-time.Millisecond || waited > want+time.Millisecond {
-			t.Errorf("%s of work have %s, want %s", busy, waited, want)
+			t.Errorf("%s of work took %s, want %s", busy, waited, want)
 		}
 		end()
 		began = time.Now()
 		for range 100 {
-			a.rest()
+			a.throttle()
 		}
 		if waited := time.Since(began); waited != 0 {
 			t.Errorf("a node that ends waits %s", waited)

@@ -14,7 +14,7 @@ import (
 // adminConfig connects the admin API with the node.
 func (n *Node) adminConfig() admin.Config {
 	return admin.Config{Logger: n.log.Named("admin"), Node: &adminNode{n: n, began: time.Now()},
-		Settings: n.config().Settings, Metrics: n.metrics}
+		Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n}, Access: &accessService{n: n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n}, Forecast: n.latestForecast, Restore: n.restoreRecords, Log: n.logAPI}
 }
 
 // adminNode is the node as the admin API sees it (admin.Node).
@@ -25,8 +25,8 @@ type adminNode struct {
 
 func (a *adminNode) State() *cluster.State { return a.n.catalog.State() }
 
-// Replay implements admin.Node. The catalog remembers the change, not whether this node came to serve it: a change
-// whose stream did not start was answered with an error, and its repetition is to say OK only once it has.
+// Replay implements admin.Node. The catalog remembers the change, but not whether this node has served it. If the stream did not start, the
+// request was answered with an error. When the request is repeated, the answer must be OK only after the stream has started.
 func (a *adminNode) Replay(id, digest string) (*cluster.Stream, bool, error) {
 	st, found, err := a.n.catalog.Replay(id, digest)
 	if err != nil || !found || st.Deleted != 0 {
@@ -34,13 +34,16 @@ func (a *adminNode) Replay(id, digest string) (*cluster.Stream, bool, error) {
 	}
 	if now := a.n.catalog.State().Streams[st.ID]; now != nil && now.Deleted == 0 {
 		a.n.streamUpdated(now)
-		err = a.n.revive(now)
-	} // else it was deleted after the change, which was made all the same
+		err = a.n.revive(a.n.ctx, now)
+	} // otherwise the stream was deleted after the change, which was still made
 	return st, true, err
 }
 
-// CreateStream implements admin.Node. With check it makes nothing.
+// CreateStream implements admin.Node. With check it creates nothing.
 func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	if err := a.n.mayTier(spec.Name, spec.Tiering); err != nil {
+		return nil, err
+	}
 	if check {
 		known, err := a.n.roomFor(spec)
 		if err != nil {
@@ -54,7 +57,20 @@ func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, c
 
 // UpdateStream implements admin.Node.
 func (a *adminNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	if err := a.n.mayTier(name, update.Tiering); err != nil {
+		return nil, err
+	}
+	if st := a.n.catalog.State().Stream(name); st != nil && update.Replicas != nil {
+		if err := (&adminCluster{a.n}).mayShrink(ctx, st); err != nil {
+			return nil, err
+		}
+	}
 	if check {
+		known, err := a.n.roomToGrow(name, &update)
+		if err != nil {
+			return nil, err
+		}
+		defer known()
 		return a.n.catalog.UpdateStream(ctx, name, update, append(options, cluster.CheckOnly())...)
 	}
 	return a.n.updateStream(ctx, name, update, options...)
@@ -77,7 +93,7 @@ func (a *adminNode) UndeleteStream(ctx context.Context, id uint64, check bool, o
 	if err != nil {
 		return nil, err
 	}
-	return st, a.n.revive(st)
+	return st, a.n.revive(a.n.ctx, st)
 }
 
 // PurgeStream implements admin.Node.
@@ -90,10 +106,33 @@ func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, opti
 
 // Partitions implements admin.Node.
 func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
-	return a.n.describe(st).Partitions
+	ctx, cancel := context.WithTimeout(a.n.ctx, statusTime)
+	defer cancel()
+	all := a.n.describe(st, a.n.lookAt(ctx, []*cluster.Stream{st}, false)).Partitions
+	for i := range all {
+		if all[i].Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
+			all[i].Leader = 0
+		}
+	}
+	return all
 }
 
-// DeletedBytes implements admin.Node. A file that goes meanwhile, by a purge say, counts as nothing.
+// ArchivedBytes implements admin.Node.
+func (a *adminNode) ArchivedBytes(st *cluster.Stream) []uint64 {
+	ctx, cancel := context.WithTimeout(a.n.ctx, statusTime)
+	defer cancel()
+	looked, all := a.n.lookAt(ctx, []*cluster.Stream{st}, false), a.n.partitions.all()
+	sizes := make([]uint64, len(st.Partitions))
+	for i := range st.Partitions {
+		sizes[i] = looked[st.Partitions[i].Group].Moved
+		if p := all[partKey{st.ID, uint32(i)}]; p != nil {
+			sizes[i] = uint64(p.tier.State().Bytes())
+		}
+	}
+	return sizes
+}
+
+// DeletedBytes implements admin.Node. A file that is removed meanwhile, for example by a purge, counts as 0.
 func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
 	for _, p := range st.Partitions {
 		dir := partitionDir(p.Group)
@@ -110,12 +149,26 @@ func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
 // DeleteGrace implements admin.Node.
 func (a *adminNode) DeleteGrace() time.Duration { return a.n.config().DeleteGrace }
 
-// Draining implements admin.Node.
-func (a *adminNode) Draining() bool { return a.n.draining.Load() }
-
 // Authorize implements admin.Node.
-func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, resource string) error {
-	return a.n.config().Authorizer.Authorize(id, action, []byte(resource))
+func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
+	return a.n.authorize(new(answers), id, action, stream, subjects...)
+}
+
+// Identify implements admin.Node.
+func (a *adminNode) Identify(ctx context.Context, id *auth.Identity, header string) error {
+	err := a.n.bearer(ctx, id, header)
+	if err != nil {
+		a.n.guard.audit.refused(id, actionConnect, "", err)
+	}
+	return err
+}
+
+// Sees implements admin.Node.
+func (a *adminNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return a.n.sees(id) }
+
+// Acted implements admin.Node.
+func (a *adminNode) Acted(id *auth.Identity, action, stream, request string, err error) {
+	a.n.guard.audit.acted(id, action, stream, request, err)
 }
 
 // WireError implements admin.Node.

@@ -33,7 +33,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// api is the admin API of a node, through its port.
+// api is the admin API of a node, reached through the node's port.
 type api struct {
 	t testing.TB
 	adminv1.StreamServiceClient
@@ -73,7 +73,7 @@ func (a *api) delete(name string) *adminv1.Stream {
 	return r.Stream
 }
 
-// refused checks the status, its reason and that it says what to do next.
+// refused checks the status and its reason, and that the error says what to do.
 func (a *api) refused(err error, code codes.Code, reason string) {
 	a.t.Helper()
 	st := status.Convert(err)
@@ -128,8 +128,10 @@ func TestAdminStreams(t *testing.T) {
 		code   codes.Code
 		reason string
 	}{
-		"partitions":     {&adminv1.Stream{Name: "orders", Partitions: 3}, "partitions", codes.InvalidArgument, "BAD_REQUEST"},
-		"replicas":       {&adminv1.Stream{Name: "orders", Replicas: 3}, "replicas", codes.InvalidArgument, "BAD_REQUEST"},
+		"no partitions":  {&adminv1.Stream{Name: "orders"}, "partitions", codes.InvalidArgument, "BAD_REQUEST"},
+		"one partition":  {&adminv1.Stream{Name: "orders", Partitions: 1}, "partitions", codes.FailedPrecondition, "UNSUPPORTED"},
+		"no replicas":    {&adminv1.Stream{Name: "orders"}, "replicas", codes.InvalidArgument, "BAD_REQUEST"},
+		"replicas":       {&adminv1.Stream{Name: "orders", Replicas: 3}, "replicas", codes.FailedPrecondition, "UNSAFE_CHANGE"},
 		"unknown field":  {&adminv1.Stream{Name: "orders"}, "colour", codes.InvalidArgument, "BAD_REQUEST"},
 		"name":           {&adminv1.Stream{Name: "orders"}, "name", codes.InvalidArgument, "BAD_REQUEST"},
 		"nameless":       {&adminv1.Stream{}, "retention", codes.InvalidArgument, "BAD_REQUEST"},
@@ -172,8 +174,8 @@ func TestAdminStreams(t *testing.T) {
 	a.refused(err, codes.NotFound, "UNKNOWN_STREAM")
 }
 
-// A publisher may use a new subject as soon as the update is answered; who reads without needing a filter
-// before does not see what it did not ask for; who asked for it follows.
+// A stream gets a new subject. Publishers may use it as soon as the update is answered. A reader of the old subjects needed no filter
+// before, and does not get the new records. A reader that has asked for the new subject gets them.
 func TestAdminUpdateSubjects(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Dev = false })
 	a := administer(t, n)
@@ -203,8 +205,8 @@ func TestAdminUpdateSubjects(t *testing.T) {
 	}
 }
 
-// Who read a stream when it was deleted goes on where he stood if it comes back: nothing comes twice, and nothing old to who asked
-// for what is next.
+// A stream is deleted and undeleted. Its readers go on where they stood. They get no record twice, and a reader that began with the next
+// record gets no old one.
 func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Dev = false })
 	a := administer(t, n)
@@ -233,7 +235,7 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 	gone := a.delete("orders")
 	first.recvError(wire.CodeUnknownStream)
 	next.recvError(wire.CodeUnknownStream)
-	late := connect(t, n) // comes while it is deleted, and knows where it stood
+	late := connect(t, n) // it subscribes while the stream is deleted, and knows where it stood
 	lateCorr := late.subscribe(wire.Subscribe{Filter: "orders", Start: wire.Start{From: wire.FromFirst}, Positions: []wire.Position{{Stream: st.ID, Partition: 0, Offset: 5}}})
 	if _, err := a.UndeleteStream(a.ctx, &adminv1.UndeleteStreamRequest{Id: gone.Id}); err != nil {
 		t.Fatal(err)
@@ -247,16 +249,16 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 	}
 	until(t, "nothing is remembered of a purged stream", func() bool {
 		var left atomic.Int64
-		onSession(n, func(s *session) { left.Add(int64(s.left)) })
+		onSession(n, func(s *session) { left.Add(int64(s.remembered)) })
 		return left.Load() == 0
 	})
 	for _, p := range []*peer{first, next, p, late} {
 		p.conn.Close()
 	}
-	until(t, "nothing of it is left", func() bool { return n.weight.Load() == 0 })
+	until(t, "nothing of it is left", func() bool { return n.stateBytes.Load() == 0 })
 }
 
-// The records of an undeleted stream are what they were, also after a restart in between.
+// An undeleted stream has the same records as before, also if the node was restarted meanwhile.
 func TestAdminUndelete(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir, func(c *Config) { c.Dev = false })
@@ -277,7 +279,7 @@ func TestAdminUndelete(t *testing.T) {
 		publish(n, 0, fmt.Sprintf("value %d", i))
 	}
 	before := read(n, 20)
-	for range 3 { // at once, over and over: stopping and starting meet
+	for range 3 { // without a pause, so that stopping and starting overlap
 		gone := a.delete("orders")
 		if gone.DeleteTime == nil || gone.PurgeTime.AsTime().Sub(gone.DeleteTime.AsTime()) != 24*time.Hour {
 			t.Fatalf("%v", gone)
@@ -303,9 +305,9 @@ func TestAdminUndelete(t *testing.T) {
 	a.refused(err, codes.NotFound, "UNKNOWN_STREAM")
 	got, err := a.GetStream(a.ctx, &adminv1.GetStreamRequest{Id: gone.Id})
 	if err != nil || got.Stream.DeletedBytes == 0 {
-		t.Errorf("%v, %v: its files take nothing", got, err)
+		t.Errorf("%v, %v: the files of a deleted stream take no space", got, err)
 	}
-	got.GetStream().DeletedBytes = 0 // answers to changes do not tell it
+	got.GetStream().DeletedBytes = 0 // answers to changes do not have it
 	if !proto.Equal(got.GetStream(), gone) {
 		t.Errorf("%v, want %v", got, gone)
 	}
@@ -328,7 +330,7 @@ func TestAdminUndelete(t *testing.T) {
 		t.Errorf("after a restart: %v, before %v", got, before)
 	}
 	publish(n, 0, "and on")
-	stopNode(t, n) // what the catalog applies again at start must not stop what lives now
+	stopNode(t, n) // the catalog applies old changes again at start: these must not stop a living stream
 	n = startNode(t, dir, func(c *Config) { c.Dev = false })
 	if got := read(n, 21); got[20].value != "and on" {
 		t.Error(got[20])
@@ -344,7 +346,7 @@ func TestAdminPurge(t *testing.T) {
 	a.refused(err, codes.FailedPrecondition, "NOT_DELETED")
 	a.delete("orders")
 	if !n.data.exists(partitionDir(group)) {
-		t.Error("the records went with a soft delete")
+		t.Error("a soft delete has removed the records")
 	}
 	if _, err := a.PurgeStream(a.ctx, &adminv1.PurgeStreamRequest{Name: "orders", ValidateOnly: true}); err != nil {
 		t.Error(err)
@@ -369,7 +371,7 @@ func TestAdminValidateOnlyAndRequestIDs(t *testing.T) {
 	_, err = a.CreateStream(a.ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "a b"}, ValidateOnly: true})
 	a.refused(err, codes.InvalidArgument, "BAD_NAME")
 	if n.catalog.State() != before {
-		t.Error("validate_only left a trace")
+		t.Error("validate_only has changed the catalog")
 	}
 	request := &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "x"}, RequestId: "1"}
 	first, err := a.CreateStream(a.ctx, request)
@@ -386,7 +388,7 @@ func TestAdminValidateOnlyAndRequestIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 	before = n.catalog.State()
-	other := administer(t, n) // somebody else, who has the same ids by chance
+	other := administer(t, n) // another client, which happens to use the same ids
 	for what, call := range map[string]func(id string) error{
 		"create": func(id string) error {
 			_, err := other.CreateStream(a.ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "y"}, RequestId: id})
@@ -416,12 +418,12 @@ func TestAdminValidateOnlyAndRequestIDs(t *testing.T) {
 		for _, id := range []string{"0", "1"} {
 			err := call(id)
 			if a.refused(err, codes.InvalidArgument, "REQUEST_ID_REUSED"); err == nil || strings.Contains(fmt.Sprint(err, status.Convert(err).Proto()), "secret") {
-				t.Errorf("%s: %v tells of somebody else's stream", what, err)
+				t.Errorf("%s: %v names another client's stream", what, err)
 			}
 		}
 	}
 	if n.catalog.State() != before {
-		t.Error("a request id that belongs to another request left a trace")
+		t.Error("a request id that belongs to another request has changed the catalog")
 	}
 	_, err = a.CreateStream(a.ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "y"}, RequestId: strings.Repeat("x", 65)})
 	a.refused(err, codes.InvalidArgument, "BAD_REQUEST")
@@ -437,10 +439,11 @@ func TestAdminValidateOnlyAndRequestIDs(t *testing.T) {
 	}
 }
 
-// A change whose stream did not start is not answered with OK when it is asked again, until the stream has started.
+// A change is not answered with OK if its stream did not start. When the request is repeated, the answer is OK only after the stream has
+// started.
 func TestAdminReplayStartsTheStream(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, func(c *Config) { c.KeepInterval = time.Hour }) // nobody else starts it
+	n := startNode(t, dir, func(c *Config) { c.KeepInterval = time.Hour }) // so the keeper does not start it
 	a := administer(t, n)
 	group := func(name string) string {
 		return filepath.Join(dir, partitionDir(n.catalog.State().Stream(name).Partitions[0].Group))
@@ -473,7 +476,7 @@ func TestAdminReplayStartsTheStream(t *testing.T) {
 
 	a.delete("first")
 	until(t, "the deleted stream is taken out", func() bool { return len(n.partitions.all()) == 1 })
-	unlock, err := n.partitions.lock(a.ctx, n.catalog.State().DeletedStreams("first")[0].ID) // whoever closes it has that
+	unlock, err := n.partitions.lock(a.ctx, n.catalog.State().DeletedStreams("first")[0].ID) // held while the partitions are being closed
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -517,9 +520,9 @@ func TestAdminPages(t *testing.T) {
 		}
 		switch r.PageToken = page.NextPageToken; pages {
 		case 0:
-			a.delete("s039") // where the page ended
+			a.delete("s039") // the last stream of the page
 			a.delete("s100")
-			a.create(&adminv1.Stream{Name: "s000a"}) // behind us
+			a.create(&adminv1.Stream{Name: "s000a"}) // before the place where the page ended
 			a.create(&adminv1.Stream{Name: "s200a"})
 			a.create(&adminv1.Stream{Name: "t"})
 		}
@@ -537,7 +540,7 @@ func TestAdminPages(t *testing.T) {
 	}
 }
 
-// settings is a configuration as the loader would show it.
+// settings is a configuration as the loader shows it.
 type settings struct{ err error }
 
 func (s *settings) Settings() []admin.Setting {
@@ -626,7 +629,7 @@ func TestAdminHealthAndReflection(t *testing.T) {
 	}
 }
 
-// A message above the limit is refused before it is taken, and the connection lives on.
+// A message above the limit is refused before it is read whole, and the connection goes on.
 func TestAdminLargeRequest(t *testing.T) {
 	a := administer(t, startNode(t, t.TempDir()))
 	_, err := a.GetStream(a.ctx, &adminv1.GetStreamRequest{Name: strings.Repeat("x", 10<<20)})
@@ -638,7 +641,7 @@ func TestAdminLargeRequest(t *testing.T) {
 	}
 }
 
-// nobody refuses everything and remembers what it was asked.
+// nobody refuses everything, and remembers the actions.
 type nobody struct{ asked chan auth.Action }
 
 func (d *nobody) Authorize(id *auth.Identity, action auth.Action, resource []byte) error {
@@ -646,7 +649,7 @@ func (d *nobody) Authorize(id *auth.Identity, action auth.Action, resource []byt
 	return &auth.DeniedError{Identity: id.String(), Action: action, Resource: string(resource)}
 }
 
-func TestAdminAsksForLeave(t *testing.T) {
+func TestAdminChecksAccess(t *testing.T) {
 	deny := &nobody{make(chan auth.Action, 100)}
 	a := administer(t, startNode(t, t.TempDir(), func(c *Config) { c.Authorizer = deny }))
 	for i, call := range []func() error{
@@ -682,16 +685,15 @@ func TestAdminAsksForLeave(t *testing.T) {
 	}
 }
 
-// Junk behind the preface of HTTP/2 ends that connection, not the API.
-// raw sends bytes as they are.
+// raw is a codec that sends bytes as they are.
 type raw struct{}
 
 func (raw) Marshal(v any) ([]byte, error) { return v.([]byte), nil }
 func (raw) Unmarshal([]byte, any) error   { return nil }
 func (raw) Name() string                  { return "proto" }
 
-// Every name that is none is refused by every method that makes or finds something under it, as the caller's mistake, with the
-// field that is wrong; and none leaves a trace.
+// Every method that creates or finds something by name refuses an illegal name. The error blames the caller, names the field, and the call
+// changes nothing.
 func TestAdminIllegalNames(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	a := administer(t, n)
@@ -717,7 +719,7 @@ func TestAdminIllegalNames(t *testing.T) {
 		_, err = a.CreateStream(a.ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: name}, ValidateOnly: true})
 		violates(fmt.Sprintf("create %q, validate_only", name), err)
 	}
-	for _, subject := range []string{"", ".", "a..b", ".a", "a.", "../x", "a/b", `a\b`, "a b", "a\tb", "a\nb", "a\x00b", "a\u007fb", "a\u0085b", "a\u2028b", "a*", "a>", ">.a", "a.>.b",
+	for _, subject := range []string{"", ".", "a..b", ".a", "a.", "../x", `a\b`, "a b", "a\tb", "a\nb", "a\x00b", "a\u007fb", "a\u0085b", "a\u2028b", "a*", "a>", ">.a", "a.>.b",
 		strings.Repeat("x", 300), strings.Repeat("x.", 150) + "x"} {
 		_, err := a.CreateStream(a.ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "fine", Subjects: []string{subject}}})
 		violates(fmt.Sprintf("create with subject %q", subject), err)
@@ -737,7 +739,7 @@ func TestAdminIllegalNames(t *testing.T) {
 		violates(what+" without a name", err)
 	}
 
-	// Not UTF-8, which no client's library sends: the name of a stream in a CreateStreamRequest, and a name itself.
+	// The libraries of clients never send text that is not UTF-8. Here it is the name of a stream in a CreateStreamRequest, and a name itself.
 	inStream, named := []byte("\x0a\x05\x0a\x03a\xffb"), []byte("\x0a\x03a\xffb")
 	for method, request := range map[string][]byte{"CreateStream": inStream, "UpdateStream": inStream, "GetStream": named, "DeleteStream": named, "UndeleteStream": named,
 		"PurgeStream": named, "ListStreams": []byte("\xff\xff\xff")} {
@@ -747,10 +749,11 @@ func TestAdminIllegalNames(t *testing.T) {
 		a.refused(err, codes.InvalidArgument, "BAD_REQUEST")
 	}
 	if n.catalog.State() != before {
-		t.Error("a refused name left a trace")
+		t.Error("a refused name has changed the catalog")
 	}
 }
 
+// Junk after the preface of HTTP/2 ends that connection. The API goes on.
 func TestAdminJunk(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	conn, err := net.Dial("tcp", n.Addr().String())

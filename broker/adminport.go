@@ -10,22 +10,22 @@ import (
 	"go.uber.org/zap"
 )
 
-// adminPort is an address of its own for HTTP and gRPC. Its connections come to the same servers as
-// those of the client port do without one.
+// adminPort listens on a separate address for HTTP and gRPC. Its connections go to the same servers that take those of the client port in a
+// node without an admin port. The client port then still serves gRPC, but only LogService.
 type adminPort struct {
 	node     *Node
 	listener *net.TCPListener
 	mu       sync.Mutex // guards sniffing and closed
 	sniffing map[net.Conn]struct{}
-	closed   bool // what is accepted yet is closed
+	closed   bool // connections that are still accepted are closed
 	done     sync.WaitGroup
 }
 
-// adminConnections is how many connections there may be here beside as many as the node takes of clients: it can be looked after, and
-// probes are answered, when those are all there.
+// adminConnections is how many connections the admin port takes beyond MaxConnections. So an operator can still reach the node, and it
+// answers probes, when clients use all other connections.
 const adminConnections = 64
 
-// listenAdmin binds Config.AdminAddress, if there is one, before any session looks whether there is.
+// listenAdmin binds Config.AdminAddress, if there is one. It must run before any session checks for an admin port.
 func (n *Node) listenAdmin() error {
 	address := n.config().AdminAddress
 	if address == "" {
@@ -54,7 +54,7 @@ func (a *adminPort) run() {
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
-		case err != nil: // out of files, say: who waits in the kernel's queue waits on
+		case err != nil: // for example, out of files: new connections wait in the kernel's queue
 			n.log.Warn("a connection to the admin address cannot be accepted", zap.Error(err))
 			n.accepting.pause()
 			continue
@@ -69,7 +69,7 @@ func (a *adminPort) run() {
 	}
 }
 
-// take has the connection sniffed, unless close was called: nobody would end it.
+// take starts sniffing the connection. After close was called it closes the connection, as nobody else would.
 func (a *adminPort) take(c net.Conn) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,46 +79,45 @@ func (a *adminPort) take(c net.Conn) {
 		return
 	}
 	a.sniffing[c] = struct{}{}
-	a.done.Go(func() { a.sniff(c) })
+	a.done.Go(func() { a.sniff(c.(*net.TCPConn)) })
 }
 
-// sniff waits for the first bytes, and hands over what speaks HTTP.
-func (a *adminPort) sniff(c net.Conn) {
+// sniff waits for the first bytes; in a node with certificates, after the TLS handshake. It hands over a connection that speaks HTTP, and
+// closes any other.
+func (a *adminPort) sniff(c *net.TCPConn) {
 	n := a.node
-	var h *handoff
-	var b [len(http2Preface)]byte // enough for any decision
-	have := 0
-	_ = c.SetReadDeadline(time.Now().Add(n.config().HandshakeTimeout))
-	for said := protoUndecided; said == protoUndecided; {
-		m, err := c.Read(b[have:])
-		have += m
-		said = sniff(b[:have])
-		switch {
-		case said == protoHTTP1:
-			h = n.http1
-		case said == protoHTTP2:
-			h = n.http2
-		case err != nil:
-			said = protoForeign
+	defer n.connections.Add(-1) // a connection that goes on is counted again
+	_ = c.SetDeadline(time.Now().Add(n.config().HandshakeTimeout))
+	conn, id := net.Conn(c), anonymous(c.RemoteAddr())
+	said, first, err := protoForeign, []byte(nil), error(nil)
+	if n.certs != nil {
+		var s *tlsStream
+		if s, err = n.shakeHands(c); err == nil {
+			conn, id = s, s.identity
 		}
+	}
+	if err == nil {
+		said, first, _ = readOpening(conn)
 	}
 	a.mu.Lock()
 	delete(a.sniffing, c)
 	a.mu.Unlock()
-	_ = c.SetReadDeadline(time.Time{})
-	if h != nil {
-		h.open.Add(1)
-		d := &detached{Conn: c, first: b[:have], remote: c.RemoteAddr(), count: &n.connections, speaks: &h.open}
-		if !h.offer(d) {
+	_ = c.SetDeadline(time.Time{})
+	switch h := map[protocol]*handoff{protoHTTP1: n.http1, protoHTTP2: n.http2}[said]; {
+	case h != nil:
+		d := n.newDetached(conn, first, c.RemoteAddr(), id, &h.open)
+		if d.adminAt = ""; !h.offer(d) {
 			_ = d.Close()
 		}
 		return
+	case len(first) > 0 && first[0] == 0x16 && n.certs == nil:
+		_, _ = c.Write(noTLS())
+		linger(c)
 	}
-	n.connections.Add(-1)
 	_ = c.Close()
 }
 
-// close ends what listenAdmin began, before the servers end.
+// close ends what listenAdmin began. It runs before the servers end.
 func (a *adminPort) close() {
 	_ = a.listener.Close()
 	a.mu.Lock()
@@ -130,17 +129,19 @@ func (a *adminPort) close() {
 	a.done.Wait()
 }
 
-// adminHeader tells, in a 421, where HTTP and gRPC are served.
+// adminHeader is a header of the 421 answer. It says where HTTP and gRPC are served.
 const adminHeader = "Tidewire-Admin"
 
-// elsewhere answers who looks for HTTP on the client port of a node that has an admin address.
-func (s *session) elsewhere(p protocol) {
-	s.log.Info("HTTP on the client port of a node that has an admin address for it")
-	if p == protoHTTP1 {
-		body := fmt.Sprintf("HTTP is served at %s, not here.\n", s.node.AdminAddr())
-		s.write(fmt.Appendf(nil, "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain; charset=utf-8\r\n%s: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
-			adminHeader, s.node.AdminAddr(), len(body), body))
-	}
-	s.closing = true
-	s.touch()
+// redirectHTTP answers a client that speaks HTTP/1 on the client port, although the node has an admin port for it.
+func (s *session) redirectHTTP() {
+	s.log.Info("a client speaks HTTP on the client port, but this node has an admin address for that")
+	s.write(s.node.misdirected())
+	s.closeAfterOutput()
+}
+
+// misdirected is the answer to an HTTP/1 request on the client port.
+func (n *Node) misdirected() []byte {
+	body := fmt.Sprintf("HTTP is served at %s, not here.\n", n.AdminAddr())
+	return fmt.Appendf(nil, "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain; charset=utf-8\r\n%s: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
+		adminHeader, n.AdminAddr(), len(body), body)
 }

@@ -9,11 +9,15 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// Clients, however many, do not keep those from the admin address who look after the node.
+// Clients, however many, do not keep an operator from the admin address.
 func TestAdminBesideAllClients(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.AdminAddress, c.MaxConnections = "127.0.0.1:0", 1 })
 	connect(t, n)
@@ -27,8 +31,7 @@ func TestAdminBesideAllClients(t *testing.T) {
 	}
 }
 
-// With an admin address, HTTP and gRPC are served there and nowhere else, and clients are served
-// where they were.
+// With an admin address, HTTP and the admin API are served only there. Clients still use the client port, also over gRPC.
 func TestAdminAddress(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.AdminAddress = "127.0.0.1:0" })
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -48,14 +51,18 @@ func TestAdminAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer cc.Close()
-		if _, err = healthpb.NewHealthClient(cc).Check(ctx, &healthpb.HealthCheckRequest{}); (err == nil) != (want == http.StatusOK) {
+		_, err = healthpb.NewHealthClient(cc).Check(ctx, &healthpb.HealthCheckRequest{})
+		if here := want == http.StatusOK; (err == nil) != here || !here && (status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), n.AdminAddr().String())) {
 			t.Errorf("health at %s: %v", at, err)
+		}
+		if _, err := logv1.NewLogServiceClient(cc).Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "orders"}}); err != nil {
+			t.Errorf("a record at %s: %v", at, err)
 		}
 	}
 	connect(t, n)
 
-	// Who says nothing, or something else, is let go and not counted.
-	for _, said := range []string{"", "\x16\x03\x01\x00\x00", "\xd7TWP"} {
+	// A connection on which nothing comes, or another protocol, is closed and not counted.
+	for _, said := range []string{"", "SSH-2.0-x\r\n", "\xd7TWP"} {
 		c, err := net.Dial("tcp", n.AdminAddr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -67,7 +74,7 @@ func TestAdminAddress(t *testing.T) {
 			c.(*net.TCPConn).CloseWrite()
 		}
 		if b, _ := io.ReadAll(c); len(b) != 0 {
-			t.Errorf("%q is answered %q", said, b)
+			t.Errorf("the answer to %q is %q", said, b)
 		}
 		c.Close()
 	}
@@ -75,7 +82,7 @@ func TestAdminAddress(t *testing.T) {
 
 func TestAdminAddressIsChecked(t *testing.T) {
 	if _, err := Start(t.Context(), Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", AdminAddress: "0.0.0.0:0"}); err == nil || !strings.Contains(err.Error(), "insecure") {
-		t.Errorf("an admin address others can reach: %v", err)
+		t.Errorf("an admin address that others can reach: %v", err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -87,7 +94,7 @@ func TestAdminAddressIsChecked(t *testing.T) {
 	}
 }
 
-// A connection that was accepted while the port closed is closed, not waited for.
+// A connection that is accepted while the port closes is closed, and the port does not wait for it.
 func TestAdminAddressCloses(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.AdminAddress = "127.0.0.1:0" })
 	n.adminPort.close()

@@ -2,33 +2,37 @@ package broker
 
 import (
 	"context"
+	"slices"
+	"sync"
+
+	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/cluster"
 )
 
-// update has the partition serve its stream as it is now, unless a later change came first.
-func (p *partition) update(st *cluster.Stream) {
+// update has the partition serve st, unless the partition already serves a later change of the stream. It returns what the partition served
+// before.
+func (p *partition) update(st *cluster.Stream) *cluster.Stream {
 	for {
 		old := p.meta.Load()
 		if old.Revision >= st.Revision || p.meta.CompareAndSwap(old, st) {
-			return
+			return old
 		}
 	}
 }
 
-// announce has subscriptions that begin from now on reckon with the stream as it is about to be.
+// announce tells subscriptions that begin from now on what the stream is about to become.
 func (p *partition) announce(st *cluster.Stream) {
 	for {
-		old := p.coming.Load()
-		if old != nil && old.Revision >= st.Revision || p.coming.CompareAndSwap(old, st) {
+		old := p.upcoming.Load()
+		if old != nil && old.Revision >= st.Revision || p.upcoming.CompareAndSwap(old, st) {
 			return
 		}
 	}
 }
 
-// streamUpdated takes over a stream that was changed: first those who read without a filter get one
-// if they may not see what it captures from now on, then publishers may use it, then subscriptions
-// that meet it for the first time follow.
+// streamUpdated takes over a change of a stream, in three steps. First, cursors that read without a filter get one if they may not see the
+// new subjects. Then publishers may use the change. Then subscriptions that match the stream for the first time follow it.
 func (n *Node) streamUpdated(st *cluster.Stream) {
 	var parts []*partition
 	all := n.partitions.all()
@@ -41,22 +45,32 @@ func (n *Node) streamUpdated(st *cluster.Stream) {
 		return
 	}
 	for _, p := range parts {
-		p.announce(st) // before narrow: a subscription that begins behind that has its filter
+		p.announce(st) // before narrow, so that a subscription that begins after narrow has its filter
 	}
-	n.everyLoop(func(l *loop) { l.narrow(parts, st) })
-	for _, p := range parts {
-		p.update(st)
+	n.eachLoopWait(func(l *loop) { l.narrow(parts, st) })
+	had := len(st.Partitions)
+	for i, p := range parts {
+		if old := p.update(st); i == 0 { // so that only one of several calls sees that there are more now
+			had = len(old.Partitions)
+		}
+		if p.latest != nil {
+			p.latest.Keep(func() int { return int(p.stream().KeepLatest) })
+		}
 	}
-	n.everyLoop(func(l *loop) { l.follow(parts) })
+	n.eachLoopWait(func(l *loop) { l.follow(parts) })
+	n.tellNATS()
+	if had < len(st.Partitions) {
+		n.requests.Go(func() { n.grown(st, had) })
+	}
 }
 
-// everyLoop has each loop call f, and waits until all have.
-func (n *Node) everyLoop(f func(*loop)) {
+// eachLoopWait has each loop call f, and waits until all have.
+func (n *Node) eachLoopWait(f func(*loop)) {
 	done := make(chan struct{}, len(n.loops))
 	asked := 0
 	for _, l := range n.loops {
 		l.mu.Lock()
-		bound := l.events != nil // else it has no session, and forgets what is posted
+		bound := l.events != nil // otherwise the loop has no session, and forgets what is posted
 		l.mu.Unlock()
 		if bound {
 			asked++
@@ -72,8 +86,7 @@ func (n *Node) everyLoop(f func(*loop)) {
 	}
 }
 
-// narrow gives subscriptions that saw everything of the partitions a filter, where the stream, as it
-// is about to be, captures subjects that theirs do not match.
+// narrow gives a filter to cursors that have none, if the stream is about to capture subjects that their subscription does not match.
 func (l *loop) narrow(parts []*partition, st *cluster.Stream) {
 	for s := range l.sessions {
 		s.contained(func(s *session) { s.narrow(parts, st) })
@@ -81,9 +94,10 @@ func (l *loop) narrow(parts []*partition, st *cluster.Stream) {
 }
 
 func (s *session) narrow(parts []*partition, st *cluster.Stream) {
+	s.recheckFetches(parts, st)
 	for sub := range s.subscriptions {
 		if len(sub.cursors) == 0 || covers(st, sub.pattern) || !overlaps(parts[0].stream(), sub.pattern) {
-			continue // it reads none of them, or may see everything
+			continue // it reads none of the partitions, or may see all their records
 		}
 		for _, p := range parts {
 			key := partKey{st.ID, p.number}
@@ -91,8 +105,8 @@ func (s *session) narrow(parts []*partition, st *cluster.Stream) {
 			if c == nil || c.filter != "" {
 				continue
 			}
-			// A read under way may look at the cursor: another one goes on where it stands.
-			place := c.place()
+			// A reader goroutine may be using the cursor, so another cursor goes on from the same place.
+			place := c.resumeStart()
 			sub.detach(key, c)
 			sub.attach(key, p, sub.pattern, place)
 		}
@@ -100,17 +114,57 @@ func (s *session) narrow(parts []*partition, st *cluster.Stream) {
 	}
 }
 
-// updateStream changes a stream and returns when this node serves it so.
+// updateStream changes a stream. It returns when this node, and the others that answer, serve the change.
 func (n *Node) updateStream(ctx context.Context, name string, update cluster.StreamUpdate, options ...cluster.Option) (*cluster.Stream, error) {
+	known, err := n.roomToGrow(name, &update)
+	if err != nil {
+		return nil, err
+	}
+	had := 0 // partitions
+	if old := n.catalog.State().Stream(name); old != nil {
+		had = len(old.Partitions)
+	}
 	st, err := n.catalog.UpdateStream(ctx, name, update, options...)
+	known()
 	if err != nil {
 		return st, err
 	}
-	n.streamUpdated(st) // beside the catalog's own: whoever comes first, it is done when this returns
+	if update.Partitions != nil {
+		if err := n.startStream(n.ctx, st); err != nil { // not under ctx: the client may go, but the partitions are there for all
+			return st, err
+		}
+	}
+	n.streamUpdated(st) // the catalog calls it too; whichever call comes first, the change is served when this one returns
+	n.updateElsewhere(ctx, st)
+	if update.Partitions != nil {
+		n.awaitLeaders(ctx, st, had)
+	}
 	return st, nil
 }
 
-// undeleteStream makes a deleted stream live again and returns when its partitions take publishes.
+// updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them
+// would refuse records with new subjects. It does not wait for a node that cannot be reached.
+func (n *Node) updateElsewhere(ctx context.Context, st *cluster.Stream) {
+	if n.peers == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTime)
+	defer cancel()
+	var asked sync.WaitGroup
+	for id, m := range n.catalog.State().Nodes {
+		if id == n.identity.Node || !slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return slices.Contains(p.Nodes, id) }) {
+			continue
+		}
+		asked.Go(func() {
+			if err := n.peers.ask(ctx, m.Server(), askUpdate, st.ID, nil); err != nil {
+				n.log.Debug("another node may take over an update later", zap.Uint64("node", id), zap.Error(err))
+			}
+		})
+	}
+	asked.Wait()
+}
+
+// undeleteStream makes a deleted stream live again in the catalog, if the node has room for it. revive starts its partitions.
 func (n *Node) undeleteStream(ctx context.Context, id uint64, options ...cluster.Option) (*cluster.Stream, error) {
 	if st := n.catalog.State().Streams[id]; st != nil {
 		known, err := n.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions))})
@@ -122,9 +176,9 @@ func (n *Node) undeleteStream(ctx context.Context, id uint64, options ...cluster
 	return n.catalog.UndeleteStream(ctx, id, options...)
 }
 
-// revive starts an undeleted stream. What was stopping of it has stopped before: its log is free.
-func (n *Node) revive(st *cluster.Stream) error {
+// revive starts the partitions of an undeleted stream. First it closes those that the deletion has left open, so that their logs are free.
+func (n *Node) revive(ctx context.Context, st *cluster.Stream) error {
 	defer n.partitions.starting(st.ID)()
-	n.stopStream(st, false) // only what its deletion marked
-	return n.startStream(n.ctx, st)
+	n.stopStream(st, false) // closes only the partitions that the deletion has marked
+	return n.startStream(ctx, st)
 }

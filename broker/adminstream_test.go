@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// grown is the stream of the only partition there is, and as it is with another subject.
+// grown returns the only partition, its stream, and the stream as it would be with another subject.
 func grown(t *testing.T, n *Node) (key partKey, p *partition, st *cluster.Stream) {
 	t.Helper()
 	for key, p = range n.partitions.all() {
@@ -21,9 +21,9 @@ func grown(t *testing.T, n *Node) (key partKey, p *partition, st *cluster.Stream
 	return key, nil, nil
 }
 
-// onSession has the only session's loop call f.
+// onSession has the loop of the only session call f.
 func onSession(n *Node, f func(*session)) {
-	n.everyLoop(func(l *loop) {
+	n.eachLoopWait(func(l *loop) {
 		for s := range l.sessions {
 			f(s)
 		}
@@ -31,8 +31,8 @@ func onSession(n *Node, f func(*session)) {
 	})
 }
 
-// A subscription that is still looking for the time it begins at does not begin elsewhere when its stream is updated, and goes on
-// though the look that is of no use any more has all its credit.
+// A subscription may still be looking for the time at which it begins when its stream is updated. It then does not begin elsewhere. It goes
+// on, although the search, which is useless after the update, holds all its credit.
 func TestNarrowKeepsTheStart(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -45,7 +45,7 @@ func TestNarrowKeepsTheStart(t *testing.T) {
 			t.Error(err)
 		}
 		if c := s.conversations[corr].(*subscription).cursors[key]; c.located || c.filter != "" {
-			t.Error("it is located, or has a filter: this tests nothing")
+			t.Error("the start is resolved, or there is a filter: this tests nothing")
 		}
 		s.narrow([]*partition{part}, st) // before the reader's answer, which comes to this loop
 	})
@@ -59,10 +59,10 @@ func TestNarrowKeepsTheStart(t *testing.T) {
 		return located
 	})
 	p.recv(wire.OpOK)
-	alive(t, p) // with no RECORDS before
+	alive(t, p) // no RECORDS came before this
 }
 
-// A subscription that begins between the filters and the new subjects of an update has a filter too.
+// A subscription that begins after cursors got their filters, and before the stream has its new subjects, has a filter too.
 func TestSubscriptionInTheMiddleOfAnUpdate(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -75,7 +75,7 @@ func TestSubscriptionInTheMiddleOfAnUpdate(t *testing.T) {
 			t.Error(err)
 		}
 		if s.conversations[corr].(*subscription).cursors[key].filter == "" {
-			t.Error("it would see bills, and asked for orders.>")
+			t.Error("the subscription would see bills, and asked for orders.>")
 		}
 	})
 }

@@ -7,9 +7,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// BenchmarkPublish measures a node and a bare connection in one process: PUBLISH frames of
-// 128-byte records through TCP to the disk (fdatasync before every ack, one voter) and the ACK
-// back. An operation is one batch.
+// BenchmarkPublish measures a node and a bare connection in one process. PUBLISH frames with records of 128 bytes go through TCP to the
+// disk (fdatasync before every ACK, one voter), and the ACK comes back. One operation is one batch.
 func BenchmarkPublish(b *testing.B) {
 	for _, shape := range []struct{ records, window int }{{1, 1}, {1, 64}, {500, 1}, {500, 40}} {
 		b.Run(fmt.Sprintf("size=128B/batch=%d/window=%d", shape.records, shape.window), func(b *testing.B) {

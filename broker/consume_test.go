@@ -45,7 +45,7 @@ func TestFetch(t *testing.T) {
 	if len(got) != 10 || h.Next != 10 || h.HighWatermark != 10 || got[9].value != "y4" {
 		t.Errorf("%+v %+v", h, got)
 	}
-	// An offset inside a batch: the batch comes whole.
+	// An offset within a batch: the whole batch comes.
 	if _, got = p.fetch(wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: 7}, MaxBytes: 1}); len(got) == 0 || got[0].offset > 7 || got[len(got)-1].offset < 7 {
 		t.Errorf("%+v", got)
 	}
@@ -71,7 +71,7 @@ func TestFetchWaits(t *testing.T) {
 	st := p.streamOf("a")
 	corr := q.next()
 	q.send((&wire.Fetch{Stream: st.ID, MaxBytes: 1000, MaxWait: 30 * time.Second}).AppendTo(nil, corr))
-	q.send(wire.Ping{}.AppendTo(nil, wire.OpPing, 1000)) // behind the fetch, answered before it
+	q.send(wire.Ping{}.AppendTo(nil, wire.OpPing, 1000)) // sent after the fetch, and answered before it
 	q.recv(wire.OpPong)
 	p.fill(st, 0, values("a", 1, "hello"))
 	if _, got := records(t, q.recv(wire.OpRecords)); len(got) != 1 {
@@ -143,7 +143,7 @@ func TestSubscribeNewStreams(t *testing.T) {
 	}
 }
 
-// Damage is told by the offsets that are lost, of which the last is not the one after, and by where reading goes on.
+// An error about damage names the offsets that are lost, so the last one is not the offset after them. Its value is where reading goes on.
 func TestDamageIsToldExactly(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -157,7 +157,7 @@ func TestDamageIsToldExactly(t *testing.T) {
 	}
 }
 
-// A subscription from NEXT sees what is published behind its OK, whatever else goes on.
+// A subscription from NEXT gets what is published after its OK, whatever else happens.
 func TestFromNextIsTheMomentOfOK(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1 })
 	p, q := connect(t, n), connect(t, n)
@@ -173,7 +173,7 @@ func TestFromNextIsTheMomentOfOK(t *testing.T) {
 	}
 }
 
-// A FETCH that is still looking for its place when the node stops waits for nothing there.
+// The node stops while a FETCH is still looking for its position. The FETCH then does not wait for records.
 func TestFetchOfATimeBesideGoaway(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -196,7 +196,7 @@ func TestFetchOfATimeBesideGoaway(t *testing.T) {
 	}
 }
 
-// Who is caught up holds no file: retention gives the space back.
+// A cursor that has read everything holds no file, so that retention can free the space.
 func TestWaitingReadersHoldNoSegment(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1; c.SegmentBytes = 1 << 20 })
 	p, q := connect(t, n), connect(t, n)
@@ -257,14 +257,14 @@ func TestSubscribeResumesAtPositions(t *testing.T) {
 	}
 	p.send(wire.AppendEmpty(nil, wire.OpUnsub, sub))
 	p.recv(wire.OpOK)
-	gone := wire.Position{Stream: st.ID + 1, Offset: 4} // of a stream that was deleted, say
+	gone := wire.Position{Stream: st.ID + 1, Offset: 4} // for example, of a stream that was deleted
 	for _, positions := range [][]wire.Position{nil, {{Stream: st.ID, Offset: 4}, gone}} {
 		p.send((&wire.Subscribe{Filter: "s", Credit: 1, Start: wire.Start{From: wire.FromOffset, Value: 3}, Positions: positions}).AppendTo(nil, p.next()))
 		p.recvError(wire.CodeUnsupported)
 	}
 }
 
-// Of positions that the filter does not meet, however many, a bounded number is remembered.
+// Of the positions that the filter does not meet, the node remembers a bounded number, however many come.
 func TestPositionsAreBounded(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -280,13 +280,13 @@ func TestPositionsAreBounded(t *testing.T) {
 		t.Errorf("%+v", h)
 	}
 	onSession(n, func(s *session) {
-		if s.left != mostLeft {
-			t.Errorf("%d positions are remembered", s.left)
+		if s.remembered != maxRemembered {
+			t.Errorf("%d positions are remembered", s.remembered)
 		}
 	})
 }
 
-// Many cursors that wait for the same partition end in any order, and those that are left are woken.
+// Many cursors that wait for the same partition end in any order. The remaining ones are woken.
 func TestManyWaitForOne(t *testing.T) {
 	const count = 100
 	n := startNode(t, t.TempDir())
@@ -306,9 +306,9 @@ func TestManyWaitForOne(t *testing.T) {
 	}
 	part := n.partitions.all()[partKey{st.ID, 0}]
 	waiting := 0
-	n.everyLoop(func(l *loop) { waiting += len(part.watches[l.index].cursors) })
+	n.eachLoopWait(func(l *loop) { waiting += len(part.watches[l.index].cursors) })
 	if waiting != len(subs) {
-		t.Errorf("%d wait, of %d that are left", waiting, len(subs))
+		t.Errorf("%d wait, %d subscriptions are left", waiting, len(subs))
 	}
 	q := connect(t, n)
 	q.fill(st, 0, values("s", 1, "%d"))
@@ -381,7 +381,7 @@ func TestStreams(t *testing.T) {
 	}
 }
 
-// Cutting tiny records out of large batches makes them larger: no frame may exceed what the client takes.
+// Cutting tiny records out of large batches makes the batches larger. No frame may exceed what the client takes.
 func TestCutBatchesKeepTheFrameLimit(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -415,7 +415,7 @@ func TestCutBatchesKeepTheFrameLimit(t *testing.T) {
 		_, records := records(t, f)
 		for _, r := range records {
 			if next%each == each/2 {
-				next++ // the one cut out
+				next++ // the record that was cut out
 			}
 			if r.offset != next || r.subject != "s.a" {
 				t.Fatalf("%+v, want offset %d", r, next)
@@ -427,8 +427,8 @@ func TestCutBatchesKeepTheFrameLimit(t *testing.T) {
 	}
 }
 
-// What cutting leaves of compressed batches is many times what is stored of them: batches that are taken whole behind them
-// must wait for the next frame as well.
+// Cut batches are sent without compression, so they can be many times as large as they are stored. Whole batches that come after them must
+// also wait for the next frame.
 func TestWholeBatchesBehindCutOnesKeepTheFrameLimit(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -461,7 +461,7 @@ func TestWholeBatchesBehindCutOnesKeepTheFrameLimit(t *testing.T) {
 		_, records := records(t, f)
 		for _, r := range records {
 			if next%(each+2) == 0 {
-				next++ // the one cut out
+				next++ // the record that was cut out
 			}
 			if r.offset != next {
 				t.Fatalf("offset %d, want %d", r.offset, next)
@@ -472,7 +472,7 @@ func TestWholeBatchesBehindCutOnesKeepTheFrameLimit(t *testing.T) {
 	}
 }
 
-// Who asks and does not read is closed before it fills the node's memory.
+// A client that keeps asking and does not read is disconnected before it fills the node's memory.
 func TestAnswersNobodyReads(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -487,19 +487,19 @@ func TestAnswersNobodyReads(t *testing.T) {
 		}
 	}
 	if sent >= 1<<30 {
-		t.Error("a gigabyte of pings was taken")
+		t.Error("the node took a gigabyte of pings")
 	}
 	connect(t, n).streamOf("still.here")
 }
 
-// A change of a stream is no new partition to one that reads it, and that reads as many as it may.
+// A subscription reads as many partitions as it may. When its stream changes, its partition does not count as a new one.
 func TestFollowWhatIsRead(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxCursors = 1 })
 	p := connect(t, n)
 	p.streamOf("orders")
 	p.subscribe(wire.Subscribe{Filter: "orders"})
 	parts := slices.Collect(maps.Values(n.partitions.all()))
-	n.everyLoop(func(l *loop) { l.follow(parts) })
+	n.eachLoopWait(func(l *loop) { l.follow(parts) })
 	p.send(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0))
-	p.recv(wire.OpPong) // and nothing before it
+	p.recv(wire.OpPong) // nothing came before it
 }

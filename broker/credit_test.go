@@ -18,12 +18,12 @@ func TestCredit(t *testing.T) {
 		p.fill(st, 0, values("a", 1, "0123456789%d"))
 	}
 	sub := q.subscribe(wire.Subscribe{Filter: "a", Credit: 1})
-	f := q.recv(wire.OpRecords) // overdraws
+	f := q.recv(wire.OpRecords) // exceeds the credit
 	size := uint64(len(f.Body) + wire.HeaderBytes)
 	_, got := records(t, f)
-	q.send(wire.Credit{Bytes: size - 1}.AppendTo(nil, sub)) // pays the debt, to nothing
+	q.send(wire.Credit{Bytes: size - 1}.AppendTo(nil, sub)) // pays back the debt, and leaves no credit
 	q.send(wire.Ping{}.AppendTo(nil, wire.OpPing, 900))
-	q.recv(wire.OpPong) // and no RECORDS before it
+	q.recv(wire.OpPong) // no RECORDS came before it
 	q.send(wire.Credit{Bytes: 1 << 20}.AppendTo(nil, sub))
 	for len(got) < 5 {
 		_, more := records(t, q.recv(wire.OpRecords))
@@ -36,7 +36,7 @@ func TestCredit(t *testing.T) {
 	}
 	q.send(wire.AppendEmpty(nil, wire.OpUnsub, sub))
 	q.recv(wire.OpOK)
-	q.send(wire.Credit{Bytes: 100}.AppendTo(nil, sub)) // of a subscription that ended: ignored
+	q.send(wire.Credit{Bytes: 100}.AppendTo(nil, sub)) // for a subscription that has ended: ignored
 	q.send(wire.Ping{}.AppendTo(nil, wire.OpPing, 901))
 	q.recv(wire.OpPong)
 	sub = q.subscribe(wire.Subscribe{Filter: "b"})
@@ -45,7 +45,7 @@ func TestCredit(t *testing.T) {
 	q.recvEnd()
 }
 
-// However many partitions have something to send, no frame is sent without credit for its first byte.
+// However many partitions have records to send, no frame begins without credit.
 func TestCreditOverColdPartitions(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1; c.SegmentBytes = 1 << 20 })
 	p, q := connect(t, n), connect(t, n)
@@ -70,19 +70,19 @@ func TestCreditOverColdPartitions(t *testing.T) {
 		credit -= size
 		_, records := records(t, f)
 		got += len(records)
-		if credit <= 0 { // only now: several cursors must wait for it
+		if credit <= 0 { // not before, so that several cursors have to wait for credit
 			q.send(wire.Credit{Bytes: uint64(window - credit)}.AppendTo(nil, sub))
 			credit = window
 		}
 	}
 }
 
-// takes has all clients count as such that have taken so many bytes: for who takes much, more is read ahead.
+// takes has each client count as one that has taken so many bytes, because the node reads more ahead for such a client.
 func takes(n *Node, bytes int64) {
 	onSession(n, func(s *session) { s.progress.written = bytes })
 }
 
-// coldStream has partitions that each hold an entry of almost a megabyte, which is not in memory.
+// coldStream creates a stream whose partitions each hold an entry of almost a megabyte. The entries are not in memory.
 func coldStream(p *peer, name string, partitions uint32) wire.StreamInfo {
 	p.t.Helper()
 	st := p.create(wire.CreateStream{Name: name, Partitions: partitions})
@@ -93,7 +93,7 @@ func coldStream(p *peer, name string, partitions uint32) wire.StreamInfo {
 	return st
 }
 
-// Clients that have records read for them and give no credit stop nobody else's reading, however many they are.
+// Clients have records read for them and then give no credit. However many they are, other clients can go on reading.
 func TestWithheldCreditStopsNobody(t *testing.T) {
 	const memory = 8 << 20
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory, c.OutboundMemory = 1, memory })
@@ -106,26 +106,26 @@ func TestWithheldCreditStopsNobody(t *testing.T) {
 		q := connect(t, n)
 		takes(n, 4*readAhead)
 		q.subscribe(wire.Subscribe{Filter: "cold", Start: wire.Start{From: wire.FromFirst}, Credit: chunkBytes + 44<<10})
-		q.recv(wire.OpRecords) // overdraws: the other one that was read has to wait
+		q.recv(wire.OpRecords) // exceeds the credit, so the record that was read meanwhile has to wait
 		until(t, "all that is read has arrived", func() bool {
 			var coming atomic.Int64
-			onSession(n, func(s *session) { coming.Add(s.coming + int64(s.backlog())) })
+			onSession(n, func(s *session) { coming.Add(s.held + int64(s.backlog())) })
 			return coming.Load() == 0
 		})
 	}
-	if held := n.outbound.Load(); held < wire.MaxBatch || held > memory/2+wire.MaxBatch {
-		t.Errorf("%d bytes are kept for who gives no credit, of %d for all", held, memory)
+	if held := n.outbound.Load(); held > 0 {
+		t.Errorf("%d bytes are kept for clients that give no credit", held)
 	}
-	const others = memory * 5 / 4 // that others have not taken
+	const others = memory * 5 / 4 // bytes that other clients have not taken
 	n.outbound.Add(others)
 	defer n.outbound.Add(-others)
 	p.fill(st, 0, values("fresh", 1, "%d"))
 	healthy.receive(sub, 1)
-	late := connect(t, n) // and one whose records are on disk
+	late := connect(t, n) // a client whose records have to be read from disk
 	late.receive(late.subscribe(wire.Subscribe{Filter: "fresh", Start: wire.Start{From: wire.FromFirst}}), 1)
 }
 
-// Who has nothing unsent is not closed for what others have not taken, and has what is new.
+// The node is full of what other clients have not taken. A client that has nothing unsent is not disconnected, and gets new records.
 func TestFullOfOthers(t *testing.T) {
 	const memory = 8 << 20
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory, c.OutboundMemory = 1<<20, memory })
@@ -149,7 +149,7 @@ func TestFullOfOthers(t *testing.T) {
 	}
 }
 
-// However little a client asks for, whole batches come, and not many are read for one client at a time.
+// However few bytes a client asks for, it gets whole batches, and the node reads only a few at a time for it.
 func TestManyFetchesOfLittle(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory, c.OutboundMemory = 1, 16<<20 })
 	p, q := connect(t, n), connect(t, n)
@@ -163,8 +163,8 @@ func TestManyFetchesOfLittle(t *testing.T) {
 	answered := 0
 	for range fetches {
 		onSession(n, func(s *session) {
-			if most := s.node.config().backlog() + wire.MaxBatch; s.reading > most {
-				t.Errorf("%d bytes are read for one client, at most %d may be", s.reading, most)
+			if most := s.node.config().backlog() + wire.MaxBatch; s.held > most {
+				t.Errorf("%d bytes are being read for one client, limit %d", s.held, most)
 			}
 		})
 		f, err := q.read()
@@ -176,21 +176,21 @@ func TestManyFetchesOfLittle(t *testing.T) {
 		}
 	}
 	if answered == 0 {
-		t.Error("none was answered with records")
+		t.Error("no fetch was answered with records")
 	}
 }
 
-// What is parked goes on however long the loop has been at work when it gets to it.
+// A parked cursor goes on, however long the loop has been busy when it comes to the cursor.
 func TestParkedOnABusyLoop(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p, q := connect(t, n), connect(t, n)
 	p.fill(p.streamOf("a"), 0, values("a", 1, "%d"))
-	const others = 1 << 40 // that others have not taken
+	const others = 1 << 40 // bytes that other clients have not taken
 	n.outbound.Add(others)
 	corr := q.subscribe(wire.Subscribe{Filter: "a", Start: wire.Start{From: wire.FromFirst}})
 	until(t, "it is parked", func() bool {
 		var parked atomic.Bool
-		n.everyLoop(func(l *loop) {
+		n.eachLoopWait(func(l *loop) {
 			for s := range l.sessions {
 				if len(s.parked) > 0 {
 					parked.Store(true)
@@ -199,7 +199,7 @@ func TestParkedOnABusyLoop(t *testing.T) {
 		})
 		return parked.Load()
 	})
-	n.everyLoop(func(l *loop) {
+	n.eachLoopWait(func(l *loop) {
 		for s := range l.sessions {
 			if len(s.parked) == 0 {
 				continue
@@ -208,17 +208,17 @@ func TestParkedOnABusyLoop(t *testing.T) {
 			l.began = time.Now().Add(-time.Second)
 			l.unpark()
 			if len(s.parked) > 0 {
-				t.Error("it is parked as before")
+				t.Error("the cursor is still parked")
 			}
 		}
 	})
 	if n.outbound.Load() >= others {
-		t.Fatal("it was not parked: nothing is tested")
+		t.Fatal("no cursor was parked: this tests nothing")
 	}
 	q.receive(corr, 1)
 }
 
-// What waits for credit of one subscription keeps nothing else of the connection waiting.
+// One subscription waits for credit. Everything else on the connection goes on.
 func TestStarvedBesideFetch(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1 })
 	p, q := connect(t, n), connect(t, n)
@@ -233,7 +233,7 @@ func TestStarvedBesideFetch(t *testing.T) {
 	if f := q.recv(wire.OpRecords); f.Corr != q.corr {
 		t.Fatalf("RECORDS on %d, want %d", f.Corr, q.corr)
 	}
-	for range 3 { // and all of the first comes when there is credit
+	for range 3 { // the rest of the first subscription comes when there is credit
 		q.send(wire.Credit{Bytes: 1 << 20}.AppendTo(nil, sub))
 		if f := q.recv(wire.OpRecords); f.Corr != sub {
 			t.Fatalf("RECORDS on %d, want %d", f.Corr, sub)
@@ -241,7 +241,7 @@ func TestStarvedBesideFetch(t *testing.T) {
 	}
 }
 
-// Cursors that wait for a client that takes nothing are forgotten when they end, and the others go on once it reads.
+// Parked cursors that end are forgotten, although their client reads nothing. When it reads, the others go on.
 func TestParkedCursorsEnd(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1 })
 	p := connect(t, n)
@@ -253,7 +253,7 @@ func TestParkedCursorsEnd(t *testing.T) {
 		kept := len(s.out)
 		all := wire.Subscribe{Filter: "cold", Start: wire.Start{From: wire.FromFirst}, Credit: 16 << 20}
 		for corr := range uint32(last) {
-			s.loop.began = time.Now() // a turn for each
+			s.loop.began = time.Now().Add(time.Hour) // no turn ends here, however slow the machine is: a cursor that gives way is not parked
 			if err := s.subscribe(1+corr, &all); err != nil {
 				t.Error(err)
 			}
@@ -261,8 +261,8 @@ func TestParkedCursorsEnd(t *testing.T) {
 				s.finish(1 + corr)
 			}
 		}
-		if got := len(s.parked) + len(s.loaded); got < 8 || got > 256 {
-			t.Errorf("%d are parked, of which 8 have not ended", got)
+		if got := len(s.parked); got < 8 || got > 256 {
+			t.Errorf("%d cursors are parked, 8 of them have not ended", got)
 		}
 		s.out = append(s.out[:unread], s.out[kept:]...)
 	})
@@ -272,7 +272,7 @@ func TestParkedCursorsEnd(t *testing.T) {
 	p.receive(last, 8)
 }
 
-// Those that wait for credit and end meanwhile are forgotten: a subscription lives longer than streams do.
+// Cursors that end while they wait for credit are forgotten, as a subscription can outlive many streams.
 func TestStarvedOfDeletedStreams(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p, q := connect(t, n), connect(t, n)
@@ -283,12 +283,12 @@ func TestStarvedOfDeletedStreams(t *testing.T) {
 		name := fmt.Sprintf("s%d", i)
 		p.fill(p.create(wire.CreateStream{Name: name, Subjects: []string{name + ".>"}, Partitions: 1, Replicas: 1}), 0, values(name+".a", 1, "%d"))
 		if i == 0 {
-			q.recv(wire.OpRecords) // and the credit is gone
+			q.recv(wire.OpRecords) // it uses up the credit
 		}
 		until(t, "it waits for credit", func() (waits bool) {
 			onSession(n, func(s *session) {
 				if sub, ok := s.conversations[sub].(*subscription); ok {
-					waits = len(sub.turn) == 1
+					waits = len(sub.waiting) == 1
 				}
 			})
 			return waits
@@ -298,8 +298,8 @@ func TestStarvedOfDeletedStreams(t *testing.T) {
 		q.recv(wire.OpError)
 	}
 	onSession(n, func(s *session) {
-		if sub, ok := s.conversations[sub].(*subscription); ok && len(sub.turn) != 0 {
-			t.Errorf("%d cursors of streams that are gone wait for credit", len(sub.turn))
+		if sub, ok := s.conversations[sub].(*subscription); ok && len(sub.waiting) != 0 {
+			t.Errorf("%d cursors of deleted streams wait for credit", len(sub.waiting))
 		}
 	})
 	p.fill(p.create(wire.CreateStream{Name: "last", Partitions: 1, Replicas: 1}), 0, values("last", 1, "%d"))

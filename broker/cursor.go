@@ -8,102 +8,96 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// cursorState says who owns a cursor. All but cursorReading are the loop's.
+// cursorState says what a cursor does. In every state but cursorReading the cursor belongs to its loop.
 type cursorState uint8
 
 const (
 	cursorIdle    cursorState = iota // between two steps
-	cursorWaiting                    // for the high watermark: stands in its watch
+	cursorWaiting                    // for the high watermark to rise: stands in its watch
 	cursorStarved                    // for credit
-	cursorParked                     // for outbound memory: stands in session.parked
+	cursorParked                     // for its client to read, or for memory: stands in session.parked
 	cursorReading                    // a reader goroutine has it
 	cursorEnded
 )
 
-// sink is whom a cursor reads for: a subscription or a fetch. Its methods run on the loop.
+// sink is what a cursor reads for: a subscription or a fetch. Its methods run on the loop.
 type sink interface {
-	// open says whether a frame may be sent now; if not, the cursor is starved.
+	// open reports whether a frame may be sent now. If not, the cursor is starved.
 	open() bool
-	// room says how many bytes may be read now for frames to come: what open grants, less what is
-	// reserved for reads under way.
+	// room is how many bytes may be read now: what open allows, less what is reserved for reads under way.
 	room() int
-	// starved has the sink feed the cursor later.
+	// starved tells the sink that the cursor waits for credit. The sink feeds the cursor later.
 	starved(c *cursor)
-	// reserve counts bytes a read was asked for; release takes that back when it has ended, and
-	// woken lets others have what is left.
+	// reserve counts the bytes that a read was asked for. release takes them back when the read has ended. After that, woken lets other
+	// cursors use what is left.
 	reserve(bytes int)
 	release(bytes int)
 	woken()
-	// ready takes a RECORDS frame of size bytes, which stands at the end of the session's output.
-	// It reports whether the cursor goes on.
+	// ready takes a RECORDS frame of size bytes, which is at the end of the session's output. It reports whether the cursor goes on.
 	ready(c *cursor, size int) bool
 	// caughtUp is called when nothing is left below the high watermark. It reports whether the cursor waits for more.
 	caughtUp(c *cursor) bool
-	// failed takes an error of reading. passed says that the cursor stands behind what failed and can
-	// go on. It reports whether the cursor does.
+	// failed takes an error of reading. passed says that the cursor has moved past the records that failed, and can go on. It reports
+	// whether the cursor goes on.
 	failed(c *cursor, err error, passed bool) bool
 }
 
-// cursor is a place in one partition that somebody reads from.
+// cursor is a place in one partition from which a client reads.
 //
-// On the loop, feed builds frames of what is hot at the end of the session's output. For all else it hands the cursor over: in a
-// reader goroutine run builds a frame of its own, and with readDone, on the loop again, that is pending until feed may send it.
-// Where nothing can be sent now, rest leaves the cursor to what will end that, which its state tells. If it holds a segment (cold)
-// a reader goroutine has to let go of that first (leaving); then feed looks again.
+// On the loop, feed appends frames of recent records to the session's output. Everything else is work for a reader goroutine: there run
+// builds a frame, and readDone, on the loop again, sends it. A frame that arrives when the client has no credit left is dropped, and read
+// again later. If nothing can be sent now, wait sets the state that says what the cursor waits for. If the cursor holds a segment (cold), a
+// reader goroutine first has to release the segment (releasing); then feed looks again.
 type cursor struct {
-	session *session
-	part    *partition
-	sink    sink
-	corr    uint32
-	filter  string // of subjects that are seen; empty: everything
-	state   cursorState
-	start   wire.Start
-	located bool   // next is known: start has been resolved
-	next    uint64 // first offset not yet sent or filtered out
-	told    uint64 // what the last RECORDS said of it
-	after   uint64 // next, once the frame that is being built is sent
-	pending bool   // frame waits for credit
-	gaveWay bool   // feed will be called
-	seat    int    // in watch.cursors, while it waits there
+	session    *session
+	part       *partition
+	sink       sink
+	corr       uint32
+	filter     string // of the subjects that the client may see; empty: all
+	state      cursorState
+	start      wire.Start
+	located    bool   // start has been resolved, so next is known
+	next       uint64 // first offset not yet sent or filtered out
+	announced  uint64 // the next offset that the last RECORDS told the client
+	frameEnd   uint64 // what next will be when the frame that is being built is sent
+	gaveWay    bool   // the loop will call feed
+	watchIndex int    // in watch.cursors, while the cursor waits there
 
-	// The reader goroutine's while it has the cursor (state cursorReading).
-	reader  *storage.Reader
-	stale   bool   // reader does not stand at next: moving it may touch the disk
-	cold    bool   // reader holds a segment: closing it may touch the disk
-	leaving bool   // asked only to let go of that segment
-	batches uint64 // of the frame that is being built, or pending
-	records uint64
-	ask     int    // bytes asked for, reserved with the sink
-	held    int64  // counted in session.reading
-	coming  int64  // counted in session.coming
-	frame   []byte // a whole RECORDS frame, or empty if everything was filtered out
-	err     error
+	// While a reader goroutine has the cursor (state cursorReading), it alone uses these fields.
+	reader    *storage.Reader
+	stale     bool   // reader is not at next: moving it may read the disk
+	cold      bool   // reader holds a segment: closing it may touch the disk
+	releasing bool   // this read only releases that segment
+	batches   uint64 // of the frame that is being built
+	records   uint64
+	ask       int    // bytes to read, reserved with the sink
+	held      int64  // counted in session.held
+	frame     []byte // a whole RECORDS frame; empty if all records were filtered out
+	err       error
 }
 
 // chunkBytes is about how many bytes of batches one RECORDS carries.
 const chunkBytes = 256 << 10
 
-// tellEvery is how many offsets may be filtered out before a RECORDS without runs tells the
-// client how far it is, so that resuming does not begin far behind.
-const tellEvery = 1 << 16
+// announceEvery is how many offsets may be filtered out before the client gets a RECORDS without records. That tells the client how far the
+// cursor is, so that it does not resume far behind.
+const announceEvery = 1 << 16
 
 func (c *cursor) readable() bool { return c.next < uint64(c.part.raft.HighWatermark()) }
 
-// place is where another cursor would go on.
-func (c *cursor) place() wire.Start {
-	if !c.located { // a reader is still looking for the time it is to begin at
+// resumeStart is where another cursor would go on.
+func (c *cursor) resumeStart() wire.Start {
+	if !c.located { // a reader goroutine is still looking for the time to begin at
 		return c.start
 	}
 	return wire.Start{From: wire.FromOffset, Value: c.next}
 }
 
-// locate resolves the starting point, as far as that needs no disk: a time is left to a reader
-// goroutine. The answer to the request that made the cursor comes after it, so that whatever is
-// acknowledged behind that answer is behind FromNext.
+// locate resolves the starting point. A time needs the disk, so a reader goroutine resolves it later. locate runs before the client's
+// request is answered. So a reader that begins at FromNext gets all records that are acknowledged after that answer.
 func (c *cursor) locate() error {
 	high, first := uint64(c.part.raft.HighWatermark()), uint64(c.part.raft.LogStart())
 	switch c.start.From {
@@ -120,66 +114,52 @@ func (c *cursor) locate() error {
 	case wire.FromTime:
 		return nil
 	}
-	c.located, c.told = true, c.next
+	c.located, c.announced = true, c.next
 	c.reader = c.part.raft.Reader(storage.Offset(c.next))
 	return nil
 }
 
-// offsetRangeError is said by the leader of an offset above its high watermark.
+// offsetRangeError is the error for an offset above the high watermark. A replica returns it only after its leader has confirmed the
+// watermark.
 type offsetRangeError struct{ offset, high uint64 }
 
 func (e *offsetRangeError) Error() string { return "offset out of range" }
 
-// feed moves the cursor as far as memory, credit and the client allow. It runs on the loop; what
-// needs the disk, or a batch cut, goes on in a reader goroutine.
+// feed moves the cursor as far as memory, credit and the client allow. It runs on the loop. If the disk has to be read, or a batch to be
+// cut, a reader goroutine goes on.
 func (c *cursor) feed() {
 	s := c.session
-	for c.state == cursorIdle && s.state != stateClosed && !s.closing {
+	for c.state == cursorIdle && s.state < stateClosing {
 		if s.loop.over() {
 			c.giveWay()
 			return
 		}
 		switch {
 		case !c.sink.open():
-			c.rest(cursorStarved)
+			c.wait(cursorStarved)
 			return
-		case s.full():
-			c.rest(cursorParked)
-			return
-		case c.pending: // and counted: it may go out however little memory there is
-			c.pending = false
-			size := len(c.frame)
-			if out := s.output(); len(out) == 0 {
-				s.out, c.frame = c.frame, out // instead of a copy
-			} else {
-				s.out = append(out, c.frame...)
-			}
-			c.releaseFrame()
-			c.hold(0, 0)
-			c.deliver(size, nil)
-			continue
-		case !s.mayRead(hotExtra):
-			c.rest(cursorParked)
+		case !s.mayRead():
+			c.wait(cursorParked)
 			return
 		case c.located && !c.readable():
 			if c.sink.caughtUp(c) {
-				c.rest(cursorWaiting)
+				c.wait(cursorWaiting)
 			}
 			return
 		}
 		room := c.sink.room()
 		if room <= 0 {
-			c.rest(cursorStarved)
+			c.wait(cursorStarved)
 			return
 		}
 		if !c.located || c.stale {
-			c.readIfMay(room)
+			c.read(room)
 			return
 		}
 		limit := c.part.raft.HighWatermark()
 		entries, err := c.reader.NextHot(limit, min(room, chunkBytes))
-		if errors.Is(err, storage.ErrCold) {
-			c.readIfMay(room)
+		if errors.Is(err, storage.ErrCold) || errors.Is(err, storage.ErrOutOfRange) && c.part.tiered() { // see findOlder
+			c.read(room)
 			return
 		}
 		if err != nil {
@@ -188,17 +168,17 @@ func (c *cursor) feed() {
 		}
 		if c.cutNeeded(entries) {
 			c.stale = true // NextHot has moved the reader
-			c.readIfMay(room)
+			c.read(room)
 			return
 		}
 		at := len(s.output())
-		c.after = entriesEnd(entries, c.next)
+		c.frameEnd = entriesEnd(entries, c.next)
 		s.out, err = c.build(s.out, entries, uint64(limit))
 		c.deliver(len(s.out)-at, err)
 	}
 }
 
-// giveWay lets the others of the loop have their turn before the cursor goes on.
+// giveWay lets the loop's other connections have their turn. Then the cursor goes on.
 func (c *cursor) giveWay() {
 	if c.gaveWay {
 		return
@@ -210,30 +190,26 @@ func (c *cursor) giveWay() {
 	})
 }
 
-// contained does a step of the cursor; a panic in it costs its session and no other.
+// contained calls step. A panic in it ends the cursor's session, and no other.
 func (c *cursor) contained(step func(*cursor)) {
 	defer c.session.contain()
 	step(c)
 }
 
-// rest leaves the cursor in a state that something else ends. A reader that holds a segment lets
-// go of it first, in a reader goroutine: retention would wait for as long as the cursor does.
-func (c *cursor) rest(in cursorState) {
+// wait puts the cursor into a state that another event ends. If the reader holds a segment, a reader goroutine releases the segment first.
+// Otherwise retention could not delete the segment while the cursor waits.
+func (c *cursor) wait(in cursorState) {
 	if c.cold {
-		c.leaving = true
+		c.releasing = true
 		c.submit()
 		return
 	}
 	if c.reader != nil {
-		c.reader.Leave() // from memory: the loop may
+		c.reader.Leave() // releases memory only, so the loop may call it
 	}
 	c.state = in
 	switch in {
 	case cursorStarved:
-		if c.pending {
-			c.hold(c.held, 0) // it does not come before there is credit, and others of the client need not wait for that
-			c.spare()
-		}
 		c.sink.starved(c)
 	case cursorWaiting:
 		c.watch().add(c)
@@ -242,85 +218,46 @@ func (c *cursor) rest(in cursorState) {
 	}
 }
 
-// spare lets go of a frame that waits for credit, to be read again, where the node has not much memory left, or this client has
-// many such: credit may never come.
-func (c *cursor) spare() {
-	s := c.session
-	if cfg := s.node.config(); s.reading <= cfg.backlog() && s.node.outbound.Load() <= cfg.OutboundMemory/2 {
-		return
-	}
-	c.pending, c.stale = false, true
-	c.releaseFrame()
-	c.hold(0, 0)
-}
-
-// relieve does that for all frames of the client that were kept when the node had more memory.
-func (s *session) relieve() {
-	if s.reading == s.coming || s.node.outbound.Load() <= s.node.config().OutboundMemory/2 { // none is kept, or may be
-		return
-	}
-	for sub := range s.subscriptions {
-		for _, c := range sub.turn {
-			if c.state == cursorStarved && c.pending {
-				c.spare()
-			}
-		}
-	}
-}
-
 const (
-	// readAhead is how many unsent bytes of one client stop its cursors, where memory allows, and twice that what is unsent and
-	// being read for it. What is read for a client that does not take it is work for nothing, and others pay for it.
+	// readAhead is how many unsent bytes of one client stop its cursors. To read more than the client takes is wasted work.
 	readAhead = 2 << 20
-	// firstAhead is the same for a client that has taken little yet: it may have ahead half of what it took.
+	// firstAhead is the same limit for a client that has taken little yet. Later the limit is half of what the client has taken.
 	firstAhead = 128 << 10
-	// sessionBacklog is how many unsent bytes of one client have what it asks for refused.
+	// sessionBacklog is how many unsent bytes of one client cause the node to refuse its requests.
 	sessionBacklog = 16 << 20
+	// littleAhead is how many bytes may wait for a client although other clients that do not read have filled the node's memory.
+	littleAhead = 64 << 10
 )
 
-// What others do not take is not to stop who has no more than littleComing on its way: for those there is more than OutboundMemory,
-// by this part of it. There is less for what is on disk, as that may become a whole batch: who waits for news is to have it when
-// others fill the rest.
-const (
-	littleComing = 64 << 10
-	hotExtra     = 2
-	coldExtra    = 4
-)
-
-// mayRead tells whether more may be read for the client: it has not much on its way, and the node has memory for that.
-func (s *session) mayRead(extra int64) bool {
-	cfg := s.node.config()
-	most, own := cfg.OutboundMemory, int64(s.backlog())
-	if own+s.reading <= littleComing {
-		most += most / extra
+// mayRead reports whether more may be read for the client: little waits for it, and the node has memory.
+func (s *session) mayRead() bool {
+	unsent, cfg := int64(s.backlog()), s.node.config()
+	all, most := unsent+s.held, cfg.OutboundMemory
+	if all <= littleAhead {
+		most += most / 2 // clients that read go on while the node waits for those that do not
 	}
-	return own+s.coming <= min(2*s.ahead(), cfg.backlog()) && s.node.outbound.Load() <= most
+	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.backlog()) && s.node.outbound.Load() <= most
 }
-
-// full reports whether what the client has not taken stops its cursors.
-func (s *session) full() bool { return int64(s.backlog()) > s.ahead() }
 
 // ahead is how many unsent bytes stop the client's cursors.
 func (s *session) ahead() int64 {
 	return min(max((s.progress.written-int64(s.unsent()))/2, firstAhead), readAhead)
 }
 
-// backlog is the bytes of answers that the client has not taken.
-func (s *session) backlog() int { return len(s.out) + s.unsent() }
-
 func (c *cursor) watch() *watch { return c.part.watches[c.session.loop.index] }
 
-// deliver counts what was appended to the session's output for this cursor.
+// deliver finishes a frame of size bytes that was appended to the session's output for this cursor. Size 0 means that all records were
+// filtered out.
 func (c *cursor) deliver(size int, err error) {
 	if err != nil {
 		c.fail(err)
 		return
 	}
-	c.next = c.after
+	c.next = c.frameEnd
 	if size == 0 {
 		return
 	}
-	c.told = c.next
+	c.announced = c.next
 	c.count(size)
 	c.session.account()
 	if !c.sink.ready(c, size) {
@@ -328,7 +265,7 @@ func (c *cursor) deliver(size int, err error) {
 	}
 }
 
-// count counts a frame that is being sent.
+// count adds a frame that is being sent to the metrics.
 func (c *cursor) count(size int) {
 	flow := &c.session.loop.count.Pushed
 	if f, fetched := c.sink.(*fetch); fetched {
@@ -340,10 +277,10 @@ func (c *cursor) count(size int) {
 	c.part.count.Delivered.Add(c.batches, c.records, uint64(size))
 }
 
-// fail tells the sink of an error, behind what could not be read if that is known.
+// fail tells the sink of an error. If it is known where the unreadable records end, the cursor first moves there.
 func (c *cursor) fail(err error) {
 	if c.part.gone.Load() {
-		c.end() // the stream was deleted: its sessions are told by forget
+		c.end() // the stream was deleted: forget tells the sessions
 		return
 	}
 	before := c.next
@@ -360,7 +297,7 @@ func (c *cursor) fail(err error) {
 	}
 }
 
-// end lets go of the reader; if a reader goroutine has the cursor, readDone will.
+// end releases the reader. If a reader goroutine has the cursor, readDone does it later.
 func (c *cursor) end() {
 	was := c.state
 	c.state = cursorEnded
@@ -375,31 +312,29 @@ func (c *cursor) end() {
 	c.closeReader()
 }
 
-// hold counts bytes that the cursor has in memory, or may come to have, beside the output, and of these about what the client
-// will be sent without more credit.
-func (c *cursor) hold(bytes, coming int64) {
-	c.session.reading += bytes - c.held
-	c.session.coming += coming - c.coming
-	c.held, c.coming = bytes, coming
+// hold sets how many bytes a read for the cursor may take.
+func (c *cursor) hold(bytes int64) {
+	c.session.held += bytes - c.held
+	c.held = bytes
 	c.session.account()
 }
 
 func (c *cursor) closeReader() {
-	c.hold(0, 0)
+	c.hold(0)
 	if c.reader != nil && c.cold {
 		c.session.node.readers.submit(job{close: c.reader})
 	} else if c.reader != nil {
 		c.reader.Close()
 	}
-	c.reader, c.pending = nil, false
+	c.reader = nil
 	c.releaseFrame()
 }
 
-// frames are buffers for what reader goroutines build, of up to a batch and a little. Made anew each, they would be garbage
-// faster than it is collected.
+// frames are buffers for the frames that reader goroutines build, each of up to a batch and a little more. Without reuse, they would become
+// garbage faster than the collector frees it.
 var frames = sync.Pool{New: func() any { return new([]byte) }}
 
-// releaseFrame gives the frame's buffer away.
+// releaseFrame returns the frame's buffer for reuse.
 func (c *cursor) releaseFrame() {
 	if b := c.frame; b != nil {
 		frames.Put(&b)
@@ -407,32 +342,32 @@ func (c *cursor) releaseFrame() {
 	c.frame = nil
 }
 
-// readIfMay hands the cursor to a reader goroutine, to read up to room bytes.
-func (c *cursor) readIfMay(room int) {
-	if !c.session.mayRead(coldExtra) {
-		c.rest(cursorParked)
-		return
-	}
+// read hands the cursor to a reader goroutine, which reads up to room bytes.
+func (c *cursor) read(room int) {
 	c.ask = min(room, chunkBytes)
 	c.sink.reserve(c.ask)
-	c.hold(wire.MaxBatch, wire.MaxBatch) // one entry comes however little is asked for
+	c.hold(wire.MaxBatch) // a read returns one whole entry, however few bytes it asks for
 	c.submit()
 }
 
 func (c *cursor) submit() {
 	c.state = cursorReading
+	if c.distant() {
+		c.session.node.tiering.readers.submit(job{cursor: c})
+		return
+	}
 	c.session.node.readers.submit(job{cursor: c})
 }
 
-// run does what the cursor was handed over for, off the loop. A panic becomes an error of this read.
+// run does the cursor's work off the loop. A panic becomes the error of this read.
 func (c *cursor) run() {
 	defer func() {
 		if r := recover(); r != nil {
-			c.session.log.Error("panic reading for a connection", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+			c.session.log.Error("panic while reading for a connection", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
 			c.frame, c.err = c.frame[:0], errPanic
 		}
 	}()
-	if c.leaving { // a frame that is pending stays
+	if c.releasing {
 		c.reader.Leave()
 		c.cold = false
 		return
@@ -440,13 +375,25 @@ func (c *cursor) run() {
 	if c.frame == nil {
 		c.frame = *frames.Get().(*[]byte)
 	}
-	c.frame, c.err = c.frame[:0], nil
+	c.frame = c.frame[:0]
+	_, consumes := c.sink.(*member)
+	c.err = c.readFrame()
+	if errors.Is(c.err, storage.ErrOutOfRange) {
+		c.err = c.findOlder(c.err)
+	}
+	if c.err != nil && (consumes || c.session.knowsReplicas()) {
+		c.err = c.session.node.findGoodCopy(c.part, c.err)
+	}
+}
+
+// readFrame builds a frame with the next records. If the cursor does not know yet where it begins, readFrame finds that out instead.
+func (c *cursor) readFrame() error {
 	switch {
 	case !c.located:
-		at, err := c.part.raft.Log().FindTime(int64(min(c.start.Value, 1<<62)))
-		c.after, c.err = uint64(min(at, c.part.raft.HighWatermark())), err
-		c.reader = c.part.raft.Reader(storage.Offset(c.after))
-		return
+		at, err := c.part.findTime(c.start.Value)
+		c.frameEnd = uint64(min(at, c.part.raft.HighWatermark()))
+		c.reader = c.part.raft.Reader(storage.Offset(c.frameEnd))
+		return err
 	case c.stale:
 		c.reader.Seek(storage.Offset(c.next))
 		c.stale = false
@@ -454,13 +401,15 @@ func (c *cursor) run() {
 	limit := c.part.raft.HighWatermark()
 	entries, err := c.reader.Next(limit, c.ask)
 	c.cold = c.reader.Holds()
-	if c.err = err; err == nil {
-		c.after = entriesEnd(entries, c.next)
-		c.frame, c.err = c.build(c.frame, entries, uint64(limit))
+	if err != nil {
+		return err
 	}
+	c.frameEnd = max(entriesEnd(entries, c.next), min(uint64(c.reader.Position()), uint64(limit))) // the reader skips offsets that were removed
+	c.frame, err = c.build(c.frame, entries, uint64(limit))
+	return err
 }
 
-// readDone takes the cursor back from its reader, on the loop.
+// readDone takes the cursor back from its reader goroutine. It runs on the loop.
 func (c *cursor) readDone() {
 	c.sink.release(c.ask)
 	c.ask = 0
@@ -468,194 +417,37 @@ func (c *cursor) readDone() {
 		c.state = cursorEnded
 		c.closeReader()
 		if c.session.state != stateClosed {
-			c.sink.woken() // others may have waited for what this one was promised
+			c.sink.woken() // other cursors may wait for the bytes that this one had reserved
 		}
 		return
 	}
 	c.state = cursorIdle
+	c.hold(0)
 	switch {
-	case c.leaving:
-		c.leaving = false
+	case c.releasing:
+		c.releasing = false
 	case c.err != nil:
 		c.fail(c.err)
 	case !c.located:
-		c.located, c.next, c.told = true, c.after, c.after
-	case len(c.frame) == 0:
-		c.deliver(0, nil)
+		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
+	case len(c.frame) > 0 && !c.sink.open():
+		c.stale = true // the frame is read again when there is credit
 	default:
-		c.pending = true
+		c.sendFrame()
 	}
-	if c.pending {
-		c.hold(int64(len(c.frame)), int64(len(c.frame)))
-	} else {
-		c.hold(0, 0)
-	}
+	c.releaseFrame()
 	c.feed()
-	if !c.pending && c.state != cursorReading {
-		c.releaseFrame() // who rests keeps no buffer
-	}
 	c.sink.woken()
 	c.session.unpark()
 }
 
-// entriesEnd is the offset behind the last of entries; next if there are none.
-func entriesEnd(entries []storage.Entry, next uint64) uint64 {
-	if n := len(entries); n > 0 {
-		return uint64(entries[n-1].Base) + uint64(entries[n-1].Records)
+// sendFrame adds the frame that a reader goroutine has built to the session's output.
+func (c *cursor) sendFrame() {
+	s, size := c.session, len(c.frame)
+	if out := s.output(); len(out) == 0 {
+		s.out, c.frame = c.frame, out // swapped, not copied
+	} else {
+		s.out = append(out, c.frame...)
 	}
-	return next
-}
-
-// cutNeeded reports whether some batch of entries must be opened to know what the reader may
-// see of it: that is work for a reader goroutine.
-func (c *cursor) cutNeeded(entries []storage.Entry) bool {
-	if c.filter == "" {
-		return false
-	}
-	for _, e := range entries {
-		for rest := raft.Batches(e); len(rest) > 0; {
-			b, err := wire.ParseBatch(rest)
-			if err != nil || b.Mixed() {
-				return true
-			}
-			rest = rest[len(b.Bytes):]
-		}
-	}
-	return false
-}
-
-// build appends to dst a RECORDS frame with what of entries the reader wants; nothing if that is
-// nothing. Batches it takes whole are copied as they are stored. What would exceed the client's
-// frame limit, which it can only if some batches grow by being cut, is left for the next time: c.after
-// then says where that begins.
-func (c *cursor) build(dst []byte, entries []storage.Entry, high uint64) ([]byte, error) {
-	out, end, err := c.assemble(dst, entries, high)
-	if err == nil && end < c.after {
-		c.after, c.stale = end, true
-		out, _, err = c.assemble(dst, entries, high)
-	}
-	return out, err
-}
-
-// assemble is build up to c.after. end is where it had to stop; c.after if it did not.
-func (c *cursor) assemble(dst []byte, entries []storage.Entry, high uint64) (out []byte, end uint64, err error) {
-	begin := len(dst)
-	c.batches, c.records = 0, 0
-	dst, at := wire.BeginRecords(dst, c.corr, &wire.RecordsHeader{
-		Stream: c.part.stream().ID, Partition: c.part.number, LogStart: uint64(c.part.raft.LogStart()),
-		HighWatermark: high, First: c.next, Next: c.after,
-	})
-	empty := len(dst)
-	for _, e := range entries {
-		run := wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time)}
-		if batches := raft.Batches(e); c.filter == "" && run.Base >= c.next {
-			run.Batches = batches
-			dst = run.AppendTo(dst)
-			c.batches += uint64(raft.BatchCount(e))
-			c.records += uint64(e.Records)
-			continue
-		}
-		p := picker{cursor: c, dst: dst, limit: begin + 4 + c.session.frameLimit, run: run}
-		if dst, end, err = p.pick(raft.Batches(e)); err != nil || end < c.after && p.full {
-			return dst[:begin], end, err
-		}
-	}
-	if len(dst) == empty && c.after-c.told < tellEvery {
-		return dst[:begin], c.after, nil
-	}
-	return wire.EndRecords(dst, at), c.after, nil
-}
-
-// picker takes runs of batches from one entry for a reader that may not have or want all of it.
-type picker struct {
-	cursor *cursor
-	dst    []byte
-	limit  int // of len(dst)
-	run    wire.Run
-	whole  int // bytes of whole batches gathered for the run
-	full   bool
-}
-
-// pick appends what the reader has not seen and wants, up to the cursor's after. end is the offset
-// it came to; full says that there was no room for what follows.
-func (p *picker) pick(batches []byte) (dst []byte, end uint64, err error) {
-	c := p.cursor
-	offset := p.run.Base
-	taken := 0
-	for taken < len(batches) && offset < c.after {
-		b, err := wire.ParseBatch(batches[taken:])
-		if err != nil {
-			return p.dst, offset, err
-		}
-		next := offset + uint64(b.Span)
-		want := next > c.next && (c.filter == "" || b.Mixed() || wire.Match(c.filter, b.Subject))
-		if want && !(c.filter != "" && b.Mixed()) {
-			if p.full = len(p.dst)+runHead+p.whole+len(b.Bytes) > p.limit; p.full {
-				break
-			}
-			if p.whole == 0 {
-				p.run.Base = offset
-			}
-			p.whole += len(b.Bytes)
-			c.batches++
-			c.records += uint64(b.Count)
-		} else {
-			p.flush(batches[:taken])
-			if want {
-				if err := p.cut(offset, &b); err != nil || p.full {
-					return p.dst, offset, err
-				}
-			}
-		}
-		taken += len(b.Bytes)
-		offset = next
-	}
-	p.flush(batches[:taken])
-	return p.dst, offset, nil
-}
-
-// flush appends the run of whole batches that ends where seen ends.
-func (p *picker) flush(seen []byte) {
-	if p.whole > 0 {
-		p.run.Batches = seen[len(seen)-p.whole:]
-		p.dst = p.run.AppendTo(p.dst)
-		p.whole = 0
-	}
-}
-
-// runHead is the most that stands before the batches of a run, in bytes.
-const runHead = 4 * 10
-
-// opened is where a batch is opened, and cut. A small one may become MaxBatch.
-type opened struct{ raw, cut []byte }
-
-// openings are used again, as frames are.
-var openings = sync.Pool{New: func() any { return new(opened) }}
-
-// cut appends what the reader may see of a mixed batch, as a run of its own.
-func (p *picker) cut(offset uint64, b *wire.Batch) error {
-	o := openings.Get().(*opened)
-	defer openings.Put(o)
-	raw, err := b.Raw(o.raw)
-	if err != nil {
-		return err
-	}
-	if b.Compressed() {
-		o.raw = raw[:0]
-	}
-	filter := p.cursor.filter
-	cut, err := wire.AppendFiltered(o.cut[:0], b, raw, func(r *wire.Record) bool { return wire.Match(filter, r.Subject) })
-	o.cut = cut[:0]
-	if err != nil || len(cut) == 0 {
-		return err
-	}
-	if p.full = len(p.dst)+runHead+len(cut) > p.limit; !p.full {
-		if b, err := wire.ParseBatch(cut); err == nil {
-			p.cursor.batches++
-			p.cursor.records += uint64(b.Count)
-		}
-		p.run.Base, p.run.Batches = offset, cut
-		p.dst = p.run.AppendTo(p.dst)
-	}
-	return nil
+	c.deliver(size, nil)
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Ranges that meet or overlap are one; what retention has removed is not told any more.
+// Ranges that touch or overlap become one. Ranges that retention has removed are not reported.
 func TestDamage(t *testing.T) {
 	var d damage
 	add := func(start, end storage.Offset, want ...damagedRange) {

@@ -15,27 +15,38 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A data directory:
+// The files of a data directory:
 //
-//	node.json    who this node is; written once
+//	node.json    the node's identity; written once
 //	lock         locked while a node runs on the directory; holds its process id
 //	catalog/     the catalog's log       catalog.db  its term and vote
 //	partitions/  a log each, by number   stable.db   their terms and votes
+//	*.copy.db    the second copies of catalog.db and stable.db
 //	pool/        recycled and spare segment files
-//	catalog.seen how far the catalog reached; catalog.older: it did not reach there any more (compareCatalog)
-//	clock        when a clock was last looked at, and whether it is believed (deleteTime)
+//	catalog.seen how far the catalog reached; renamed to catalog.older when the catalog ends before that (compareCatalog)
+//	clock        the last time that the clock told, and whether the node trusts it (deleteTime)
 //	reserve      a little of the disk for deletions when it is full (keepReserve)
+//	starts       how often the node was started as one of a cluster (countStart)
+//	forecast/    the rates of eight weeks; the node works without them
+//	certs/       the node's certificates, unless Config.Certs names another directory; may be there before the others
+//	certs.expired/ what a token has replaced
+//	certs.path   the directory of the certificates with which the node last ran (needCerts)
 
-// identity is who this node is: node.json.
+// identity says which node this is: node.json.
 type identity struct {
 	Format      int      `json:"format"`
 	Cluster     [16]byte `json:"-"`
-	ClusterHex  string   `json:"cluster"` // minted once, when the cluster began
+	ClusterHex  string   `json:"cluster"` // chosen once, when the cluster began
 	Node        uint64   `json:"node"`
 	Incarnation uint64   `json:"incarnation"`
+}
+
+func (i *identity) server() raft.ServerID {
+	return raft.ServerID(fmt.Sprintf("%d.%d", i.Node, i.Incarnation))
 }
 
 const (
@@ -44,38 +55,40 @@ const (
 	lockFile       = "lock"
 )
 
-// ErrDataDir is what a refused data directory unwraps to.
+// ErrDataDir is the error to which every *DataDirError unwraps.
 var ErrDataDir = errors.New("data directory refused")
 
-// DataDirError tells why a data directory was refused. Nothing in it was changed.
+// DataDirError says why the node refused a data directory. Nothing in it was changed.
 type DataDirError struct {
 	ID     explain.ID
 	Dir    string
 	Reason string
-	Pid    int // of the process that uses it, if that is the reason
+	Pid    int // of the process that uses the directory, if that is the reason
 }
 
 func (e *DataDirError) Error() string { return fmt.Sprintf("data directory %s: %s", e.Dir, e.Reason) }
 func (e *DataDirError) Unwrap() error { return ErrDataDir }
 
-// dataDir is a data directory that this process holds the lock of.
+// dataDir is a data directory whose lock this process holds.
 type dataDir struct {
 	dir  string
 	fs   storage.FS
+	root *os.Root // the same directory, for files that package storage does not know
 	lock *os.File
 
-	minted bool // the identity is new: nothing of a node was here before
+	minted bool // the identity is new: the directory held no node's data before
 }
 
-// openDataDir takes the directory, making it if it is not there, and reads or mints the identity.
-func openDataDir(dir string) (_ *dataDir, id identity, err error) {
+// openDataDir takes the directory, creates it if necessary, and reads the node's identity. If the directory is empty, join gives the node
+// its identity. Without join the node begins a new cluster.
+func openDataDir(dir string, join func() (identity, error)) (_ *dataDir, id identity, err error) {
 	abs, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, id, err
 	}
 	fsys, err := storage.OSFS(abs)
 	if err != nil {
-		return nil, id, err // it names the directory
+		return nil, id, err // the error names the directory
 	}
 	d := &dataDir{dir: abs, fs: fsys}
 	defer func() {
@@ -83,7 +96,10 @@ func openDataDir(dir string) (_ *dataDir, id identity, err error) {
 			d.close()
 		}
 	}()
-	// An empty directory becomes a node's; one with other things in it is somebody else's.
+	if d.root, err = os.OpenRoot(abs); err != nil {
+		return nil, id, err
+	}
+	// The node takes an empty directory. One with other files in it belongs to another program.
 	names, err := fsys.List(".")
 	if err != nil {
 		return nil, id, err
@@ -93,7 +109,7 @@ func openDataDir(dir string) (_ *dataDir, id identity, err error) {
 		switch name {
 		case identityFile:
 			known = true
-		case lockFile, identityFile + ".new", "lost+found":
+		case lockFile, identityFile + ".new", certsDir, certsDir + ".new", certsDir + ".expired", "lost+found":
 		default:
 			foreign = name
 		}
@@ -107,14 +123,21 @@ func openDataDir(dir string) (_ *dataDir, id identity, err error) {
 	}
 	if known {
 		id, err = d.readIdentity()
-	} else {
-		id, err = d.mintIdentity()
-		d.minted = err == nil
+		return d, id, err
 	}
+	if join != nil {
+		id, err = join()
+	} else {
+		id = newCluster()
+	}
+	if err == nil {
+		id, err = d.writeIdentity(id)
+	}
+	d.minted = err == nil
 	return d, id, err
 }
 
-// acquire takes the lock, or says who has it.
+// acquire takes the lock. If another process has it, the error names that process.
 func (d *dataDir) acquire() error {
 	f, err := os.OpenFile(filepath.Join(d.dir, lockFile), os.O_RDWR|os.O_CREATE, 0o640)
 	if err != nil {
@@ -158,44 +181,55 @@ func (d *dataDir) readIdentity() (id identity, err error) {
 	return id, nil
 }
 
-// mintIdentity makes this directory the first node of a new cluster.
-func (d *dataDir) mintIdentity() (identity, error) {
-	id := identity{Format: identityFormat, Node: 1, Incarnation: 1}
-	_, _ = rand.Read(id.Cluster[:]) // never fails: crypto/rand
-	id.ClusterHex = hex.EncodeToString(id.Cluster[:])
+// newCluster returns the identity of the first node of a new cluster.
+func newCluster() identity {
+	var cluster [16]byte
+	_, _ = rand.Read(cluster[:]) // never fails: crypto/rand
+	return identity{Format: identityFormat, ClusterHex: hex.EncodeToString(cluster[:]), Node: 1, Incarnation: 1}
+}
+
+// writeIdentity stores the identity in the directory, and reads it back.
+func (d *dataDir) writeIdentity(id identity) (identity, error) {
 	b, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
 		return id, err
 	}
-	tmp := identityFile + ".new"
-	if err := d.fs.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.replace(identityFile, append(b, '\n')); err != nil {
 		return id, err
+	}
+	return d.readIdentity()
+}
+
+// replace stores b in a file, durably. After a crash the file has its old content or b.
+func (d *dataDir) replace(name string, b []byte) error {
+	tmp := name + ".new"
+	if err := d.fs.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	f, err := d.fs.Create(tmp)
 	if err != nil {
-		return id, err
+		return err
 	}
-	_, err = f.WriteAt(append(b, '\n'), 0)
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = d.fs.Rename(tmp, identityFile)
+	_, err = f.WriteAt(b, 0)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
 	}
-	if err == nil {
-		err = d.fs.SyncDir(".")
+	if err := d.fs.Rename(tmp, name); err != nil {
+		return err
 	}
-	return id, err
+	return d.fs.SyncDir(".")
 }
 
-// path is a name in the directory, for libraries that open files by themselves.
+// path is the full path of a name in the directory, for libraries that open files themselves.
 func (d *dataDir) path(name string) string { return filepath.Join(d.dir, name) }
 
-// exists reports whether a file or directory is there, or cannot be looked at.
+// exists reports whether a file or directory exists. It returns true if that cannot be found out.
 func (d *dataDir) exists(name string) bool {
 	_, err := d.fs.Size(name)
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// missing is the error for a directory that was there and is not.
+// missing is the error for a file or directory that existed before and is gone.
 func (d *dataDir) missing(dir, what string) error {
 	return &DataDirError{ID: explain.DataDirDamaged, Dir: d.dir, Reason: fmt.Sprintf("%s (%s) is missing, though it held entries: put it back from a copy. "+
 		"Nothing was changed", dir, what)}
@@ -204,6 +238,9 @@ func (d *dataDir) missing(dir, what string) error {
 func (d *dataDir) close() {
 	if d.lock != nil {
 		_ = d.lock.Close()
+	}
+	if d.root != nil {
+		_ = d.root.Close()
 	}
 	_ = d.fs.Close()
 }
@@ -223,18 +260,18 @@ func readAll(fsys storage.FS, name string) ([]byte, error) {
 	return b, err
 }
 
-// reportRecovery logs what opening a log found, if there is anything to say.
+// reportRecovery logs what recovery found when it opened a log, if there is anything to say.
 func reportRecovery(log *zap.Logger, r storage.Report) {
 	if r.CutBytes > 0 {
-		say, why := log.Info, "no write after them proves that they were ever synced, so they were never acknowledged"
+		say, why := log.Info, "no later write proves that these bytes were synced, so their records were never acknowledged"
 		if r.CutNonZero {
-			say, why = log.Warn, "a write that was never synced leaves this, and so does damage to the very last write"
+			say, why = log.Warn, "the last write was not synced when the node ended, or it is damaged"
 		}
 		say("a torn tail was cut", zap.Int64("bytes", r.CutBytes), zap.Uint64("offset", uint64(r.CutOffset)), zap.Uint64("index", uint64(r.CutIndex)),
 			zap.String("file", r.CutPath), zap.Int64("position", r.CutPosition), zap.String("why", why))
 	}
 	for _, d := range r.Damaged {
-		log.Error("records are damaged on disk and are not served; the rest is", zap.Error(d),
+		log.Error("records are damaged on disk and are not served; all others are", zap.Error(d),
 			zap.Uint64("from_offset", uint64(d.Start)), zap.Uint64("to_offset", uint64(d.End)))
 	}
 	if r.ScannedBytes > 0 {

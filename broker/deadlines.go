@@ -10,22 +10,22 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Why a connection was closed by the node although the client would have kept it. The rules, looked at once
-// a second for each connection:
+// closeReason says why the node closed a connection that the client would have kept. The loop checks each connection once a second:
 //
-//	handshake   no HELLO within HandshakeTimeout of connecting, however much came
+//	handshake   no HELLO came within HandshakeTimeout of connecting, whatever else came
 //	idle        nothing came for IdleTimeout
-//	frame       a frame that has begun to arrive stands still for FrameTimeout, or is older than that and came
-//	            slower than slowestFrame; where half of InboundMemory waits, an eighth of that time, and eight times as fast
-//	consumer    bytes wait for the client, and within SlowConsumerTimeout, an eighth of it while more than OutboundMemory
-//	            waits for all, it took neither all of them nor leastTaken.
-//	            One that gives no credit is not slow: nothing is written for it, so nothing waits
-//	unsent      more than twice Config.backlog waits: answers to what it goes on asking and does not read; less
-//	            ends it when the node holds more than OutboundMemory for all, see Config.mostUnsent
-//	vanished    what was sent to it is unacknowledged by its kernel, and nothing was heard of that for vanishedAfter;
-//	            where nothing is unacknowledged, TCP keepalive finds out in the same time
+//	frame       a frame that is arriving stood still for FrameTimeout, or it is older than that and arrives slower than
+//	            slowestFrame. If unfinished frames take more than half of InboundMemory, the time is an eighth, and the
+//	            speed eight times as high
+//	consumer    output waits for the client, and within SlowConsumerTimeout the client took neither all of it nor
+//	            leastTaken. If the output of all clients takes more than OutboundMemory, the time is an eighth. A client
+//	            that gives no credit is not slow: nothing is written for it, so nothing waits
+//	unsent      more than twice Config.backlog waits, because the client keeps asking and does not read the answers. If
+//	            the output of all clients takes one and a half times OutboundMemory, less is enough: see Config.mostUnsent
+//	vanished    the client's kernel does not acknowledge what the node sent, and has been silent for vanishedAfter. If
+//	            nothing is unacknowledged, TCP keepalive finds out in the same time
 //
-// The first three are told to the client as IDLE; one that does not read cannot be told anything.
+// For the first three, the client gets an IDLE error. A client that does not read cannot be told anything.
 type closeReason uint8
 
 const (
@@ -42,33 +42,33 @@ var closeReasonNames = [closeReasons]string{"handshake", "idle", "frame", "consu
 
 func (r closeReason) String() string { return closeReasonNames[r] }
 
-// closures counts connections that the node closed, by reason: each once, for what came first. One that was refused for
-// what it sent is counted as that, whatever ends it then.
+// closures counts the connections that the node closed, each by the first reason. A connection that was refused for what it sent counts as
+// refused only, whatever ends it after that.
 type closures [closeReasons]atomic.Int64
 
 const (
-	// slowestFrame is how fast a frame has to arrive once it is older than FrameTimeout, in bytes a second: a byte
-	// now and then is no progress.
+	// slowestFrame is how fast a frame that is older than FrameTimeout has to arrive, in bytes a second. One byte now and then is not
+	// enough.
 	slowestFrame = 4 << 10
-	// leastTaken is what a client with bytes waiting has to take within SlowConsumerTimeout.
+	// leastTaken is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
 	leastTaken = 64 << 10
-	// vanishedAfter is how long a client's kernel may leave what was sent unacknowledged while it is sent again.
+	// vanishedAfter is how long a client's kernel may be silent while the node's kernel sends it unacknowledged data again.
 	vanishedAfter = 10 * time.Second
-	// vanishedEvery is how often that is looked at, where nothing is heard: it is a system call.
+	// vanishedEvery is how often the node asks its kernel about a silent client, as that is a system call.
 	vanishedEvery = 3 * time.Second
 )
 
-// progress is what checkDeadlines remembers of a session.
+// progress is what checkDeadlines remembers about a session.
 type progress struct {
-	frameBegan time.Time // the frame that is arriving; zero if none is
-	written    int64     // bytes ever given to gnet
-	taken      int64     // of them, what the client had taken at takenAt
-	takenAt    time.Time // zero while nothing waits
-	seen       int64     // of them, what the client had taken when that was last looked at
-	asked      time.Time // the kernel, about what is unacknowledged
+	frameBegan  time.Time // when the frame that is arriving began; zero if none is
+	written     int64     // bytes ever given to gnet
+	taken       int64     // of written, the bytes that the client had taken at takenAt
+	takenAt     time.Time // zero while nothing waits
+	takenBefore int64     // of written, the bytes that the client had taken when tookNothing was last called
+	kernelAsked time.Time // when vanished last asked the kernel
 }
 
-// arrived notes whether a frame has begun to arrive. consumed tells that one came to its end.
+// arrived notes whether a frame is arriving. consumed tells that the one before it has been served.
 func (p *progress) arrived(partial, consumed bool, now time.Time) {
 	switch {
 	case !partial:
@@ -80,25 +80,27 @@ func (p *progress) arrived(partial, consumed bool, now time.Time) {
 
 func (s *session) checkDeadlines(now time.Time) {
 	cfg := s.node.config()
+	s.shut()
+	s.checkMembers(now)
 	silent := now.Sub(s.heard)
 	switch {
-	case s.shut && silent > lingering, s.closing && silent > cfg.DrainTimeout:
+	case s.state == stateShut && silent > lingering, s.state >= stateClosing && silent > cfg.DrainTimeout:
 		s.hangUp()
 	case s.vanished(now, silent):
-		s.drop(closedVanished, "client vanished, closed")
+		s.drop(closedVanished, "connection closed: the client has vanished")
 	case s.stuck(now, cfg.SlowConsumerTimeout):
-		s.drop(closedConsumer, "client does not read what is sent to it, closed")
-	case s.idles() && s.leavesMuch():
-		s.drop(closedUnsent, "client does not read its answers, closed")
-	case s.closing:
+		s.drop(closedConsumer, "connection closed: the client does not read what is sent to it")
+	case s.tookNothing() && s.leavesMuch():
+		s.drop(closedUnsent, "connection closed: the client does not read its answers")
+	case s.state >= stateClosing:
 	case s.state < stateReady:
 		if now.Sub(s.since) > cfg.HandshakeTimeout {
-			s.late(closedHandshake, "no HELLO within %s", cfg.HandshakeTimeout)
+			s.timeOut(closedHandshake, "no HELLO within %s", cfg.HandshakeTimeout)
 		}
 	case silent > s.idleTimeout():
-		s.late(closedIdle, "nothing heard for %s: send PING when there is nothing else", s.idleTimeout())
+		s.timeOut(closedIdle, "nothing came for %s: send PING if there is nothing else to send", s.idleTimeout())
 	case s.frameLate(now, silent, cfg.FrameTimeout):
-		s.late(closedFrame, "a frame has not arrived whole within %s: send it without pauses", cfg.FrameTimeout)
+		s.timeOut(closedFrame, "a frame has not arrived whole within %s: send it without pauses", cfg.FrameTimeout)
 	}
 }
 
@@ -107,14 +109,14 @@ func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
 		return false
 	}
 	age, slowest := now.Sub(s.progress.frameBegan), float64(slowestFrame)
-	if s.node.inbound.Load() > s.node.config().InboundMemory/2 { // others need the room
+	if s.node.inbound.Load() > s.node.config().InboundMemory/2 { // the others need the memory
 		limit, slowest = limit/8, slowest*8
 	}
 	return silent > limit || age > limit && float64(s.conn.InboundBuffered()) < slowest*age.Seconds()
 }
 
-// stuck reports whether the client has left what waits for it. What waits in the kernel counts too: gnet hears of a client that
-// reads slowly only when the kernel has room for much.
+// stuck reports whether the client has left its output for too long. Bytes that the kernel holds count as not taken: gnet sees that a
+// client reads slowly only when the kernel has much room again.
 func (s *session) stuck(now time.Time, limit time.Duration) bool {
 	p := &s.progress
 	unsent := int64(s.unsent())
@@ -122,7 +124,7 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 		p.takenAt = time.Time{}
 		return false
 	}
-	if s.node.outbound.Load() > s.node.config().OutboundMemory { // others need the room
+	if s.node.outbound.Load() > s.node.config().OutboundMemory { // the others need the memory
 		limit /= 8
 	}
 	if taken := p.written - unsent - unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {
@@ -131,46 +133,46 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 	return now.Sub(p.takenAt) > limit
 }
 
-// idles reports whether the client has taken nothing since that was last asked.
-func (s *session) idles() bool {
+// tookNothing reports whether the client has taken nothing since the last call.
+func (s *session) tookNothing() bool {
 	taken := s.progress.written - int64(s.unsent())
-	idles := taken == s.progress.seen
-	s.progress.seen = taken
+	idles := taken == s.progress.takenBefore
+	s.progress.takenBefore = taken
 	return idles
 }
 
-// vanished asks the kernel, now and then, whether a silent client's still answers.
+// vanished asks the kernel from time to time whether the kernel of a silent client still answers.
 func (s *session) vanished(now time.Time, silent time.Duration) bool {
-	if silent < vanishedAfter || now.Sub(s.progress.asked) < vanishedEvery {
+	if silent < vanishedAfter || now.Sub(s.progress.kernelAsked) < vanishedEvery {
 		return false
 	}
-	s.progress.asked = now
+	s.progress.kernelAsked = now
 	return unanswered(s.conn.Fd()) > vanishedAfter
 }
 
-// late ends the connection with an error the client can read.
-func (s *session) late(why closeReason, format string, args ...any) {
-	s.blame(why)
+// timeOut ends the connection with an error that the client can read.
+func (s *session) timeOut(why closeReason, format string, args ...any) {
+	s.countClosure(why)
 	s.fatal(&wire.Error{Code: wire.CodeIdle, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(format, args...)})
 }
 
-// drop ends the connection without a word: nobody reads.
+// drop ends the connection without an error, as the client does not read.
 func (s *session) drop(why closeReason, say string) {
-	s.blame(why)
+	s.countClosure(why)
 	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))
 	s.hangUp()
 }
 
-// hangUp closes the connection, within the turn in which that is decided.
+// hangUp closes the connection. The loop's turn goes on.
 func (s *session) hangUp() {
 	began := s.loop.began
-	_ = s.loop.events.Close(s.conn) // calls OnClose
+	_ = s.loop.events.Close(s.socket()) // calls OnClose, which changes began
 	s.loop.began = began
 }
 
-// blame counts the closure, unless the session is ending already.
-func (s *session) blame(why closeReason) {
-	if !s.closing {
+// countClosure counts the closure, unless the session is ending already.
+func (s *session) countClosure(why closeReason) {
+	if s.state < stateClosing {
 		s.node.closures[why].Add(1)
 	}
 }

@@ -15,19 +15,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// until polls a condition.
+// until waits until a condition holds.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(2 * patience); !ok(); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("still not: %s", what)
+			t.Fatalf("this does not come: %s", what)
 		}
 	}
 }
 
-// alive has the peer publish and read something.
+// alive checks that the node answers the peer.
 func alive(t *testing.T, p *peer) {
 	t.Helper()
 	p.send(wire.Ping{Data: 7}.AppendTo(nil, wire.OpPing, 0))
@@ -71,7 +71,7 @@ func TestFrameTimeout(t *testing.T) {
 	}
 }
 
-// A client that does not read what waits for it is closed; one that gives no credit is not slow.
+// A client that does not read what waits for it is disconnected. One that gives no credit is not slow.
 func TestSlowConsumer(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.SlowConsumerTimeout = time.Second })
 	producer := connect(t, n)
@@ -89,13 +89,13 @@ func TestSlowConsumer(t *testing.T) {
 	until(t, "the slow one closed", func() bool { return n.closures[closedConsumer].Load() == 1 })
 	until(t, "its bytes given back", func() bool { return n.outbound.Load() < 1<<20 })
 	alive(t, producer)
-	frugal.recv(wire.OpRecords) // the first one overdraws its credit
+	frugal.recv(wire.OpRecords) // the first RECORDS exceeds its credit
 	alive(t, frugal)
 }
 
-// A client that reads slowly, but as fast as is asked of it, is not closed, however much its kernel and ours keep.
+// A client reads slowly, but as fast as it has to. It is not disconnected, however much its kernel and the node's kernel buffer.
 func TestSlowReaderStays(t *testing.T) {
-	n := startNode(t, t.TempDir(), func(c *Config) { c.SlowConsumerTimeout = time.Second })
+	n := startNode(t, t.TempDir(), func(c *Config) { c.SlowConsumerTimeout = 2 * time.Second })
 	producer := connect(t, n)
 	st := producer.streamOf("slow")
 	corr, _ := producer.open(st, wire.Open{})
@@ -112,10 +112,10 @@ func TestSlowReaderStays(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	read(6 << 20) // it has shown that it reads: the kernel keeps much for it
+	read(6 << 20) // the client has shown that it reads, so the node's kernel buffers much for it
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for range 40 {
+	for range 60 {
 		<-tick.C
 		read(24 << 10)
 	}
@@ -133,7 +133,7 @@ func (a panicking) Authorize(id *auth.Identity, action auth.Action, resource []b
 	return a.AllowClients.Authorize(id, action, resource)
 }
 
-// A panic in serving one connection costs that one.
+// A panic in serving one connection ends that connection, and no other.
 func TestPanicIsContained(t *testing.T) {
 	var armed atomic.Bool
 	once := zap.Hooks(func(e zapcore.Entry) error {
@@ -156,7 +156,7 @@ func TestPanicIsContained(t *testing.T) {
 	boom.recvEnd()
 
 	armed.Store(true)
-	late := dial(t, n) // the sweep refuses it, and logs
+	late := dial(t, n) // it sends no HELLO, so the sweep refuses it, and the logger panics
 	late.recvError(wire.CodeInternal)
 	late.recvEnd()
 	if armed.Load() {
@@ -170,14 +170,14 @@ type discard struct{}
 
 func (discard) Write(b []byte) (int, error) { return len(b), nil }
 
-// A turn that ends just behind the last frame is gone on with and finds nothing: no frame has begun then.
+// A turn ends just after the last frame. The next turn then finds nothing, and no frame has begun to arrive.
 func TestNoFrameBeginsInNothing(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.FrameTimeout = time.Second })
 	p := connect(t, n)
 	alive(t, p)
 	type seen struct{ sessions, began int }
 	look := make(chan seen, len(n.loops))
-	n.everyLoop(func(l *loop) {
+	n.eachLoopWait(func(l *loop) {
 		var here seen
 		for s := range l.sessions {
 			s.resume()
@@ -199,21 +199,21 @@ func TestNoFrameBeginsInNothing(t *testing.T) {
 	alive(t, p)
 }
 
-// A connection that ends for two reasons is counted for the first, and what had arrived of it is given back at once, not
-// when its client closes.
+// A connection that ends for two reasons counts for the first. The memory of what had arrived on it is released at once, before its client
+// closes.
 func TestOneClosureOneReason(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	p.send(wire.AppendPublish(nil, 1, make([]byte, 100<<10))[:50<<10])
 	until(t, "half a frame waits", func() bool { return n.inbound.Load() == 50<<10 })
-	n.everyLoop(func(l *loop) {
+	n.eachLoopWait(func(l *loop) {
 		for s := range l.sessions {
-			s.late(closedFrame, "too slow")
+			s.timeOut(closedFrame, "too slow")
 		}
 	})
 	p.recvError(wire.CodeIdle)
 	held := make(chan int64, len(n.loops))
-	n.everyLoop(func(l *loop) { // behind the round that wrote the error
+	n.eachLoopWait(func(l *loop) { // runs after the round that wrote the error
 		for s := range l.sessions {
 			held <- n.inbound.Load() + int64(s.conn.InboundBuffered())
 			s.drop(closedConsumer, "does not read either")

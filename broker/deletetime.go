@@ -10,41 +10,44 @@ import (
 	"go.uber.org/zap"
 )
 
-// deleteTime decides whether the wall clock may be believed when it says that something is old
-// enough to be deleted. A clock that jumped forward would otherwise take with it, within seconds,
-// everything that retention by age or the grace time of a deleted stream still keeps. A jump is what the wall
-// clock moved and the monotonic clock did not. After one the clock is in doubt: no record is deleted for its age until the wall
-// clock has gone steadily for the settling time, no deleted stream until it has for the grace time as well, as its deletion
-// may have been stamped by a clock that was wrong. That gives a person the time to put it right, and costs only disk.
-// A restart does not end the doubt, but begins it anew: what was stored meanwhile speaks for the clock as it is.
+// deleteTime decides whether the node may trust the wall clock when the clock says that something is old enough to be deleted. After a jump
+// forward, the node would otherwise delete, within seconds, everything that retention by age or the grace time of deleted streams still
+// keeps.
 //
-// The keeper alone uses it.
+// A jump is a change of the wall clock that the monotonic clock has not made. After it the clock is in doubt. The node then deletes no
+// record for its age until the wall clock has been steady for the settling time. A deleted stream also has to wait for the grace time, as a
+// wrong clock may have stamped its deletion. So an operator has time to correct the clock, and the delay costs only disk space.
+//
+// A restart does not end the doubt: the waiting time begins again. Records that were stored meanwhile prove nothing, as the same clock has
+// stamped them.
+//
+// Only the keeper uses it.
 type deleteTime struct {
 	wall   func() time.Time
-	steady func() time.Duration // of a clock that never jumps
+	steady func() time.Duration // the time of a clock that never jumps
 	log    *zap.Logger
 
-	note func(now clockNote, durable bool) error // remembers over restarts
+	note func(now clockNote, durable bool) error // stores what the next start must know
 
-	lastWall time.Time // at the last look
+	lastWall time.Time // both clocks when look last ran
 	last     time.Duration
 	doubted  bool
-	since    time.Duration // by steady, if doubted
+	since    time.Duration // when the doubt began, by steady; only if doubted
 
-	noted     clockNote // what the last start was told, or note has taken since
-	noteFails bool      // and did the last time
+	noted     clockNote // the note that was stored last, or read at the start
+	noteFails bool      // note has failed the last time
 }
 
-// clockNote is what a node remembers of its clock over restarts.
+// clockNote is what a node remembers about its clock over restarts.
 type clockNote struct {
-	seen    time.Time // by the wall clock, at a look: at most noteEvery before the last one
+	seen    time.Time // the wall clock at a look, at most noteEvery before the last one
 	doubted bool
 }
 
 const (
-	maxDrift   = time.Minute    // how far the clocks may part between two looks without a jump: NTP slews by less
-	maxAbsence = 24 * time.Hour // how long a node may have been down without raising doubt about the clock
-	noteEvery  = time.Minute
+	maxDrift   = time.Minute    // how far the two clocks may drift apart between two looks without a jump: NTP adjusts by less
+	maxAbsence = 24 * time.Hour // how long a node may have been down before its clock is in doubt
+	noteEvery  = time.Minute    // how often the clock is noted
 )
 
 func newDeleteTime(wall func() time.Time, log *zap.Logger) *deleteTime {
@@ -52,23 +55,24 @@ func newDeleteTime(wall func() time.Time, log *zap.Logger) *deleteTime {
 	return &deleteTime{wall: wall, steady: func() time.Duration { return time.Since(began) }, log: log}
 }
 
-// start takes what was noted before; nothing, if the node is new. A clock that is much ahead of the last look, by half the
-// grace time if that is short, may have jumped while the node was down, or just before, whatever was stored by it since.
+// start takes the last note, which is empty if the node is new. The clock may have jumped while the node was down, or just before, whatever
+// was stored with its times since. So the clock is in doubt if it is maxAbsence ahead of the note, or half the grace time if that is
+// shorter.
 func (d *deleteTime) start(last clockNote, grace time.Duration) {
 	d.lastWall, d.last, d.noted = d.wall().Round(0), d.steady(), last
 	ahead := d.lastWall.Sub(last.seen)
 	switch {
 	case last.doubted:
-		d.doubt("the clock was in doubt when the node stopped, or what was noted of it is lost")
+		d.doubt("the clock was in doubt when the node stopped, or the note about it is lost")
 	case !last.seen.IsZero() && ahead > min(maxAbsence, max(grace/2, maxDrift)):
 		d.doubt(fmt.Sprintf("the clock is %s ahead of when the node last ran", ahead.Round(time.Second)))
 	}
 	d.remember()
 }
 
-// look sees whether the clock has jumped since the last one, and returns what it says.
+// look checks whether the clock has jumped since the last call, and returns the clock's time.
 func (d *deleteTime) look() time.Time {
-	wall, now := d.wall().Round(0), d.steady() // Round takes the monotonic reading off
+	wall, now := d.wall().Round(0), d.steady() // Round removes the monotonic reading
 	jump := wall.Sub(d.lastWall) - (now - d.last)
 	d.lastWall, d.last = wall, now
 	if jump.Abs() > maxDrift {
@@ -78,7 +82,7 @@ func (d *deleteTime) look() time.Time {
 	return wall
 }
 
-// trusted reports whether there is no doubt, or the clock had been steady since for that long at the last look.
+// trusted reports whether the clock is not in doubt, or had been steady for the time settle at the last look.
 func (d *deleteTime) trusted(settle time.Duration) bool {
 	return !d.doubted || d.last-d.since >= settle
 }
@@ -91,11 +95,11 @@ func (d *deleteTime) settled() {
 
 func (d *deleteTime) doubt(why string) {
 	d.doubted, d.since = true, d.last
-	d.log.Warn(why+": nothing is deleted for its age until the clock has been steady for a while; put it right if it is wrong",
+	d.log.Warn(why+": nothing is deleted for its age until the clock has been steady for a while; correct the clock if it is wrong",
 		zap.Time("clock", d.lastWall))
 }
 
-// remember notes what a start must know. What could not be noted is noted at a later look.
+// remember stores what a start must know. If that fails, a later look tries again.
 func (d *deleteTime) remember() {
 	changed := d.noted.doubted != d.doubted
 	if !changed && d.lastWall.Sub(d.noted.seen).Abs() < noteEvery {
@@ -106,12 +110,12 @@ func (d *deleteTime) remember() {
 	if err == nil {
 		d.noted = now
 	} else if !d.noteFails {
-		d.log.Warn("a restart would not know the clock of this node", zap.Error(err))
+		d.log.Warn("the state of the clock could not be stored for the next start", zap.Error(err))
 	}
 	d.noteFails = err != nil
 }
 
-// clockFile holds the node's clockNote: a line of always the same length, which is written over itself.
+// clockFile holds the node's clockNote in one line. Its length never changes, so it is overwritten in place.
 const (
 	clockFile   = "clock"
 	clockLayout = "2006-01-02T15:04:05.000Z"
@@ -119,7 +123,8 @@ const (
 	clockDoubt  = "in doubt\n"
 )
 
-// readClock reads what was noted; nothing if the node is new. What is no note, or was lost, says so, and is a doubt.
+// readClock reads the note. It is empty if the node is new. If the file is missing or damaged, readClock returns an error, and a note that
+// the clock is in doubt.
 func (d *dataDir) readClock() (clockNote, error) {
 	f, err := d.fs.Open(clockFile)
 	if errors.Is(err, fs.ErrNotExist) && d.minted {
@@ -130,7 +135,7 @@ func (d *dataDir) readClock() (clockNote, error) {
 	}
 	defer f.Close()
 	b := make([]byte, len(clockLayout)+1+len(clockDoubt))
-	n, _ := f.ReadAt(b, 0) // less than that is no note
+	n, _ := f.ReadAt(b, 0) // a shorter file does not parse
 	text, belief, _ := strings.Cut(string(b[:n]), " ")
 	seen, err := time.Parse(clockLayout, text)
 	if err == nil && belief != clockBelief && belief != clockDoubt {
@@ -142,7 +147,7 @@ func (d *dataDir) readClock() (clockNote, error) {
 	return clockNote{seen: seen, doubted: belief == clockDoubt}, nil
 }
 
-// writeClock notes it. What need not be durable may be an older note after a power cut: it makes a start doubt more, not less.
+// writeClock stores a note. If the note need not be durable, a power cut may leave an older one. That can only make a start doubt more.
 func (d *dataDir) writeClock(now clockNote, durable bool) (err error) {
 	f, err := d.fs.Open(clockFile)
 	if errors.Is(err, fs.ErrNotExist) {

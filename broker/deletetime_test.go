@@ -21,7 +21,7 @@ func TestDeleteTime(t *testing.T) {
 	const settle = time.Hour
 	epoch := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	type look struct {
-		wall, steady time.Duration // since the last look
+		wall, steady time.Duration // since the last call of look
 		trusted      bool
 	}
 	for name, tc := range map[string]struct {
@@ -55,7 +55,7 @@ func TestDeleteTime(t *testing.T) {
 	}
 }
 
-// A clock that jumps forward by a year expires nothing at once, and does in the end if it stays there.
+// When the clock jumps forward by a year, nothing is deleted at once. If the clock stays there, old records are deleted in the end.
 func TestClockJumps(t *testing.T) {
 	for _, settle := range []time.Duration{time.Hour, time.Millisecond} {
 		t.Run(fmt.Sprint(settle), func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestClockJumps(t *testing.T) {
 			n := startNode(t, t.TempDir(), func(c *Config) {
 				c.KeepInterval, c.DeleteGrace, c.ClockSettle = time.Millisecond, 24*time.Hour, settle
 				if settle < time.Hour {
-					c.DeleteGrace = 500 * time.Millisecond // which has to pass again after the jump; before it, time stands still
+					c.DeleteGrace = 500 * time.Millisecond // it has to pass again after the jump; before that, the clock stands still
 				}
 				c.Clock = func() time.Time { looks.Add(1); return time.UnixMilli(now.Load()) }
 				c.Logger = zap.New(core)
@@ -98,7 +98,7 @@ func TestClockJumps(t *testing.T) {
 			} else {
 				for !expired() {
 					if time.Now().After(deadline) {
-						t.Fatal("nothing expires though the clock is steady")
+						t.Fatal("nothing is deleted, although the clock is steady")
 					}
 				}
 			}
@@ -109,14 +109,14 @@ func TestClockJumps(t *testing.T) {
 				}
 			}
 			if warned != 1 {
-				t.Errorf("%d warnings of one jump", warned)
+				t.Errorf("%d warnings about one jump", warned)
 			}
 		})
 	}
 }
 
-// A clock that is wrong at a start takes nothing: neither the records of a deleted stream, were they all there are, nor,
-// after another restart, what is old to a clock by which new records have been stamped meanwhile.
+// A clock that is wrong at a start must not cause a loss. Neither the records of a deleted stream go, nor, after another restart, records
+// that are old by that clock, although it has stamped new records meanwhile.
 func TestClockJumpsAcrossRestarts(t *testing.T) {
 	dir := t.TempDir()
 	var now, looks atomic.Int64
@@ -145,7 +145,7 @@ func TestClockJumpsAcrossRestarts(t *testing.T) {
 		t.Fatalf("a deleted stream is lost to a clock that jumped: %v", err)
 	}
 	p = connect(t, n)
-	p.fill(p.create(wire.CreateStream{Name: "b"}), 0, values("b", 1, "new%d")) // of that clock
+	p.fill(p.create(wire.CreateStream{Name: "b"}), 0, values("b", 1, "new%d")) // stamped by that clock
 	a.delete("b")
 	stopNode(t, n)
 
@@ -156,14 +156,14 @@ func TestClockJumpsAcrossRestarts(t *testing.T) {
 	}
 	stopNode(t, n)
 
-	now.Add(-365 * 24 * time.Hour.Milliseconds()) // somebody has put it right
+	now.Add(-365 * 24 * time.Hour.Milliseconds()) // an operator has corrected the clock
 	n = start()
 	if noted, err := n.data.readClock(); !noted.doubted || err != nil {
-		t.Errorf("the doubt is forgotten before the clock was steady: %+v, %v", noted, err)
+		t.Errorf("the doubt has ended before the clock was steady: %+v, %v", noted, err)
 	}
 }
 
-// A doubt that has passed is not remembered.
+// A doubt that has passed is not noted for the next start.
 func TestClockSettles(t *testing.T) {
 	dir := t.TempDir()
 	var now, looks atomic.Int64
@@ -183,8 +183,8 @@ func TestClockSettles(t *testing.T) {
 	until(t, "it is believed again", func() bool { return !doubted() })
 }
 
-// A clock that jumps, and a node that is killed before it looks at the clock again: what was stored meanwhile, by that
-// clock, does not speak for it.
+// The clock jumps, and the node is killed before it looks at the clock again. Records that this clock has stamped meanwhile do not prove
+// that it is right.
 func TestClockJumpsBeforeAKill(t *testing.T) {
 	dir := t.TempDir()
 	var now atomic.Int64
@@ -211,7 +211,7 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 	p.fill(st, 0, values("a", 5, "old%d"))
 	now.Add(365 * 24 * time.Hour.Milliseconds())
 	p.fill(p.create(wire.CreateStream{Name: "b"}), 0, values("b", 1, "new%d"))
-	stopNode(t, n) // which does not look at the clock
+	stopNode(t, n) // the node stops without looking at the clock
 
 	n = start()
 	until(t, "the clock is in doubt", func() bool { return noted(n).doubted })
@@ -222,20 +222,20 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 }
 
 func TestClockNotes(t *testing.T) {
-	d, _, err := openDataDir(t.TempDir())
+	d, _, err := openDataDir(t.TempDir(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { d.close() }()
 	if got, err := d.readClock(); got != (clockNote{}) || err != nil {
-		t.Errorf("nothing noted: %+v, %v", got, err)
+		t.Errorf("a new node: %+v, %v", got, err)
 	}
 	d.close()
-	if d, _, err = openDataDir(d.dir); err != nil {
+	if d, _, err = openDataDir(d.dir, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := d.readClock(); !got.doubted || err == nil {
-		t.Errorf("the note of a node that is not new was lost: %+v, %v", got, err)
+		t.Errorf("a node that has lost its note: %+v, %v", got, err)
 	}
 	for _, want := range []clockNote{{time.UnixMilli(1e12).UTC(), true}, {time.UnixMilli(2e12).UTC(), false}} {
 		if err := d.writeClock(want, want.doubted); err != nil {

@@ -3,22 +3,25 @@
 //
 // # Who owns what
 //
-//	event loop          sessions and everything that hangs on them: conversations, producers,
-//	                    subscriptions, cursors that do not read, output. It decodes, checks, queues
-//	                    and writes what is ready; it never reads the disk or mapped memory, never
-//	                    waits on Raft, a full channel or a lock that is held across either.
-//	Raft's FSM          committed and advanced: sorts what is done by loop and posts it (loop.go)
-//	reader goroutines   a cursor that must touch the disk or cut a batch (reader.go), as long as it
-//	                    reads; a bounded number of them
-//	request goroutines  METADATA that creates, OPEN that mints, STREAM_CREATE, STREAM_DELETE
-//	                    (request.go); a bounded number a session
-//	keeper              retention, purges of deleted streams (keeper.go)
+//	event loop          its sessions and what belongs to them: conversations, producers, subscriptions,
+//	                    output, and cursors except while a reader goroutine has them. The loop decodes,
+//	                    checks, queues, and writes what is ready. It never reads the disk or mapped memory,
+//	                    and never waits for Raft, a full channel, or a lock that is held while either is.
+//	Raft's FSM          calls committed and advanced, which post to the loops (produce.go, partition.go)
+//	reader goroutines   a cursor that has to read the disk or cut a batch, until the read ends (reader.go);
+//	                    their number is fixed
+//	request goroutines  requests that wait for Raft or for other nodes (session.later); a session has a
+//	                    bounded number of them
+//	keeper              retention, and purges of deleted streams (keeper.go)
 //
-// Whoever is not the loop hands over to it with loop.post…: one wake-up however much was posted.
+// Other goroutines hand work to a loop with loop.post, postRead and postAdvanced. However much is posted, the
+// loop is woken once.
 //
 // # Bytes
 //
-// A PUBLISH aliases the loop's read buffer until Partition.Publish has copied it, the one copy.
-// RECORDS are built in the session's output buffer, from hot-tail memory on the loop or from a
-// reader's own buffer, and belong to gnet or the kernel after Write.
+// A PUBLISH aliases the loop's read buffer until raft.Partition.Enqueue has copied it. That is the only copy.
+//
+// On the loop, recent records are appended to the session's output buffer as RECORDS. A reader goroutine builds
+// RECORDS in a buffer of its own, which becomes the output buffer or is copied to it. When gnet's Write
+// returns, the buffer is free again.
 package broker

@@ -7,14 +7,18 @@ import (
 
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ErrorID is the number, in the catalogue of internal/explain, of what kept a node from starting or ended it.
+// ErrorID returns the number of an error that kept a node from starting, or ended it. The catalogue of numbers is in internal/explain.
 func ErrorID(err error) explain.ID {
 	if e, ok := errors.AsType[*DataDirError](err); ok {
 		return e.ID
+	}
+	if e, ok := errors.AsType[*clusterError](err); ok {
+		return e.id
 	}
 	if _, ok := errors.AsType[*inUseError](err); ok {
 		return explain.AddressInUse
@@ -31,7 +35,7 @@ func ErrorID(err error) explain.ID {
 	}{
 		{ErrDataDirLost, explain.DataDirLost},
 		{ErrReadOnly, explain.ReadOnlyDisk},
-		{storage.ErrVersion, explain.DataDirVersion}, // of the catalog, too
+		{storage.ErrVersion, explain.DataDirVersion}, // also for the catalog
 		{cluster.ErrCatalog, explain.CatalogUnreadable},
 		{storage.ErrForeign, explain.DataDirForeign},
 		{storage.ErrNoManifest, explain.DataDirDamaged},
@@ -64,4 +68,33 @@ func ErrorID(err error) explain.ID {
 		}
 	}
 	return explain.NodeFailed
+}
+
+// clusterError is the error of a node that cannot be part of its cluster.
+type clusterError struct {
+	id  explain.ID
+	err error
+}
+
+func (e *clusterError) Error() string { return e.err.Error() }
+func (e *clusterError) Unwrap() error { return e.err }
+
+// final reports whether err, which is about another node, will come again however often this node tries.
+func final(err error) bool {
+	if _, ok := errors.AsType[*clusterError](err); ok {
+		return true
+	}
+	we, ok := errors.AsType[*wire.Error](err)
+	return ok && !we.Retriable()
+}
+
+// refusedByCluster is the error of a node that another node refuses for good. err says why.
+func refusedByCluster(err error) error {
+	id := explain.ClusterRefused
+	if e, ok := errors.AsType[*clusterError](err); ok {
+		id = e.id
+	} else if errors.Is(err, &wire.Error{Code: wire.CodeAuth}) {
+		id = explain.ClusterSecret
+	}
+	return &clusterError{id, err}
 }

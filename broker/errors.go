@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"syscall"
 	"time"
 
@@ -17,24 +18,30 @@ import (
 )
 
 var errDraining = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
-	Message: "the node is stopping: connect elsewhere or later"}
+	Message: "the node is stopping: connect to another node, or again later"}
 
-// wireError turns an error into what a client is told. Nothing else makes codes of errors.
+// wireError turns an error into the one that the client gets. No other function gives errors their codes.
 func (n *Node) wireError(err error) *wire.Error {
-	if we, as := err.(*wire.Error); as { // floods of requests come here
+	if we, as := err.(*wire.Error); as { // the quick way, as floods of requests come here
 		return we
 	}
 	if we := toWire(err); we != nil {
 		if outOfFiles(err) {
 			n.log.Error("out of file descriptors: raise the process's limit of open files", zap.Error(err))
 		}
+		if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != n.server {
+			we.Leader = n.addressOf(elsewhere.Leader)
+			if we.Leader != "" {
+				we.RetryAfter = 0 // the client can go there at once
+			}
+		}
 		return we
 	}
-	n.log.Error("internal error answered to a client", zap.Error(err)) // in full here; the client learns no more
+	n.log.Error("internal error answered to a client", zap.Error(err)) // the log has all of it; the client learns no more
 	return &wire.Error{Code: wire.CodeInternal, Message: "the node failed; its log says more"}
 }
 
-// codeOf is the code of an error, for counting.
+// codeOf is the code of an error, for metrics.
 func (n *Node) codeOf(err error) wire.Code {
 	if we := toWire(err); we != nil {
 		return we.Code
@@ -42,13 +49,17 @@ func (n *Node) codeOf(err error) wire.Code {
 	return wire.CodeInternal
 }
 
-// toWire is wireError for errors that clients may learn of; nil for others.
+// toWire does the work of wireError for errors that clients may see. For others it returns nil.
 func toWire(err error) *wire.Error {
 	var (
 		we         *wire.Error
 		tooLarge   *wire.TooLargeError
 		overloaded *raft.OverloadedError
 		sequence   *raft.SequenceError
+		undecided  *raft.UndecidedError
+		offset     *raft.OffsetError
+		key        *raft.KeyError
+		duplicate  *raft.DuplicateError
 		stream     *cluster.StreamError
 	)
 	make := func(code wire.Code, retriable bool) *wire.Error {
@@ -87,13 +98,26 @@ func toWire(err error) *wire.Error {
 		}
 		e.Value = sequence.Expected
 		return e
+	case errors.As(err, &undecided):
+		e := make(wire.CodeUndecided, true)
+		e.RetryAfter = undecided.RetryAfter
+		return e
+	case errors.As(err, &offset):
+		return &wire.Error{Code: wire.CodeWrongOffset, Value: uint64(offset.Next),
+			Message: fmt.Sprintf("the next offset of the partition is %d, not %d", offset.Next, offset.Expected)}
+	case errors.As(err, &key):
+		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: strings.TrimPrefix(key.Error(), "raft: ")}
+	case errors.As(err, &duplicate):
+		return make(wire.CodeDuplicate, false) // the client gets DUPLICATES instead
+	case errors.Is(err, raft.ErrRepeatedID):
+		return make(wire.CodeBadBatch, false)
 	case errors.Is(err, raft.ErrProducerFenced):
 		return make(wire.CodeProducerFenced, false)
 	case errors.Is(err, raft.ErrProducerExpired):
 		return make(wire.CodeProducerExpired, false)
 	case errors.Is(err, raft.ErrTooLarge):
 		return make(wire.CodeTooLarge, false)
-	case errors.Is(err, context.Canceled): // nobody but the node's end cancels what somebody waits for
+	case errors.Is(err, context.Canceled): // only the end of the node cancels what a client waits for
 		return errDraining
 	case errors.Is(err, context.DeadlineExceeded):
 		e := make(wire.CodeOverloaded, true)
@@ -111,6 +135,12 @@ func toWire(err error) *wire.Error {
 	case outOfFiles(err):
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(openFileLimit()),
 			Message: "this node is out of file descriptors: raise its limit of open files"}
+
+	case errors.Is(err, cluster.ErrUnknownNode):
+		return make(wire.CodeDenied, true) // the node may have joined a moment ago
+	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrNodeReplaced), errors.Is(err, cluster.ErrNodeRemoved),
+		errors.Is(err, cluster.ErrAddressTaken):
+		return make(wire.CodeDenied, false)
 
 	case errors.Is(err, cluster.ErrUnknownStream):
 		return make(wire.CodeUnknownStream, false)
@@ -134,27 +164,36 @@ func outOfFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// readError turns an error of reading into what the reader is told.
+// readError turns an error of reading into the one that the reader gets.
 func (n *Node) readError(c *cursor, err error) *wire.Error {
 	var corrupt *storage.CorruptError
+	var elsewhere *goodCopyElsewhereError
 	var beyond *offsetRangeError
 	where := fmt.Sprintf("stream %q partition %d", c.part.stream().Name, c.part.number)
+	if we := n.tierError(where, err); we != nil {
+		return we
+	}
 	switch {
+	case errors.As(err, &elsewhere):
+		we := n.readError(c, elsewhere.damage)
+		we.Bits |= wire.ErrorRetriable
+		we.Message = fmt.Sprintf("%s: offsets %d to %d are damaged on this node: read them from another replica", where, elsewhere.damage.Start, elsewhere.damage.End-1)
+		return we
 	case errors.As(err, &corrupt):
 		n.metrics.DamagedForReader()
-		c.part.damage.add(corrupt)
-		n.log.Error("damaged records met by a reader", zap.String("stream", c.part.stream().Name), zap.Uint32("partition", c.part.number), zap.Error(err))
+		n.foundDamage(c.part, corrupt)
+		n.log.Error("a reader met damaged records", zap.String("stream", c.part.stream().Name), zap.Uint32("partition", c.part.number), zap.Error(err))
 		return &wire.Error{Code: wire.CodeDataLoss, Value: uint64(corrupt.End),
 			Message: fmt.Sprintf("%s: offsets %d to %d are damaged on disk and no good copy exists", where, corrupt.Start, corrupt.End-1)}
 	case errors.As(err, &beyond):
 		return &wire.Error{Code: wire.CodeOffsetRange, Value: beyond.high,
-			Message: fmt.Sprintf("%s: offset %d is above the high watermark %d", where, beyond.offset, beyond.high)}
+			Message: fmt.Sprintf("%s: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", where, beyond.offset, beyond.high)}
 	case errors.Is(err, storage.ErrOutOfRange):
 		start := uint64(c.part.raft.LogStart())
 		return &wire.Error{Code: wire.CodeOffsetRange, Value: start,
-			Message: fmt.Sprintf("%s: the log begins at offset %d: what was before is gone by retention", where, start)}
+			Message: fmt.Sprintf("%s: the log begins at offset %d: retention has deleted the records before", where, start)}
 	case errors.Is(err, storage.ErrClosed):
-		return &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: where + " is closed here"}
+		return &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: where + " is closed on this node"}
 	}
 	return n.wireError(err)
 }

@@ -16,7 +16,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// A program that makes a stream, changes it and is told why something is refused. docs/reference/admin-api.md has it too.
+// A program creates a stream, changes it, and gets an error that says why. docs/reference/admin-api.md has the same program.
 func Example_adminAPI() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

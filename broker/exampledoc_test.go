@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The program in the reference is the example that is run.
+// The program in docs/reference/admin-api.md is the example that the tests run.
 func TestAdminReferenceHasTheExample(t *testing.T) {
 	source, err := os.ReadFile("example_test.go")
 	if err != nil {

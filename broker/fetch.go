@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -9,36 +10,81 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// fetch is a Corr that FETCH made: one RECORDS answers it. It lives on its session's loop.
+// fetch is a Corr that FETCH made. One RECORDS answers it. Only its session's loop touches it.
 type fetch struct {
 	request
 	cursor   *cursor
+	filter   string // that the client gave; empty: it reads all subjects of the stream
 	maxBytes int
 	deadline time.Time
 	timer    *time.Timer
-	span     *telemetry.Span // nil: not traced, or it has ended
-	code     wire.Code       // it was answered with; 0: RECORDS
+	span     *telemetry.Span // nil: not traced, or ended
+	code     wire.Code       // the error that answered it; 0: RECORDS
 }
 
-// maxFetchWait is how long a FETCH may ask to wait.
+// maxFetchWait is how long a FETCH can wait at most.
 const maxFetchWait = time.Minute
 
 // fetch serves FETCH.
 func (s *session) fetch(corr uint32, q *wire.Fetch) error {
+	if q.Filter != "" {
+		if err := wire.ValidFilter(q.Filter); err != nil {
+			return err
+		}
+	}
+	if err := s.mayKnow(q.Stream); err != nil {
+		return err
+	}
 	p, err := s.node.find(q.Stream, q.Partition)
 	if err != nil {
 		return err
 	}
-	for _, f := range p.stream().Subjects {
-		if err := s.authorize(auth.Read, f); err != nil {
-			return err
-		}
+	if err := s.authorize(auth.Read, "", fetchedSubjects(q.Filter, p)...); err != nil {
+		return err
 	}
-	if waits := int64(s.backlog()) + s.coming; waits > s.node.config().backlog() {
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-			Message: fmt.Sprintf("%d bytes are being read for this client or wait for it: take them before fetching more", waits)}
+	switch {
+	case q.Latest > 0:
+		return s.fetchLatest(corr, q, p)
+	case q.Newest:
+		return s.fetchNewest(corr, q, p)
+	}
+	lacks := p.lags(q.Start) || q.Read == wire.ReadLinearizable || q.Read == wire.ReadMinOffset && uint64(p.raft.HighWatermark()) <= q.MinOffset
+	if !lacks || !p.replicated() {
+		return s.fetchFrom(corr, q, p)
+	}
+	// This replica may lack the records. It denies that they exist only after the leader has confirmed how far the log reaches.
+	wanted := *q
+	return s.later(corr, func(ctx context.Context) error { return s.node.confirm(ctx, []*partition{p}) }, func() {
+		err := s.authorize(auth.Read, "", fetchedSubjects(wanted.Filter, p)...) // the rules may have changed
+		if err == nil {
+			err = s.fetchFrom(corr, &wanted, p)
+		}
+		if err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+}
+
+// fetchedSubjects returns the subjects that a client must be allowed to read for a FETCH with this filter.
+func fetchedSubjects(filter string, p *partition) []string {
+	if filter != "" {
+		return []string{filter}
+	}
+	return p.stream().Subjects
+}
+
+// fetchFrom serves FETCH from this replica, which has the records if any replica has them.
+func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *partition) error {
+	if p.gone.Load() { // since a moment ago, and loop.forget has not seen this fetch
+		return s.node.goneError(p)
+	}
+	if waits := int64(s.backlog()) + s.held; waits > s.node.config().backlog() {
+		return s.unreadAnswers(waits)
 	}
 	c := &cursor{session: s, part: p, corr: corr, start: q.Start}
+	if q.Filter != "" {
+		c.filter = filterFor(q.Filter, p.stream(), p.upcoming.Load())
+	}
 	if err := c.locate(); err != nil {
 		return s.node.readError(c, err)
 	}
@@ -46,21 +92,26 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	if err != nil {
 		return err
 	}
-	f := &fetch{request: *r, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1)}
+	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1)}
 	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
 	f.cursor, c.sink = c, f
 	if s.node.tracer.Sample() {
 		f.span = s.node.tracer.Fetch(p.stream().Name, p.number)
 	}
-	s.conversations[corr] = f // in place of the plain request
+	s.conversations[corr] = f // replaces the plain request
 	if q.Read == wire.ReadMinOffset && uint64(p.raft.HighWatermark()) <= q.MinOffset {
-		// Only a replica that lags behind an acknowledgement waits here; the leader has what it acknowledged.
 		s.finish(corr)
 		return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: uint64(p.raft.HighWatermark()),
 			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.raft.HighWatermark())}
 	}
 	f.cursor.feed()
 	return nil
+}
+
+// unreadAnswers is the error of a fetch by a client that does not read its answers.
+func (s *session) unreadAnswers(waits int64) error {
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
+		Message: fmt.Sprintf("%d bytes are being read for this client or wait for it: read them before fetching more", waits)}
 }
 
 // end implements conversation.
@@ -80,7 +131,7 @@ func (f *fetch) open() bool { return true }
 // room implements sink.
 func (f *fetch) room() int { return f.maxBytes }
 
-func (f *fetch) starved(*cursor) {} // never: it is always open
+func (f *fetch) starved(*cursor) {} // never called, as open is always true
 func (f *fetch) reserve(int)     {}
 func (f *fetch) release(int)     {}
 func (f *fetch) woken()          {}
@@ -91,7 +142,7 @@ func (f *fetch) ready(*cursor, int) bool {
 	return false
 }
 
-// caughtUp implements sink: wait, or answer that there is nothing.
+// caughtUp implements sink. It waits for records, or answers that there are none.
 func (f *fetch) caughtUp(c *cursor) bool {
 	if wait := time.Until(f.deadline); wait > 0 && f.session.state != stateDraining {
 		if f.timer == nil {

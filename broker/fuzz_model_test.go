@@ -10,51 +10,50 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// stage is how far the bytes of one connection have come, by what was sent alone.
+// stage is the state of one connection, as far as the sent bytes alone tell.
 type stage uint8
 
 const (
-	stageOpening stage = iota // first bytes
+	stageOpening stage = iota // the first bytes are missing
 	stageHello                // the magic was sent
 	stageReady                // a first frame was sent; the node may have refused it
-	stageForeign              // another protocol, or none
+	stageForeign              // another protocol, or an unknown one
 	stageDead                 // something was sent after which the node must close
 )
 
-// exchange holds what a node says on one connection against what was sent to it. It reads the bytes
-// of both directions with the client's decoders and knows of the protocol what docs/protocol.md
-// promises a client, not how the node keeps it:
+// exchange compares what a node sends on one connection with what was sent to it. It decodes both directions with the client's decoders. It
+// knows only what docs/protocol.md promises a client, and not how the node keeps that promise:
 //
-//   - every frame decodes, has an op of a node's, and answers something that was sent on its Corr;
-//   - an ERROR has a code that is defined and is not INTERNAL, and says something;
-//   - each batch is answered at most once, by an ACK that covers it whole or an ERROR that names it,
-//     and once exactly if its producer is closed in order;
-//   - RECORDS keep within the credit given, and continue where the ones before ended;
-//   - an ERROR comes before the node closes, and nothing comes behind one that ends the connection;
-//   - on a Corr that was said to be over nothing comes until something is sent on it again.
+//   - every frame decodes, has an op that a node may send, and answers something that was sent on its Corr;
+//   - an ERROR has a defined code other than INTERNAL, and a message;
+//   - each batch is answered at most once, by an ACK that covers all of it or by an ERROR that names it,
+//     and exactly once if its producer is closed in order;
+//   - RECORDS keep within the credit, and continue where the RECORDS before them ended;
+//   - an ERROR comes before the node closes the connection, and nothing comes after an ERROR that ends it;
+//   - on a Corr that has ended, nothing comes until something is sent on it again.
 type exchange struct {
 	t       *testing.T
 	p       *program
 	stage   stage
-	rest    []byte // sent, and not yet a whole frame
+	rest    []byte // the beginning of a frame that is not sent whole yet
 	corrs   map[uint32]*talk
 	opens   map[uint32]wire.Open // the last OPEN sent on a Corr
-	next    map[uint32]uint64    // for the program: sequence of the next batch
-	frames  []string             // what was said, for a failure
+	next    map[uint32]uint64    // sequence of the program's next batch
+	frames  []string             // all frames of both sides, for the message of a failure
 	pong    uint64
 	welcome bool
-	over    bool // an ERROR that ends the connection came
+	over    bool // an ERROR that ends the connection has come
 }
 
-// talk is what was said on one Corr.
+// talk is what was sent and received on one Corr.
 type talk struct {
 	sent      int // frames
 	begun     int // requests of any kind
-	requests  int // of them, those with one answer
+	requests  int // those of them that get one answer
 	opening   int // OPENs sent
-	opened    int // OPENEDs that came
+	opened    int // OPENEDs that have come
 	closed    int // CLOSEs and UNSUBSCRIBEs
-	foreign   int // frames that are none of the above
+	foreign   int // frames that are none of these
 	answers   int // final ones
 	terminal  bool
 	credit    uint64
@@ -63,7 +62,7 @@ type talk struct {
 	pushed    uint64
 	positions map[partKey]uint64
 	batches   []*sentBatch
-	refused   map[uint64]int // ERRORs of one batch, by its sequence
+	refused   map[uint64]int // ERRORs about one batch, by its sequence
 }
 
 // sentBatch is one PUBLISH.
@@ -74,7 +73,7 @@ type sentBatch struct {
 	values   [][]byte
 	valid    bool
 	answered bool
-	excused  bool // an error that ended the Corr may have been its answer
+	excused  bool // an error that ended the Corr may be its answer
 	acked    bool
 	offset   uint64
 }
@@ -94,7 +93,7 @@ func (x *exchange) String() string {
 
 func (x *exchange) fail(format string, args ...any) {
 	x.t.Helper()
-	x.t.Fatalf("%s; said\n%s", fmt.Sprintf(format, args...), x)
+	x.t.Fatalf("%s; all frames:\n%s", fmt.Sprintf(format, args...), x)
 }
 
 func (x *exchange) talk(corr uint32) *talk {
@@ -106,7 +105,7 @@ func (x *exchange) talk(corr uint32) *talk {
 	return c
 }
 
-// limit is the frame limit of the node in this stage.
+// limit is the node's frame limit in this stage.
 func (x *exchange) limit() int {
 	if x.stage == stageHello {
 		return wire.MaxHelloFrame
@@ -114,18 +113,18 @@ func (x *exchange) limit() int {
 	return wire.DefaultFrameLimit
 }
 
-// missing is how many bytes the frame lacks that was sent in part.
+// missing is how many bytes are missing from a frame that was sent in part.
 func (x *exchange) missing() int {
 	if (x.stage != stageReady && x.stage != stageHello) || len(x.rest) == 0 {
 		return 0
 	}
 	if len(x.rest) < 4 {
-		return 4 - len(x.rest) // of zeros: then its length is known
+		return 4 - len(x.rest) // with that many zeros its length is known
 	}
 	return max(0, 4+int(binary.LittleEndian.Uint32(x.rest))-len(x.rest))
 }
 
-// sent takes in bytes that are about to be written.
+// sent takes bytes that are about to be written.
 func (x *exchange) sent(b []byte) {
 	x.rest = append(x.rest, b...)
 	if x.stage == stageOpening {
@@ -163,7 +162,7 @@ func (x *exchange) sent(b []byte) {
 	}
 }
 
-// frame takes in one frame that was sent behind HELLO.
+// frame takes one frame that was sent after HELLO.
 func (x *exchange) frame(f wire.Frame) {
 	c := x.talk(f.Corr)
 	c.sent++
@@ -188,7 +187,7 @@ func (x *exchange) frame(f wire.Frame) {
 	case wire.OpSub:
 		c.begun, c.subs = c.begun+1, c.subs+1
 		var s wire.Subscribe
-		if err = s.Decode(f.Body); err == nil {
+		if err = s.DecodeVersion(f.Body, f.Version); err == nil {
 			c.credit += min(s.Credit, 1<<40)
 		}
 	case wire.OpCredit:
@@ -205,12 +204,12 @@ func (x *exchange) frame(f wire.Frame) {
 		}
 	case wire.OpPing, wire.OpPong:
 		err = new(wire.Ping).Decode(f.Body)
-	case wire.OpConsumed:
+	case wire.OpConsumed, wire.OpConsume, wire.OpOwner: // the client has not announced the feature
 		c.foreign++
 	default:
-		x.stage = stageDead // an op a client never sends
+		x.stage = stageDead // a client never sends this op
 	}
-	if err != nil && f.Op != wire.OpPublish { // whether a PUBLISH is looked at depends on its producer
+	if err != nil && f.Op != wire.OpPublish { // whether the node looks at a PUBLISH depends on the producer
 		x.stage = stageDead
 	}
 }
@@ -233,11 +232,11 @@ func (x *exchange) batch(corr uint32, b wire.Batch) *sentBatch {
 	return s
 }
 
-// received takes in a frame of the node.
+// received takes one frame from the node.
 func (x *exchange) received(f wire.Frame) {
 	x.frames = append(x.frames, fmt.Sprintf("    < %s corr %d %.40x", f.Op, f.Corr, f.Body))
 	if x.over {
-		x.fail("%s behind an ERROR that ends the connection", f.Op)
+		x.fail("%s after an ERROR that ends the connection", f.Op)
 	}
 	if f.Version != 0 {
 		x.fail("%s of version %d", f.Op, f.Version)
@@ -247,7 +246,7 @@ func (x *exchange) received(f wire.Frame) {
 	if c == nil && f.Corr != 0 {
 		x.fail("%s on Corr %d, on which nothing was sent", f.Op, f.Corr)
 	}
-	if f.Corr != 0 && c.terminal && c.answers >= c.sent && c.subs == 0 { // an OK may be to SUBSCRIBE
+	if f.Corr != 0 && c.terminal && c.answers >= c.sent && c.subs == 0 { // an OK may answer SUBSCRIBE
 		x.fail("%s on Corr %d, which was over", f.Op, f.Corr)
 	}
 	switch f.Op {
@@ -266,7 +265,7 @@ func (x *exchange) received(f wire.Frame) {
 	case wire.OpOK:
 		err = wire.DecodeEmpty(f)
 		clear(c.positions)
-		if c.closed > 0 || c.requests > 0 { // else it is that of SUBSCRIBE
+		if c.closed > 0 || c.requests > 0 { // otherwise the OK answers SUBSCRIBE
 			c.terminal = true
 			c.answers++
 		}
@@ -330,7 +329,7 @@ func (x *exchange) errored(f wire.Frame) {
 		}
 		x.over = true
 	case e.Bits&wire.ErrorOneBatch != 0:
-		// Which of several batches that begin there it is cannot be told; only that there is one.
+		// Several batches may begin there. The ERROR does not tell which of them it is about, only that there is one.
 		if c.refused[e.Sequence]++; c.waiting(e.Sequence) < 0 {
 			x.fail("%v about a batch at sequence %d of Corr %d that has been answered or was never sent", &e, e.Sequence, f.Corr)
 		}
@@ -363,8 +362,8 @@ func (c *talk) waiting(sequence uint64) int {
 	return n
 }
 
-// cover answers the batches of which [sequence, end) is made, from offset on; those that an error
-// may have answered come last. It reports whether there are such.
+// cover marks the batches that make up [sequence, end) as answered, from offset on. It tries batches that an error may have answered last.
+// It returns false if there are no such batches.
 func (c *talk) cover(sequence, end, offset uint64) bool {
 	if sequence == end {
 		return true
@@ -391,7 +390,7 @@ func (x *exchange) records(c *talk, f wire.Frame) error {
 		return err
 	}
 	if c.fetches == 0 {
-		if c.pushed >= c.credit && c.subs == 1 { // what one overdrew is not the debt of the next
+		if c.pushed >= c.credit && c.subs == 1 { // with several subscriptions, what one has overdrawn is not the debt of another
 			x.fail("RECORDS on Corr %d: %d bytes were pushed with %d of credit", f.Corr, c.pushed, c.credit)
 		}
 		c.pushed += uint64(wire.HeaderBytes + len(f.Body))
@@ -412,7 +411,7 @@ func (x *exchange) records(c *talk, f wire.Frame) error {
 		}
 		base := run.Base
 		if base < last {
-			x.fail("a run at %d behind %d", base, last)
+			x.fail("a run at %d after %d", base, last)
 		}
 		for rest := run.Batches; len(rest) > 0; {
 			var b wire.Batch
@@ -438,8 +437,8 @@ func (x *exchange) records(c *talk, f wire.Frame) error {
 	return nil
 }
 
-// due reports whether an answer must still come: of a Corr that one request was sent on and nothing
-// else, or an OPEN and nothing but batches.
+// due reports whether an answer must still come. That is certain only for a Corr on which one request was sent and nothing else, or one
+// OPEN and nothing but batches.
 func (x *exchange) due() bool {
 	for corr, c := range x.corrs {
 		if corr == 0 || c.begun != 1 || c.closed+c.foreign > 0 {
@@ -455,7 +454,7 @@ func (x *exchange) due() bool {
 	return false
 }
 
-// open reports whether, after a CLOSE on every Corr, something is still to come.
+// open reports whether something must still come after a CLOSE on every Corr.
 func (x *exchange) open() bool {
 	for corr, c := range x.corrs {
 		if corr != 0 && !c.terminal {
@@ -465,7 +464,7 @@ func (x *exchange) open() bool {
 	return false
 }
 
-// clean checks a connection that was finished in order.
+// clean checks a connection that has ended in order.
 func (x *exchange) clean() {
 	if x.stage != stageReady {
 		return
@@ -485,14 +484,14 @@ func (x *exchange) clean() {
 	}
 }
 
-// ended is called when the node has closed the connection.
+// ended is called after the node has closed the connection.
 func (x *exchange) ended(err error) {
 	if !x.over && x.stage != stageForeign && x.stage != stageOpening {
-		x.fail("the node closed the connection without a word (%v); it logged %v", err, x.p.bench.logged.All())
+		x.fail("the node closed the connection without an ERROR (%v); it logged %v", err, x.p.bench.logged.All())
 	}
 }
 
-// audit holds what the program's partitions hold now against what it sent and what was acknowledged.
+// audit compares what the program's partitions hold with what was sent and what was acknowledged.
 func (b *fuzzBench) audit(t *testing.T, p *program, from [2]uint64) {
 	byPart := make(map[partKey][]*sentBatch)
 	for _, l := range p.all {
@@ -533,7 +532,7 @@ func (b *fuzzBench) audit(t *testing.T, p *program, from [2]uint64) {
 }
 
 func (b *fuzzBench) auditPart(t *testing.T, key partKey, start, high, logStart uint64, batches []*sentBatch) {
-	sends := make(map[string]int) // values of this program, and how often they were sent
+	sends := make(map[string]int) // the values of this program, and how often each was sent
 	for _, s := range batches {
 		for _, v := range s.values {
 			sends[string(v)]++
@@ -560,11 +559,11 @@ func (b *fuzzBench) auditPart(t *testing.T, key partKey, start, high, logStart u
 				sends[r.value]--
 				stored[r.offset] = r.value
 			} else if key.stream == b.base.ID {
-				t.Fatalf("partition %v, offset %d: a record nobody published, or once too often: %q", key, r.offset, r.value)
+				t.Fatalf("partition %v, offset %d: this record was never published, or fewer times than it is stored: %q", key, r.offset, r.value)
 			}
 		}
 		if h.Next < next {
-			t.Fatalf("partition %v: next %d, %d were read", key, h.Next, next)
+			t.Fatalf("partition %v: next is %d, but records up to %d were read", key, h.Next, next)
 		}
 	}
 	for _, s := range batches {
@@ -572,14 +571,14 @@ func (b *fuzzBench) auditPart(t *testing.T, key partKey, start, high, logStart u
 			continue
 		}
 		for i, v := range s.values {
-			if got, ok := stored[s.offset+uint64(i)]; !ok || got != string(v) && s.producer == 0 && !ambiguous(batches, s) {
-				t.Errorf("partition %v: sequence %d was acknowledged at offset %d, where there is %q instead of %q", key, s.Sequence, s.offset, got, v)
+			if got, ok := stored[s.offset+uint64(i)]; !ok || got != string(v) && (s.producer != 0 || !ambiguous(batches, s)) {
+				t.Errorf("partition %v: sequence %d was acknowledged at offset %d, which has %q instead of %q", key, s.Sequence, s.offset, got, v)
 			}
 		}
 	}
 }
 
-// ambiguous reports whether other batches claimed a sequence of s: then the first to come was stored.
+// ambiguous reports whether other batches have claimed a sequence of s. Then the node has stored the one that came first.
 func ambiguous(batches []*sentBatch, s *sentBatch) bool {
 	for _, o := range batches {
 		if o != s && o.Sequence < s.Sequence+uint64(s.Count) && s.Sequence < o.Sequence+uint64(o.Count) {

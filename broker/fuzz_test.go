@@ -18,10 +18,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// FuzzConnection runs programs against a node over real connections. The input is a program: which
-// ops to send on which Corr with which fields, raw bytes between them, and where a write ends. What
-// the node says is held against what was sent (fuzz_model_test.go), and what it stored against what
-// it acknowledged.
+// FuzzConnection runs programs against a node over real connections. The input is a program: which ops to send, on which Corr and with
+// which fields, raw bytes between them, and where a write ends. The test compares the node's answers with what was sent
+// (fuzz_model_test.go), and the stored records with the acknowledged ones.
 func FuzzConnection(f *testing.F) {
 	for _, seed := range fuzzSeeds() {
 		f.Add(seed)
@@ -35,7 +34,7 @@ func FuzzConnection(f *testing.F) {
 	})
 }
 
-// The steps of a program, by a byte modulo fuzzSteps. Each takes its fields from the bytes behind it.
+// The steps of a program. A byte modulo fuzzSteps names the step, and the bytes after it are its fields.
 const (
 	stepRaw       = iota // length, bytes
 	stepFrame            // op, version and flags, Corr, length, body
@@ -59,7 +58,7 @@ const (
 	fuzzSteps
 )
 
-// fuzzSeeds reach every op that answers, and each state.
+// fuzzSeeds reach every op that gets an answer, and every state.
 func fuzzSeeds() [][]byte {
 	const fresh, one, two, three = 0, 1, 2, 3
 	return [][]byte{
@@ -82,20 +81,20 @@ func fuzzSeeds() [][]byte {
 	}
 }
 
-// fuzzBench is a node, the stream all programs share, and a connection that reads what was stored.
+// fuzzBench is a node, the stream that all programs share, and a connection that reads what was stored.
 type fuzzBench struct {
 	node    *Node
 	base    wire.StreamInfo
 	auditor *peer
 	logged  *observer.ObservedLogs
 	runs    uint64 // number of the program
-	dialled uint64 // connections, the auditor's among them
+	dialled uint64 // connections, including the auditor's
 }
 
-// fuzzBase is the stream that is always there, of two partitions.
+// fuzzBase is the stream that always exists. It has two partitions.
 const fuzzBase = "zqbase"
 
-// fuzzRules lets everybody do everything but take that stream away.
+// fuzzRules allows everything but deleting that stream.
 type fuzzRules struct{ auth.AllowClients }
 
 func (r fuzzRules) Authorize(id *auth.Identity, action auth.Action, resource []byte) error {
@@ -107,7 +106,7 @@ func (r fuzzRules) Authorize(id *auth.Identity, action auth.Action, resource []b
 
 func newFuzzBench(f *testing.F) *fuzzBench {
 	dir := f.TempDir()
-	if shm, err := os.MkdirTemp("/dev/shm", "tidewire-fuzz-"); err == nil { // a sync costs nothing there
+	if shm, err := os.MkdirTemp("/dev/shm", "tidewire-fuzz-"); err == nil { // there a sync costs nothing
 		dir = shm
 		f.Cleanup(func() { _ = os.RemoveAll(shm) })
 	}
@@ -119,7 +118,7 @@ func newFuzzBench(f *testing.F) *fuzzBench {
 		c.SegmentBytes = 1 << 20
 		c.PoolBytes = 8 << 20
 		c.KeepInterval = time.Second
-		c.MaxRequests, c.MaxConversations = 16, 32 // within reach of a program
+		c.MaxRequests, c.MaxConversations = 16, 32 // few enough for a program to reach them
 		c.Credit = 1 << 20
 		c.InFlightBytes = wire.MaxBatch
 	})
@@ -129,18 +128,18 @@ func newFuzzBench(f *testing.F) *fuzzBench {
 	return b
 }
 
-// program is one run: up to two connections, and what it knows to make its frames of.
+// program is one run: up to two connections, and what the program has learnt for its next frames.
 type program struct {
 	t      *testing.T
 	bench  *fuzzBench
 	tape   []byte
 	lines  [2]*line
-	all    []*line // also those that are gone
+	all    []*line // also those that have ended
 	at     int
-	seen   []wire.StreamInfo // that TOPOLOGY told of
-	minted []uint64          // producer ids that OPENED gave
-	last   [][]byte          // PUBLISH frames sent
-	number int               // of batches made
+	seen   []wire.StreamInfo // streams that TOPOLOGY has named
+	minted []uint64          // producer ids that OPENED has given
+	last   [][]byte          // PUBLISH frames that were sent
+	number int               // how many batches were made
 	fresh  uint32
 }
 
@@ -173,11 +172,11 @@ func (b *fuzzBench) run(t *testing.T, input []byte) {
 	}
 }
 
-// quiet waits until the node has taken every connection that was made, as one that was closed meanwhile may have left
-// something to serve, and holds nothing of any client any more, but for so many connections.
+// quiet waits until the node has only so many connections, and holds no memory for any client. First the node must have taken every
+// connection that was made: one that was closed before may have left frames to serve.
 func (b *fuzzBench) quiet(t *testing.T, connections int64) {
 	n := b.node
-	for deadline := time.Now().Add(patience); ; n.everyLoop(func(*loop) {}) { // connections end on their loops
+	for deadline := time.Now().Add(patience); ; n.eachLoopWait(func(*loop) {}) { // connections end on their loops
 		taken := uint64(0)
 		for _, l := range n.loops {
 			taken += l.count.Accepted.Load()
@@ -187,7 +186,7 @@ func (b *fuzzBench) quiet(t *testing.T, connections int64) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s after the clients have gone: %d of %d were taken, %d connections (want %d), %d bytes outbound, %d inbound, %d of publishes",
+			t.Fatalf("%s after the clients have gone: %d of %d connections were taken, %d are open (want %d), %d bytes outbound, %d inbound, %d of publishes",
 				patience, taken, b.dialled, open, connections, out, in, used)
 		}
 	}
@@ -206,7 +205,7 @@ func (p *program) take(n int) (b []byte) {
 	return b
 }
 
-// corr is a new one as a rule, one of a few that are in use, or 0.
+// corr returns a new Corr, one of a few that may be in use, or 0.
 func (p *program) corr() uint32 {
 	switch c := p.u8() % 8; c {
 	case 0:
@@ -348,7 +347,7 @@ func (p *program) step() {
 	}
 }
 
-// credit is now and then more than there may be.
+// credit is sometimes more than the limit.
 func (p *program) credit() uint64 {
 	switch c := uint64(p.u8()); {
 	case c < 100:
@@ -360,7 +359,7 @@ func (p *program) credit() uint64 {
 	}
 }
 
-// publish makes a PUBLISH of a few records whose values no other batch has.
+// publish makes a PUBLISH of a few records. No other batch has the same values.
 func (p *program) publish(l *line) []byte {
 	corr, count, sequence, shape := p.corr(), 1+int(p.u8()%8), p.u8(), p.u8()
 	subject := "a"
@@ -420,7 +419,7 @@ func (p *program) publish(l *line) []byte {
 	return frame
 }
 
-// line is the connection the program is at, dialled if there is none. greet says hello on it.
+// line returns the program's present connection, and dials if there is none. With greet it sends HELLO on a new one.
 func (p *program) line(greet bool) *line {
 	if l := p.lines[p.at]; l != nil && !l.gone {
 		return l
@@ -430,7 +429,7 @@ func (p *program) line(greet bool) *line {
 		p.t.Fatal(err)
 	}
 	p.bench.dialled++
-	_ = conn.(*net.TCPConn).SetLinger(0) // thousands a second would use up the ports
+	_ = conn.(*net.TCPConn).SetLinger(0) // thousands of connections a second would use up the ports
 	_ = conn.SetDeadline(time.Now().Add(patience))
 	l := &line{p: p, conn: conn, exchange: newExchange(p)}
 	p.lines[p.at] = l
@@ -460,7 +459,7 @@ func (l *line) add(b []byte) {
 	}
 }
 
-// send writes what was added. That the node has closed meanwhile shows when it is read.
+// send writes what was added. If the node has closed the connection meanwhile, read finds out.
 func (l *line) send() {
 	if len(l.out) > 0 && !l.gone {
 		l.sent(l.out)
@@ -469,7 +468,7 @@ func (l *line) send() {
 	l.out = l.out[:0]
 }
 
-// read takes one frame of the node. false: the connection has ended.
+// read reads one frame from the node. It returns false if the connection has ended.
 func (l *line) read() bool {
 	for {
 		f, n, err := wire.Decode(l.in, wire.DefaultFrameLimit)
@@ -479,7 +478,7 @@ func (l *line) read() bool {
 			return true
 		}
 		if !errors.Is(err, wire.ErrShort) {
-			l.p.t.Fatalf("the node sent what is no frame: %v: % x", err, l.in[:min(len(l.in), 64)])
+			l.p.t.Fatalf("the node sent something that is not a frame: %v: % x", err, l.in[:min(len(l.in), 64)])
 		}
 		buf := make([]byte, 16<<10)
 		n, err = l.conn.Read(buf)
@@ -499,7 +498,7 @@ func (l *line) read() bool {
 	}
 }
 
-// barrier sends a PING and reads until its PONG: everything before it has been looked at.
+// barrier sends a PING and reads until its PONG. Then the node has looked at everything that was sent before.
 func (l *line) barrier() bool {
 	l.pings++
 	data := 1<<63 | l.pings
@@ -513,13 +512,13 @@ func (l *line) barrier() bool {
 	return true
 }
 
-// settle waits for the answers that must come. It reports whether the connection still stands.
+// settle waits for the answers that must come. It reports whether the connection is still open.
 func (l *line) settle() bool {
 	l.send()
 	if l.gone || l.stage == stageForeign {
 		return false
 	}
-	for pad := l.missing(); pad > 0; pad = l.missing() { // the end of a frame begun by raw bytes
+	for pad := l.missing(); pad > 0; pad = l.missing() { // the end of a frame that raw bytes have begun
 		if pad > 64<<10 {
 			l.close()
 			return false
@@ -542,8 +541,7 @@ func (l *line) settle() bool {
 	return true
 }
 
-// finish ends the connection in order, if it stands: everything open on it is closed and all
-// answers have come.
+// finish ends the connection in order, if it is still open: it closes everything that is open on it, and waits for all answers.
 func (l *line) finish() {
 	if l.done {
 		return

@@ -31,7 +31,7 @@ func TestSniff(t *testing.T) {
 	}
 }
 
-// FuzzSniff: a decision never changes with more bytes, and comes within the longest opening.
+// FuzzSniff checks that more bytes never change a decision, and that one is made within the length of the longest opening.
 func FuzzSniff(f *testing.F) {
 	for _, s := range []string{wire.Magic, http2Preface, "GET / HTTP/1.1\r\n", "\x16\x03\x01\x02\x00"} {
 		f.Add([]byte(s))
@@ -51,7 +51,7 @@ func FuzzSniff(f *testing.F) {
 	})
 }
 
-// A client of HTTP and one of gRPC come to the same port as everybody, a byte at a time or not.
+// Clients of HTTP and gRPC use the same port as Tidewire's. Their first bytes may arrive one at a time.
 func TestHTTPOnThePort(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	resp, err := http.Get("http://" + n.Addr().String() + "/version")
@@ -103,7 +103,7 @@ type countedConn struct {
 
 func (c *countedConn) Close() error { c.closed.Add(1); return nil }
 
-// However offer, Accept and Close meet, each connection is closed once by whoever has it in the end.
+// However offer, Accept and Close meet, each connection is closed once, by whichever has it in the end.
 func TestHandoffClosesWhatItTook(t *testing.T) {
 	const offerers, each = 4, 8
 	for range 2000 {

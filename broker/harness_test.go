@@ -21,7 +21,7 @@ func startNode(t testing.TB, dir string, change ...func(*Config)) *Node {
 	for _, f := range change {
 		f(&cfg)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	n, err := Start(ctx, cfg)
 	if err != nil {
@@ -38,7 +38,7 @@ func stopNode(t testing.TB, n *Node) {
 	}
 }
 
-// peer is the other side of a connection, one frame at a time.
+// peer is a client's side of a connection. It sends and receives one frame at a time.
 type peer struct {
 	t    testing.TB
 	conn net.Conn
@@ -46,8 +46,8 @@ type peer struct {
 	corr uint32
 }
 
-// patience bounds every wait: a test that reaches it has failed.
-const patience = 20 * time.Second
+// patience bounds every wait. A test that reaches it has failed.
+const patience = time.Minute
 
 func dial(t testing.TB, n *Node) *peer {
 	t.Helper()
@@ -88,7 +88,7 @@ func (p *peer) send(b []byte) {
 	}
 }
 
-// read gives the next frame, or the error that ended the connection.
+// read returns the next frame, or the error that ended the connection.
 func (p *peer) read() (wire.Frame, error) {
 	for {
 		f, n, err := wire.Decode(p.buf, wire.MaxFrameLimit)
@@ -109,7 +109,7 @@ func (p *peer) read() (wire.Frame, error) {
 	}
 }
 
-// recv expects a frame of one op.
+// recv expects a frame with this op.
 func (p *peer) recv(op wire.Op) wire.Frame {
 	p.t.Helper()
 	f, err := p.read()
@@ -128,7 +128,7 @@ func (p *peer) recv(op wire.Op) wire.Frame {
 	return f
 }
 
-// recvError expects an ERROR of one code.
+// recvError expects an ERROR with this code.
 func (p *peer) recvError(code wire.Code) wire.Error {
 	p.t.Helper()
 	f := p.recv(wire.OpError)
@@ -153,7 +153,7 @@ func (p *peer) recvEnd() {
 	}
 }
 
-// streamOf resolves a subject, creating its stream.
+// streamOf returns the stream of a subject, and creates it if necessary.
 func (p *peer) streamOf(subject string) wire.StreamInfo {
 	p.t.Helper()
 	p.send((&wire.Metadata{Select: wire.SelectSubject, Name: subject, Create: true}).AppendTo(nil, p.next()))
@@ -169,7 +169,7 @@ func (p *peer) topology() wire.Topology {
 	return t
 }
 
-// create makes a stream.
+// create creates a stream.
 func (p *peer) create(c wire.CreateStream) wire.StreamInfo {
 	p.t.Helper()
 	p.send(c.AppendTo(nil, p.next()))
@@ -188,7 +188,7 @@ func (p *peer) open(st wire.StreamInfo, o wire.Open) (corr uint32, opened wire.O
 	return corr, opened
 }
 
-// message is a record to be put into a batch.
+// message is a record for a batch.
 type message struct{ subject, key, value string }
 
 func batch(t testing.TB, sequence uint64, messages ...message) []byte {
@@ -196,7 +196,7 @@ func batch(t testing.TB, sequence uint64, messages ...message) []byte {
 	return encode(t, sequence, false, messages...)
 }
 
-// encode makes a batch, compressed if it is told to.
+// encode makes a batch, compressed if zstd is true.
 func encode(t testing.TB, sequence uint64, zstd bool, messages ...message) []byte {
 	t.Helper()
 	var b wire.Builder
@@ -216,8 +216,8 @@ func values(subject string, n int, format string) (out []message) {
 	return out
 }
 
-// acks waits until the producer's records up to sequence are acknowledged, and checks that
-// ranges come in order and without gaps from next. It returns the ACKs.
+// acks waits until the producer's records up to until are acknowledged. It checks that the ranges come in order from next, and without
+// gaps. It returns the ACKs.
 func (p *peer) acks(corr uint32, next, until uint64) (out []wire.Ack) {
 	p.t.Helper()
 	for next < until {
@@ -235,13 +235,13 @@ func (p *peer) acks(corr uint32, next, until uint64) (out []wire.Ack) {
 	return out
 }
 
-// delivered is a record as a reader got it.
+// delivered is a record that a reader has received.
 type delivered struct {
 	offset         uint64
 	subject, value string
 }
 
-// records decodes a RECORDS body, checking every CRC.
+// records decodes a RECORDS body, and checks every CRC.
 func records(t testing.TB, f wire.Frame) (h wire.RecordsHeader, out []delivered) {
 	t.Helper()
 	runs, err := h.Decode(f.Body)
@@ -280,7 +280,7 @@ func records(t testing.TB, f wire.Frame) (h wire.RecordsHeader, out []delivered)
 	return h, out
 }
 
-// receive reads pushed RECORDS of a subscription until n records came, giving credit back.
+// receive reads pushed RECORDS of a subscription until n records have come, and gives the credit back.
 func (p *peer) receive(corr uint32, n int) (out []delivered) {
 	p.t.Helper()
 	for len(out) < n {

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// loopAnswer is how long an event loop may take to answer: it never does anything long.
+	// loopAnswer is how long an event loop may take to answer. A loop never does anything long.
 	loopAnswer = time.Second
-	// writeStall is how long a write to a log may take before the node is not ready: as long as Raft
-	// goes on sending heartbeats beside one (raft.GroupConfig.DiskStall).
+	// writeStall is how long a write to a log may take before the node is not ready. During a write, Raft sends heartbeats for the same
+	// time (raft.GroupConfig.DiskStall).
 	writeStall = 5 * time.Second
 )
 
-// liveChecks say whether the process does its work at all: one that fails them is to be restarted.
+// liveChecks say whether the process works at all. If one fails, the process should be restarted.
 func (n *Node) liveChecks() []web.Check {
 	return []web.Check{{Name: "loops", Func: n.checkLoops}}
 }
@@ -30,8 +30,9 @@ func (n *Node) readyChecks() []web.Check {
 		{Name: "not-draining", Func: n.checkDraining},
 		{Name: "catalog", Func: n.checkCatalog, Note: n.noteOlderCatalog},
 		{Name: "partitions", Func: n.checkPartitions, Note: n.noteDamage},
-		{Name: "disk", Func: n.checkDisk},
+		{Name: "disk", Func: n.checkDisk, Note: n.noteTiering},
 		{Name: "writes", Func: n.checkWrites},
+		{Name: "replicas", Func: n.checkReplicas, With: "replicas"},
 	}
 }
 
@@ -43,20 +44,20 @@ func (n *Node) checkDraining() error {
 }
 
 func (n *Node) checkCatalog() error {
-	if !n.catalog.Leads() {
-		return errors.New("the catalog does not lead: streams can neither be made nor deleted")
+	if n.catalog.Group().Leader() == "" {
+		return errors.New("the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
 	}
 	return nil
 }
 
-// checkPartitions names a few of those that do not serve.
+// checkPartitions returns an error that names a few of the partitions that take no publishes.
 func (n *Node) checkPartitions() error {
 	const named = 5
 	var first string
 	total, bad := 0, 0
 	n.eachPartition(func(stream string, number int, p *partition) {
 		total++
-		if p != nil && p.raft.IsLeader() {
+		if p != nil && p.serves() {
 			return
 		}
 		if bad++; bad <= named {
@@ -73,23 +74,36 @@ func (n *Node) checkPartitions() error {
 	return fmt.Errorf("%d of %d take no publishes:%s%s; the log says why", bad, total, first, more)
 }
 
-// eachPartition calls f for every partition of every stream that lives; p is nil where it is not open here. One that is made or
-// undeleted right now is passed over until it serves, or could not be started.
+// serves reports whether the partition takes publishes, here or at a leader that this replica knows.
+func (p *partition) serves() bool {
+	if p.raft.IsLeader() {
+		return true
+	}
+	leader, _ := p.raft.Leader()
+	return p.replicated() && leader != ""
+}
+
+// eachPartition calls f for every partition of every living stream that has a replica here. p is nil if the partition is not open. A
+// partition that is just being created or undeleted is left out, until it serves or could not be started.
 func (n *Node) eachPartition(f func(stream string, number int, p *partition)) {
 	n.partitions.mu.Lock()
-	fresh := maps.Clone(n.partitions.fresh)
+	fresh := maps.Clone(n.partitions.firstStart)
 	n.partitions.mu.Unlock()
-	all := n.partitions.all() // behind fresh: what that lacks has started, and is in here
+	all := n.partitions.all() // read after firstStart: streams that are missing there have started, and are in all
 	for _, st := range n.catalog.State().Living() {
 		for i := range st.Partitions {
-			if p := all[partKey{st.ID, uint32(i)}]; p != nil || fresh[st.ID] == 0 {
+			p := all[partKey{st.ID, uint32(i)}]
+			if !n.reads(&st.Partitions[i], p) { // a new replica serves nobody yet
+				continue
+			}
+			if p != nil || fresh[st.ID] == 0 {
 				f(st.Name, i, p)
 			}
 		}
 	}
 }
 
-// checkDisk looks at what was found a moment ago: a file system that hangs must not hang its readers.
+// checkDisk uses the last look at the disk, so that a file system that hangs does not make the check hang.
 func (n *Node) checkDisk() error {
 	if d := n.diskState(); d.Full {
 		return errors.New(d.why() + "; publishes are refused until then")
@@ -120,58 +134,58 @@ func (n *Node) writeAge() time.Duration {
 func (n *Node) checkLoops() error {
 	late := time.NewTimer(loopAnswer)
 	defer late.Stop()
-	var asked []*beat
+	var asked []*probe
 	for _, l := range n.loops {
-		asked = append(asked, l.heart.ask(l))
+		asked = append(asked, l.probe.ask(l))
 	}
 	for i, b := range asked {
 		select {
-		case <-b.done:
+		case <-b.answered:
 			continue
 		default:
 		}
 		select {
-		case <-b.done:
+		case <-b.answered:
 		case <-late.C:
-			return fmt.Errorf("event loop %d has not answered for %s", i, time.Since(b.asked).Round(time.Millisecond))
+			return fmt.Errorf("event loop %d has not answered for %s", i, time.Since(b.sent).Round(time.Millisecond))
 		}
 	}
 	return nil
 }
 
-// heart finds out whether a loop answers, with one question on its way at most: a loop that hangs
-// does not gather them.
-type heart struct {
-	mu   sync.Mutex
-	beat *beat // on its way; nil: none
+// loopProbe finds out whether a loop answers. Only one question is on its way at a time, so that they do not pile up in a loop that hangs.
+type loopProbe struct {
+	mu      sync.Mutex
+	pending *probe // the question on its way; nil: none
 }
 
-type beat struct {
-	asked time.Time
-	done  chan struct{} // closed when the loop has answered
+// probe is a question to a loop.
+type probe struct {
+	sent     time.Time
+	answered chan struct{} // closed when the loop has answered
 }
 
-// ask posts a question to the loop. A loop that has had no connection yet is not running and is taken for alive.
-func (h *heart) ask(l *loop) *beat {
+// ask posts a question to the loop, unless one is on its way. A loop that has had no connection yet is not running, and counts as alive.
+func (h *loopProbe) ask(l *loop) *probe {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.beat != nil {
-		return h.beat
+	if h.pending != nil {
+		return h.pending
 	}
-	b := &beat{asked: time.Now(), done: make(chan struct{})}
+	b := &probe{sent: time.Now(), answered: make(chan struct{})}
 	l.mu.Lock()
 	bound := l.events != nil
 	l.mu.Unlock()
 	if !bound {
-		close(b.done)
+		close(b.answered)
 		return b
 	}
-	h.beat = b
+	h.pending = b
 	l.post(func() {
 		h.mu.Lock()
-		h.beat = nil
+		h.pending = nil
 		h.mu.Unlock()
-		close(b.done)
+		close(b.answered)
 	})
 	return b
 }

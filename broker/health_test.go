@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// awaitHTTP asks until the answer has the code and the text.
+// awaitHTTP asks until the answer has the code and contains the text.
 func awaitHTTP(t *testing.T, n *Node, path string, code int, want string) {
 	t.Helper()
 	for deadline := time.Now().Add(patience); ; {
@@ -21,7 +21,7 @@ func awaitHTTP(t *testing.T, n *Node, path string, code int, want string) {
 	}
 }
 
-// A node that started can serve, and says of each condition that it holds.
+// A node that has started can serve, and says of each condition that it holds.
 func TestReady(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	connect(t, n).streamOf("orders")
@@ -31,7 +31,7 @@ func TestReady(t *testing.T) {
 	awaitHTTP(t, n, "/debug/pprof/", 404, "nothing here")
 }
 
-// A loop that hangs is found by both probes, which do not hang with it; when it goes on, so do they.
+// Both probes find a loop that hangs, and do not hang themselves. When the loop goes on, they pass again.
 func TestHungLoop(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	connect(t, n)
@@ -46,13 +46,13 @@ func TestHungLoop(t *testing.T) {
 	let, stuck := make(chan struct{}), make(chan struct{})
 	hung.post(func() { close(stuck); <-let })
 	<-stuck
-	waits := func() *beat {
-		hung.heart.mu.Lock()
-		defer hung.heart.mu.Unlock()
-		return hung.heart.beat
+	waits := func() *probe {
+		hung.probe.mu.Lock()
+		defer hung.probe.mu.Unlock()
+		return hung.probe.pending
 	}
-	var question *beat
-	for i := range 2 { // over the checks themselves: a request might come to the loop that hangs
+	var question *probe
+	for i := range 2 { // without HTTP, as a request might come to the loop that hangs
 		if err := n.checkLoops(); err == nil || !strings.Contains(err.Error(), "has not answered for") {
 			t.Errorf("a hung loop: %v", err)
 		}
@@ -66,13 +66,14 @@ func TestHungLoop(t *testing.T) {
 	close(let)
 	for deadline := time.Now().Add(patience); n.checkLoops() != nil; {
 		if time.Now().After(deadline) {
-			t.Fatal("the loop goes on, and is still found hanging")
+			t.Fatal("the loop goes on, but the check still fails")
 		}
 	}
 	awaitHTTP(t, n, "/livez", 200, "ok")
 }
 
-// A partition that is gone, a write that failed and a node that stops each make it unready, by name; it stays alive.
+// A missing partition, a failed write and a node that stops each make the node not ready, and the answer names the reason. The node stays
+// alive.
 func TestNotReady(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -80,7 +81,7 @@ func TestNotReady(t *testing.T) {
 	key := partKey{st.ID, 0}
 	was := n.partitions.all()
 	without := map[partKey]*partition{}
-	unlock, err := n.partitions.lock(t.Context(), st.ID) // the keeper would start it again
+	unlock, err := n.partitions.lock(t.Context(), st.ID) // otherwise the keeper would start it again
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,17 +8,18 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/raft"
 )
 
-// keep looks after retention and the purge of deleted streams until the node stops.
+// keep runs retention and purges deleted streams until the node stops.
 func (n *Node) keep() {
 	tick := time.NewTicker(n.config().KeepInterval)
 	defer tick.Stop()
 	clock := newDeleteTime(n.config().Clock, n.log)
 	noted, err := n.data.readClock()
 	if err != nil {
-		n.log.Warn("what this node knew of its clock cannot be read", zap.Error(err))
+		n.log.Warn("the file with what this node knew about its clock cannot be read", zap.Error(err))
 	}
 	clock.note = n.data.writeClock
 	clock.start(noted, n.config().DeleteGrace)
@@ -26,9 +27,18 @@ func (n *Node) keep() {
 	for {
 		n.startMissing()
 		n.removePurged()
+		n.expireConsumers(time.Now())
+		n.watchProgress(time.Now())
 		now, settle := clock.look(), n.config().ClockSettle
-		n.retain(now, clock.trusted(settle))
-		if clock.trusted(max(settle, n.config().DeleteGrace)) {
+		agree := n.clocksAgree()
+		trusted := agree && clock.trusted(settle)
+		n.clockDoubt.Store(!trusted)
+		n.trusted.Store(nil)
+		if trusted {
+			n.trusted.Store(&now)
+		}
+		n.retain(now, trusted)
+		if agree && clock.trusted(max(settle, n.config().DeleteGrace)) {
 			clock.settled()
 			n.purgeDeleted(now)
 		}
@@ -39,13 +49,13 @@ func (n *Node) keep() {
 	}
 }
 
-// untilNext has partitions give up at once what no longer fits when they seal a segment, until it is time to look at all of them;
-// false: the node stops.
+// untilNext waits until it is time to look at all partitions. Meanwhile, a partition that seals a segment deletes at once what exceeds its
+// limits of size and number. It returns false when the node stops.
 func (n *Node) untilNext(tick *time.Ticker) bool {
 	for {
 		select {
 		case p := <-n.sealed:
-			if n.partitions.all()[partKey{p.stream().ID, p.number}] == p && n.mayGiveUp() { // not before it is open, nor afterwards
+			if n.partitions.all()[partKey{p.stream().ID, p.number}] == p && p.raft.IsLeader() && n.mayDelete() { // only while p is open
 				n.retainIn(p, time.Time{})
 			}
 		case <-tick.C:
@@ -59,10 +69,10 @@ func (n *Node) untilNext(tick *time.Ticker) bool {
 	}
 }
 
-// mostSealed is how many partitions may wait to be looked at by themselves; others are when all are.
+// mostSealed is how many partitions may wait to be looked at by themselves. The others are looked at with all.
 const mostSealed = 256
 
-// segmentSealed is told by the writer of a partition's log. It does not block.
+// segmentSealed is called by the goroutine that writes to the partition's log. It does not block.
 func (n *Node) segmentSealed(p *partition) {
 	select {
 	case n.sealed <- p:
@@ -70,34 +80,40 @@ func (n *Node) segmentSealed(p *partition) {
 	}
 }
 
-// startMissing starts partitions of streams that could not be started when they were made.
+// startMissing starts partitions that could not be started when their stream was created.
 func (n *Node) startMissing() {
+	if n.peers != nil && !n.caughtUp.Load() {
+		return // Start calls it again
+	}
 	for _, st := range n.catalog.State().Living() {
-		if n.serves(st) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
-		err := n.startStream(ctx, st)
-		cancel()
-		if err != nil && n.ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
-			n.log.Error("a stream does not start", zap.String("stream", st.Name), zap.Error(err))
+		if !n.serves(st) {
+			n.startHere(st)
 		}
 	}
 }
 
-// removePurged removes what is left of purged streams: what could not be removed at once, or before the node was stopped or killed.
+// startHere starts this node's replicas of a stream. It logs errors, as no caller waits for them.
+func (n *Node) startHere(st *cluster.Stream) {
+	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
+	defer cancel()
+	if err := n.revive(ctx, st); err != nil && n.ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
+		n.log.Error("a stream could not be started", zap.String("stream", st.Name), zap.Error(err))
+	}
+}
+
+// removePurged removes data of purged streams that could not be removed at once, or that were left when the node was stopped or killed.
 func (n *Node) removePurged() {
 	for _, st := range n.catalog.State().Purged {
-		if !n.partitions.busy(st.ID) {
+		if n.hasData(st) && !n.partitions.busy(st.ID) {
 			n.requests.Go(func() { n.stopStream(st, true) })
 		}
 	}
 }
 
-// coolAfter is how long nobody must have appended to a log.
+// coolAfter is how long a log must be idle before it gives up the memory of its hot tail.
 const coolAfter = 10 * time.Second
 
-// coolLogs has logs that nobody appends to leave the memory for hot tails to those that are in use, until the node stops.
+// coolLogs has idle logs leave the memory for hot tails to the logs that are in use, until the node stops.
 func (n *Node) coolLogs() {
 	tick := time.NewTicker(coolAfter)
 	defer tick.Stop()
@@ -113,9 +129,9 @@ func (n *Node) coolLogs() {
 	}
 }
 
-// retain has each partition give up what its stream no longer keeps now; for its age only if that time is trusted.
+// retain has each partition delete the records that its stream does not keep. now decides about their age only if it is trusted.
 func (n *Node) retain(now time.Time, trusted bool) {
-	if !n.mayGiveUp() {
+	if !n.mayDelete() {
 		return
 	}
 	if !trusted {
@@ -126,25 +142,45 @@ func (n *Node) retain(now time.Time, trusted bool) {
 	}
 }
 
-// retainIn is retain for one partition; without a time, of what it keeps by size and number.
+// retainIn is retain for one partition. If now is zero, only size and number count. The leader decides for all replicas.
 func (n *Node) retainIn(p *partition, now time.Time) {
-	r := p.stream().Retention
+	if !p.raft.IsLeader() {
+		return
+	}
+	st := n.catalog.State().Streams[p.stream().ID]                    // p takes over an update a moment later
+	if st == nil || st.Restoring || st.Tiering != nil || p.tiered() { // keepTiers looks after streams with tiering
+		return
+	}
+	if keep := retentionOf(st, now); keep != (raft.Retention{}) {
+		n.retainLocal(p, keep)
+	}
+}
+
+// retentionOf returns the limits of a stream. If now is zero, only size and number count.
+func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
+	r := st.Retention
 	keep := raft.Retention{Bytes: int64(min(r.MaxBytes, 1<<62)), Records: r.MaxRecords}
 	if !now.IsZero() && r.MaxAge > 0 {
 		keep.Since = now.Add(-r.MaxAge)
 	}
-	if keep == (raft.Retention{}) {
-		return
-	}
-	_, err := p.raft.Retain(keep)
-	if err != nil && n.ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) {
-		n.log.Warn("retention", zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number), zap.Error(err))
+	return keep
+}
+
+func (n *Node) retainLocal(p *partition, keep raft.Retention) {
+	_, err := p.raft.Retain(keep, p.countLost)
+	n.retentionFailed(p, err)
+}
+
+// retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
+func (n *Node) retentionFailed(p *partition, err error) {
+	if err != nil && n.ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
+		n.log.Warn("retention failed", zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number), zap.Error(err))
 	}
 }
 
-// purgeDeleted purges streams whose grace time is over now.
+// purgeDeleted purges the streams whose grace time is over.
 func (n *Node) purgeDeleted(now time.Time) {
-	if !n.mayGiveUp() {
+	if !n.mayDelete() || !n.catalog.Leads() { // one node decides for all
 		return
 	}
 	for id, st := range n.catalog.State().Streams {
@@ -152,17 +188,17 @@ func (n *Node) purgeDeleted(now time.Time) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
-		_, err := n.catalog.PurgeStream(ctx, id, cluster.WithETag(st.ETag())) // not if it was undeleted meanwhile
+		_, err := n.catalog.PurgeStream(ctx, id, cluster.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
 		cancel()
 		if err != nil && n.ctx.Err() == nil {
-			n.log.Warn("purge of a deleted stream", zap.String("stream", st.Name), zap.Error(err))
+			n.log.Warn("a deleted stream could not be purged", zap.String("stream", st.Name), zap.Error(err))
 		}
 	}
 }
 
-// streamChanged is called by the catalog's state machine, also for what it applies again at start, before there is anything
-// to change. It must not block. A node that is closing stops everything anyway, and takes no more of this: what it has not
-// purged by then it does at the next start.
+// streamChanged is called by the catalog's state machine. It must not block. When the node starts, the state machine also calls it for
+// changes that it applies again; then there is nothing to do yet. A node that is closing stops everything anyway, and ignores the call.
+// What it has not purged, it purges after the next start.
 func (n *Node) streamChanged(st *cluster.Stream, gone bool) {
 	select {
 	case <-n.catalogOpen:
@@ -171,15 +207,49 @@ func (n *Node) streamChanged(st *cluster.Stream, gone bool) {
 	}
 	all := n.partitions.all()
 	if st.Deleted == 0 {
-		if len(all) > 0 {
-			n.requests.Go(func() { n.streamUpdated(st) })
-		}
+		n.requests.Go(func() {
+			if len(all) > 0 {
+				n.streamUpdated(st)
+			}
+			if n.peers != nil && !n.serves(st) { // another node may have made it
+				n.startHere(st)
+			}
+			if !n.readsAll(st) {
+				n.eachLoop(func(l *loop) { l.announceIncomplete(st) })
+			}
+			n.announceStream(st)
+		})
 		return
 	}
 	for i := range st.Partitions {
 		if p := all[partKey{st.ID, uint32(i)}]; p != nil {
-			p.gone.Store(true) // at once: nothing is taken behind the answer to STREAM_DELETE
+			p.gone.Store(true) // at once, so that no batch is taken after the answer to STREAM_DELETE
 		}
 	}
 	n.requests.Go(func() { n.stopStream(st, gone) })
+}
+
+// errReplaced ends a node that still runs although another one has taken its place.
+var errReplaced = &clusterError{explain.ClusterRefused, errors.New("another node has taken the place of this one: this data directory can never be used again")}
+
+// nodesChanged is called by the catalog's state machine after nodes have joined, moved, been replaced or left, and after replicas were told to
+// move. It must not block.
+func (n *Node) nodesChanged() {
+	select {
+	case <-n.catalogOpen:
+		n.requests.Go(n.peers.follow)
+		state := n.catalog.State()
+		switch me := state.Nodes[n.identity.Node]; {
+		case me != nil && me.Incarnation > n.identity.Incarnation:
+			n.requests.Go(func() { n.fatal(errReplaced) })
+		case me == nil && n.identity.Node <= state.LastNode:
+			n.requests.Go(func() { n.fatal(errRemoved) })
+		}
+	default: // settle will look at the nodes
+	}
+	n.wakeMembers()
+	select {
+	case n.planChanged <- struct{}{}:
+	default:
+	}
 }

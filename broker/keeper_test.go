@@ -9,7 +9,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// What does not fit goes when a segment is sealed: a fast publisher brings gigabytes before somebody looks at all streams.
+// Records beyond the limit are deleted when a segment is sealed. A fast publisher could store gigabytes before the keeper looks at all
+// streams.
 func TestRetentionFollowsSegments(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.KeepInterval = time.Hour })
 	p := connect(t, n)
@@ -28,7 +29,7 @@ func TestRetentionFollowsSegments(t *testing.T) {
 	})
 }
 
-// Age reaches also what is too little to fill a segment.
+// Retention by age also deletes records that are too few to fill a segment.
 func TestQuietStreamsExpire(t *testing.T) {
 	var now atomic.Int64
 	now.Store(time.Now().UnixMilli())

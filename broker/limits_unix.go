@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openFileLimit is how many files the process may have open.
+// openFileLimit is how many files the process may have open, at most 1,048,576.
 func openFileLimit() int {
 	var r unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &r); err != nil || r.Cur > 1<<20 {
@@ -17,35 +17,23 @@ func openFileLimit() int {
 	return int(r.Cur)
 }
 
-// shutdownWrite ends our direction of a connection: the peer reads what was sent, then EOF.
+// shutdownWrite ends this node's direction of a connection. The peer reads what was sent, then EOF.
 func shutdownWrite(fd int) { _ = unix.Shutdown(fd, unix.SHUT_WR) }
 
-// writeNow writes as much of b as the socket takes without waiting. Of an error it says nothing: the next write meets it again.
-func writeNow(fd int, b []byte) int {
-	if len(b) == 0 {
-		return 0
-	}
-	n, err := unix.Write(fd, b)
-	if err != nil {
-		return 0
-	}
-	return n
-}
-
-// kernelUnsent is about how many bytes of a new connection the kernel takes that it may not send yet. It would take megabytes,
-// also for a client that reads nothing.
+// kernelUnsent is about how many bytes the kernel buffers for a new connection before it can send them. By default it buffers megabytes,
+// even for a client that reads nothing.
 const kernelUnsent = 256 << 10
 
-// keepLittle has the connections that a listener accepts keep to kernelUnsent.
-func keepLittle(_, _ string, listener syscall.RawConn) error {
-	return listener.Control(func(fd uintptr) { notSent(int(fd), kernelUnsent) })
+// limitKernelBuffer sets kernelUnsent on a listener. The connections that it accepts inherit the limit.
+func limitKernelBuffer(_, _ string, listener syscall.RawConn) error {
+	return listener.Control(func(fd uintptr) { setNotSentLimit(int(fd), kernelUnsent) })
 }
 
-// keepMore ends that for a connection.
-func keepMore(fd int) { notSent(fd, 0) }
+// liftKernelLimit removes that limit from a connection.
+func liftKernelLimit(fd int) { setNotSentLimit(fd, 0) }
 
-// notSent says how many bytes of a connection the kernel takes that it may not send yet; 0: what it takes by itself. Where it does
-// not know of that, nothing is lost but memory.
-func notSent(fd, most int) {
+// setNotSentLimit sets how many bytes the kernel buffers for a connection before it can send them; 0 is the kernel's default. A kernel that
+// does not know the option only uses more memory.
+func setNotSentLimit(fd, most int) {
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, most)
 }

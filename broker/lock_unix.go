@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tryLock locks f for this process, until it is closed or the process ends however it ends.
+// tryLock locks f for this process. The lock ends when f is closed or the process ends, however it ends.
 func tryLock(f *os.File) error {
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 }

@@ -4,73 +4,68 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/panjf2000/gnet/v2"
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/raft"
 )
 
-// loop is what one event loop owns. Who holds own touches its fields and those of its sessions, and that is the loop itself
-// but for a moment now and then: see deliverLocked. Only the loop itself calls gnet, in which each of its connections lives.
+// loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the mailbox, which mu guards.
 type loop struct {
 	node      *Node
 	index     int
 	events    gnet.EventLoop // nil until its first connection, written under mu
 	sessions  map[*session]struct{}
-	touched   []*session            // have output to write
-	parked    []*session            // have cursors that wait for outbound memory, or for their client
-	unparked  []*session            // the slice of the last round, for the next
-	unparking bool                  // they will be looked at
+	touched   []*session            // sessions with output to write
+	parked    []*session            // sessions with parked cursors
+	unparked  []*session            // the slice of the last round, for reuse
+	unparking bool                  // unpark is scheduled
 	free      [][]byte              // output buffers, for reuse
-	freeSize  int                   // their bytes
-	yielded   []func()              // those that gave way to others, in order
-	resuming  bool                  // resume is on its way
-	paced     []func()              // those that gave way and are to use a part of the loop only, in order
-	pacing    bool                  // their turn will come
-	began     time.Time             // when what the loop does now began: see over
-	filled    []*partition          // have batches enqueued in this round
-	scratch   []byte                // a batch decompressed to be checked
-	subjects  map[string]struct{}   // of a mixed batch, those that are allowed
-	sweeping  bool                  // a sweep is due, or goes on
-	unswept   []*session            // that it has still to look at
-	unsent    map[*session]struct{} // have something accounted as outbound memory
+	freeSize  int                   // their capacity in bytes
+	yielded   []func()              // functions that gave way to others, in order
+	resuming  bool                  // resume is scheduled
+	began     time.Time             // when the current turn began: see over
+	filled    []*partition          // partitions with batches enqueued in this round
+	scratch   []byte                // for decompressing a batch, to check it
+	ids       []byte                // the result of subjectIDs
+	named     []byte                // scratch of subjectIDs
+	keys      raft.Keys             // scratch of producer.keysOf
+	subjects  map[string]struct{}   // the allowed subjects of a mixed batch
+	sweeping  bool                  // a sweep is scheduled or under way
+	unswept   []*session            // sessions that the sweep has yet to check
+	unsent    map[*session]struct{} // sessions that count in node.outbound
 	count     *telemetry.Loop
-	heart     heart
-	shared    bool // inside what other loops share: a panic there ends the process
-
-	own     sync.Mutex  // taken before mu, or not waited for
-	wanted  atomic.Bool // the loop's goroutine waits for own: nobody else takes it before
-	serving bool        // the loop's goroutine holds own; only that looks here
-	lent    bool        // another goroutine holds own
+	probe     loopProbe
+	shared    bool // the loop runs code that changes data of other loops too: a panic there ends the process
 
 	mu     sync.Mutex // guards mail, spare and waking; never held while anything blocks
 	mail   mailbox
-	waking bool    // an Execute is on its way
-	spare  mailbox // the slices of the last round, for the next
+	waking bool    // gnet has been asked to call Run
+	spare  mailbox // the slices of the last round, for reuse
 
-	ending sync.RWMutex // held shared while gnet's loop is woken; guards ended
-	ended  bool         // gnet's loop is about to end, and is not woken any more
+	ending sync.RWMutex // held shared while gnet is asked to call Run; guards ended
+	ended  bool         // gnet's loop is about to end and must not be woken
 }
 
 func newLoop(n *Node, index int) *loop {
 	return &loop{node: n, index: index, sessions: make(map[*session]struct{}), unsent: make(map[*session]struct{}), count: n.metrics.Loop(index)}
 }
 
-// mailbox is what other goroutines left for a loop.
+// mailbox holds what other goroutines have posted to a loop.
 type mailbox struct {
 	done     []*publication // committed, refused or failed
 	advanced []*watch       // partitions whose high watermark moved
 	reads    []*cursor      // cursors whose read has ended
-	calls    []func()       // anything rare
+	calls    []func()       // for rare events
 }
 
 func (l *loop) postAdvanced(w *watch) {
 	l.mu.Lock()
 	l.mail.advanced = append(l.mail.advanced, w)
-	l.deliverLocked()
+	l.wakeLocked()
 }
 
 func (l *loop) postRead(c *cursor) {
@@ -86,26 +81,19 @@ func (l *loop) post(f func()) {
 	l.wakeLocked()
 }
 
-// turn is for how long a loop serves one connection, or what was left in its mailbox, before others have their turn:
-// time enough for a thousand small batches.
+// turn is how long a loop serves one connection, or its mailbox, before the others get their turn. It is enough for a thousand small
+// batches.
 const turn = 250 * time.Microsecond
 
-// askTurn is the same for what is paced, together: who publishes meanwhile waits for it.
-const askTurn = turn / 3
+// over reports whether this turn has lasted long enough. The caller then yields with what is left. A turn that begins is not over, so every
+// turn gets something done.
+func (l *loop) over() bool { return time.Since(l.began) > turn }
 
-// over tells whether this turn has lasted long enough. Who asks then yields with what is left. A turn that begins is not
-// over, so that something is done in each.
-func (l *loop) over() bool { return l.lasts(turn) }
-
-// lasts tells whether this turn has lasted for longer than that.
-func (l *loop) lasts(than time.Duration) bool { return time.Since(l.began) > than }
-
-// yield has the loop call f when it has looked at its other connections. All that yield share a turn, however many
-// they are.
+// yield has the loop call f after it has served its other connections. All functions that yielded share one turn.
 func (l *loop) yield(f func()) { l.yielded = append(l.yielded, f) }
 
-// resumeLater sees to it that those who yielded go on. It is the last that the loop does before it returns to gnet, and
-// another goroutine posts: gnet runs all there is to execute, also what comes meanwhile, before it looks at sockets again.
+// resumeLater schedules resume. It is the last thing that the loop does before it returns to gnet. Another goroutine posts the call,
+// because gnet runs all posted calls, even those posted meanwhile, before it looks at its sockets again.
 func (l *loop) resumeLater() {
 	if len(l.yielded) > 0 && !l.resuming {
 		l.resuming = true
@@ -113,57 +101,23 @@ func (l *loop) resumeLater() {
 	}
 }
 
+// resume calls the functions that yielded, in order, for one turn. They may yield again.
 func (l *loop) resume() {
 	l.resuming = false
-	l.take(&l.yielded, turn)
-}
-
-// pace is yield for what takes a loop long by little that was sent: together they get a turn in every pause. If nobody
-// else waits, f is called after wait.
-func (l *loop) pace(f func(), wait time.Duration) {
-	l.paced = append(l.paced, f)
-	if !l.pacing {
-		l.pacing = true
-		l.paceLater(wait)
-	}
-}
-
-// restAfter is how long those that are paced wait when they had the loop for so long: as long as nine turns at least, and nineteen
-// times as long as they had it, so that they get a thirtieth of it, or a twentieth with what takes long by itself. With a fifth the
-// p99 of a neighbour grew by a third where one client made and ended cursors without an end. The bound is for a machine that stands
-// still.
-func restAfter(took time.Duration) time.Duration {
-	return min(max(9*turn, 19*took), 100*time.Millisecond)
-}
-
-func (l *loop) paceLater(wait time.Duration) {
-	time.AfterFunc(wait, func() {
-		l.post(func() {
-			began := time.Now()
-			l.take(&l.paced, askTurn)
-			if l.pacing = len(l.paced) > 0; l.pacing {
-				l.paceLater(restAfter(time.Since(began)))
-			}
-		})
-	})
-}
-
-// take calls those in the queue for so long. They may queue again.
-func (l *loop) take(queue *[]func(), turn time.Duration) {
 	l.began = time.Now()
-	for len(*queue) > 0 && !l.lasts(turn) {
-		f := (*queue)[0]
-		(*queue)[0] = nil
-		if *queue = (*queue)[1:]; len(*queue) == 0 {
-			*queue = nil
+	for len(l.yielded) > 0 && !l.over() {
+		f := l.yielded[0]
+		l.yielded[0] = nil
+		if l.yielded = l.yielded[1:]; len(l.yielded) == 0 {
+			l.yielded = nil
 		}
 		f()
 	}
 }
 
-// wakeLocked releases mu, and wakes the loop unless it has been woken for this mail already.
+// wakeLocked releases mu. It wakes the loop, unless the loop has already been woken for this mail.
 func (l *loop) wakeLocked() {
-	if l.events == nil { // no session, so nobody to do it for
+	if l.events == nil { // the loop has had no session yet, so there is nobody to serve
 		l.mail = mailbox{}
 		l.mu.Unlock()
 		return
@@ -177,8 +131,8 @@ func (l *loop) wakeLocked() {
 	}
 }
 
-// wake has gnet call Run, unless the loop is about to end: its sessions are closed then and nobody waits. gnet would write
-// to a descriptor that it closes when it ends, and whose number may be a segment's by now.
+// wake has gnet call Run. A loop that is about to end is not woken: its sessions are closed, and nobody waits. To wake a loop, gnet writes
+// to a file descriptor, which it closes when the loop ends. After that the number may belong to a segment.
 func (l *loop) wake(events gnet.EventLoop) {
 	l.ending.RLock()
 	defer l.ending.RUnlock()
@@ -190,29 +144,15 @@ func (l *loop) wake(events gnet.EventLoop) {
 	}
 }
 
-// end has nobody wake the loop any more.
+// end makes sure that no goroutine wakes the loop from now on.
 func (l *loop) end() {
 	l.ending.Lock()
 	l.ended = true
 	l.ending.Unlock()
 }
 
-// serve does what gnet has the loop do. gnet calls OnClose out of other calls too.
+// serve does what gnet asks of the loop. Then it schedules the functions that yielded.
 func (l *loop) serve(do func()) {
-	if l.serving {
-		do()
-		return
-	}
-	if !l.own.TryLock() {
-		l.wanted.Store(true)
-		l.own.Lock()
-		l.wanted.Store(false)
-	}
-	l.serving = true
-	defer func() {
-		l.serving = false
-		l.own.Unlock()
-	}()
 	do()
 	l.resumeLater()
 }
@@ -225,11 +165,20 @@ func (l *loop) Run(context.Context) error {
 
 func (l *loop) empty() {
 	l.mu.Lock()
-	mail := l.takeMailLocked()
+	mail := l.mail
+	l.mail, l.spare = l.spare, mailbox{}
 	l.waking = false
 	l.mu.Unlock()
 	l.began = time.Now()
-	l.news(&mail)
+	for i, p := range mail.done {
+		p.producer.contained(p)
+		mail.done[i] = nil
+	}
+	for i, w := range mail.advanced {
+		w.posted.Store(false) // before feed reads the watermark, so that a later change is posted again
+		w.feed()
+		mail.advanced[i] = nil
+	}
 	for i, c := range mail.reads {
 		c.contained((*cursor).readDone)
 		mail.reads[i] = nil
@@ -239,33 +188,9 @@ func (l *loop) empty() {
 		mail.calls[i] = nil
 	}
 	l.flush()
-	l.emptied(&mail)
-}
-
-func (l *loop) takeMailLocked() mailbox {
-	mail := l.mail
-	l.mail, l.spare = l.spare, mailbox{}
-	return mail
-}
-
-// emptied takes back what takeMailLocked gave.
-func (l *loop) emptied(m *mailbox) {
 	l.mu.Lock()
-	l.spare = mailbox{m.done[:0], m.advanced[:0], m.reads[:0], m.calls[:0]}
+	l.spare = mailbox{mail.done[:0], mail.advanced[:0], mail.reads[:0], mail.calls[:0]}
 	l.mu.Unlock()
-}
-
-// news tells sessions what was committed.
-func (l *loop) news(m *mailbox) {
-	for i, p := range m.done {
-		p.producer.contained(p)
-		m.done[i] = nil
-	}
-	for i, w := range m.advanced {
-		w.posted.Store(false) // before the cursors look at the watermark, so that no later move is missed
-		w.feed()
-		m.advanced[i] = nil
-	}
 }
 
 // enqueued has the partition's batches go to Raft when this round ends, all in one entry.
@@ -276,7 +201,7 @@ func (l *loop) enqueued(p *partition) {
 	}
 }
 
-// flush sends on what this round enqueued, and writes what its sessions have to say, one write each.
+// flush sends the batches of this round to Raft, and writes the output of each session with one write.
 func (l *loop) flush() {
 	for i, p := range l.filled {
 		p.watches[l.index].filled = false
@@ -291,7 +216,7 @@ func (l *loop) flush() {
 	l.touched = l.touched[:0]
 }
 
-// freeBytes bounds the output buffers a loop keeps for reuse.
+// freeBytes bounds the output buffers that a loop keeps for reuse.
 const freeBytes = 8 << 20
 
 func (l *loop) buffer() []byte {
@@ -313,10 +238,10 @@ func (l *loop) release(b []byte) {
 	}
 }
 
-// parkRetry is how soon a parked cursor is looked at again: gnet says nothing when a client has read.
+// parkRetry is how soon the loop checks parked cursors again. gnet does not tell when a client has read.
 const parkRetry = 5 * time.Millisecond
 
-// park has the session's parked cursors looked at again.
+// park has the loop check the session's parked cursors soon.
 func (l *loop) park(s *session) {
 	l.parked = append(l.parked, s)
 	if !l.unparking {
@@ -327,23 +252,23 @@ func (l *loop) park(s *session) {
 
 func (l *loop) unparkLater() { time.AfterFunc(parkRetry, func() { l.post(l.unpark) }) }
 
-// unpark looks at all sessions that have parked cursors.
+// unpark feeds the parked cursors of all sessions that may read again.
 func (l *loop) unpark() {
 	for s := range l.unsent {
 		s.account()
 	}
 	parked := l.parked
 	l.parked, l.unparked = l.unparked, nil
-	l.began = time.Now() // a turn of their own, however long it took to get here
+	l.began = time.Now() // parked cursors have a turn of their own, however long the loop took until now
 	for i, s := range parked {
 		if l.over() {
-			l.parked = slices.Insert(l.parked, 0, parked[i:]...) // the first of the next round
+			l.parked = slices.Insert(l.parked, 0, parked[i:]...) // they come first in the next round
 			clear(parked[i:])
 			break
 		}
 		s.unparking = false
 		s.contained((*session).unpark)
-		if len(s.parked)+len(s.loaded) > 0 && !s.unparking {
+		if len(s.parked) > 0 && !s.unparking {
 			s.unparking = true
 			l.parked = append(l.parked, s)
 		}
@@ -355,59 +280,7 @@ func (l *loop) unpark() {
 	}
 }
 
-// park has the cursor wait until its client has taken something, or the node has memory again.
-func (s *session) park(c *cursor) {
-	if c.pending {
-		s.loaded = append(s.loaded, c)
-	} else {
-		s.parked = append(s.parked, c)
-	}
-	if !s.unparking {
-		s.unparking = true
-		s.loop.park(s)
-	}
-}
-
-// unpark feeds the session's parked cursors, each once at most, as long as they may go on: first those that have a frame.
-func (s *session) unpark() {
-	if s.state == stateClosed {
-		s.parked, s.loaded = nil, nil
-		return
-	}
-	s.feedParked(&s.loaded, func() bool { return true })
-	s.feedParked(&s.parked, func() bool { return s.mayRead(hotExtra) })
-}
-
-func (s *session) feedParked(queue *[]*cursor, may func() bool) {
-	for range len(*queue) {
-		if len(*queue) == 0 || s.closing || s.state == stateClosed || s.full() || s.loop.over() || !may() {
-			return
-		}
-		c := (*queue)[0]
-		(*queue)[0] = nil
-		if *queue = (*queue)[1:]; len(*queue) == 0 {
-			*queue = nil
-		}
-		if c.state != cursorParked {
-			s.parkedGone--
-			continue
-		}
-		c.state = cursorIdle
-		c.feed()
-	}
-}
-
-// unparked notes that a parked cursor has ended. Those are forgotten when they are many: a client that takes nothing may end
-// one after the other.
-func (s *session) unparked() {
-	if s.parkedGone++; s.parkedGone < max(64, (len(s.parked)+len(s.loaded))/2) {
-		return
-	}
-	gone := func(c *cursor) bool { return c.state != cursorParked }
-	s.parked, s.loaded, s.parkedGone = slices.DeleteFunc(s.parked, gone), slices.DeleteFunc(s.loaded, gone), 0
-}
-
-// sweepInterval is how long after one look at the deadlines of all connections the next begins.
+// sweepInterval is how long after one sweep the next begins.
 const sweepInterval = time.Second
 
 func (l *loop) sweepLater() {
@@ -417,7 +290,7 @@ func (l *loop) sweepLater() {
 	}
 }
 
-// sweep closes connections that are late with their handshake or silent for too long.
+// sweep checks the deadlines of all connections, and what their clients may still do.
 func (l *loop) sweep() {
 	for s := range l.sessions {
 		l.unswept = append(l.unswept, s)
@@ -425,7 +298,7 @@ func (l *loop) sweep() {
 	l.sweepOn()
 }
 
-// sweepOn looks at those that are left, for a turn: there may be thousands.
+// sweepOn goes on with the sweep for one turn, as there may be thousands of connections.
 func (l *loop) sweepOn() {
 	now := time.Now()
 	for len(l.unswept) > 0 {
@@ -439,10 +312,10 @@ func (l *loop) sweepOn() {
 		l.unswept = l.unswept[:last]
 		if s.state != stateClosed {
 			s.contained(func(s *session) {
-				s.account() // gnet sends on by itself, and tells nobody
-				s.relieve()
-				s.weigh()
+				s.account() // gnet goes on sending by itself and does not tell the session
+				s.countState()
 				s.checkDeadlines(now)
+				s.checkAccess(now)
 			})
 		}
 	}

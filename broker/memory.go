@@ -11,10 +11,14 @@ import (
 	"sync"
 )
 
-// The memory of a node, as shares of Config.MemoryLimit. What clients can make it hold is bounded by these, so that
-// no client ends the process: a twelfth each for PublishMemory, HotMemory and OutboundMemory, half of that for
-// InboundMemory, as gnet's buffers grow by doubling (at most 256 MiB each), an eighth for what conversations keep,
-// an eighth for connections. The rest is the program's own, and garbage: the collector keeps to five sixths, but what is
+// How a node divides Config.MemoryLimit. These shares bound what clients can make the node hold, so that no client can end the process:
+//
+//   - PublishMemory, HotMemory and OutboundMemory: a twelfth each, and at most 256 MiB
+//   - InboundMemory: half a twelfth, as gnet's buffers grow by doubling, and at most 256 MiB
+//   - conversations: an eighth
+//   - connections: an eighth
+//
+// The rest is for the program itself and for garbage. The garbage collector keeps the heap to five sixths of the limit, but what is
 // allocated while it runs comes on top.
 const (
 	bufferShare     = 12
@@ -22,35 +26,37 @@ const (
 	connectionShare = 8
 
 	largestBuffer = 256 << 20
-	// largestBuffers is which part of MemoryLimit the four may take together, however they are set: the rest is what
-	// conversations and connections have, an eighth each.
+	// largestBuffers is how much of MemoryLimit the four memory settings may take together, however they are set. The remaining quarter is
+	// for conversations and connections.
 	largestBuffers = 0.75
 
-	// connectionCost is about what a connection costs that has said HELLO and nothing else: session, logger, gnet's
-	// buffers of the smallest size, maps.
+	// connectionCost is about what a connection costs that has only sent HELLO: the session, its logger, maps, and gnet's buffers of the
+	// smallest size.
 	connectionCost = 16 << 10
-	// Costs of what hangs on a connection. A request may be a goroutine.
+	// tlsCost is about what TLS adds to that, after a client has sent a record of the largest size.
+	tlsCost = 24 << 10
+	// Costs of what a client opens on a connection. A request may be a goroutine.
 	conversationCost = 1 << 10
 	cursorCost       = 1 << 10
 	requestCost      = 8 << 10
-	leftCost         = 64
-	// freeConversations is how many any connection may have, whatever others have.
+	rememberedCost   = 64
+	// freeConversations is how many conversations a connection may always have, however much memory the others take.
 	freeConversations = 8
 )
 
-// memoryShare is how much of the memory there is a node takes by default: the kernel counts its page cache and
-// sockets to the same limit, and Go needs room between live and next collection.
+// memoryShare is how much of the available memory a node takes by default. The kernel counts its page cache and socket buffers against the
+// same limit, and the heap grows between two collections.
 const memoryShare = 0.75
 
-// memoryThere is how many bytes this process may have, as it was when first asked: of the machine, or of the smallest
-// cgroup it is in.
-var memoryThere = sync.OnceValue(func() int64 {
-	b, _ := os.ReadFile("/proc/self/cgroup") // not there: not Linux
+// availableMemory is how many bytes this process may use: the memory of the machine, or the limit of the smallest cgroup that it is in. The
+// first call decides.
+var availableMemory = sync.OnceValue(func() int64 {
+	b, _ := os.ReadFile("/proc/self/cgroup") // missing on other systems than Linux
 	return min(machineMemory(), cgroupLimit("/sys/fs/cgroup", string(b)))
 })
 
-// cgroupLimit is the least limit of the cgroups that membership (/proc/self/cgroup) names and of those above them.
-// A limit that cannot be read is none: the files may lie elsewhere, or be those of the container alone.
+// cgroupLimit is the smallest limit of the cgroups that membership (/proc/self/cgroup) names, and of their parents. A limit that cannot be
+// read counts as none: the files may be elsewhere, or a container may see only its own.
 func cgroupLimit(root, membership string) int64 {
 	least := int64(math.MaxInt64)
 	for line := range strings.Lines(membership) {
@@ -83,13 +89,13 @@ func cgroupLimit(root, membership string) int64 {
 	return least
 }
 
-// buffers is what PublishMemory, HotMemory, OutboundMemory and InboundMemory are together; a float, as each may be near the largest int64.
+// buffers is the sum of PublishMemory, HotMemory, OutboundMemory and InboundMemory. It is a float, as each may be near the largest int64.
 func (c *Config) buffers() float64 {
 	return float64(c.PublishMemory) + float64(c.HotMemory) + float64(c.OutboundMemory) + float64(c.InboundMemory)
 }
 
-// limitHeap has the collector keep to the limit, and work seldom below it, unless the environment says otherwise: what
-// lives is little, and what one client makes of garbage is paid for by all.
+// limitHeap has Go keep its memory to five sixths of limit, and has the garbage collector run less often below that. The environment
+// variables GOMEMLIMIT and GOGC take precedence. Live data is small, and a collection slows all clients, whichever client made the garbage.
 func limitHeap(limit int64) {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(limit / 6 * 5)
@@ -99,35 +105,36 @@ func limitHeap(limit int64) {
 	}
 }
 
-// weigh brings the node's count of what conversations keep up to date with this session's.
-func (s *session) weigh() {
-	now := int64(len(s.conversations)*conversationCost + s.cursors*cursorCost + s.left*leftCost + s.requests*requestCost)
-	s.node.weight.Add(now - s.weight)
-	s.weight = now
+// countState brings the node's count of the memory of conversations up to date with this session's.
+func (s *session) countState() {
+	now := int64(len(s.conversations)*conversationCost + s.cursors*cursorCost + s.remembered*rememberedCost + s.requests*requestCost)
+	s.node.stateBytes.Add(now - s.stateBytes)
+	s.stateBytes = now
 }
 
-// smallPart is how much of an unfinished frame any connection may have waiting, however much waits in all.
+// smallPart is how many bytes of an unfinished frame any connection may have waiting, however much waits on all connections together.
 func (c *Config) smallPart() int64 {
 	return min(max(c.InboundMemory/2/int64(c.MaxConnections), 512), 64<<10)
 }
 
-// backlog is how many bytes that are unsent, or being read, for one client stop more from being read for it.
+// backlog is how many bytes may wait for one client, unsent or being read, before its cursors stop and its requests are refused.
 func (c *Config) backlog() int64 { return min(sessionBacklog, c.OutboundMemory/4) }
 
-// idleMemory gives the system back, once a node has nothing to do any more, what the collector would keep for the next
-// burst: several times what is in use.
+// idleMemory returns memory to the operating system when the node becomes idle. After a burst, the collector would keep several times what
+// is in use.
 type idleMemory struct {
-	allocated uint64 // bytes since the process began, at the last look
-	quiet     int    // looks since then that found next to nothing
+	allocated uint64 // bytes allocated since the process began, when look was last called
+	quiet     int    // calls of look in a row that found the node idle
 }
 
 const (
-	// quietBytes is the most a node allocates between two looks that has nothing to do: somebody asks for its metrics.
+	// quietBytes is the most that an idle node allocates between two calls of look. Answering a scrape of its metrics takes some.
 	quietBytes = 16 << 20
+	// quietLooks is how many calls in a row must find the node idle before memory is returned.
 	quietLooks = 3
 )
 
-// look is called every now and then.
+// look checks whether the node is idle. The keeper calls it every KeepInterval.
 func (m *idleMemory) look() {
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(sample)

@@ -2,5 +2,5 @@
 
 package broker
 
-// machineMemory is not asked for here: a node that is to be bounded needs Config.MemoryLimit.
+// machineMemory is not known on this system. Config.MemoryLimit sets the limit.
 func machineMemory() int64 { return 4 << 30 }

@@ -29,7 +29,7 @@ func TestCgroupLimit(t *testing.T) {
 	put("unified/u/memory.max", "600\n")
 	for membership, want := range map[string]int64{
 		"":                      math.MaxInt64,
-		"4:memory:/a/b\n0::/\n": 1000, // the group above binds too
+		"4:memory:/a/b\n0::/\n": 1000, // the limit of the parent counts too
 		"4:cpu,memory:/a/b\n":   1000,
 		"4:memory:/elsewhere\n": 9223372036854771712,
 		"4:cpu:/a/b\n":          math.MaxInt64,
@@ -44,7 +44,7 @@ func TestCgroupLimit(t *testing.T) {
 	}
 }
 
-// What the node promises to hold at most fits its limit, whatever that is.
+// What the node promises to hold at most fits into its memory limit, whatever that is.
 func TestMemorySharesFit(t *testing.T) {
 	for _, limit := range []int64{32 << 20, 96 << 20, 1 << 30, 64 << 30} {
 		c := Config{MemoryLimit: limit, DataDir: "x"}.withDefaults()
@@ -61,8 +61,8 @@ func TestMemorySharesFit(t *testing.T) {
 	}
 }
 
-// The fuller the node, the sooner a connection that leaves its answers ends; all that may be left, one share each, is
-// half a budget.
+// The fuller the node, the sooner it disconnects a client that does not read its answers. What all clients together may leave, one share
+// each, is half a budget.
 func TestMostUnsent(t *testing.T) {
 	for _, limit := range []int64{96 << 20, 512 << 20, 8 << 30} {
 		c := Config{MemoryLimit: limit}.withDefaults()
@@ -79,7 +79,7 @@ func TestMostUnsent(t *testing.T) {
 	}
 }
 
-// A node that has become idle gives back what it used, once.
+// A node that has become idle returns memory to the system, once.
 func TestIdleMemoryIsGivenBack(t *testing.T) {
 	released := func() uint64 {
 		sample := []metrics.Sample{{Name: "/memory/classes/heap/released:bytes"}}
@@ -102,6 +102,6 @@ func TestIdleMemoryIsGivenBack(t *testing.T) {
 		m.look()
 	}
 	if now := released(); now < before+(128<<20) {
-		t.Errorf("%d MiB are given back, %d before", now>>20, before>>20)
+		t.Errorf("%d MiB have been returned, %d before", now>>20, before>>20)
 	}
 }

@@ -21,10 +21,10 @@ func (n *Node) newMetrics(loops int) *telemetry.Metrics {
 		Streams: cfg.MetricStreams, Loops: loops, State: n.measure})
 }
 
-// webConfig is what the node says over HTTP.
+// webConfig is what the node serves over HTTP.
 func (n *Node) webConfig() web.Config {
 	cfg := n.config()
-	return web.Config{
+	c := web.Config{
 		Version: struct {
 			Version  string `json:"version"`
 			Commit   string `json:"commit"`
@@ -36,10 +36,13 @@ func (n *Node) webConfig() web.Config {
 		Gatherer: n.metrics.Gatherer(), Live: n.liveChecks(), Ready: n.readyChecks(),
 		Pprof: cfg.Pprof, Observe: n.metrics.HTTP, Logger: n.log.Named("web"),
 	}
+	if n.certs != nil {
+		c.Authorize = n.authorizePage
+	}
+	return c
 }
 
-// measure looks up what is told when somebody collects. It waits for no loop and no disk, but for
-// the file system's own figures.
+// measure looks up the node's state when metrics are collected. It waits for no loop and no disk.
 func (n *Node) measure() telemetry.State {
 	cfg := n.config()
 	s := telemetry.State{
@@ -52,17 +55,28 @@ func (n *Node) measure() telemetry.State {
 			{Name: "outbound", Used: n.outbound.Load(), Limit: cfg.OutboundMemory},
 			{Name: "inbound", Used: n.inbound.Load(), Limit: cfg.InboundMemory},
 		},
-		PoolBytes: n.pool.Bytes(), WriteAge: n.writeAge(), Failed: n.Err() != nil,
-		Groups: 1, CommitLag: n.catalog.CommitLag(), Held: make(map[string]telemetry.Held),
+		PoolBytes: n.pool.Bytes(), WriteAge: n.writeAge(), Failed: n.Err() != nil, AuditDropped: n.guard.audit.dropped.Load(),
+		Groups: 1, CommitLag: n.catalog.CommitLag(), ConsumerStalled: n.stalledFor(), Held: make(map[string]telemetry.Held),
+		CatalogLed: n.catalog.Group().Leader() != "", ClockDistrusted: n.clockDoubt.Load(),
 	}
 	for why := range closeReasons {
-		s.Dropped = append(s.Dropped, telemetry.Dropped{Reason: why.String(), Count: n.closures[why].Load()})
+		s.Dropped = append(s.Dropped, telemetry.Tally{Reason: why.String(), Count: n.closures[why].Load()})
+	}
+	if n.certs != nil {
+		for result := range tlsResults {
+			s.Handshakes = append(s.Handshakes, telemetry.Tally{Reason: result.String(), Count: n.handshakes.results[result].Load()})
+		}
+		s.Certificates = []telemetry.Certificate{{Name: "node", Expires: n.certs.Leaf().NotAfter}, {Name: "ca", Expires: n.certs.CA().NotAfter}}
+	}
+	if all := n.backlogs.Load(); all != nil {
+		s.Backlogs = *all
 	}
 	disk := n.diskState()
 	s.DiskFree, s.DiskTotal, s.DiskFloor, s.DiskFull = disk.Free, disk.Total, disk.Floor, disk.Full
 	if n.catalog.Leads() {
 		s.Leaders++
 	}
+	s.Tiering = n.tiering.measure()
 	for _, p := range n.partitions.all() {
 		b := p.raft.Log().Bounds()
 		s.Groups++
@@ -71,6 +85,11 @@ func (n *Node) measure() telemetry.State {
 		s.CommitLag = max(s.CommitLag, p.raft.Group().CommitLag())
 		if p.raft.IsLeader() {
 			s.Leaders++
+			s.Tiering.Stored += uint64(p.tier.State().Bytes())
+			s.FollowerLag = max(s.FollowerLag, p.followerLag(uint64(b.Last)))
+			if p.raft.Group().AtRisk() {
+				s.AtRisk++
+			}
 		}
 		h := s.Held[p.count.Label]
 		h.Bytes += b.Bytes
@@ -87,20 +106,31 @@ func (n *Node) measure() telemetry.State {
 	}
 	n.eachPartition(func(_ string, _ int, p *partition) {
 		s.Partitions++
-		if p == nil || !p.raft.IsLeader() {
+		if p == nil || !p.serves() {
 			s.NotServing++
 		}
 	})
+	if n.peers != nil {
+		for _, l := range n.peers.mux.Links() {
+			if l.Up {
+				s.NodesUp++
+			} else {
+				s.NodesDown++
+			}
+		}
+	}
+	n.measureForecast(&s)
 	s.Ready = true
 	for _, c := range n.readyChecks() {
-		if c.Name != "loops" { // asking them takes time when one hangs
+		if c.With != "" {
+			continue
+		}
+		if c.Name != "loops" { // asking the loops takes time if one hangs
 			s.Ready = s.Ready && c.Func() == nil
 		}
 	}
 	return s
 }
-
-func (n *Node) leadershipChanged(leading bool, _ storage.Term) { n.metrics.Leadership(leading) }
 
 // startTracing begins to trace if a collector is configured.
 func (n *Node) startTracing() (err error) {
@@ -116,7 +146,7 @@ func (n *Node) startTracing() (err error) {
 	return err
 }
 
-// flushTraces is how long the end of a node waits for spans to be taken.
+// flushTraces is how long a node that ends waits for the collector to take the last spans.
 const flushTraces = 2 * time.Second
 
 func (n *Node) stopTracing() {

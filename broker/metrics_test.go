@@ -23,7 +23,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ask sends one request over HTTP, on a connection of its own.
+// ask sends one HTTP request on a connection of its own.
 func ask(t testing.TB, n *Node, path string) (code int, body string) {
 	t.Helper()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
@@ -39,7 +39,7 @@ func ask(t testing.TB, n *Node, path string) (code int, body string) {
 	return resp.StatusCode, string(b)
 }
 
-// figures is what /metrics told, by name and labels as they are written there.
+// figures are the values of /metrics, by name and labels as they are written there.
 type figures map[string]float64
 
 func scrape(t testing.TB, n *Node) figures {
@@ -77,7 +77,8 @@ func scrape(t testing.TB, n *Node) figures {
 	return out
 }
 
-// expect compares; it scrapes again until all are right, as some are counted just after the answer. NaN: it is not there.
+// expect compares the metrics. It collects them again until all are right, as some are counted just after the answer. NaN means that a
+// metric does not exist.
 func expect(t testing.TB, n *Node, want figures) figures {
 	t.Helper()
 	for deadline := time.Now().Add(patience); ; {
@@ -97,7 +98,7 @@ func expect(t testing.TB, n *Node, want figures) figures {
 	}
 }
 
-// What a node tells of itself is what was done to it.
+// The metrics of a node show what clients have done to it.
 func TestMetricsAreRight(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MetricStreams = 1; c.Commit = "abc" })
 	p := connect(t, n)
@@ -165,7 +166,7 @@ func TestMetricsAreRight(t *testing.T) {
 		"tidewire_stream_delivered_records_total{stream=orders}": float64(batches*each + len(fetched)),
 		"tidewire_credit_bytes":                                  float64(1<<20 - pushed),
 		"tidewire_connections{protocol=tidewire}":                1,
-		"tidewire_connections{protocol=http1}":                   1, // the scrape
+		"tidewire_connections{protocol=http1}":                   1, // this request
 		"tidewire_connections{protocol=undecided}":               0,
 		"tidewire_sessions":                                      1,
 		"tidewire_producers":                                     2,
@@ -183,6 +184,9 @@ func TestMetricsAreRight(t *testing.T) {
 		"tidewire_memory_limit_bytes{budget=publish}":            256 << 20,
 		"tidewire_write_failed":                                  0,
 		"tidewire_panics_total":                                  0,
+		"tidewire_catalog_has_leader":                            1,
+		"tidewire_partitions_at_risk":                            0,
+		"tidewire_clock_distrusted":                              0,
 		"tidewire_damaged_ranges_total{by=reader}":               0,
 	}
 	got := expect(t, n, want)
@@ -207,7 +211,7 @@ func TestMetricsAreRight(t *testing.T) {
 	}
 	_ = sub
 
-	// What goes is gone from the gauges, and no counter goes back.
+	// What is closed goes out of the gauges, and no counter goes back.
 	p.send((&wire.DeleteStream{Name: "orders"}).AppendTo(nil, p.next()))
 	for p.mustRead().Op != wire.OpOK { // the subscription is told too
 	}
@@ -227,7 +231,7 @@ func TestMetricsAreRight(t *testing.T) {
 	expect(t, n, figures{"tidewire_refused_connections_total{code=FOREIGN}": 1, "tidewire_connections{protocol=undecided}": 0})
 }
 
-// mustRead gives the next frame, whatever it is.
+// mustRead returns the next frame, whatever it is.
 func (p *peer) mustRead() wire.Frame {
 	p.t.Helper()
 	f, err := p.read()
@@ -260,8 +264,7 @@ func (s *spanSink) Export(_ context.Context, q *collectorpb.ExportTraceServiceRe
 	return &collectorpb.ExportTraceServiceResponse{}, nil
 }
 
-// Publishes and fetches of a node that is told to trace all of them come to a collector, with every
-// stage, when the node stops at the latest.
+// A node traces all publishes and fetches. Their spans, with every stage, reach a collector when the node stops at the latest.
 func TestTracesOfANode(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

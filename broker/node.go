@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,93 +17,133 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Version is the version of this software.
-const Version = "0.1.0"
+// Version is the version of this software. The program replaces it at its start with the version that it was built from, if it knows that.
+var Version = "0.1.0"
 
 const (
-	// concurrentSyncs is how many fdatasync run at once: more only make each slower.
+	// concurrentSyncs is how many fdatasync run at once. More only make each slower.
 	concurrentSyncs = 16
-	// readerCount is how many goroutines read for cursors that left the hot tail.
+	// readerCount is how many goroutines read for cursors that have left the hot tail.
 	readerCount = 8
 )
 
-// Node is one broker. Start makes one; Stop ends it.
+// Node is one broker. Start starts it, Stop ends it.
 type Node struct {
-	cfg          atomic.Pointer[Config] // replaced as a whole, never changed
-	cfgMu        sync.Mutex             // one replacement at a time
-	reconfigured chan struct{}          // the keeper's interval may have changed
-	sealed       chan *partition        // have sealed a segment: for the keeper
+	cfg          atomic.Pointer[Config] // replaced as a whole, never changed in place
+	cfgMu        sync.Mutex             // held while cfg is replaced
+	reconfigured chan struct{}          // tells the keeper that its interval may have changed
+	sealed       chan *partition        // partitions that have sealed a segment, for the keeper
 	log          *zap.Logger
 	data         *dataDir
 	identity     identity
+	certs        *creds.Dir // nil: the node has no TLS, and every client may do everything
+	tls          *tls.Config
+	refreshing   sync.Mutex // held by refreshCerts; guards refreshError
+	refreshError string     // the error that the log has already
+	secret       string     // of the cluster; empty: the node takes no connections from other nodes
 	server       raft.ServerID
 	metrics      *telemetry.Metrics
 	tracer       *telemetry.Tracer // nil: nothing is traced
+	guard        guard
 
-	pool          *storage.Pool
-	hot           *storage.Memory
-	syncs         *storage.SyncLimit
-	budget        *raft.Budget
-	space         space
-	toldFull      bool // the disk watch said last that the disk is almost full
-	stable        *raft.StableStore
-	catalogLog    *storage.Log
-	catalogSeen   storage.Index // noted last; noteCatalog's, once that runs
-	catalogOld    atomic.Bool   // older than the data, and nobody has said that it is right
-	catalogStable *raft.CatalogStable
-	catalog       *cluster.Catalog
-	catalogOpen   chan struct{} // closed when there is a catalog
-	partitions    partitions
+	tiering        tiering
+	pool           *storage.Pool
+	hot            *storage.Memory
+	syncs          *storage.SyncLimit
+	budget         *raft.Budget
+	latestCache    *latest.Cache
+	trusted        atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
+	sweepSoon      chan struct{}             // wakes sweepErasures
+	endSoon        chan struct{}             // wakes endErasures
+	space          space
+	wasFull        bool      // the disk was almost full when lookAtDisk last ran
+	gaveAway       time.Time // when lookAtDisk last handed leaderships to other nodes
+	stable         *raft.StableStore
+	catalogLog     *storage.Log
+	catalogSeen    storage.Index // the index that was last noted; only noteCatalog uses it once that runs
+	catalogOld     atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
+	catalogStable  *raft.CatalogStable
+	catalog        *cluster.Catalog
+	peers          *peers        // nil: a node without a cluster secret, which is alone
+	catalogOpen    chan struct{} // closed when the catalog is open
+	caughtUp       atomic.Bool   // the node has known the latest catalog since its start
+	behind         atomic.Int64  // replicas that have not caught up since the start; -1: not known yet, see awaitReplicas
+	membersChanged chan struct{} // wakes keepMembers
+	usingFormat    atomic.Bool   // useFormat runs
+	planChanged    chan struct{} // wakes keepPlan
+	changes        chan struct{} // holds one item for each partition whose members are being changed
+	leading        chan struct{} // holds one item for each leadership that is being asked for or given up
+	catalogLead    leadership
+	moveRate       *raft.Throttle // of what goes to new replicas
+	partitions     partitions
+	damaged        chan struct{} // wakes repairDamage
 
-	http1, http2 *handoff   // from the client port, or the admin port
-	adminPort    *adminPort // nil: HTTP and gRPC come to the client port
+	http1, http2 *handoff                 // connections from the client port, or from the admin port
+	adminPort    *adminPort               // nil: HTTP and gRPC come to the client port
+	nats         *natsPort                // nil: clients of NATS are not served
+	natsReady    atomic.Pointer[natsPort] // the same, for goroutines that run before it is set
 	web          *web.Server
 	admin        *admin.Server
-	serving      sync.WaitGroup // web and admin
+	logAPI       *logapi.Service
+	serving      sync.WaitGroup // the goroutines of web and admin
 
 	accepting  *acceptor
+	handshakes handshakes
+	enrolling  sync.Mutex // held while a connection is given to a loop
+	loopsEnd   bool       // the loops take no more connections; guarded by enrolling
 	engine     *gnet.Client
 	booted     bool
 	addr       net.Addr
-	address    string // the same in words
+	address    string // the address that the node tells clients
 	loops      []*loop
 	loopMu     sync.Mutex // guards binding loops to gnet's
 	readers    *readers
-	describing chan struct{} // held by who makes a long TOPOLOGY
-	requests   tasks         // of clients and of the catalog
+	describing chan struct{}             // holds one item while a long TOPOLOGY is made
+	requests   tasks                     // goroutines that serve clients, and changes of the catalog
+	owners     owners                    // of consumers with positions
+	pumps      chan struct{}             // holds one item for each queue that reads at present
+	idleSince  atomic.Pointer[time.Time] // see watchProgress
+	backlogs   atomic.Pointer[[]telemetry.Backlog]
+	foretold   atomic.Pointer[adminv1.Forecast]
+	clockDoubt atomic.Bool // trusted was nil when keep looked last
 	keeping    sync.WaitGroup
-	ctx        context.Context // ends when Stop begins to close things
+	ctx        context.Context // ends when the node begins to close
 	cancel     context.CancelFunc
 	draining   atomic.Bool
+	stalled    atomic.Bool // a write hangs, and clients are sent to other nodes
 	stopOnce   sync.Once
 	stopErr    error
 	stopped    chan struct{}
 	failure    atomic.Pointer[error]
 	failureCh  chan struct{}
 
-	connections  atomic.Int64
-	closures     closures
-	outbound     atomic.Int64 // bytes that clients have not taken, and that reads for them may hold
-	inbound      atomic.Int64 // bytes that have arrived and not been served: frames that are not whole, and
-	waiting      atomic.Int64 // what waits for a turn
-	weight       atomic.Int64 // bytes, about, of what conversations keep
-	publications sync.Pool
+	connections   atomic.Int64
+	closures      closures
+	outbound      atomic.Int64 // bytes that clients have not taken, and that reads for them may take
+	inbound       atomic.Int64 // bytes that have arrived and are not served yet, most of them of unfinished frames
+	streamWatches atomic.Int64 // how many streamWatch there are
+	stateBytes    atomic.Int64 // about how many bytes conversations take
+	publications  sync.Pool
 }
 
-// Start opens the data directory, recovers what is in it, and serves clients. It returns once
-// every partition takes publishes, or with an error and nothing left running.
+// Start opens the data directory, recovers what is in it, and serves clients. It returns when every partition takes publishes; in a
+// cluster, when a majority of the nodes has answered. If it returns an error, nothing is left running.
 //
-// Errors: of cfg, all at once; *DataDirError; storage's and raft's for data that are damaged,
-// foreign or of a newer format; of the listener.
+// Errors: those of cfg, all at once; *DataDirError; those of storage and raft for data that are damaged, foreign or of a newer format;
+// those of the listener.
 func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -110,10 +151,19 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	n := &Node{
 		log: cfg.Logger, syncs: storage.NewSyncLimit(concurrentSyncs), hot: storage.NewMemory(cfg.HotMemory),
-		budget: raft.NewBudget(cfg.PublishMemory), catalogOpen: make(chan struct{}), stopped: make(chan struct{}), failureCh: make(chan struct{}), reconfigured: make(chan struct{}, 1), sealed: make(chan *partition, mostSealed), describing: make(chan struct{}, 1),
+		budget: raft.NewBudget(cfg.PublishMemory), catalogOpen: make(chan struct{}), membersChanged: make(chan struct{}, 1), stopped: make(chan struct{}), failureCh: make(chan struct{}), reconfigured: make(chan struct{}, 1), sealed: make(chan *partition, mostSealed), describing: make(chan struct{}, 1),
+		pumps:       make(chan struct{}, pumpsAtOnce),
+		damaged:     make(chan struct{}, 1),
+		planChanged: make(chan struct{}, 1), changes: make(chan struct{}, membersParallel), leading: make(chan struct{}, claimParallel),
+		moveRate:     raft.NewThrottle(cfg.MoveRate),
 		publications: sync.Pool{New: func() any { return new(publication) }},
+		latestCache:  latest.NewCache(latestMemory),
+		sweepSoon:    make(chan struct{}, 1),
+		endSoon:      make(chan struct{}, 1),
 	}
 	n.cfg.Store(&cfg)
+	n.behind.Store(-1)
+	n.handshakes.node = n
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.partitions.init()
 	n.metrics = n.newMetrics(cores)
@@ -127,7 +177,13 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}()
 	limitHeap(cfg.MemoryLimit)
 	began := time.Now()
+	if err := n.openCerts(); err != nil {
+		return nil, err
+	}
 	if err := n.tryAddress(); err != nil {
+		return nil, err
+	}
+	if err := n.openAudit(); err != nil {
 		return nil, err
 	}
 	if err := n.open(ctx); err != nil {
@@ -136,7 +192,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.startTracing(); err != nil {
 		return nil, err
 	}
-	n.readers = newReaders(readerCount)
+	n.readers, n.tiering.readers = newReaders(readerCount), newReaders(tierReaders)
 	n.http1, n.http2 = newHandoff(n.AdminAddr), newHandoff(n.AdminAddr)
 	if err := n.listenAdmin(); err != nil {
 		return nil, err
@@ -148,31 +204,104 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if n.adminPort != nil {
 		n.adminPort.done.Go(n.adminPort.run)
 	}
+	if n.certs != nil {
+		n.keeping.Go(n.watchCerts)
+	} else if !cfg.Dev {
+		n.log.Warn("this node is open: it has no certificates, so everybody who reaches its address may do everything; `tidewire cert init` makes some")
+	}
 	n.keeping.Go(n.keep)
 	n.keeping.Go(n.watchDisk)
 	n.keeping.Go(n.coolLogs)
+	n.keeping.Go(n.watchBacklogs)
+	n.keeping.Go(n.foretell)
+	n.keeping.Go(n.keepLatest)
+	n.keeping.Go(n.sweepErasures)
+	n.keeping.Go(n.endErasures)
+	n.keeping.Go(n.keepTiers)
 	n.keeping.Go(n.noteCatalog)
+	n.keeping.Go(n.repairDamage)
+	n.keeping.Go(n.scrub)
+	if n.peers != nil {
+		n.keeping.Go(n.peers.detector.watch)
+	}
+	if err := n.settle(ctx); err != nil {
+		if errors.Is(err, &wire.Error{Code: wire.CodeDenied}) {
+			err = errors.Join(err, n.data.uncountStart(n.peers.boot))
+		}
+		return nil, err
+	}
+	if n.peers != nil {
+		n.caughtUp.Store(true)
+		if err := n.startAll(ctx); err != nil {
+			return nil, err
+		}
+		n.keeping.Go(n.keepMembers)
+		n.keeping.Go(n.keepPlan)
+		n.keeping.Go(n.watchWrites)
+		n.keeping.Go(n.keepCounting)
+		n.keeping.Go(n.awaitReplicas)
+	}
+	if err := n.listenNATS(); err != nil {
+		return nil, err
+	}
 	n.log.Info("ready", zap.Stringer("address", n.addr), zap.String("data", n.data.dir), zap.String("cluster", n.identity.ClusterHex),
 		zap.Uint64("node", n.identity.Node), zap.Int("partitions", len(n.partitions.all())), zap.Bool("dev", cfg.Dev), zap.Duration("took", time.Since(began)))
 	return n, nil
 }
 
-// open brings up everything below the listener.
+// open opens the data directory, the catalog and the partitions.
 func (n *Node) open(ctx context.Context) (err error) {
-	if n.data, n.identity, err = openDataDir(n.config().DataDir); err != nil {
+	var join func() (identity, error)
+	if n.config().others() != "" {
+		join = func() (identity, error) {
+			if err := n.getCerts(ctx); err != nil {
+				return identity{}, err
+			}
+			if n.config().Nodes != "" {
+				return n.beginOrJoin(ctx)
+			}
+			return n.joinCluster(ctx)
+		}
+	}
+	if n.data, n.identity, err = openDataDir(n.config().DataDir, join); err != nil {
 		return err
 	}
-	n.server = raft.ServerID(fmt.Sprintf("%d.%d", n.identity.Node, n.identity.Incarnation))
+	if err := n.getCerts(ctx); err != nil { // a node that was open before, or whose certificates are lost
+		return err
+	}
+	if err := n.needCerts(); err != nil {
+		return err
+	}
+	n.server = n.identity.server()
+	if err := n.openTiering(); err != nil {
+		return err
+	}
+	if n.secret != "" {
+		if n.peers, err = newPeers(n); err != nil {
+			return err
+		}
+	}
 	if n.pool, err = storage.NewPool(n.data.fs, "pool", n.config().PoolBytes); err != nil {
 		return fmt.Errorf("segment pool: %w", err)
 	}
 	if err := n.openSpace(); err != nil {
 		return err
 	}
-	if n.stable, err = raft.OpenStable(n.data.path("stable.db")); err != nil {
+	if n.peers != nil && n.peers.boot > 1 { // the first start has made both files
+		for _, name := range []string{"stable", "catalog"} {
+			if !n.data.exists(name+".db") && !n.data.exists(name+".copy.db") {
+				return n.data.missing(name+".db", "the votes of this node")
+			}
+		}
+	}
+	mended := func(path string, damage error) {
+		n.log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
+			zap.String("file", path), zap.Error(damage))
+	}
+	if n.stable, err = raft.OpenStable(n.data.path("stable.db"), mended); err != nil {
 		return err
 	}
-	if n.catalogStable, err = raft.OpenCatalogStable(n.data.path("catalog.db")); err != nil {
+	if n.catalogStable, err = raft.OpenCatalogStable(n.data.path("catalog.db"), mended); err != nil {
 		return err
 	}
 	stable, err := n.catalogStable.Group(cluster.CatalogGroup)
@@ -180,37 +309,67 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	if stable.Voted() && !n.data.exists("catalog") {
-		return n.data.missing("catalog", "what streams there are")
+		return n.data.missing("catalog", "the list of streams")
 	}
 	log := n.log.Named("catalog")
-	if n.catalogLog, err = n.openLog("catalog", cluster.CatalogGroup, log, nil); err != nil {
+	if n.catalogLog, err = n.openLog("catalog", cluster.CatalogGroup, log, nil, new(atomic.Int64)); err != nil {
 		return fmt.Errorf("catalog: %w", err)
 	}
 	if err := n.compareCatalog(); err != nil {
 		return err
 	}
-	// Each start raises the term, and the log has an entry of it.
+	if err := n.needSecret(); err != nil {
+		return err
+	}
+	// Each start of a lone node raises the term, and adds an entry of that term to the log.
 	older := n.catalogOld.Load() || n.catalogLog.Bounds().LastTerm < storage.Term(stable.Term())
-	n.catalog, err = cluster.OpenCatalog(ctx, cluster.CatalogConfig{Node: n.identity.Node, Server: n.server, Log: n.catalogLog,
-		Stable: stable, Logger: log, Fatal: n.fatal, Clock: n.config().Clock, Changed: n.streamChanged})
-	if err != nil {
+	cfg := cluster.CatalogConfig{Node: n.identity.Node, Server: n.server, Log: n.catalogLog,
+		Stable: stable, Logger: log, Fatal: n.fatal, Clock: n.config().Clock, Changed: n.streamChanged, AccessChanged: n.accessChanged}
+	if n.peers != nil {
+		cfg.Peers, cfg.Full = n.peers.mux, n.space.full.Load
+		cfg.NodesChanged = n.nodesChanged
+		cfg.Join = n.identity.Node != 1 || n.identity.Incarnation != 1 // this node did not begin the cluster
+	}
+	if n.catalog, err = cluster.OpenCatalog(ctx, cfg); err != nil {
 		return err
 	}
 	close(n.catalogOpen)
+	n.accessChanged()
 	if err := n.startAll(ctx); err != nil {
 		return err
+	}
+	if len(n.catalog.State().Nodes) > 1 {
+		return nil // the other nodes have the catalog too, and notice an old copy
 	}
 	return n.skipNumbers(ctx, older)
 }
 
-// serveHTTP starts the servers behind what the client port hands over.
+// errNoSecret is the error of a node that belongs to a cluster and cannot prove that to the other nodes.
+var errNoSecret = &clusterError{explain.ClusterSecret, errors.New("this node belongs to a cluster, and has no secret to prove that to the other nodes: " +
+	"if they have certificates, name the directory of this node's own with --certs; " +
+	"otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have")}
+
+// needSecret returns an error if this node belongs to a cluster and has no secret. It would wait for the other nodes for ever.
+func (n *Node) needSecret() error {
+	if n.peers != nil || !n.data.exists(startsFile) {
+		return nil
+	}
+	state, err := cluster.ReadCatalog(n.catalogLog)
+	if err == nil && len(state.Nodes) > 1 {
+		err = errNoSecret
+	}
+	return err
+}
+
+// serveHTTP starts the servers for HTTP and gRPC. Their connections come from the client port, or from the admin port.
 func (n *Node) serveHTTP() {
 	n.web = web.New(n.webConfig())
+	n.logAPI = logapi.New(logNode{n}, n.log.Named("log-api"))
 	n.admin = admin.New(n.adminConfig())
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
 		n.serving.Go(func() {
 			if err := serve(l); err != nil && !n.draining.Load() {
-				n.log.Error("a server ended by itself", zap.String("server", what), zap.Error(err))
+				n.log.Error("a server has ended unexpectedly", zap.String("server", what), zap.Error(err))
 			}
 		})
 	}
@@ -218,20 +377,22 @@ func (n *Node) serveHTTP() {
 	serve("admin", n.admin.Serve, n.http2)
 }
 
-// stopHTTP ends them, within ctx.
+// stopHTTP ends these servers. Calls under way may finish until ctx ends.
 func (n *Node) stopHTTP(ctx context.Context) (err error) {
 	if n.adminPort != nil {
 		n.adminPort.close()
 	}
 	if n.web != nil {
+		n.logAPI.Drain()
 		n.admin.Stop(ctx)
+		n.logAPI.Close()
 		err = n.web.Stop(ctx)
 		n.serving.Wait()
 	}
 	return err
 }
 
-// config is what the node is set to at present.
+// config is the node's present configuration.
 func (n *Node) config() *Config { return n.cfg.Load() }
 
 // Addr is the address the node listens on.
@@ -240,7 +401,7 @@ func (n *Node) Addr() net.Addr { return n.addr }
 // Failed is closed when the node can serve no more and its process should end; Err says why.
 func (n *Node) Failed() <-chan struct{} { return n.failureCh }
 
-// Syncs is how many fdatasync of partitions ran at once, at most, since it was last called.
+// Syncs is how many fdatasync of partitions have run at once, at most, since Syncs was last called.
 func (n *Node) Syncs() int { return n.syncs.Most() }
 
 // Err is what failed, or nil.
@@ -257,8 +418,8 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// fatal is called with the first write that failed, with a disk that is no more what it was, or with a catalog
-// that cannot be read. From here on nothing is acknowledged.
+// fatal is called when the node can serve no more: a write has failed, the disk was lost or replaced, the catalog cannot be read, or
+// another node has taken this one's place. From then on the node acknowledges nothing.
 func (n *Node) fatal(err error) {
 	id := ErrorID(err)
 	e, _ := explain.Lookup(id)
@@ -269,7 +430,7 @@ func (n *Node) fatal(err error) {
 	}
 }
 
-// loopOf is our side of one of gnet's loops.
+// loopOf returns the loop for one of gnet's event loops. The first call for an event loop binds it to one that is free.
 func (n *Node) loopOf(events gnet.EventLoop) *loop {
 	n.loopMu.Lock()
 	defer n.loopMu.Unlock()
@@ -287,13 +448,14 @@ func (n *Node) loopOf(events gnet.EventLoop) *loop {
 	panic("broker: more event loops than asked for")
 }
 
+// eachLoop has each loop call f, and does not wait for that.
 func (n *Node) eachLoop(f func(*loop)) {
 	for _, l := range n.loops {
 		l.post(func() { f(l) })
 	}
 }
 
-// info is what the node tells clients of itself.
+// info is what the node tells clients about itself.
 func (n *Node) info() wire.NodeInfo {
 	i := wire.NodeInfo{ID: n.identity.Node, Address: n.address, Bits: wire.NodeSelf}
 	if n.draining.Load() {
@@ -302,16 +464,22 @@ func (n *Node) info() wire.NodeInfo {
 	return i
 }
 
-// Stop drains and ends the node: clients are told to go, what is in flight is answered, and
-// everything is closed. It waits at most until ctx ends, or Config.DrainTimeout, for clients.
+// Stop drains and ends the node. It tells the clients to go, answers what is in flight, and closes everything. It waits for clients until
+// ctx ends, but no longer than Config.DrainTimeout.
 func (n *Node) Stop(ctx context.Context) error {
 	n.stopOnce.Do(func() {
 		defer close(n.stopped)
 		n.draining.Store(true)
 		if n.admin != nil {
 			n.admin.Drain()
+			n.logAPI.Drain()
 		}
 		n.log.Info("stopping", zap.Int64("connections", n.connections.Load()))
+		if n.peers != nil {
+			n.peers.gossip.leave()
+		}
+		n.stopNATS(ctx)
+		n.handOver(ctx)
 		n.eachLoop(func(l *loop) {
 			for s := range l.sessions {
 				if s.state == stateReady {
@@ -331,7 +499,7 @@ func (n *Node) Stop(ctx context.Context) error {
 
 // drain waits until no client has anything in flight, unsent or still arriving.
 func (n *Node) drain(ctx context.Context) {
-	tick := time.NewTicker(5 * time.Millisecond) // gnet tells nobody when a client has read
+	tick := time.NewTicker(5 * time.Millisecond) // gnet does not tell when a client has read
 	defer tick.Stop()
 	for {
 		busy := make(chan int, len(n.loops))
@@ -351,7 +519,7 @@ func (n *Node) drain(ctx context.Context) {
 			case b := <-busy:
 				total += b
 			case <-ctx.Done():
-				n.log.Warn("clients have not taken all that was theirs; closing them")
+				n.log.Warn("some clients have not read all their answers; the node closes their connections")
 				return
 			}
 		}
@@ -365,25 +533,26 @@ func (n *Node) drain(ctx context.Context) {
 	}
 }
 
-// quiet is how long a client must have been silent before it counts as done with what it was
-// sending when it was told to go: what is still in the sockets arrives sooner.
+// quiet is how long a client must have been silent before drain takes it for done. What the client sent before it was told to go arrives
+// sooner.
 const quiet = 250 * time.Millisecond
 
-// busy counts sessions with something in flight, unsent or still arriving. Nothing that matters arrives from who came
-// when the node was stopping already: clients that connect again and again must not hold it.
+// busy counts the sessions that have something in flight, unsent or still arriving. Clients that connected when the node was already
+// stopping have nothing that matters still arriving. So clients that connect again and again cannot delay the end.
 func (l *loop) busy() (count int) {
 	now := time.Now()
 	for s := range l.sessions {
-		if s.inFlight > 0 || s.requests > 0 || s.gaveWay || len(s.out) > 0 || s.unsent() > 0 || !s.tardy && now.Sub(s.heard) < quiet {
+		if s.inFlight > 0 || s.requests > 0 || s.gaveWay || len(s.out) > 0 || s.unsent() > 0 || !s.whileStopping && now.Sub(s.heard) < quiet {
 			count++
 		}
 	}
 	return count
 }
 
-// close ends what open and listen started, in the opposite order. Fields that are nil were never reached.
+// close ends what open and listen started, in the opposite order. Fields are nil if Start did not get that far.
 func (n *Node) close() error {
 	n.draining.Store(true)
+	n.stopNATS(n.ctx)
 	n.cancel()
 	var errs []error
 	stopping, stopped := context.WithTimeout(context.Background(), 2*time.Second)
@@ -394,14 +563,18 @@ func (n *Node) close() error {
 	n.requests.end()
 	if n.readers != nil {
 		n.readers.stop()
+		n.tiering.readers.stop()
 	}
-	n.partitions.working.Lock() // who comes later finds n.ctx ended
+	if n.tiering.cache != nil {
+		n.tiering.cache.Close()
+	}
+	n.partitions.working.Lock() // a stream that would start later finds that n.ctx has ended
 	var closing errgroup.Group
 	closing.SetLimit(stopParallel)
 	var mu sync.Mutex
 	for _, p := range n.partitions.all() {
 		closing.Go(func() error {
-			err := p.close()
+			err := n.closePartition(p)
 			mu.Lock()
 			defer mu.Unlock()
 			errs = append(errs, err)
@@ -413,6 +586,9 @@ func (n *Node) close() error {
 	n.stopTracing()
 	if n.catalog != nil {
 		n.catalog.Stop()
+	}
+	if n.peers != nil {
+		n.peers.stop()
 	}
 	if n.catalogLog != nil {
 		errs = append(errs, n.catalogLog.Close())
@@ -429,13 +605,15 @@ func (n *Node) close() error {
 	if n.data != nil {
 		n.data.close()
 	}
+	n.guard.audit.close()
 	return errors.Join(errs...)
 }
 
-// skipNumbers has the catalog give out no number that is in use already: one that was put back from a copy, or has lost its end, would
-// give a new stream the log of another, and a new producer the id of another. older says that it does not reach to when it was
-// last started; it may also show by what is in use. Partitions on disk that the catalog does not know are told of. They are never
-// deleted: the catalog may be what is wrong.
+// skipNumbers keeps the catalog from giving out numbers that are in use. A catalog that was restored from a copy, or has lost its end,
+// could give a new stream the log of another one, or a new producer the id of another one. older says that the catalog does not reach to
+// the node's last start. Numbers in use can show the same.
+//
+// The log names partitions on disk that the catalog does not know. The node never deletes them, as the catalog may be what is wrong.
 func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 	names, err := n.data.fs.List("partitions")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -457,20 +635,20 @@ func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 			group = max(group, g)
 		}
 		if err != nil || !known[g] {
-			n.log.Warn("a partition on disk that the catalog does not know; it is left alone", zap.String("directory", "partitions/"+name))
+			n.log.Warn("the catalog does not know a partition on disk; the node leaves it alone", zap.String("directory", "partitions/"+name))
 		}
 	}
 	producer := uint64(0)
 	for _, p := range n.partitions.all() {
 		producer = max(producer, p.raft.HighestProducer())
 	}
-	if older { // of which something that is deleted now may tell
+	if older { // ids may be in use that only deleted partitions knew
 		producer = max(producer, state.NextProducer)
 	}
 	if group < state.NextGroup && producer < state.NextProducer {
 		return nil
 	}
-	n.log.Warn("the catalog may be older than the data, as one that was put back from a copy: streams that were made since are not known, and numbers that may be in use are passed over",
+	n.log.Warn("the catalog may be older than the data, for example because it was restored from a copy. Streams that were created since are not known. The node skips numbers that may be in use",
 		zap.Uint64("next_group", state.NextGroup), zap.Uint64("highest_group", group),
 		zap.Uint64("next_producer", state.NextProducer), zap.Uint64("highest_producer", producer))
 	return n.catalog.Skip(ctx, group, producer)

@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -19,7 +21,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// refused starts a node that must not start, and gives the error.
+// refused starts a node that must not start, and returns the error.
 func refused(t *testing.T, cfg Config) error {
 	t.Helper()
 	n, err := Start(context.Background(), cfg)
@@ -30,9 +32,9 @@ func refused(t *testing.T, cfg Config) error {
 	return err
 }
 
-// Whoever posts while the node ends, or behind that, wakes nobody: gnet would write to whatever file has the number of its
+// What is posted while the node ends, or after that, must not wake a loop: gnet would write to whatever file has the number of the loop's
 // descriptor by then.
-func TestPostsBehindTheEnd(t *testing.T) {
+func TestPostsAfterTheEnd(t *testing.T) {
 	core, logs := observer.New(zapcore.ErrorLevel)
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Logger = zap.New(core) })
 	for range 2 * len(n.loops) {
@@ -57,9 +59,9 @@ func TestPostsBehindTheEnd(t *testing.T) {
 	posters.Wait()
 	for _, l := range n.loops {
 		l.mu.Lock()
-		l.waking = false // as if nothing had been posted since it ended
+		l.waking = false // as if nothing had been posted since the loop ended
 		l.mu.Unlock()
-		l.post(func() { t.Error("a loop runs behind the end") })
+		l.post(func() { t.Error("a loop runs after its end") })
 	}
 	if all := logs.All(); len(all) != 0 {
 		t.Error(all)
@@ -134,7 +136,7 @@ func TestStopDrains(t *testing.T) {
 		out = wire.AppendPublish(out, corr, batch(t, i, message{"a", "", string(make([]byte, 10<<10))}))
 	}
 	p.send(out)
-	p.recv(wire.OpAck) // the node has the frames, or most of them
+	p.recv(wire.OpAck) // the node has most of the frames
 	stopped := make(chan error)
 	go func() { stopped <- n.Stop(context.Background()) }()
 	goaway := false
@@ -161,7 +163,7 @@ func TestStopDrains(t *testing.T) {
 	}
 }
 
-// Clients that connect again and again while the node stops do not hold it until its time is over.
+// Clients that connect again and again while the node stops do not delay the end.
 func TestStopBesideReconnects(t *testing.T) {
 	core, logs := observer.New(zapcore.WarnLevel)
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Logger, c.DrainTimeout = zap.New(core), 5*time.Second })
@@ -187,7 +189,7 @@ func TestStopBesideReconnects(t *testing.T) {
 				_ = c.SetDeadline(time.Now().Add(patience))
 				_, _ = c.Write(hello().AppendTo([]byte(wire.Magic), 0))
 				_, _ = c.Read(make([]byte, 4<<10)) // WELCOME, and GOAWAY
-				if last != nil {                   // so that there is always one
+				if last != nil {                   // so that one is always open
 					_ = last.Close()
 				}
 				last = c
@@ -198,13 +200,13 @@ func TestStopBesideReconnects(t *testing.T) {
 	stopNode(t, n)
 	close(done)
 	clients.Wait()
-	for _, e := range logs.FilterMessageSnippet("have not taken").All() {
+	for _, e := range logs.FilterMessageSnippet("have not read").All() {
 		t.Error(e.Message)
 	}
 }
 
-// A partition on disk that the catalog does not know is nobody's to delete.
-func TestStraysAreLeftAlone(t *testing.T) {
+// The node never deletes a partition on disk that the catalog does not know.
+func TestUnknownPartitionsStay(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	connect(t, n).streamOf("a")
@@ -219,7 +221,7 @@ func TestStraysAreLeftAlone(t *testing.T) {
 	n = startNode(t, dir)
 	connect(t, n).streamOf("b")
 	if group := n.catalog.State().Stream("b").Partitions[0].Group; group <= 99 {
-		t.Errorf("a new partition has number %d, which may be that of the stray's data", group)
+		t.Errorf("a new partition has number %d, which the unknown one may have", group)
 	}
 	stopNode(t, n)
 	if b, err := os.ReadFile(stray); err != nil || string(b) != "mine" {
@@ -227,7 +229,8 @@ func TestStraysAreLeftAlone(t *testing.T) {
 	}
 }
 
-// A catalog put back from a copy does not know what was made since. That stays on disk, and nothing that is made then has its numbers.
+// A catalog that was restored from a copy does not know streams that were created since. They stay on disk, and new streams do not get
+// their numbers.
 func TestOlderCatalog(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -260,7 +263,7 @@ func TestOlderCatalog(t *testing.T) {
 	p = connect(t, n)
 	y := p.streamOf("y")
 	if y.ID == x.ID || y.Partitions[0].HighWatermark != 0 {
-		t.Errorf("a new stream after a lost one %+v: %+v", x, y)
+		t.Errorf("a lost stream %+v, and a new one %+v", x, y)
 	}
 	if _, again := p.open(a, idempotent); again.Producer == opened.Producer {
 		t.Errorf("two producers have id %d", again.Producer)
@@ -269,17 +272,17 @@ func TestOlderCatalog(t *testing.T) {
 	p.recv(wire.OpOK)
 	until(t, "the new stream is removed", func() bool { return len(n.catalog.State().Purged) == 0 })
 	if !n.data.exists(partitionDir(lost)) {
-		t.Error("what the catalog had forgotten was removed with another stream")
+		t.Error("deleting another stream has removed the data of the one that the catalog has forgotten")
 	}
 }
 
-// Deleting is soft: the data stay until they are purged, and purging removes no other's.
+// A deleted stream's data stay until they are purged, and a purge removes no other stream's data.
 func TestDeleteAndPurge(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	p := connect(t, n)
 	for _, name := range []string{"a", "b"} {
-		p.fill(p.streamOf(name), 0, values(name, 3, "%d"))
+		p.fill(p.streamOf(name), 0, values(name, 3, "record %d of "+name))
 	}
 	dirs := func() int {
 		entries, err := os.ReadDir(filepath.Join(dir, "partitions"))
@@ -287,6 +290,20 @@ func TestDeleteAndPurge(t *testing.T) {
 			t.Fatal(err)
 		}
 		return len(entries)
+	}
+	holds := func(text string) (holds bool) {
+		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			b, err := os.ReadFile(path)
+			holds = holds || bytes.Contains(b, []byte(text))
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return holds
 	}
 	p.send((&wire.DeleteStream{Name: "a"}).AppendTo(nil, p.next()))
 	p.recv(wire.OpOK)
@@ -298,5 +315,8 @@ func TestDeleteAndPurge(t *testing.T) {
 	stopNode(t, n) // waits for the purge
 	if dirs() != 1 {
 		t.Errorf("%d partitions on disk after a purge", dirs())
+	}
+	if !holds("record 1 of a") || holds("record 1 of b") {
+		t.Error("the purged records can still be read in the directory, or the others cannot")
 	}
 }

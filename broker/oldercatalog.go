@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,29 +10,41 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A catalog/ that was put back from a copy, or has lost its end, has streams as they were: deleted, though they were undeleted since, or
-// with less room than they got since. By that nothing may be given up: the node, which notes how far its catalog reached, keeps
-// everything until somebody who has looked at the streams says that they are right.
+// A catalog/ that was restored from a copy, or has lost its end, has the streams as they were. Some are deleted there that were undeleted
+// since, or keep less than they do since. The node notes how far its catalog reached, and so notices an older one. Until an operator has
+// checked the streams, the node then deletes nothing.
 const (
-	seenMark  = "catalog.seen"  // how far it reached, a number of 20 digits that is written over itself
-	olderMark = "catalog.older" // what catalog.seen was, when the catalog did not reach that far; removed by hand
+	seenMark  = "catalog.seen"  // how far the catalog reached, a number of 20 digits that is overwritten in place
+	olderMark = "catalog.older" // the value of catalog.seen when the catalog did not reach that far; an operator removes the file
 )
 
-// catalogNoteEvery is how often what is new of the catalog is noted.
+// catalogNoteEvery is how often the node notes how far the catalog reaches.
 const catalogNoteEvery = 10 * time.Second
 
-// compareCatalog notices a catalog that ends before it did when it was last noted. Called before anything is added to it.
+// compareCatalog notices a catalog that ends before the point that was last noted. It must run before anything is added to the catalog.
 func (n *Node) compareCatalog() error {
 	seen, err := n.data.readSeen()
 	if err != nil {
-		n.log.Warn("how far the catalog reached cannot be read: an older one is not noticed", zap.Error(err))
+		n.log.Warn("the note of how far the catalog reached cannot be read: the node does not notice an older catalog", zap.Error(err))
 	}
 	n.catalogSeen = seen
 	if last := n.catalogLog.Bounds().Last; last < seen {
-		n.log.Warn("the catalog ends before it did", zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
+		n.log.Warn("the catalog ends earlier than it did before", zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
+		if n.peers != nil {
+			state, err := cluster.ReadCatalog(n.catalogLog)
+			if err == nil && len(state.Nodes) > 1 {
+				err = &clusterError{explain.ClusterRefused, fmt.Errorf("catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
+					"Put the newer one back, or start on an empty directory with --join and --replace %d", n.identity.Node)}
+			}
+			if err != nil {
+				return err
+			}
+		}
 		if err := n.data.fs.Rename(seenMark, olderMark); err != nil {
 			return err
 		}
@@ -41,14 +54,15 @@ func (n *Node) compareCatalog() error {
 		n.catalogSeen = 0
 	}
 	if n.data.exists(olderMark) {
-		n.log.Warn("the catalog is older than the data, as one that was put back from a copy: streams are as they were then, and until somebody says that they are right nothing is given up for retention or purged for its age. "+
+		n.log.Warn("the catalog is older than the data, for example because it was restored from a copy. The streams are as they were then. Until an operator has checked them, retention and purges delete nothing. "+
 			"Look at what the streams keep, and at the deleted ones (tidewire stream ls --deleted); then remove the file", zap.String("file", n.data.path(olderMark)))
 		n.catalogOld.Store(true)
 	}
 	return nil
 }
 
-// noteCatalog notes how far the catalog reaches, until the node stops. What is not noted yet when the node dies is not missed then.
+// noteCatalog notes how far the catalog reaches, until the node stops. If the node dies, the next start does not miss entries that were not
+// noted yet.
 func (n *Node) noteCatalog() {
 	tick := time.NewTicker(catalogNoteEvery)
 	defer tick.Stop()
@@ -67,26 +81,38 @@ func (n *Node) noteCatalog() {
 		if err == nil {
 			n.catalogSeen = reaches
 		} else if !fails {
-			n.log.Warn("a start would not notice an older catalog", zap.Error(err))
+			n.log.Warn("the node cannot note how far the catalog reaches: the next start may not notice an older catalog", zap.Error(err))
 		}
 		fails = err != nil
 	}
 }
 
-// mayGiveUp reports whether what streams say they keep is to be believed.
-func (n *Node) mayGiveUp() bool {
+// catalogTime bounds the wait for the catalog's leader before something is deleted.
+const catalogTime = time.Second
+
+// mayDelete reports whether retention and purges may delete what streams do not keep: the catalog is not an older copy, and this node has
+// all of it.
+func (n *Node) mayDelete() bool {
+	if n.peers != nil {
+		ctx, cancel := context.WithTimeout(n.ctx, catalogTime)
+		defer cancel()
+		if err := n.catalog.Confirm(ctx); err != nil {
+			n.log.Debug("nothing is deleted: the catalog may have changed", zap.Error(err))
+			return false
+		}
+	}
 	if !n.catalogOld.Load() {
 		return true
 	}
 	if n.data.exists(olderMark) {
 		return false
 	}
-	n.log.Info("the streams are right: retention and purges go on", zap.String("removed", olderMark))
+	n.log.Info("an operator has confirmed the streams: retention and purges go on", zap.String("removed", olderMark))
 	n.catalogOld.Store(false)
 	return true
 }
 
-// noteOlderCatalog says why nothing is given up; empty if that is not so.
+// noteOlderCatalog says why nothing is deleted; "" if the catalog is not older than the data.
 func (n *Node) noteOlderCatalog() string {
 	if !n.catalogOld.Load() {
 		return ""
@@ -107,7 +133,7 @@ func (d *dataDir) readSeen() (storage.Index, error) {
 	return storage.Index(seen), err
 }
 
-// writeSeen notes it. It need not be durable: an older note notices less.
+// writeSeen stores the note. It need not be durable: with an older note, the node only notices less.
 func (d *dataDir) writeSeen(seen storage.Index) error {
 	f, err := d.fs.Open(seenMark)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// By a catalog that was put back from a copy nothing is deleted, until somebody says that its streams are right.
+// After a catalog was restored from a copy, nothing is deleted until an operator has confirmed the streams.
 func TestOlderCatalogDeletesNothing(t *testing.T) {
 	dir := t.TempDir()
 	var looks atomic.Int64
@@ -57,7 +57,7 @@ func TestOlderCatalogDeletesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for range 2 { // the second start knows it from the first
+	for range 2 { // the second start knows it from the file that the first has made
 		n = start(time.Millisecond)
 		roomy := n.partitions.all()[partKey{roomier.ID, 0}].raft
 		if note := n.noteOlderCatalog(); !strings.Contains(note, olderMark) {

@@ -8,11 +8,14 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -21,30 +24,49 @@ import (
 
 // partition is this node's replica of one partition of a stream.
 type partition struct {
-	number  uint32
-	group   uint64
-	raft    *raft.Partition
-	meta    atomic.Pointer[cluster.Stream]
-	coming  atomic.Pointer[cluster.Stream] // the newest meta is about to become; nil: it never changed
-	watches []*watch                       // one a loop, by the loop's index
-	gone    atomic.Bool
-	count   *telemetry.Stream
-	damage  damage
+	number   uint32
+	group    uint64
+	raft     *raft.Partition
+	meta     atomic.Pointer[cluster.Stream]
+	upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
+	watches  []*watch                       // one for each loop, by the loop's index
+	gone     atomic.Bool
+	moved    atomic.Bool // it is gone because its replicas are on other nodes
+	count    *telemetry.Stream
+	damage   damage
+	written  atomic.Int64 // bytes appended to the log since forecasts.sample looked
+
+	followers followers
+	consumers attendance
+	erasures  erasures
+	tier      *tier.Partition // its records in the object store
+	counts    counts
+	latest    *latest.Keeper // nil if the stream keeps all records of each key
+	learning  atomic.Bool    // a goroutine runs latest.Advance for conditions on keys
+
+	lead     leadership
+	changing atomic.Bool   // a goroutine changes the members of the group
+	joining  atomic.Bool   // the replica is new: clients read from others until it has arrived
+	arriving atomic.Uint64 // bytes a second that a new replica gets
+	arrival  arrival       // only keepMembers uses it
 }
 
 func (p *partition) stream() *cluster.Stream { return p.meta.Load() }
 
-// remembrance is what a producer keeps of a partition that is gone: enough to refuse batches, and nothing of its log.
-func (p *partition) remembrance() *partition {
+// tombstone is what a producer keeps of a partition that is gone. It is enough to refuse batches, and holds nothing of the log.
+func (p *partition) tombstone() *partition {
 	r := &partition{number: p.number, group: p.group}
 	r.meta.Store(p.stream())
 	r.gone.Store(true)
+	r.moved.Store(p.moved.Load())
 	return r
 }
 
-// advanced tells the loops that wait for it that the high watermark moved: Raft calls it once
-// per commit, on the state machine's goroutine.
+// advanced tells the loops with waiting cursors that the high watermark has risen. Raft calls it once for each commit, on the goroutine of
+// the state machine.
 func (p *partition) advanced() {
+	p.consumers.advanced()
+	p.followers.wake()
 	for _, w := range p.watches {
 		if w.waiting.Load() > 0 && w.posted.CompareAndSwap(false, true) {
 			w.loop.postAdvanced(w)
@@ -52,19 +74,19 @@ func (p *partition) advanced() {
 	}
 }
 
-// watch is what one loop has to do with one partition: its cursors that wait for the high watermark to move, and batches for Raft.
+// watch holds what one loop has to do for one partition: cursors that wait for the high watermark to rise, and batches for Raft.
 type watch struct {
 	loop    *loop
-	cursors []*cursor // loop only, as spare
+	cursors []*cursor // only the loop uses cursors and spare
 	spare   []*cursor // for the next round
 	waiting atomic.Int32
 	posted  atomic.Bool
-	filled  bool // loop only: stands in loop.filled
+	filled  bool // only the loop uses it: the partition stands in loop.filled
 }
 
-// add has the cursor wait. A watermark that moved before it was counted is seen by looking again.
+// add has the cursor wait. The watermark may have risen before advanced could see the cursor, so add looks at it again.
 func (w *watch) add(c *cursor) {
-	c.seat = len(w.cursors)
+	c.watchIndex = len(w.cursors)
 	w.cursors = append(w.cursors, c)
 	w.waiting.Store(int32(len(w.cursors)))
 	if c.readable() && w.posted.CompareAndSwap(false, true) {
@@ -73,12 +95,12 @@ func (w *watch) add(c *cursor) {
 }
 
 func (w *watch) remove(c *cursor) {
-	i, last := c.seat, len(w.cursors)-1
+	i, last := c.watchIndex, len(w.cursors)-1
 	if i > last || w.cursors[i] != c {
 		return // feed has taken it out
 	}
 	w.cursors[i] = w.cursors[last]
-	w.cursors[i].seat = i
+	w.cursors[i].watchIndex = i
 	w.cursors[last] = nil
 	w.cursors = w.cursors[:last]
 	w.waiting.Store(int32(last))
@@ -90,7 +112,7 @@ func (w *watch) feed() {
 	w.cursors, w.spare = w.spare, nil
 	w.waiting.Store(0)
 	for i, c := range cursors {
-		if c.state == cursorWaiting { // not ended by one before it
+		if c.state == cursorWaiting { // a cursor before this one may have ended it
 			c.state = cursorIdle
 			c.contained((*cursor).feed)
 		}
@@ -99,33 +121,35 @@ func (w *watch) feed() {
 	w.spare = cursors[:0]
 }
 
-// partitions is what this node serves. Readers take a snapshot. A stream is started or stopped by one at a time, which
-// has its lock; what takes long, opening and closing, is done under that alone, so that no stream waits for another's.
+// partitions are what this node serves. Readers take a snapshot of the set. A goroutine that starts or stops a stream holds the lock of
+// that stream. Opening and closing partitions takes long, so it is done under that lock alone, and no stream waits for another.
 type partitions struct {
-	mu  sync.Mutex // guards replacing set, asked, fresh and locks; held for nothing that takes long
+	mu  sync.Mutex // guards replacing set, and pending, firstStart and locks; never held for long
 	set atomic.Pointer[map[partKey]*partition]
 
-	asked   int                    // partitions of streams that are being made or undeleted
-	fresh   map[uint64]int         // streams that are being started for the first time, by how many
-	locks   map[uint64]*streamLock // by stream, while somebody has or wants it
-	working sync.RWMutex           // held shared by who starts or stops streams; whole by close, which waits for them
-	slots   chan struct{}          // one taken for each partition that is being started, stopped or removed
+	groups sync.Map // *partition by the number of its Raft group, as soon as the group runs: other nodes ask for it before the partition serves
+
+	pending    int                    // partitions of streams that are being created or undeleted
+	firstStart map[uint64]int         // streams that start for the first time, and how many goroutines start each
+	locks      map[uint64]*streamLock // by stream, while a goroutine holds the lock or waits for it
+	working    sync.RWMutex           // held shared while a stream is started or stopped; close takes it alone, to wait for those
+	slots      chan struct{}          // holds one item for each partition that is being started, stopped or removed
 }
 
-// streamLock is held by who starts or stops a stream.
+// streamLock is held while a stream is started or stopped.
 type streamLock struct {
 	held  chan struct{} // full while it is held
-	users int           // those who have it or wait; guarded by partitions.mu
+	users int           // goroutines that hold the lock or wait for it; guarded by partitions.mu
 }
 
 func (ps *partitions) init() {
 	ps.set.Store(&map[partKey]*partition{})
-	ps.fresh = make(map[uint64]int)
+	ps.firstStart = make(map[uint64]int)
 	ps.locks = make(map[uint64]*streamLock)
 	ps.slots = make(chan struct{}, startParallel)
 }
 
-// lock waits until nobody else starts or stops the stream, or until ctx ends.
+// lock waits until no other goroutine starts or stops the stream, or until ctx ends.
 func (ps *partitions) lock(ctx context.Context, stream uint64) (unlock func(), err error) {
 	ps.mu.Lock()
 	l := ps.locks[stream]
@@ -151,27 +175,27 @@ func (ps *partitions) lock(ctx context.Context, stream uint64) (unlock func(), e
 	}
 }
 
-// starting has the stream count as one that is about to serve, until done is called.
+// starting marks the stream as about to serve, until done is called.
 func (ps *partitions) starting(stream uint64) (done func()) {
 	add := func(n int) {
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		if ps.fresh[stream] += n; ps.fresh[stream] == 0 {
-			delete(ps.fresh, stream)
+		if ps.firstStart[stream] += n; ps.firstStart[stream] == 0 {
+			delete(ps.firstStart, stream)
 		}
 	}
 	add(1)
 	return func() { add(-1) }
 }
 
-// busy reports whether somebody starts or stops the stream.
+// busy reports whether a goroutine starts or stops the stream, or waits to do so.
 func (ps *partitions) busy(stream uint64) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.locks[stream] != nil
 }
 
-// change replaces the set by what edit makes of a copy of it.
+// change replaces the set with a copy that edit has changed.
 func (ps *partitions) change(edit func(map[partKey]*partition)) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -180,7 +204,7 @@ func (ps *partitions) change(edit func(map[partKey]*partition)) {
 	ps.set.Store(&next)
 }
 
-// slot does work, which starts or stops one partition, when fewer than startParallel others do.
+// slot calls work, which starts, stops or removes one partition, when fewer than startParallel other calls run.
 func (ps *partitions) slot(ctx context.Context, work func() error) error {
 	select {
 	case ps.slots <- struct{}{}:
@@ -198,10 +222,18 @@ type partKey struct {
 
 func (ps *partitions) all() map[partKey]*partition { return *ps.set.Load() }
 
-// find gives a partition by its numbers.
+// group returns the partition of a Raft group that runs here, or nil.
+func (ps *partitions) group(id uint64) *partition {
+	p, _ := ps.groups.Load(id)
+	found, _ := p.(*partition)
+	return found
+}
+
+// find returns a partition by its numbers.
 func (n *Node) find(stream uint64, number uint32) (*partition, error) {
 	all := n.partitions.all()
-	if p := all[partKey{stream, number}]; p != nil && !p.gone.Load() {
+	p := all[partKey{stream, number}]
+	if p != nil && !p.gone.Load() && (!p.joining.Load() || p.raft.IsLeader()) {
 		return p, nil
 	}
 	st := n.catalog.State().Streams[stream]
@@ -212,21 +244,29 @@ func (n *Node) find(stream uint64, number uint32) (*partition, error) {
 		return nil, &wire.Error{Code: wire.CodeUnknownPart, Value: uint64(len(st.Partitions)),
 			Message: fmt.Sprintf("stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), number)}
 	}
-	return nil, &raft.NotLeaderError{Group: st.Partitions[number].Group} // it is starting
+	at := &st.Partitions[number]
+	if p != nil && p.joining.Load() {
+		leader, _ := p.raft.Leader()
+		return nil, &raft.NotLeaderError{Group: at.Group, Leader: leader}
+	}
+	if n.reads(at, p) { // it is starting
+		return nil, &raft.NotLeaderError{Group: at.Group}
+	}
+	return nil, &raft.NotLeaderError{Group: at.Group, Leader: n.replicaElsewhere(at)}
 }
 
-// serves reports whether every partition of the stream is open here.
+// serves reports whether every partition of the stream that has a replica here is open.
 func (n *Node) serves(st *cluster.Stream) bool {
 	all := n.partitions.all()
 	for i := range st.Partitions {
-		if all[partKey{st.ID, uint32(i)}] == nil {
+		if p := all[partKey{st.ID, uint32(i)}]; (p == nil || p.gone.Load()) && n.holds(&st.Partitions[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// createStream makes a stream and returns when its partitions take publishes.
+// createStream creates a stream, and returns when its partitions take publishes.
 func (n *Node) createStream(ctx context.Context, spec cluster.StreamSpec, options ...cluster.Option) (*cluster.Stream, error) {
 	known, err := n.roomFor(spec)
 	if err != nil {
@@ -238,17 +278,35 @@ func (n *Node) createStream(ctx context.Context, spec cluster.StreamSpec, option
 		return nil, err
 	}
 	defer n.partitions.starting(st.ID)()
-	// Not under ctx: whoever asked may go, the stream is there for all.
-	return st, n.startStream(n.ctx, st)
+	// Not under ctx: the client may go, but the stream is there for all.
+	if err := n.startStream(n.ctx, st); err != nil {
+		return st, err
+	}
+	n.awaitLeaders(ctx, st, 0)
+	return st, nil
 }
 
-// filesPerPartition is how many files a partition may have open at a time: its active segment, one
-// that is being sealed or begun, and one that is read.
+// awaitLeaders waits up to 3 s until the new partitions of a stream, from number first on, have leaders. Otherwise the client's first requests
+// would have to be repeated. It returns what lookFrom does.
+func (n *Node) awaitLeaders(ctx context.Context, st *cluster.Stream, first int) map[uint64]replicaState {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	looked := n.lookFrom(ctx, []*cluster.Stream{st}, first, true)
+	for _, s := range looked {
+		if s.Leader == "" {
+			n.log.Info("a new partition still has no leader", zap.String("stream", st.Name), zap.Uint64("group", s.Group))
+			break
+		}
+	}
+	return looked
+}
+
+// filesPerPartition is how many files a partition may have open at a time: its active segment, one that is being sealed or created, and one
+// that is being read.
 const filesPerPartition = 3
 
-// roomFor refuses a stream whose partitions could not all have their files open beside the
-// connections: once the catalog says that they exist, every start needs them. They count as room that is taken until
-// known is called: then the catalog has them, or never will.
+// roomFor refuses a stream if the process cannot open the files of all partitions in addition to its connections. Once the catalog has the
+// stream, every start needs them. The new partitions count as existing until known is called: by then the catalog has them, or never will.
 func (n *Node) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	if n.space.full.Load() {
 		return nil, n.space.refusal()
@@ -258,24 +316,24 @@ func (n *Node) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	ps := &n.partitions
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	have, more := ps.asked, max(int(spec.Partitions), 1)
+	have, more := ps.pending, max(int(spec.Partitions), 1)
 	for _, st := range n.catalog.State().Living() {
 		have += len(st.Partitions)
 	}
 	if have+more > limit {
 		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Message: fmt.Sprintf(
-			"stream %q with %d partitions beside %d would need more files than the process may have open (room for %d partitions): raise its limit of open files",
+			"stream %q with %d partitions, in addition to %d others, needs more files than the process may open (room for %d partitions): raise its limit of open files",
 			spec.Name, more, have, limit)}
 	}
-	ps.asked += more
+	ps.pending += more
 	return func() {
 		ps.mu.Lock()
-		ps.asked -= more
+		ps.pending -= more
 		ps.mu.Unlock()
 	}, nil
 }
 
-// streamFor gives the stream that captures subject, creating the one called name if there is none.
+// streamFor returns the stream that captures subject. If there is none, it creates a stream called name.
 func (n *Node) streamFor(ctx context.Context, subject, name string) (*cluster.Stream, error) {
 	st := n.catalog.State().StreamOf(subject)
 	if st != nil {
@@ -285,7 +343,7 @@ func (n *Node) streamFor(ctx context.Context, subject, name string) (*cluster.St
 	if !errors.Is(err, cluster.ErrStreamExists) {
 		return st, err
 	}
-	// Somebody was faster, or the stream of that name captures other subjects.
+	// Another client was faster, or the stream of that name captures other subjects.
 	if st := n.catalog.State().StreamOf(subject); st != nil {
 		return st, n.startStream(ctx, st)
 	}
@@ -293,18 +351,17 @@ func (n *Node) streamFor(ctx context.Context, subject, name string) (*cluster.St
 }
 
 const (
-	// startParallel is how many partitions of the node are started, stopped or removed at a time: each waits for a few
-	// fsyncs.
+	// startParallel is how many partitions the node starts, stops or removes at a time. Each waits for a few fsyncs.
 	startParallel = 16
-	// streamParallel is how many of them one stream's may be: a large one leaves room for others, which wait behind
-	// a few of its partitions and not behind all.
+	// streamParallel is how many of those may belong to one stream. So a large stream leaves room for others, which wait for a few of its
+	// partitions and not for all.
 	streamParallel = startParallel / 2
-	// stopParallel is how many are closed at a time when the node stops: each is a thread while it waits for the disk, and a state in
-	// memory.
+	// stopParallel is how many partitions are closed at a time when the node stops. Each takes a thread while it waits for the disk, and
+	// memory for its state.
 	stopParallel = 64
 )
 
-// startStream opens the stream's partitions that are not open, and returns when all take publishes.
+// startStream opens those of the stream's partitions that are not open, and returns when all take publishes.
 func (n *Node) startStream(ctx context.Context, st *cluster.Stream) error {
 	n.partitions.working.RLock()
 	defer n.partitions.working.RUnlock()
@@ -314,32 +371,36 @@ func (n *Node) startStream(ctx context.Context, st *cluster.Stream) error {
 	}
 	defer unlock()
 	if n.ctx.Err() != nil {
-		return errDraining // close has closed what there was
+		return errDraining // close has already closed all partitions
 	}
-	// It may have been deleted meanwhile. stopStream comes after the catalog has said so, and
-	// waits for the lock: so either it is seen here, or what is started here is stopped there.
-	if now := n.catalog.State().Streams[st.ID]; now == nil || now.Deleted != 0 {
+	// The stream may have been deleted meanwhile. stopStream runs after the catalog has noted the deletion, and waits for the lock. So
+	// either the deletion is seen here, or stopStream stops what is started here.
+	now := n.catalog.State().Streams[st.ID]
+	if now == nil || now.Deleted != 0 {
 		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
 	}
-	return n.startPartitions(ctx, streamParallel, st)
+	return n.startPartitions(ctx, streamParallel, now)
 }
 
-// startAll opens the partitions of every stream that lives, before there are clients.
+// startAll opens the partitions of all living streams that are not open. A node calls it before it serves clients, and again when it knows the
+// latest catalog.
 func (n *Node) startAll(ctx context.Context) error {
 	n.partitions.working.RLock()
 	defer n.partitions.working.RUnlock()
 	living := n.catalog.State().Living()
-	for _, st := range living { // beside stopStream, which holds one at a time
+	for _, st := range living { // stopStream may run at the same time, but holds only one lock
 		unlock, err := n.partitions.lock(ctx, st.ID)
 		if err != nil {
 			return err
 		}
 		defer unlock()
 	}
+	now := n.catalog.State() // some may have been deleted before they were locked
+	living = slices.DeleteFunc(slices.Clone(living), func(st *cluster.Stream) bool { return now.Streams[st.ID] == nil || now.Streams[st.ID].Deleted != 0 })
 	return n.startPartitions(ctx, startParallel, living...)
 }
 
-// startPartitions opens what is not open of streams, so many at a time. The caller has their locks.
+// startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of the streams.
 func (n *Node) startPartitions(ctx context.Context, parallel int, streams ...*cluster.Stream) error {
 	var mu sync.Mutex
 	started := make(map[partKey]*partition)
@@ -349,12 +410,15 @@ func (n *Node) startPartitions(ctx context.Context, parallel int, streams ...*cl
 	for _, st := range streams {
 		for i, meta := range st.Partitions {
 			key := partKey{st.ID, uint32(i)}
-			if all[key] != nil {
+			if all[key] != nil || !n.holds(&meta) {
 				continue
 			}
 			g.Go(func() error {
 				return n.partitions.slot(gctx, func() error {
-					p, err := n.startPartition(gctx, st, key.number, meta.Group)
+					p, err := n.startPartition(gctx, st, key.number, &meta)
+					if errors.Is(err, errNotCaughtUp) {
+						return nil // startMissing follows when the catalog is known
+					}
 					if err != nil {
 						return fmt.Errorf("stream %q partition %d: %w", st.Name, key.number, err)
 					}
@@ -370,28 +434,48 @@ func (n *Node) startPartitions(ctx context.Context, parallel int, streams ...*cl
 	if len(started) == 0 {
 		return err
 	}
-	n.partitions.change(func(next map[partKey]*partition) { maps.Copy(next, started) }) // also after an error: those that started are kept
+	n.partitions.change(func(next map[partKey]*partition) { maps.Copy(next, started) }) // after an error too: what has started is kept
+	n.erasuresChanged()
 	parts := slices.Collect(maps.Values(started))
-	for _, p := range parts { // an update that did not find them yet
+	for _, p := range parts { // an update may have come before the set had the partition
 		if now := n.catalog.State().Streams[p.stream().ID]; now != nil && now.Revision > p.stream().Revision {
-			n.streamUpdated(now) // loops never wait for a stream's lock
+			n.streamUpdated(now) // waits for the loops, which never wait for a stream's lock
 		}
 	}
 	n.eachLoop(func(l *loop) { l.follow(parts) })
+	n.tellNATS()
+	for _, p := range parts {
+		if p.joining.Load() { // clients that subscribe here read it from another node
+			st := p.stream()
+			n.eachLoop(func(l *loop) { l.announceIncomplete(st) })
+		}
+	}
 	return err
 }
 
-// partitionDir is where a partition's log lives: by number, never by a name somebody chose.
+// partitionDir is the directory of a partition's log. Its name is a number, never a name that a client has chosen.
 func partitionDir(group uint64) string { return fmt.Sprintf("partitions/%d", group) }
 
-// startPartition opens one log and its group, and returns when it leads.
-func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number uint32, group uint64) (*partition, error) {
+// Raft's timers for partitions, of which a node may have thousands. The detector notices a lost leader sooner than they do, and followers
+// are told at once what is committed. So the timers only repair what gets lost on the way.
+const (
+	partitionHeartbeat = 3 * time.Second
+	partitionCommit    = 5 * time.Second
+)
+
+// startPartition opens a log and its Raft group. If this replica is the only one, it leads when startPartition returns. Otherwise the group
+// may still have to elect a leader.
+func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number uint32, meta *cluster.Partition) (*partition, error) {
+	group := meta.Group
 	p := &partition{number: number, group: group}
 	p.meta.Store(st)
+	p.consumers.node, p.consumers.part = n, p
+	p.erasures.node, p.erasures.run = n, uint64(time.Now().UnixNano())
+	p.tier = tier.NewPartition(n.tiering.cache, n.tierPrefix(st.ID, group))
 	for _, l := range n.loops {
 		p.watches = append(p.watches, &watch{loop: l})
 	}
-	log := n.log.With(zap.String("stream", st.Name), zap.Uint32("partition", number)) // the group's number is added by raft
+	log := n.log.With(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
 	stable, err := n.stable.Group(group)
 	if err != nil {
 		return nil, err
@@ -399,22 +483,57 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 	if stable.Voted() && !n.data.exists(partitionDir(group)) {
 		return nil, n.data.missing(partitionDir(group), fmt.Sprintf("stream %q, partition %d", st.Name, number))
 	}
-	data, err := n.openLog(partitionDir(group), group, log.With(zap.Uint64("group", group)), func() { n.segmentSealed(p) })
+	data, err := n.openLog(partitionDir(group), group, log.With(zap.Uint64("group", group)), func() { n.segmentSealed(p) }, &p.written)
 	if err != nil {
 		return nil, err
 	}
 	for _, found := range data.Recovered().Damaged {
-		p.damage.add(found)
+		n.foundDamage(p, found)
 	}
 	p.count = n.metrics.Stream(st.Name)
-	p.raft, err = raft.StartPartition(raft.PartitionConfig{
+	cfg := raft.PartitionConfig{
 		ID: group, Server: n.server, Log: data, Stable: stable, Logger: log,
 		Fatal: n.fatal, Committed: n.committed, Advanced: p.advanced, Budget: n.budget, Clock: n.config().Clock,
-		Observer: n.metrics.Partition(p.count), Leadership: n.leadershipChanged,
-	})
+		Observer: n.metrics.Partition(p.count), Attachment: (*replicated)(p), Older: p.tier, Damaged: func(c *storage.CorruptError) { n.foundDamage(p, c) },
+		Leadership: func(leads bool, _ storage.Term) { p.consumers.lead(leads); n.leadershipChanged(p, leads); n.tellNATS() },
+	}
+	isNew := data.Bounds().Last == 0
+	switch {
+	case n.peers != nil:
+		if isNew && !n.caughtUp.Load() {
+			return nil, errors.Join(errNotCaughtUp, data.Close())
+		}
+		cfg.Peers, cfg.Full, cfg.Learners = n.peers.mux, n.space.full.Load, n.moveRate
+		cfg.HeartbeatTimeout, cfg.CommitTimeout = partitionHeartbeat, partitionCommit
+		if len(meta.Nodes) > 1 { // the only replica of a partition begins anew if its disk was lost
+			cfg.Voters = meta.Servers
+			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, n.server) // this replica is new, or takes the place of one that was lost
+		}
+		p.joining.Store(slices.Contains(meta.Joining, n.identity.Node))
+		if isNew && !p.joining.Load() {
+			p.lead.preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
+		}
+	case len(meta.Nodes) > 1:
+		return nil, errors.Join(errNoSecret, data.Close())
+	}
+	p.raft, err = raft.StartPartition(cfg)
 	if err != nil {
 		n.metrics.Release(p.count)
 		return nil, errors.Join(err, data.Close())
+	}
+	if st.KeepLatest > 0 {
+		if p.latest, err = n.newKeeper(p, st); err != nil {
+			n.metrics.Release(p.count)
+			return nil, errors.Join(err, n.closePartition(p))
+		}
+	}
+	n.partitions.groups.Store(group, p)
+	p.consumers.opened()
+	if !p.alone(n.server) {
+		if isNew && !cfg.Join && n.peers.firstUp(meta.Servers) == n.server && meta.Servers[0] != n.server {
+			_ = p.raft.Group().Campaign() // the replica that should lead is down; if this fails, Raft's timers decide
+		}
+		return p, nil
 	}
 	select {
 	case <-p.raft.Leading():
@@ -425,16 +544,30 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 		err = ctx.Err()
 	}
 	n.metrics.Release(p.count)
-	return nil, errors.Join(err, p.close())
+	return nil, errors.Join(err, n.closePartition(p))
 }
 
-// close ends the group and closes its log.
-func (p *partition) close() error {
+// errNotCaughtUp keeps a partition without a log closed until the node knows the catalog as it is now. The catalog that the node had when it
+// last stopped may place a replica here that has moved away since. It would begin a second group, with other records.
+var errNotCaughtUp = errors.New("the node must know the latest catalog before it begins a new log")
+
+// alone reports whether this server is the only member of the partition's group. Then it leads at once.
+func (p *partition) alone(me raft.ServerID) bool {
+	members := p.raft.Group().Members()
+	return len(members) == 1 && members[0].Server == me
+}
+
+// closePartition ends the group and closes its log.
+func (n *Node) closePartition(p *partition) error {
 	p.raft.Close()
+	if p.latest != nil {
+		p.latest.Close()
+	}
+	n.partitions.groups.Delete(p.group)
 	return p.raft.Log().Close()
 }
 
-// stopStream closes the stream's partitions here; remove also gives their files back.
+// stopStream closes the stream's partitions on this node. With remove it also deletes their data.
 func (n *Node) stopStream(st *cluster.Stream, remove bool) {
 	n.partitions.working.RLock()
 	defer n.partitions.working.RUnlock()
@@ -443,11 +576,11 @@ func (n *Node) stopStream(st *cluster.Stream, remove bool) {
 		return // a node that is closing stops everything anyway
 	}
 	defer unlock()
-	if n.ctx.Err() != nil || remove && n.catalog.State().Purged[st.ID] == nil { // which another has done meanwhile
+	if n.ctx.Err() != nil || remove && n.catalog.State().Purged[st.ID] == nil { // another call has removed it meanwhile
 		return
 	}
 	now := n.catalog.State().Streams[st.ID]
-	lives := now != nil && now.Deleted == 0 // undeleted meanwhile: what runs may be what that started
+	lives := now != nil && now.Deleted == 0 // it was undeleted meanwhile, so partitions that are not gone are new ones
 	var stopped []*partition
 	n.partitions.change(func(next map[partKey]*partition) {
 		for i := range st.Partitions {
@@ -462,74 +595,65 @@ func (n *Node) stopStream(st *cluster.Stream, remove bool) {
 	})
 	if len(stopped) > 0 {
 		n.eachLoop(func(l *loop) { l.forget(stopped) })
+		n.tellNATS()
 	}
 	n.parallel(len(stopped), func(i int) {
 		p := stopped[i]
 		n.metrics.Release(p.count)
-		if err := p.close(); err != nil {
-			n.log.Error("closing a partition of a deleted stream", zap.String("stream", st.Name), zap.Uint32("partition", p.number), zap.Error(err))
+		if err := n.closePartition(p); err != nil {
+			n.log.Error("a partition of a deleted stream did not close properly", zap.String("stream", st.Name), zap.Uint32("partition", p.number), zap.Error(err))
 		}
 	})
-	if !remove {
+	if !remove || !n.hasData(st) {
 		return
 	}
 	n.eachLoop(func(l *loop) { l.purged(st.ID) })
 	var left atomic.Bool
 	n.parallel(len(st.Partitions), func(i int) {
+		if at := &st.Partitions[i]; !n.holds(at) && !n.leaves(at) {
+			return
+		}
 		group := st.Partitions[i].Group
 		if err := n.removeLog(partitionDir(group), group); err != nil {
 			left.Store(true)
-			n.log.Error("removing the data of a purged stream, which is tried again",
+			n.log.Error("the data of a purged stream could not be removed; the node will try again",
 				zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group), zap.Error(err))
 		}
 	})
 	if left.Load() {
 		return
 	}
+	if err := n.removeTiers(st); err != nil && n.ctx.Err() == nil {
+		n.log.Error("the records of a purged stream could not be removed from the object store; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		return
+	}
+	if err := n.pool.Erase(); err != nil { // retention has recycled some of its segments before
+		n.log.Error("the data of a purged stream could not be removed from recycled files; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		return
+	}
 	if err := n.catalog.StreamRemoved(n.ctx, st.ID); err != nil && n.ctx.Err() == nil {
-		n.log.Warn("a purged stream is removed, and looked at again", zap.String("stream", st.Name), zap.Error(err))
+		n.log.Warn("the data of a purged stream was removed, but the catalog could not note that; the node will try again", zap.String("stream", st.Name), zap.Error(err))
 	}
 }
 
-// parallel calls work with 0 to count-1, streamParallel at a time and within the node's slots, and waits for all.
+// parallel calls work with 0 to count-1 and waits for all calls. At most streamParallel run at a time, within the node's slots.
 func (n *Node) parallel(count int, work func(i int)) {
 	var g errgroup.Group
 	g.SetLimit(streamParallel)
 	for i := range count {
-		g.Go(func() error { // not under a context: what was taken out of the set has to be closed
+		g.Go(func() error { // without a context that ends: a partition that has left the set must be closed
 			return n.partitions.slot(context.Background(), func() error { work(i); return nil })
 		})
 	}
 	_ = g.Wait()
 }
 
-// describe is what the node tells clients of a stream.
-func (n *Node) describe(st *cluster.Stream) wire.StreamInfo {
-	info := wire.StreamInfo{ID: st.ID, Name: st.Name, MapVersion: st.MapVersion, Created: uint64(st.Created),
-		Replicas: st.Replicas, Retention: st.Retention, Subjects: st.Subjects}
-	if st.Deleted != 0 {
-		info.Bits |= wire.StreamDeleted
-	}
-	all := n.partitions.all()
-	info.Partitions = make([]wire.PartitionInfo, 0, len(st.Partitions))
-	for i := range st.Partitions {
-		var pi wire.PartitionInfo
-		if p := all[partKey{st.ID, uint32(i)}]; p != nil {
-			b := p.raft.Log().Bounds()
-			pi = wire.PartitionInfo{Leader: n.identity.Node, Epoch: uint64(p.raft.Group().Term()), Start: uint64(b.Start),
-				HighWatermark: uint64(p.raft.HighWatermark()), Bytes: uint64(b.Bytes)}
-		}
-		info.Partitions = append(info.Partitions, pi)
-	}
-	return info
-}
-
-// openLog opens a log below the data directory and reports what its recovery found. sealed is called when it has sealed a segment; nil:
-// nobody wants to know.
-func (n *Node) openLog(dir string, group uint64, log *zap.Logger, sealed func()) (*storage.Log, error) {
+// openLog opens a log below the data directory, and logs what recovery found. sealed is called after the log has sealed a segment; it may
+// be nil. written counts the bytes that are appended.
+func (n *Node) openLog(dir string, group uint64, log *zap.Logger, sealed func(), written *atomic.Int64) (*storage.Log, error) {
 	l, err := storage.Open(storage.Config{
 		FS: n.data.fs, Dir: dir, Cluster: n.identity.Cluster, Partition: group, SegmentBytes: n.config().SegmentBytes,
-		Memory: n.hot, Pool: n.pool, Syncs: n.syncs, OnRoll: sealed, Observer: diskObserver{n.metrics.Storage(), &n.space},
+		Memory: n.hot, Pool: n.pool, Syncs: n.syncs, OnRoll: sealed, Observer: logObserver{diskObserver{n.metrics.Storage(), &n.space}, written},
 	})
 	if err != nil {
 		return nil, err
@@ -539,16 +663,16 @@ func (n *Node) openLog(dir string, group uint64, log *zap.Logger, sealed func())
 	return l, nil
 }
 
-// removeLog gives the files of a log back; one that is not there was removed before.
+// removeLog deletes the files of a log. If its directory does not exist, it was removed before.
 func (n *Node) removeLog(dir string, group uint64) error {
 	if !n.data.exists(dir) {
-		return n.stable.Forget(group) // in case the node was killed between the two
+		return n.stable.Forget(group) // the node may have been killed between the two steps
 	}
 	l, err := storage.Open(storage.Config{FS: n.data.fs, Dir: dir, Cluster: n.identity.Cluster, Partition: group, Pool: n.pool})
 	if err == nil {
 		err = l.Remove()
 	}
-	if err != nil && !errors.Is(err, storage.ErrRemoved) { // a removal that a crash interrupted was finished by Open
+	if err != nil && !errors.Is(err, storage.ErrRemoved) { // ErrRemoved: Open has finished a removal that a crash had interrupted
 		return err
 	}
 	return n.stable.Forget(group)

@@ -17,18 +17,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// gate is a log that does not take what is said of one stream while it is shut: whoever says it waits.
+// gate is the core of a logger. While it is shut, everything that logs about one stream waits.
 type gate struct {
 	zapcore.LevelEnabler
 	stream string
-	marked bool // with the stream's name
+	marked bool // the logger has the name of the stream
 	*barrier
 }
 
 type barrier struct {
 	mu      sync.Mutex
-	open    chan struct{} // closed while it is open
-	waiting chan struct{} // one for each that came to it while it was shut
+	open    chan struct{} // closed while the gate is open
+	waiting chan struct{} // one item for each call that came while the gate was shut
 }
 
 func newGate(stream string) gate {
@@ -37,7 +37,7 @@ func newGate(stream string) gate {
 	return gate{zapcore.DebugLevel, stream, false, &barrier{open: open, waiting: make(chan struct{}, 1024)}}
 }
 
-// shut shuts the gate; the function it returns opens it, once.
+// shut shuts the gate. The function that it returns opens the gate, once.
 func (b *barrier) shut() (open func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -85,7 +85,7 @@ func (g gate) Write(zapcore.Entry, []zapcore.Field) error {
 // Sync implements zapcore.Core.
 func (g gate) Sync() error { return nil }
 
-// What is still being made counts as room that is taken, and as nothing that is wrong.
+// A stream that is being created already counts for the limit, and is not reported as a fault.
 func TestRoomForWhatIsBeingMade(t *testing.T) {
 	g := newGate("first")
 	n := startNode(t, t.TempDir(), func(c *Config) {
@@ -109,7 +109,7 @@ func TestRoomForWhatIsBeingMade(t *testing.T) {
 	p.recv(wire.OpTopology)
 }
 
-// A node that is stopped while it purges a stream goes on when it starts again.
+// A node is stopped while it purges a stream. It goes on with the purge when it starts again.
 func TestPurgeGoesOnAfterAStop(t *testing.T) {
 	g := newGate("many")
 	dir := t.TempDir()
@@ -124,7 +124,7 @@ func TestPurgeGoesOnAfterAStop(t *testing.T) {
 	defer open()
 	p.send((&wire.DeleteStream{Name: "many", Purge: true}).AppendTo(nil, p.next()))
 	p.recv(wire.OpOK)
-	<-g.waiting // its partitions cannot be closed
+	<-g.waiting // the partitions cannot be closed
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -140,13 +140,13 @@ func TestPurgeGoesOnAfterAStop(t *testing.T) {
 	until(t, "what was purged is removed", func() bool { return !left(n) && len(n.catalog.State().Purged) == 0 })
 }
 
-// While a stream of many partitions starts, and while it is stopped and purged, other streams are created and
-// published to: the large one cannot go on until that is done.
-func TestLargeStreamKeepsNobodyWaiting(t *testing.T) {
+// A stream of many partitions starts, and later is stopped and purged. Meanwhile other streams are created, and clients publish to them:
+// the large stream cannot go on until that is done.
+func TestLargeStreamDelaysNoOther(t *testing.T) {
 	const partitions = 4 * startParallel
 	g := newGate("many")
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Logger = zap.New(g) })
-	held := func() { // as many of its partitions as may be under way
+	held := func() { // waits until as many of its partitions are under way as may be
 		for range streamParallel {
 			select {
 			case <-g.waiting:
@@ -181,7 +181,7 @@ func TestLargeStreamKeepsNobodyWaiting(t *testing.T) {
 	p.topology()
 	many := n.catalog.State().Stream("many")
 	if !n.serves(many) {
-		t.Error("the large stream does not serve though it was said to")
+		t.Error("the large stream does not serve, although the client was told so")
 	}
 
 	for len(g.waiting) > 0 {
@@ -202,12 +202,12 @@ func TestLargeStreamKeepsNobodyWaiting(t *testing.T) {
 	})
 	n.partitions.mu.Lock()
 	defer n.partitions.mu.Unlock()
-	if locks := len(n.partitions.locks); locks > 1 { // the last one may be about to be let go
+	if locks := len(n.partitions.locks); locks > 1 { // the last one may be released in a moment
 		t.Errorf("%d locks of streams are left", locks)
 	}
 }
 
-// Many partitions start at once, and a node that cannot have their files refuses them before they exist.
+// Many partitions start at once. A node refuses partitions for which it could not open the files, before they exist.
 func TestManyPartitions(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)

@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// yieldToOthers has the calling goroutine, and with it a thread of its own, run behind the others of the process when
-// there are fewer processors than work.
-func yieldToOthers() {
-	const nice = 5 // a third of the share of the others
+// lowerPriority gives the calling goroutine a thread of its own with a lower priority than the process's other threads. It matters only
+// when there is more work than processors.
+func lowerPriority() {
+	const nice = 5 // a third of the processor time that another thread gets
 	runtime.LockOSThread()
-	_ = unix.Setpriority(unix.PRIO_PROCESS, 0, nice) // of this thread; who may not lower it goes on as it is
+	_ = unix.Setpriority(unix.PRIO_PROCESS, 0, nice) // 0 is this thread; if it fails, the priority stays
 }

@@ -2,5 +2,5 @@
 
 package broker
 
-// yieldToOthers does nothing where threads have no priority of their own.
-func yieldToOthers() {}
+// lowerPriority does nothing: on this system, threads have no priority of their own.
+func lowerPriority() {}

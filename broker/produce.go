@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"math"
 
@@ -11,26 +12,26 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// producer is a Corr that OPEN bound to a partition. It lives on its session's loop.
+// producer is a Corr that OPEN bound to a partition. Only its session's loop touches it.
 type producer struct {
-	session    *session
-	corr       uint32
-	part       *partition
-	id         uint64 // 0: not idempotent
-	epoch      uint16
-	idempotent bool
+	session *session
+	corr    uint32
+	part    *partition
+	id      uint64 // 0: not idempotent
+	epoch   uint16
 
 	opened  bool
 	closing bool // CLOSE came: OK follows the last answer
 	waiting int  // batches not yet answered
 	ack     wire.Ack
-	gather  bool // ack holds a range not yet written
+	gather  bool // ack holds a range that is not written yet
 
-	subject []byte          // the last one found to be captured and allowed
-	in      *cluster.Stream // as it was when that was found
+	subject       []byte          // the last subject that was found to be captured and allowed
+	subjectStream *cluster.Stream // the stream as it was then
+	subjectRules  *access         // the rules as they were then
 }
 
-// publication is one batch on its way. It belongs to Raft from Publish to Committed, then to the loop.
+// publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls committed, then to the loop.
 type publication struct {
 	raft.Pending
 	producer *producer
@@ -38,14 +39,14 @@ type publication struct {
 	span     *telemetry.Span // nil: not traced
 }
 
-// contained is done; a panic in it costs the producer's session and no other.
+// contained calls done. A panic in it ends the producer's session, and no other.
 func (p *producer) contained(pub *publication) {
 	defer p.session.contain()
 	p.done(pub)
 }
 
-// done answers the batch, on the loop. Ranges that continue each other are gathered into one
-// ACK, which is written when the round ends or a range does not continue.
+// done answers the batch. It runs on the loop. Ranges that continue each other are gathered in one ACK. It is written when the round ends,
+// or when the next range does not continue it.
 func (p *producer) done(pub *publication) {
 	s := p.session
 	s.inFlight -= pub.bytes
@@ -66,7 +67,7 @@ func (p *producer) done(pub *publication) {
 	}
 }
 
-// count counts the batch, and ends its span.
+// count adds the batch to the metrics, and ends its span.
 func (p *producer) count(pub *publication) {
 	code := wire.Code(0)
 	if pub.Err == nil {
@@ -103,10 +104,23 @@ func (p *producer) flushAck() {
 
 // refuse answers the batch that begins at sequence with an error. The producer stays open.
 func (p *producer) refuse(sequence uint64, err error) {
+	if dup, ok := errors.AsType[*raft.DuplicateError](err); ok {
+		p.duplicates(sequence, dup)
+		return
+	}
 	we := *p.session.node.wireError(err)
 	we.Bits |= wire.ErrorOneBatch
 	we.Sequence = sequence
 	p.session.out = we.AppendTo(p.session.output(), p.corr)
+}
+
+// duplicates says which records of a batch are stored already.
+func (p *producer) duplicates(sequence uint64, dup *raft.DuplicateError) {
+	answer := wire.Duplicates{Quorum: dup.Quorum, Voters: dup.Voters, Sequence: sequence, Records: make([]wire.Duplicate, len(dup.Records))}
+	for i, r := range dup.Records {
+		answer.Records[i] = wire.Duplicate{Index: r.Index, Offset: uint64(r.Offset)}
+	}
+	p.session.out = answer.AppendTo(p.session.output(), p.corr)
 }
 
 // end implements conversation.
@@ -119,7 +133,7 @@ func (p *producer) end() {
 	}
 }
 
-// close serves CLOSE: OK comes after the answers to what is in flight.
+// close serves CLOSE. OK follows the answers to the batches in flight.
 func (p *producer) close() {
 	p.closing = true
 	if p.waiting == 0 {
@@ -137,35 +151,36 @@ func (p *producer) finish() {
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, p.corr)
 }
 
-// publish serves PUBLISH. An error ends the connection; what is wrong with one batch is answered
-// on the producer.
+// publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is answered on the producer.
 func (s *session) publish(f wire.Frame) error {
 	p := s.last
 	if p == nil || s.lastCorr != f.Corr {
 		var ok bool
 		if p, ok = s.conversations[f.Corr].(*producer); !ok || !p.opened {
-			// Not the end of the connection: after an OPEN was refused, batches sent behind it arrive.
+			// The connection goes on: a client may send batches before it has read that its OPEN was refused.
 			s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
-				Message: fmt.Sprintf("PUBLISH on Corr %d, which is no opened producer", f.Corr)})
+				Message: fmt.Sprintf("PUBLISH on Corr %d: no producer is open there", f.Corr)})
 			return nil
 		}
 		s.last, s.lastCorr = p, f.Corr
 	}
-	b, err := wire.ParsePublish(f.Body)
+	b, conditions, err := parsePublish(f)
 	if err != nil {
 		return err
 	}
-	if err := p.admit(&b); err != nil {
+	keys, err := p.admit(&b, conditions, int64(len(f.Body)))
+	if err != nil {
 		code := s.node.codeOf(err)
-		s.costly, s.asking = true, code != wire.CodeOverloaded && code != wire.CodeShutdown // what is the node's doing is not held against it
-		s.loop.count.RefusedBatch(code, int64(len(b.Bytes)))
-		p.flushAck() // answers keep the order of sequences
+		s.costly = true
+		s.loop.count.RefusedBatch(code, int64(len(f.Body)))
+		p.flushAck() // the answers keep the order of the sequences
 		p.refuse(b.Sequence, err)
 		return nil
 	}
+	s.costly = s.costly || conditions != nil
 	pub := s.node.publications.Get().(*publication)
-	*pub = publication{Pending: raft.Pending{Producer: p.id, Epoch: p.epoch, Sequence: b.Sequence, Count: b.Count},
-		producer: p, bytes: int64(len(b.Bytes))}
+	*pub = publication{Pending: raft.Pending{Producer: p.id, Epoch: p.epoch, Sequence: b.Sequence, Count: b.Count, If: conditions, Keys: keys},
+		producer: p, bytes: int64(len(f.Body))}
 	pub.Owner = pub
 	if s.node.tracer.Sample() {
 		pub.span = s.node.tracer.Publish(p.part.stream().Name, p.part.number, b.Count, len(b.Bytes))
@@ -177,45 +192,61 @@ func (s *session) publish(f wire.Frame) error {
 	err = p.part.raft.Enqueue(&pub.Pending, b.Bytes)
 	s.loop.shared = false
 	if err != nil {
+		if conditions != nil && conditions.Key != 0 && errors.Is(err, raft.ErrUndecided) {
+			s.node.learnKeys(p.part)
+		}
 		pub.Err = err
 		p.done(pub)
 		return nil
 	}
-	s.node.space.took(pub.bytes) // behind the budget, which took it in Enqueue: a look counts it in one of them at least
+	s.node.space.countWrite(pub.bytes) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both
 	s.loop.enqueued(p.part)
 	return nil
 }
 
-// admit decides whether the batch may go on. It runs once a batch, on the loop, and its only
-// walk over the records is to see that they are what the header says.
-func (p *producer) admit(b *wire.Batch) error {
+// parsePublish decodes a PUBLISH. A batch of version 0 has no conditions.
+func parsePublish(f wire.Frame) (wire.Batch, *wire.Conditions, error) {
+	if f.Version == 0 {
+		b, err := wire.ParsePublish(f.Body)
+		return b, nil, err
+	}
+	b, conditions, err := wire.ParseConditional(f.Body, f.Version)
+	return b, &conditions, err
+}
+
+// admit decides whether the batch may go on. It runs on the loop, once for each batch. It reads the records once, to see that they are as
+// the header says. It returns their keys if Raft needs them.
+func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, size int64) (*raft.Keys, error) {
 	s := p.session
 	switch {
 	case p.closing:
-		return &wire.Error{Code: wire.CodeState, Message: "PUBLISH after CLOSE"}
+		return nil, &wire.Error{Code: wire.CodeState, Message: "PUBLISH after CLOSE"}
 	case s.state == stateDraining:
-		return errDraining
-	case s.node.space.full.Load():
-		return s.node.space.refusal()
+		return nil, errDraining
 	case p.part.gone.Load():
-		return cluster.UnknownStream(p.part.stream().Name, "was deleted")
+		return nil, s.node.goneError(p.part)
+	case s.node.space.full.Load():
+		if leader, _ := p.part.raft.Leader(); !p.part.raft.IsLeader() { // this node has handed the leadership over, and the client must follow it
+			return nil, &raft.NotLeaderError{Group: p.part.group, Leader: leader}
+		}
+		return nil, s.node.space.refusal()
 	case p.waiting >= wire.MaxInFlightBatches:
-		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: wire.MaxInFlightBatches,
+		return nil, &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: wire.MaxInFlightBatches,
 			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.waiting, wire.MaxInFlightBatches)}
-	case s.inFlight+int64(len(b.Bytes)) > s.inFlightLimit():
-		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: uint64(s.inFlightLimit()),
+	case s.inFlight+size > s.inFlightLimit():
+		return nil, &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: uint64(s.inFlightLimit()),
 			Message: fmt.Sprintf("%d bytes of batches in flight on this connection, limit %d: wait for an ACK", s.inFlight, s.inFlightLimit())}
 	}
 	if err := b.Verify(); err != nil {
-		return err
+		return nil, err
 	}
 	if !b.Mixed() {
 		if err := p.allow(b.Subject); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	// A compressed batch is stored as it came, but opened here once, at most MaxBatch of it: one
-	// whose records do not decode would be every reader's trouble.
+	// A compressed batch is stored as it came. It is opened here once, up to MaxBatch, since records that do not decode would fail at every
+	// reader.
 	s.costly = b.Compressed() || b.Mixed()
 	if b.Compressed() {
 		if s.loop.scratch == nil {
@@ -224,47 +255,53 @@ func (p *producer) admit(b *wire.Batch) error {
 	}
 	raw, err := b.Raw(s.loop.scratch)
 	if err != nil {
-		return badBatch(err)
+		return nil, badBatch(err)
 	}
-	s.asking = len(raw) > muchExpanded*len(b.Bytes)
 	if err := b.Check(raw); err != nil {
-		return badBatch(err)
+		return nil, badBatch(err)
 	}
 	if b.Mixed() {
-		return p.allowAll(b.Iterate(raw), len(b.Bytes))
+		if err := p.allowAll(b.Iterate(raw)); err != nil {
+			return nil, err
+		}
 	}
-	return nil
+	if b.Headers() && !p.part.erasures.expire.Load() && wire.MayExpire(raw) {
+		if err := p.part.expectExpiry(); err != nil {
+			return nil, err
+		}
+	}
+	if conditions != nil {
+		if conditions.IDs = s.loop.subjectIDs(b, raw, conditions.IDs); len(conditions.IDs) > 0 {
+			if err := s.node.allRead(cluster.FormatIDs); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return p.keysOf(b, raw, conditions)
 }
 
-// muchExpanded is the compression from which a batch is paced as requests are: who sends a thousand bytes must not have
-// the loop look through a million as fast as they come. What people have to say seldom compresses to a thirtieth.
-const muchExpanded = 64
-
 const (
-	// mixedSubjects is how many subjects of a mixed batch are remembered, where they are compared with few filters: what comes again
-	// beyond that is compared again.
+	// mixedSubjects is how many allowed subjects of a mixed batch are remembered if the stream has few filters. Other subjects are compared
+	// again whenever they come.
 	mixedSubjects = 1024
-	// mostMatches is how many subjects times filters of the stream one mixed batch may have the loop compare, in 7 to 15 ms. With up to
-	// 16 filters no batch has that many.
+	// mostMatches is how many comparisons of a subject with a filter one mixed batch may cost the loop. They take 7 to 15 ms. With up to 16
+	// filters no batch needs as many.
 	mostMatches = 1 << 20
-	// manyMatches is from how many on it is paced, unless it has as many bytes.
-	manyMatches = 1 << 15
 )
 
-// allowAll decides for each record of a mixed batch, once for each subject: a few bytes can hold tens of thousands.
-func (p *producer) allowAll(it wire.Iterator, bytes int) error {
+// allowAll decides for each record of a mixed batch, but only once for each subject: a few bytes can hold tens of thousands of records.
+func (p *producer) allowAll(it wire.Iterator) error {
 	l := p.session.loop
 	if l.subjects == nil {
 		l.subjects = make(map[string]struct{})
 	}
-	filters, matches, remember := len(p.part.stream().Subjects), 0, mixedSubjects
+	filters, matches, remember := len(p.part.stream().Subjects)+len(p.session.answers.filters), 0, mixedSubjects
 	if filters*math.MaxUint16 > mostMatches {
-		remember = mostMatches / filters // and so each is counted once
+		remember = mostMatches / filters // enough for all subjects, so each is counted once
 	}
 	defer func() {
-		p.session.asking = p.session.asking || matches > max(manyMatches, bytes)
 		if len(l.subjects) > mixedSubjects {
-			l.subjects = nil // it would stay as large
+			l.subjects = nil // a map never shrinks
 		}
 	}()
 	clear(l.subjects)
@@ -274,7 +311,7 @@ func (p *producer) allowAll(it wire.Iterator, bytes int) error {
 		}
 		if matches += filters; matches > mostMatches {
 			return &wire.Error{Code: wire.CodeLimit, Value: uint64(mostMatches / filters),
-				Message: fmt.Sprintf("more than %d subjects in one batch for a stream of %d filters: send smaller batches", mostMatches/filters, filters)}
+				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the access rules: send smaller batches", mostMatches/filters, filters)}
 		}
 		if err := p.allow(rec.Subject); err != nil {
 			return err
@@ -288,8 +325,8 @@ func (p *producer) allowAll(it wire.Iterator, bytes int) error {
 
 // allow decides whether a record of this subject may be published here.
 func (p *producer) allow(subject []byte) error {
-	st := p.part.stream()
-	if p.in == st && string(p.subject) == string(subject) {
+	st, rules := p.part.stream(), p.session.node.guard.access.Load()
+	if p.subjectStream == st && p.subjectRules == rules && string(p.subject) == string(subject) {
 		return nil
 	}
 	name := string(subject)
@@ -300,10 +337,10 @@ func (p *producer) allow(subject []byte) error {
 		return &wire.Error{Code: wire.CodeSubjectMismatch,
 			Message: fmt.Sprintf("subject %q is not captured by stream %q (%q): ask METADATA for its stream", name, st.Name, st.Subjects)}
 	}
-	if err := p.session.node.config().Authorizer.Authorize(&p.session.identity, auth.Publish, subject); err != nil {
+	if err := p.session.authorize(auth.Publish, "", name); err != nil {
 		return err
 	}
-	p.subject, p.in = append(p.subject[:0], subject...), st
+	p.subject, p.subjectStream, p.subjectRules = append(p.subject[:0], subject...), st, rules
 	return nil
 }
 
@@ -311,12 +348,12 @@ func badBatch(err error) error {
 	return &wire.Error{Code: wire.CodeBadBatch, Message: err.Error() + ": encode the batch again"}
 }
 
-// committed hands publications that are done to their loops: Raft calls it once per commit, on
-// the state machine's goroutine.
+// committed posts publications that are done to their loops. Raft calls it once for each commit, on the goroutine of the state machine.
 func (n *Node) committed(done []*raft.Pending) {
+	done = answerOwn(done)
 	for i := 0; i < len(done); {
-		// One lock for each run of the same loop. Owners are read before posting: afterwards
-		// they belong to the loop.
+		// One lock for each run of publications of the same loop. Owners are read before they are posted, as they belong to the loop after
+		// that.
 		l := done[i].Owner.(*publication).producer.session.loop
 		all := i == 0
 		l.mu.Lock()
@@ -328,15 +365,15 @@ func (n *Node) committed(done []*raft.Pending) {
 			l.mail.done = append(l.mail.done, pub)
 		}
 		if all && i == len(done) {
-			l.deliverLocked()
+			l.wakeLocked()
 			return
 		}
 		l.mu.Unlock()
 	}
-	for _, l := range n.loops { // each is told once, of all that it has
+	for _, l := range n.loops { // each loop is woken once, for all that it has
 		l.mu.Lock()
 		if len(l.mail.done) > 0 {
-			l.deliverLocked()
+			l.wakeLocked()
 		} else {
 			l.mu.Unlock()
 		}

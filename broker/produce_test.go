@@ -50,7 +50,7 @@ func TestResendIsAnsweredWithFirstOffset(t *testing.T) {
 	p.send(wire.AppendPublish(wire.AppendPublish(nil, corr, first), corr, second))
 	p.acks(corr, 0, 5)
 
-	// As after a reconnect: the same id, the same bytes.
+	// As after a reconnect: the same id and the same bytes.
 	q := connect(t, n)
 	again, o := q.open(st, wire.Open{Idempotent: true, Producer: opened.Producer, Epoch: opened.Epoch})
 	if o.NextSequence != 5 {
@@ -58,7 +58,7 @@ func TestResendIsAnsweredWithFirstOffset(t *testing.T) {
 	}
 	third := batch(t, 5, values("a", 1, "z%d")...)
 	q.send(wire.AppendPublish(wire.AppendPublish(wire.AppendPublish(nil, again, first), again, second), again, third))
-	acked := make(map[uint64]bool) // those of what was stored before may come out of turn (docs/protocol.md)
+	acked := make(map[uint64]bool) // ACKs of batches that were stored before may come out of order (docs/protocol.md)
 	for len(acked) < 6 {
 		f := q.recv(wire.OpAck)
 		var a wire.Ack
@@ -75,6 +75,45 @@ func TestResendIsAnsweredWithFirstOffset(t *testing.T) {
 	sub := q.subscribe(wire.Subscribe{Filter: "a"})
 	if got := q.receive(sub, 6); got[5].value != "z0" || got[5].offset != 5 {
 		t.Errorf("records %+v", got)
+	}
+}
+
+// A producer that has lost its state begins again at sequence 0. It gets an error, and no ACK for records that are not its own.
+func TestOtherRecordsAreNotTakenForAResend(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	p := connect(t, n)
+	st := p.streamOf("a")
+	corr, opened := p.open(st, idempotent)
+	p.send(wire.AppendPublish(nil, corr, batch(t, 0, values("a", 3, "old %d")...)))
+	p.acks(corr, 0, 3)
+
+	q := connect(t, n)
+	corr, _ = q.open(st, wire.Open{Idempotent: true, Producer: opened.Producer})
+	q.send(wire.AppendPublish(nil, corr, batch(t, 0, values("a", 3, "new %d")...)))
+	if e := q.recvError(wire.CodeBadSequence); e.Bits != wire.ErrorOneBatch || e.Sequence != 0 || e.Value != 3 {
+		t.Errorf("%+v", e)
+	}
+	q.send(wire.AppendPublish(nil, corr, batch(t, 3, values("a", 1, "next %d")...)))
+	q.acks(corr, 3, 4)
+}
+
+// A producer takes over an id with a higher epoch. The one before it is fenced, also when it opens again.
+func TestFencedProducerCannotOpen(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	p := connect(t, n)
+	st := p.streamOf("a")
+	_, opened := p.open(st, idempotent)
+	successor := wire.Open{Idempotent: true, Producer: opened.Producer, Epoch: 1}
+	corr, _ := p.open(st, successor)
+	p.send(wire.AppendPublish(nil, corr, batch(t, 0, message{"a", "", "v"})))
+	p.acks(corr, 0, 1)
+	o := wire.Open{Stream: st.ID, MapVersion: st.MapVersion, Idempotent: true, Producer: opened.Producer}
+	p.send(o.AppendTo(nil, p.next()))
+	if e := p.recvError(wire.CodeProducerFenced); e.Bits != wire.ErrorEndsCorr {
+		t.Errorf("%+v", e)
+	}
+	if _, again := p.open(st, successor); again.NextSequence != 1 {
+		t.Errorf("the successor opens: %+v", again)
 	}
 }
 
@@ -105,7 +144,7 @@ func TestOneBatchRefused(t *testing.T) {
 	}
 }
 
-// A batch of many subjects has the loop look at each filter of the stream for each of them: there is a bound to that.
+// For a batch of many subjects, the loop compares each of them with each filter of the stream. That is bounded.
 func TestManySubjectsTimesFilters(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -123,7 +162,7 @@ func TestManySubjectsTimesFilters(t *testing.T) {
 	}
 	corr, _ := p.open(st, wire.Open{})
 	twice := append(subjects(most/2), subjects(most/2)...)
-	p.send(wire.AppendPublish(nil, corr, batch(t, 0, append(twice, twice...)...))) // what comes again counts once
+	p.send(wire.AppendPublish(nil, corr, batch(t, 0, append(twice, twice...)...))) // a subject that comes again counts once
 	p.acks(corr, 0, 2*most)
 	p.send(wire.AppendPublish(nil, corr, batch(t, 2*most, subjects(most)...)))
 	p.acks(corr, 2*most, 3*most)
@@ -206,7 +245,7 @@ func TestClose(t *testing.T) {
 	p.recvError(wire.CodeState)
 }
 
-// What is acknowledged and not yet written when CLOSE is served comes before its OK.
+// Records were acknowledged, and the ACK is not written yet when CLOSE is served. It comes before the OK.
 func TestCloseBehindGatheredAcks(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -218,7 +257,7 @@ func TestCloseBehindGatheredAcks(t *testing.T) {
 				if producer, ok := s.conversations[corr].(*producer); ok {
 					pub := &publication{Pending: raft.Pending{Count: 4, Quorum: 1, Voters: 1}, producer: producer}
 					producer.waiting++
-					producer.done(pub) // as the mailbox does before it calls who gave way
+					producer.done(pub) // as the mailbox does before it calls functions that have yielded
 					producer.close()
 					close(served)
 				}
@@ -230,7 +269,7 @@ func TestCloseBehindGatheredAcks(t *testing.T) {
 	p.recv(wire.OpOK)
 }
 
-// A producer whose stream was deleted keeps nothing of its partition, however long it stays open.
+// After its stream was deleted, a producer keeps nothing of the partition, however long it stays open.
 func TestDeletedPartitionsAreLetGo(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -294,7 +333,7 @@ func TestRestartKeepsEverything(t *testing.T) {
 	}
 }
 
-// poison is a zstd batch whose raw records are not what its count says, with a good checksum.
+// poison is a zstd batch with a good checksum. Its header has another count than its records.
 func poison(t *testing.T) []byte {
 	t.Helper()
 	var b wire.Builder

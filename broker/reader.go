@@ -6,10 +6,10 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// readers runs cursors that must touch the disk, a bounded number at a time. What waits is
-// bounded by the cursors there are: each waits at most once.
+// readers runs cursors that have to read the disk, in a fixed number of goroutines. The queue is bounded by the number of cursors, as each
+// stands in it at most once.
 type readers struct {
-	mu    sync.Mutex // guards queue and closed
+	mu    sync.Mutex // guards queue and close
 	more  sync.Cond
 	queue []job
 	close bool
@@ -31,7 +31,7 @@ func newReaders(n int) *readers {
 	return r
 }
 
-// submit takes the job; a cursor's loop gets it back with postRead. It never blocks.
+// submit queues the job. When a cursor's job is done, postRead returns the cursor to its loop. submit never blocks.
 func (r *readers) submit(j job) {
 	r.mu.Lock()
 	r.queue = append(r.queue, j)
@@ -40,7 +40,7 @@ func (r *readers) submit(j job) {
 }
 
 func (r *readers) work() {
-	yieldToOthers() // who reads what is old does not delay who publishes
+	lowerPriority() // reading old records must not delay publishes
 	for {
 		r.mu.Lock()
 		for len(r.queue) == 0 && !r.close {

@@ -2,5 +2,5 @@
 
 package broker
 
-// readOnly would report whether the file system that holds path is mounted read-only; a write tells as well.
+// readOnly is not known on this system. A write then fails and says so.
 func readOnly(string) bool { return false }

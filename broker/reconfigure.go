@@ -5,10 +5,9 @@ import (
 	"time"
 )
 
-// reloadable are the fields of Config that Reconfigure takes over while the node runs. Sessions read
-// them when they need them, so a limit holds from the next connection or frame on; what a client was
-// told in WELCOME (bytes in flight, credit, idle time) holds for its connection as long as it lasts,
-// unless the new value is larger. All others need a restart.
+// reloadable are the fields of Config that Reconfigure can change while the node runs. Sessions read them when they need them, so a new
+// limit holds from the next connection or frame on. WELCOME has told each client some limits (bytes in flight, credit, idle time): these
+// hold as long as the connection, unless the new value is larger. All other fields need a restart.
 var reloadable = map[string]bool{
 	"Dev":                 true,
 	"MaxConnections":      true,
@@ -27,27 +26,27 @@ var reloadable = map[string]bool{
 	"SlowConsumerTimeout": true,
 	"ClockSettle":         true,
 	"MinFree":             true,
+	"MoveRate":            true,
 	"DrainTimeout":        true,
 	"DeleteGrace":         true,
 	"KeepInterval":        true,
 }
 
-// Reloadable reports whether the field of Config called so can change while a node runs.
+// Reloadable reports whether the field of Config with this name can change while a node runs.
 func Reloadable(field string) bool { return reloadable[field] }
 
-// WithDefaults is c with what is zero set to its default.
+// WithDefaults returns c with its zero fields set to their defaults.
 func (c Config) WithDefaults() Config { return c.withDefaults() }
 
-// Validate reports every bad field at once; zero fields count as their defaults.
+// Validate reports every bad field at once. Zero fields count as their defaults.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	return c.validate()
 }
 
-// Reconfigure takes over what cfg changes, all of it or, if cfg has any error, nothing. It returns
-// the names of the fields that changed, and of those that differ but need a restart; these stay as
-// they are. What a program gives rather than its user (Logger, Authorizer, Clock, Fatal) is not looked at.
-// Safe for concurrent use.
+// Reconfigure takes over the changes in cfg. If cfg has any error, it changes nothing. It returns the names of the fields that changed, and
+// of those that differ but need a restart; these keep their values. It does not look at fields that the program sets and not its user
+// (Logger, Authorizer, Clock, Fatal). Safe for concurrent use.
 func (n *Node) Reconfigure(cfg Config) (changed, restart []string, err error) {
 	n.cfgMu.Lock()
 	defer n.cfgMu.Unlock()
@@ -69,7 +68,7 @@ func (n *Node) Reconfigure(cfg Config) (changed, restart []string, err error) {
 		if !reflect.DeepEqual(holds.Field(i).Interface(), said.Field(i).Interface()) {
 			restart = append(restart, name)
 		}
-		given.Field(i).Set(holds.Field(i)) // it holds, and so does what follows from it where nothing is said: shares of the memory
+		given.Field(i).Set(holds.Field(i)) // the old value stays, and so do the defaults that follow from it, such as shares of the memory
 	}
 	cfg = cfg.withDefaults()
 	for i := range holds.NumField() {
@@ -79,20 +78,22 @@ func (n *Node) Reconfigure(cfg Config) (changed, restart []string, err error) {
 			changed = append(changed, name)
 		}
 	}
-	if err := next.validate(); err != nil { // new values beside old ones that need a restart
+	if err := next.validate(); err != nil { // new values may not go with old ones that need a restart
 		return nil, restart, err
 	}
 	n.cfg.Store(&next)
 	n.budget.SetLimit(next.PublishMemory)
 	n.hot.SetLimit(next.HotMemory)
+	n.moveRate.SetRate(next.MoveRate)
+	n.refreshCerts()
 	select {
 	case n.reconfigured <- struct{}{}:
-	default: // it has not looked since the last time
+	default: // the keeper has not yet taken the last signal
 	}
 	return changed, restart, nil
 }
 
-// promise is what WELCOME told a client of its limits; a reload does not take it back.
+// promise is what WELCOME told a client about its limits. A reload does not lower them.
 type promise struct {
 	inFlight, credit int64 // bytes
 	idle             time.Duration

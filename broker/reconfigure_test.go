@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Every name stands for a field that is there, so that a renamed one does not silently need a restart.
+// Every name stands for an existing field. Otherwise a renamed field would need a restart, and nothing would say so.
 func TestReloadableFields(t *testing.T) {
 	for name := range reloadable {
 		if _, ok := reflect.TypeFor[Config]().FieldByName(name); !ok {
@@ -32,7 +32,7 @@ func TestReconfigure(t *testing.T) {
 		t.Errorf("bad values: changed %v, restart %v, error %v", changed, restart, err)
 	}
 	if n.config() != before {
-		t.Error("something of a refused configuration was taken over")
+		t.Error("a part of a refused configuration was taken over")
 	}
 
 	good := *before
@@ -44,12 +44,12 @@ func TestReconfigure(t *testing.T) {
 	if !slices.Equal(restart, []string{"SegmentBytes"}) || n.config().SegmentBytes != before.SegmentBytes || n.config().Logger == nil {
 		t.Errorf("restart %v, segment bytes %d", restart, n.config().SegmentBytes)
 	}
-	// The next connection is one too many; the one that is there is left alone.
+	// The next connection is one too many. The open one stays.
 	dial(t, n).recvError(wire.CodeOverloaded)
 	p.streamOf("orders.new")
 }
 
-// What follows from a value that needs a restart waits for it too.
+// The defaults that follow from a value that needs a restart wait for the restart too.
 func TestReconfigureMemoryLimit(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MemoryLimit = 1 << 30 })
 	before := *n.config()
@@ -62,12 +62,12 @@ func TestReconfigureMemoryLimit(t *testing.T) {
 			t.Errorf("%d: changed %v, restart %v, %v", limit, changed, restart, err)
 		}
 		if now := *n.config(); now.PublishMemory != before.PublishMemory || now.MaxConnections != before.MaxConnections || now.MemoryLimit != before.MemoryLimit {
-			t.Errorf("%d: what holds has changed", limit)
+			t.Errorf("%d: the present configuration has changed", limit)
 		}
 	}
 }
 
-// A client goes on with what WELCOME told it after a reload lowers it; the next one is told the new value.
+// A reload lowers a limit. A client goes on with the limit that WELCOME told it, and the next client is told the new one.
 func TestReconfigureKeepsPromises(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -91,7 +91,7 @@ func TestReconfigureKeepsPromises(t *testing.T) {
 	q.recvError(wire.CodeCredit)
 }
 
-// A thousand reloads beside publishers: each batch is acknowledged, in order.
+// A thousand reloads run while clients publish. Each batch is acknowledged, in order.
 func TestReconfigureUnderLoad(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	stop := make(chan struct{})

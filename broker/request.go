@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,15 +17,16 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// requestTimeout bounds what a request may wait for: the catalog's commit and the start of a
-// stream's partitions.
+// requestTimeout bounds how long a request may wait for a commit of the catalog, or for a stream's partitions to start.
 const requestTimeout = 30 * time.Second
 
-// request is a Corr whose answer is on its way.
+// request is a Corr whose answer is pending.
 type request struct {
 	session *session
 	corr    uint32
 	cancel  context.CancelFunc // may be nil
+
+	subscribe *wire.Subscribe // a SUBSCRIBE that waits until a replica has caught up; nil for other requests
 }
 
 // end implements conversation.
@@ -35,26 +37,66 @@ func (r *request) end() {
 	}
 }
 
-// request serves the ops that begin a conversation. An error it returns ends the connection.
+// request serves the frames that begin a conversation. An error that it returns ends the connection.
 func (s *session) request(f wire.Frame) error {
 	if err := s.free(f.Corr); err != nil {
-		return err // before all else: an answer would seem to be to the conversation that is open
+		return err // before anything else: another answer would seem to belong to the open conversation
 	}
-	s.costly, s.asking = true, true
+	s.costly = true
+	if s.asked++; s.asked > s.node.config().MaxRequests {
+		s.refuseRequest(f.Corr, errTooManyRequests)
+		return nil
+	}
 	if s.state == stateDraining {
 		s.refuseRequest(f.Corr, errDraining)
 		return nil
 	}
-	var err error
+	err := s.handle(f)
+	if err == nil {
+		return nil
+	}
+	we := s.node.wireError(err)
+	switch {
+	case we.Code == wire.CodeMalformed || we.Code == wire.CodeState:
+		return we // the client and the node disagree about the state of the connection
+	case s.node.peers != nil && f.Op != wire.OpSub && catalogMayLag(we.Code):
+		f.Body = bytes.Clone(f.Body)
+		err = s.later(f.Corr, s.node.catalog.Confirm, func() {
+			if err := s.handle(f); err != nil {
+				s.refuseRequest(f.Corr, err)
+			}
+		})
+		if err == nil {
+			return nil
+		}
+	}
+	s.refuseRequest(f.Corr, we)
+	return nil
+}
+
+// catalogMayLag reports whether an error may only mean that this node does not know yet what another one has changed a moment ago: it may have
+// made the stream or given it more partitions, or given out the producer's id.
+func catalogMayLag(code wire.Code) bool {
+	switch code {
+	case wire.CodeUnknownStream, wire.CodeUnknownPart, wire.CodeStaleMap, wire.CodeNoDeadLetters, wire.CodeProducerExpired:
+		return true
+	}
+	return false
+}
+
+// handle serves a client's request. An error that it returns is the answer.
+func (s *session) handle(f wire.Frame) (err error) {
 	switch f.Op {
 	case wire.OpMetadata:
 		var m wire.Metadata
-		if err = m.Decode(f.Body); err == nil {
+		if err = m.DecodeVersion(f.Body, f.Version); err == nil && m.Watch {
+			err = s.watchStreams(f.Corr, &m)
+		} else if err == nil {
 			err = s.metadata(f.Corr, &m)
 		}
 	case wire.OpCreate:
 		var c wire.CreateStream
-		if err = c.Decode(f.Body); err == nil {
+		if err = c.DecodeVersion(f.Body, f.Version); err == nil {
 			err = s.createStream(f.Corr, &c)
 		}
 	case wire.OpDelete:
@@ -69,24 +111,21 @@ func (s *session) request(f wire.Frame) error {
 		}
 	case wire.OpFetch:
 		var q wire.Fetch
-		if err = q.Decode(f.Body); err == nil {
+		if err = q.DecodeVersion(f.Body, f.Version); err == nil {
 			err = s.fetch(f.Corr, &q)
+		}
+	case wire.OpConsume:
+		var q wire.Consume
+		if err = q.Decode(f.Body); err == nil {
+			err = s.consume(f.Corr, &q)
 		}
 	case wire.OpSub:
 		var q wire.Subscribe
-		if err = q.Decode(f.Body); err == nil {
+		if err = q.DecodeVersion(f.Body, f.Version); err == nil {
 			err = s.subscribe(f.Corr, &q)
 		}
 	}
-	if err == nil {
-		return nil
-	}
-	we := s.node.wireError(err)
-	if we.Code == wire.CodeMalformed || we.Code == wire.CodeState {
-		return we // the client's idea of the connection is not ours
-	}
-	s.refuseRequest(f.Corr, we)
-	return nil
+	return err
 }
 
 // refuseRequest answers a request with an error, which ends its conversation.
@@ -97,7 +136,7 @@ func (s *session) refuseRequest(corr uint32, err error) {
 	s.out = we.AppendTo(s.output(), corr)
 }
 
-// begin registers a request, unless too many wait.
+// begin registers a request, unless too many are pending.
 func (s *session) begin(corr uint32) (*request, error) {
 	if s.requests >= s.node.config().MaxRequests {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond, Value: uint64(s.node.config().MaxRequests),
@@ -111,8 +150,8 @@ func (s *session) begin(corr uint32) (*request, error) {
 	return r, nil
 }
 
-// later runs work, which may block, away from the loop and answer on it, with what work gave. If
-// the client has gone meanwhile nobody answers.
+// later calls work on another goroutine, as work may block. After that it calls answer on the loop, unless work failed or the client has
+// gone.
 func (s *session) later(corr uint32, work func(context.Context) error, answer func()) error {
 	r, err := s.begin(corr)
 	if err != nil {
@@ -142,68 +181,76 @@ func (s *session) later(corr uint32, work func(context.Context) error, answer fu
 	return nil
 }
 
-// errPanic stands for a panic that was contained and logged; a client learns that the node failed.
+// errPanic stands for a panic that was recovered and logged. The client learns only that the node failed.
 var errPanic = errors.New("the node panicked; see above in the log")
 
-// guarded makes an error of a panic in work for one client, off the loops. Locks that work holds are released by
-// defer, and what they guard is replaced whole or belongs to the catalog, which proposes before it changes.
+// guarded calls work, off the loops, and turns a panic into an error. work has to release its locks by defer. The data that they guard is
+// replaced as a whole, or belongs to the catalog, which proposes a change before it makes it.
 func (n *Node) guarded(work func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			n.log.Error("panic serving a request", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+			n.log.Error("panic while serving a request", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
 			err = errPanic
 		}
 	}()
 	return work()
 }
 
-func (s *session) authorize(action auth.Action, resource string) error {
-	return s.node.config().Authorizer.Authorize(&s.identity, action, []byte(resource))
+func (s *session) authorize(action auth.Action, resource string, subjects ...string) error {
+	return s.node.authorize(&s.answers, &s.identity, action, resource, subjects...)
+}
+
+// mayKnow returns an error if a request names a stream by its number, and the client may not know of that stream.
+func (s *session) mayKnow(stream uint64) error {
+	if !s.node.byRules() {
+		return nil
+	}
+	st := s.node.catalog.State().Streams[stream]
+	if st == nil {
+		return nil // the request will be told so
+	}
+	return s.authorize(auth.Describe, fmt.Sprintf("#%d", stream), st.Subjects...)
 }
 
 // metadata serves METADATA.
 func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 	n := s.node
-	if s.described++; s.described > n.config().MaxRequests {
-		return errTooManyAsked
-	}
 	state := n.catalog.State()
 	if waits := int64(s.backlog()); waits > min(readAhead, n.config().backlog()) || waits > largeUnsent/2 && n.outbound.Load() > n.config().OutboundMemory {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-			Message: fmt.Sprintf("%d bytes wait for this client to read them: read before asking more", waits)}
+			Message: fmt.Sprintf("%d bytes of answers wait for this client: read them before asking for more", waits)}
 	}
 	switch m.Select {
 	case wire.SelectAll:
 		if err := s.authorize(auth.Describe, ""); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, func(*cluster.Stream) bool { return true })
+		return s.topologyOf(corr, state, false, n.sees(&s.identity))
 	case wire.SelectFilter:
 		if err := wire.ValidFilter(m.Name); err != nil {
 			return err
 		}
-		if err := s.authorize(auth.Read, m.Name); err != nil {
+		if err := s.authorize(auth.Read, "", m.Name); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, func(st *cluster.Stream) bool { return overlaps(st, m.Name) })
+		return s.topologyOf(corr, state, true, func(st *cluster.Stream) bool { return overlaps(st, m.Name) })
 	case wire.SelectStream:
 		if err := wire.ValidStreamName(m.Name); err != nil {
 			return err
 		}
-		if err := s.authorize(auth.Describe, m.Name); err != nil {
+		if err := s.authorize(auth.Describe, m.Name, subjectsOf(state, m.Name)...); err != nil {
 			return err
 		}
 		st := state.Stream(m.Name)
 		if st == nil {
 			return cluster.UnknownStream(m.Name, "does not exist: create it, or see the list of streams")
 		}
-		s.topology(corr, state, []*cluster.Stream{st})
-		return nil
+		return s.topologyOf(corr, state, true, func(other *cluster.Stream) bool { return other == st })
 	}
 	if err := wire.ValidSubject(m.Name); err != nil {
 		return err
 	}
-	if err := s.authorize(auth.Publish, m.Name); err != nil {
+	if err := s.authorize(auth.Publish, "", m.Name); err != nil {
 		return err
 	}
 	st := state.StreamOf(m.Name)
@@ -217,7 +264,7 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 			return &wire.Error{Code: wire.CodeUnknownStream,
 				Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name)}
 		}
-		if err := s.authorize(auth.CreateStream, name); err != nil {
+		if err := s.authorize(auth.CreateStream, name, newSubjects(name, nil)...); err != nil {
 			return err
 		}
 	}
@@ -226,25 +273,29 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 			return n.startStream(ctx, st)
 		}
 		st, err = n.streamFor(ctx, m.Name, name)
+		n.guard.audit.acted(&s.identity, string(auth.CreateStream), name, "for a publish to "+m.Name, err)
 		return err
 	}, func() { s.topology(corr, n.catalog.State(), []*cluster.Stream{st}) })
 }
 
 // createStream serves STREAM_CREATE.
 func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
-	if err := s.authorize(auth.CreateStream, c.Name); err != nil {
+	if err := s.authorize(auth.CreateStream, c.Name, newSubjects(c.Name, c.Subjects)...); err != nil {
 		return err
 	}
 	var st *cluster.Stream
 	return s.later(corr, func(ctx context.Context) (err error) {
 		st, err = s.node.createStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects,
-			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention})
+			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention, KeepLatest: c.KeepLatest})
+		s.node.guard.audit.acted(&s.identity, string(auth.CreateStream), c.Name,
+			fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", c.Subjects, c.Partitions, c.Replicas, c.Retention, c.KeepLatest), err)
 		return s.node.undecided(st != nil, err)
 	}, func() { s.topology(corr, s.node.catalog.State(), []*cluster.Stream{st}) })
 }
 
-// undecided is the error of a request that changes something; of one that was done in part, if partly. A client that is told to
-// repeat it would find its own stream in its way, or delete another of that name.
+// undecided returns the error of a request that changes something. If the change may have been made, or partly says that a part of it was,
+// the client is told so, and not to repeat the request: that would find the client's own stream in the way, or delete another stream of
+// that name.
 func (n *Node) undecided(partly bool, err error) error {
 	mayBeDone := partly
 	for _, open := range []error{context.Canceled, context.DeadlineExceeded, raft.ErrUnknownOutcome, raft.ErrFailed, raft.ErrClosed} {
@@ -254,12 +305,12 @@ func (n *Node) undecided(partly bool, err error) error {
 		return err
 	}
 	return &wire.Error{Code: wire.CodeUnknownOutcome,
-		Message: "it may be done, or done in part: look before it is repeated: " + n.wireError(err).Message}
+		Message: "the change may have been made, or a part of it: look before you repeat it: " + n.wireError(err).Message}
 }
 
 // deleteStream serves STREAM_DELETE.
 func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
-	if err := s.authorize(auth.DeleteStream, d.Name); err != nil {
+	if err := s.authorize(auth.DeleteStream, d.Name, subjectsOf(s.node.catalog.State(), d.Name)...); err != nil {
 		return err
 	}
 	return s.later(corr, func(ctx context.Context) error {
@@ -268,29 +319,43 @@ func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
 		if deleted && d.Purge {
 			_, err = s.node.catalog.PurgeStream(ctx, st.ID)
 		}
+		s.node.guard.audit.acted(&s.identity, string(auth.DeleteStream), d.Name, fmt.Sprintf("purge %t", d.Purge), err)
 		return s.node.undecided(deleted, err)
 	}, func() { s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr) })
 }
 
-// topology answers with what the node knows of streams, in as many frames as it takes.
+// topology answers with what the node knows of the streams, in as many frames as that takes.
 func (s *session) topology(corr uint32, state *cluster.State, streams []*cluster.Stream) {
-	s.out = s.node.appendTopology(s.output(), corr, state, streams)
+	s.out = s.appendTopology(s.output(), corr, state, streams, nil)
 }
 
-// appendTopology appends TOPOLOGY frames of the streams.
-func (n *Node) appendTopology(b []byte, corr uint32, state *cluster.State, streams []*cluster.Stream) []byte {
-	t := wire.Topology{MapVersion: state.MapVersion, Nodes: []wire.NodeInfo{n.info()}, Streams: make([]wire.StreamInfo, 0, len(streams))}
+// appendTopology appends TOPOLOGY frames with the streams for this client. looked is passed to describe. It may be called off the loop.
+func (s *session) appendTopology(b []byte, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replicaState) []byte {
+	return s.node.appendTopology(b, s.topologyVersion(), corr, state, streams, looked)
+}
+
+// topologyVersion is the version of the TOPOLOGY frames that the client gets.
+func (s *session) topologyVersion() uint8 {
+	if s.knowsReplicas() {
+		return 1
+	}
+	return 0
+}
+
+func (n *Node) appendTopology(b []byte, version uint8, corr uint32, state *cluster.State, streams []*cluster.Stream, looked map[uint64]replicaState) []byte {
+	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: n.nodes(state), Streams: make([]wire.StreamInfo, 0, len(streams))}
 	for _, st := range streams {
-		t.Streams = append(t.Streams, n.describe(st))
+		t.Streams = append(t.Streams, n.describe(st, looked))
 	}
 	return t.AppendFrames(b, corr)
 }
 
-// describedHere is how many streams, subjects and partitions are described on the loop: in less than a turn.
+// describedHere is how many streams, subjects and partitions the loop describes by itself. That takes less than a turn.
 const describedHere = 512
 
-// topologyOf answers with those of all streams that match: away from the loop where there are many.
-func (s *session) topologyOf(corr uint32, state *cluster.State, match func(*cluster.Stream) bool) error {
+// topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine does the work. With
+// confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end.
+func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, match func(*cluster.Stream) bool) error {
 	matching := func() (found []*cluster.Stream) {
 		for _, st := range state.Living() {
 			if match(st) {
@@ -304,56 +369,80 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, match func(*clus
 		st := state.Living()[i]
 		size += len(st.Partitions) + len(st.Subjects)
 	}
-	if size <= describedHere {
+	long := size > describedHere
+	switch {
+	case !long && s.node.peers == nil:
 		s.topology(corr, state, matching())
 		return nil
-	}
-	if s.describing {
+	case long && s.describing:
 		return errDescribing
 	}
-	s.describing = true
+	s.describing = s.describing || long
 	var frames []byte
 	err := s.later(corr, func(ctx context.Context) error {
-		defer s.loop.post(func() { s.describing = false })
-		select { // one at a time: an answer may have megabytes
-		case s.node.describing <- struct{}{}:
-		case <-ctx.Done():
-			return ctx.Err()
+		if long {
+			defer s.loop.post(func() { s.describing = false })
 		}
-		defer func() { <-s.node.describing }()
-		frames = s.node.appendTopology(nil, corr, state, matching())
+		streams := matching()
+		looked := s.node.lookAt(ctx, streams, confirm)
+		if long {
+			select { // one at a time, as an answer may take megabytes
+			case s.node.describing <- struct{}{}:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+			defer func() { <-s.node.describing }()
+		}
+		frames = s.appendTopology(nil, corr, state, streams, looked)
 		return nil
 	}, func() { s.write(frames) })
-	if err != nil {
+	if err != nil && long {
 		s.describing = false
 	}
 	return err
 }
 
-// errTooManyAsked is said of METADATA that comes in one piece with as many as a connection may have requests waiting:
-// others leave something open, which is bounded.
-var errTooManyAsked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-	Message: "METADATA too many times at once on this connection: wait for answers"}
+// errTooManyRequests refuses the requests beyond MaxRequests that a client sends without waiting for answers.
+var errTooManyRequests = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
+	Message: "too many requests at once on this connection: wait for answers"}
 
-// errDescribing is said of a request for many streams while one of the same connection is being answered.
+// errDescribing refuses a request for many streams while the same connection waits for the answer to another one.
 var errDescribing = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
 	Message: "a list of many streams is being made for this connection: wait for it"}
 
 // open serves OPEN.
 func (s *session) open(corr uint32, o *wire.Open) error {
+	if err := s.mayKnow(o.Stream); err != nil {
+		return err
+	}
 	part, err := s.node.find(o.Stream, o.Partition)
 	if err != nil {
 		return err
 	}
-	if v := part.stream().MapVersion; o.MapVersion != v {
+	st := part.stream()
+	if now := s.node.catalog.State().Streams[o.Stream]; now != nil { // part takes over an update a moment later
+		st = now
+	}
+	if st.Restoring {
+		return restoringError(st)
+	}
+	if v := st.MapVersion; o.MapVersion != v {
 		return &wire.Error{Code: wire.CodeStaleMap, Bits: wire.ErrorRetriable, Value: v,
-			Message: fmt.Sprintf("map version %d of stream %q, now %d: ask METADATA again", o.MapVersion, part.stream().Name, v)}
+			Message: fmt.Sprintf("map version %d of stream %q is out of date, the current one is %d: ask METADATA again", o.MapVersion, st.Name, v)}
+	}
+	if !part.raft.IsLeader() {
+		leader, _ := part.raft.Leader()
+		return &raft.NotLeaderError{Group: part.group, Leader: leader}
 	}
 	if o.Producer != 0 && !s.node.catalog.Minted(o.Producer) {
 		return &wire.Error{Code: wire.CodeProducerExpired,
-			Message: fmt.Sprintf("producer %d was never given by this cluster: open with producer 0 to get an id", o.Producer)}
+			Message: fmt.Sprintf("this cluster has not given out the producer id %d: open with producer 0 to get one", o.Producer)}
 	}
-	p := &producer{session: s, corr: corr, part: part, id: o.Producer, epoch: o.Epoch, idempotent: o.Idempotent}
+	if epoch, _, known := part.raft.NextSequence(o.Producer); known && o.Epoch < epoch {
+		return &wire.Error{Code: wire.CodeProducerFenced,
+			Message: fmt.Sprintf("producer %d has epoch %d here: another program has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
+	}
+	p := &producer{session: s, corr: corr, part: part, id: o.Producer, epoch: o.Epoch}
 	if !o.Idempotent || o.Producer != 0 {
 		if err := s.converse(corr, p); err != nil {
 			return err
@@ -365,8 +454,8 @@ func (s *session) open(corr uint32, o *wire.Open) error {
 		p.id, err = s.node.catalog.MintProducer(ctx)
 		return err
 	}, func() {
-		if part.gone.Load() { // meanwhile, and the loop may have forgotten it
-			s.refuseRequest(corr, cluster.UnknownStream(part.stream().Name, "was deleted"))
+		if part.gone.Load() { // since a moment ago, and loop.forget has not seen this producer
+			s.refuseRequest(corr, s.node.goneError(part))
 			return
 		}
 		if err := s.converse(corr, p); err != nil {
@@ -401,26 +490,9 @@ func overlaps(st *cluster.Stream, filter string) bool {
 // covers reports whether filter matches every subject the stream captures.
 func covers(st *cluster.Stream, filter string) bool {
 	for _, f := range st.Subjects {
-		if !coversFilter(filter, f) {
+		if !wire.Covers(filter, f) {
 			return false
 		}
 	}
 	return true
-}
-
-// coversFilter reports whether outer matches every subject that inner matches.
-func coversFilter(outer, inner string) bool {
-	for {
-		o, outerRest, outerMore := strings.Cut(outer, ".")
-		i, innerRest, innerMore := strings.Cut(inner, ".")
-		switch {
-		case o == ">":
-			return true
-		case i == ">", o != "*" && o != i, outerMore != innerMore:
-			return false
-		case !outerMore:
-			return true
-		}
-		outer, inner = outerRest, innerRest
-	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// A client repeats by itself what is retriable: a change of streams that may be done is not.
+// Clients repeat retriable requests by themselves. So a change of streams that may have been made is not retriable.
 func TestChangeThatMayBeDoneIsNotRepeated(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	for _, x := range []struct {

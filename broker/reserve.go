@@ -7,19 +7,18 @@ import (
 	"go.uber.org/zap"
 )
 
-// The reserve is a file that holds a little of the disk for what a node must still be able to write when
-// somebody else has filled it: the deletion of streams, which is how space comes back, needs an entry
-// of the catalog and a manifest. It is given up when less than its own size is free, and made again
-// when there is plenty. Its bytes mean nothing.
+// The reserve is a file that takes a little of the disk. It is for the case that another program fills the disk. Then operators delete
+// streams to get space back, and for that the node has to write an entry of the catalog and a manifest. The node removes the reserve when
+// less than the size of the reserve is free, and makes it again when there is plenty. The content of the file means nothing.
 const (
 	reserveFile  = "reserve"
 	reserveBytes = 8 << 20
 )
 
-// keepReserve gives the reserve up, or makes it, as the disk stands. Who looks at the disk calls it, one at a time.
+// keepReserve removes or makes the reserve, depending on the free space. Only one goroutine at a time may call it.
 func (n *Node) keepReserve() error {
 	d := n.diskState()
-	size := min(reserveBytes, d.Floor/2) // a small disk has a small one
+	size := min(reserveBytes, d.Floor/2) // a small disk has a small reserve
 	have, err := n.data.fs.Size(reserveFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		have, err = 0, nil
@@ -28,7 +27,7 @@ func (n *Node) keepReserve() error {
 	case err != nil:
 		return err
 	case have > 0 && d.Free < have:
-		n.log.Warn("the disk is full: the reserve for deletions is given up", zap.Int64("bytes", have), zap.Int64("free", d.Free))
+		n.log.Warn("the disk is full: the node removes the reserve, so that streams can be deleted", zap.Int64("bytes", have), zap.Int64("free", d.Free))
 		return n.data.fs.Remove(reserveFile)
 	case have < size && !d.Full && d.Free > d.Floor+4*size:
 		return n.makeReserve(size)
@@ -36,7 +35,7 @@ func (n *Node) keepReserve() error {
 	return nil
 }
 
-// makeReserve writes zeros: a file with holes holds nothing. One that a kill or a power cut has left half made goes.
+// makeReserve writes zeros, as a file with holes takes no space. It first removes a file that a kill or a power cut has left unfinished.
 func (n *Node) makeReserve(size int64) error {
 	if err := n.data.fs.Remove(reserveFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -4,26 +4,33 @@ import (
 	"time"
 
 	"github.com/panjf2000/gnet/v2"
+	"go.uber.org/zap"
 )
 
-// server is what gnet calls. OnOpen, OnTraffic and OnClose run on the connection's loop.
+// server implements gnet's callbacks. OnOpen, OnTraffic and OnClose run on the connection's loop.
 type server struct {
 	gnet.BuiltinEventEngine
 	node *Node
 }
 
-// readBuffer is how much a loop reads at a time: many frames, one write of answers.
+// readBuffer is how many bytes a loop reads at a time. The answers to all frames in them leave with one write.
 const readBuffer = 512 << 10
 
-// OnOpen implements gnet.EventHandler. The acceptor has decided that the connection is taken.
+// OnOpen implements gnet.EventHandler. The acceptor has already admitted the connection.
 func (s *server) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
-	if e, ok := c.Context().(*entry); ok {
-		e.opened = true
-	}
+	e := c.Context().(*enrollment)
+	e.opened = true
 	l := s.node.loopOf(c.EventLoop())
 	l.serve(func() {
 		l.count.Accepted.Add(1)
-		c.SetContext(newSession(l, c))
+		sess := newSession(l, c)
+		c.SetContext(sess)
+		if e.secured != nil {
+			sess.secure(e)
+		} else if e.inside {
+			sess.identity = e.identity
+			sess.log = s.node.log.WithLazy(zap.Stringer("client", &sess.identity))
+		}
 	})
 	return nil, gnet.None
 }
@@ -34,7 +41,7 @@ func (s *server) OnTraffic(c gnet.Conn) gnet.Action {
 	l := sess.loop
 	l.serve(func() {
 		l.began = time.Now()
-		sess.contained((*session).traffic)
+		sess.contained((*session).received)
 		l.flush()
 	})
 	return gnet.None

@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, // gnet's worker pool lives as long as the process
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
-		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start")) // so does OpenCensus's
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"), // it ends by itself, see cluster.Gossip.Close
+		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))             // so does OpenCensus's
 }
 
 func TestHandshakeRefused(t *testing.T) {
@@ -70,7 +71,7 @@ func TestMagicByteByByte(t *testing.T) {
 func TestOtherProtocols(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := dial(t, n)
-	p.send([]byte{0x16, 3, 1, 0, 200, 1, 0})
+	p.send([]byte("SSH-2.0-x\r\n"))
 	p.recvEnd()
 }
 
@@ -132,7 +133,8 @@ func TestConnectionLimit(t *testing.T) {
 	}
 }
 
-// Unfinished frames are bounded for all connections together, and who is refused is not the one that sends little.
+// Unfinished frames are bounded for all connections together. The node refuses connections that have much of them, and not one that has
+// little.
 func TestPartialFramesAreBounded(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.InboundMemory = 2 << 20 })
 	neighbour := connect(t, n)
@@ -162,8 +164,7 @@ func TestPartialFramesAreBounded(t *testing.T) {
 	neighbour.fill(neighbour.streamOf("a"), 0, values("a", 3, "%d"))
 }
 
-// What is told to be over is over: after an ERROR that ends a Corr nothing more comes on it, and its
-// number may be used again.
+// After an ERROR that ends a Corr nothing more comes on it, and its number may be used again.
 func TestEndsCorrEndsIt(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -175,7 +176,7 @@ func TestEndsCorrEndsIt(t *testing.T) {
 		"CONSUMED":    (&wire.Consumed{Outcome: wire.OutcomeDone, Count: 1}).AppendTo(nil, sub),
 		"PUBLISH":     wire.AppendPublish(nil, sub, batch(t, 0, message{"a", "", "v"})),
 		"CLOSE":       wire.AppendEmpty(nil, wire.OpClose, sub),
-		"UNSUBSCRIBE": wire.AppendEmpty(wire.AppendEmpty(nil, wire.OpUnsub, sub), wire.OpUnsub, sub), // OK, and an ERROR
+		"UNSUBSCRIBE": wire.AppendEmpty(wire.AppendEmpty(nil, wire.OpUnsub, sub), wire.OpUnsub, sub), // answered by an OK and an ERROR
 	} {
 		p.send(frame)
 		f, err := p.read()
@@ -185,7 +186,7 @@ func TestEndsCorrEndsIt(t *testing.T) {
 		if err != nil || e.Decode(f.Body) != nil || e.Bits&wire.ErrorEndsCorr == 0 {
 			t.Fatalf("%s: %s %v, %v", name, f.Op, &e, err)
 		}
-		p.fill(st, 0, values("a", 3, "%d")) // nothing of it is pushed: fill would meet it
+		p.fill(st, 0, values("a", 3, "%d")) // none of it is pushed, as fill would receive it
 		p.send((&wire.Subscribe{Filter: "a", Credit: 1 << 20, Start: wire.Start{From: wire.FromNext}}).AppendTo(nil, sub))
 		if f := p.recv(wire.OpOK); f.Corr != sub {
 			t.Fatalf("%s: OK on %d, want %d", name, f.Corr, sub)
@@ -193,8 +194,8 @@ func TestEndsCorrEndsIt(t *testing.T) {
 	}
 }
 
-// A request on a Corr in use ends the connection, whatever else is wrong with it: an answer to it would
-// seem to end the conversation there.
+// A request on a Corr in use ends the connection, whatever else is wrong with the request. An answer to it would seem to end the open
+// conversation.
 func TestRequestOnACorrInUse(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	for name, frame := range map[string][]byte{
@@ -215,14 +216,13 @@ func TestRequestOnACorrInUse(t *testing.T) {
 	}
 }
 
-// Behind an ERROR that ends the connection nothing comes, and it arrives, whatever was in flight or
-// waited to be read before it.
-func TestNothingBehindTheLastWord(t *testing.T) {
+// After an ERROR that ends the connection nothing comes. The ERROR arrives, whatever was in flight or waited to be read before it.
+func TestNothingAfterTheLastError(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	writer := connect(t, n)
 	st := writer.streamOf("a")
 	large := message{"a", "", strings.Repeat("v", 1<<19)}
-	for range 24 { // more than the sockets of one connection hold
+	for range 24 { // more than the socket buffers of one connection hold
 		writer.fill(st, 0, []message{large})
 	}
 	for range 5 {
@@ -245,7 +245,7 @@ func TestNothingBehindTheLastWord(t *testing.T) {
 		out := wire.AppendPublish(nil, corr, batch(t, 0, message{"a", "", "in flight"}))
 		p.send(append(out, make([]byte, 64)...))
 		await("the batch is not committed", func() bool { return part.raft.HighWatermark() > before })
-		writer.fill(st, 0, []message{{"a", "", "behind it"}}) // the loop has had its turn since
+		writer.fill(st, 0, []message{{"a", "", "after it"}}) // the loop has had its turn since
 		f, err := p.read()
 		for ; err == nil && f.Op != wire.OpError; f, err = p.read() {
 		}

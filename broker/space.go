@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// What ends a node that has lost its disk.
+// Errors that end a node because it has lost its disk.
 var (
 	// ErrDataDirLost: the data directory was removed, replaced or unmounted while the node ran.
 	ErrDataDirLost = errors.New("the data directory is not the one the node opened")
@@ -24,37 +24,39 @@ var (
 	ErrReadOnly = errors.New("the file system of the data directory is read-only")
 )
 
-// space keeps some of the disk free. Publishes are refused before the floor is touched, so that what
-// goes on without them (Raft, the catalog, retention, deletes, what was admitted) has room.
+// space keeps a part of the disk free, the floor. The node refuses publishes before the floor is used, so that everything else has room:
+// Raft, the catalog, retention, deletes, and publishes that were admitted before.
 type space struct {
 	full     atomic.Bool  // publishes are refused
-	free     atomic.Int64 // bytes, when last looked at
+	free     atomic.Int64 // bytes free at the last look
 	total    atomic.Int64
-	floor    atomic.Int64  // bytes; 0: none is kept
-	resume   atomic.Int64  // bytes that must be free for publishes to go on: the floor, what is about to be taken, and some more
-	step     atomic.Int64  // half the floor: how far things may go, roughly, before somebody looks again
-	left     atomic.Int64  // of step, what is not yet admitted; down to minus step is taken from the floor
-	look     chan struct{} // asks for a look
+	floor    atomic.Int64  // bytes that stay free; 0: none
+	resume   atomic.Int64  // bytes that must be free before publishes go on: the floor, what is about to be taken, and some more
+	step     atomic.Int64  // half the floor: about how much may be written before the disk has to be looked at again
+	left     atomic.Int64  // what may still be written of step; below 0, down to minus step, writes use the floor
+	look     chan struct{} // asks watchDisk for a look at the disk
 	identity fs.FileInfo   // of the data directory
 
-	mu       sync.Mutex // guards what follows, of spare segments; held for nothing that takes long
-	room     int64      // bytes free above the floor, when last looked at, less what was admitted by then
-	reserved int64      // bytes they are about to take
-	released int64      // bytes they took, or gave up, since the last look began: room may not show it
+	mu       sync.Mutex // guards the fields below, which are about spare segments; never held for long
+	room     int64      // bytes free above the floor at the last look, less what had been admitted by then
+	reserved int64      // bytes that spare segments are about to take
+	released int64      // bytes that spare segments took or gave up since the last look began: room may not show them
 }
 
-// spaceInterval is how often the disk is looked at, where nothing is stored: otherwise as often as a part of the
-// floor's size was admitted, so that neither a burst nor somebody else who fills the disk overruns the floor.
+// spaceInterval is how often the node looks at the disk if nothing is stored. Otherwise it looks whenever publishes have used a part of the
+// floor's size. So neither a burst nor another program that fills the disk can use up the floor.
 const spaceInterval = time.Second
 
-// resumeShare is the part of the floor that has to be free above it before publishes go on, lest that flicker.
+// resumeShare is the part of the floor that has to be free above the floor before publishes go on. Otherwise they would stop and go on all
+// the time.
 const resumeShare = 8
 
-// frameCost is what a stored batch costs beside its bytes, roughly: most entries hold several batches.
+// frameCost is about what storage adds to the bytes of a batch. Most entries hold several batches.
 const frameCost = 64
 
-// took counts what is about to be written: an admitted batch, or what a log takes ahead. Event loops call it, and logs when they write.
-func (s *space) took(bytes int64) {
+// countWrite counts bytes that are about to be written: an admitted batch, or space that a log takes in advance. Event loops call it, and
+// logs when they write.
+func (s *space) countWrite(bytes int64) {
 	step := s.step.Load()
 	if step == 0 {
 		return
@@ -71,16 +73,17 @@ func (s *space) took(bytes int64) {
 	}
 }
 
-// diskObserver counts what logs are about to take of the disk ahead of publishes, as hundreds of partitions may do in one moment.
+// diskObserver counts the space that logs take in advance, before publishes fill it. Hundreds of partitions may do that in one moment.
 type diskObserver struct {
 	storage.Observer
 	space *space
 }
 
 // Grew implements storage.Observer.
-func (o diskObserver) Grew(bytes int64) { o.space.took(bytes) }
+func (o diskObserver) Grew(bytes int64) { o.space.countWrite(bytes) }
 
-// Reserve implements storage.Space: spares come after publishes, so as much as is kept free has to be left.
+// Reserve implements storage.Space. Publishes come before spare segments, so these are made only if as much as the floor stays free above
+// it.
 func (s *space) Reserve(bytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +94,7 @@ func (s *space) Reserve(bytes int64) bool {
 	return true
 }
 
-// Release implements storage.Space. What was taken is missing from the disk by now.
+// Release implements storage.Space. By now the free space of the disk shows what was taken.
 func (s *space) Release(bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +105,7 @@ func (s *space) Release(bytes int64) {
 // spareLocked is what is left of room.
 func (s *space) spareLocked() int64 { return s.room - s.reserved - s.released }
 
-// looking is what was counted when a look began, before the disk was asked.
+// looking is what had been counted when a look at the disk began, before the file system was asked.
 type looking struct{ left, released int64 }
 
 func (s *space) beginLook() looking {
@@ -111,9 +114,9 @@ func (s *space) beginLook() looking {
 	return looking{s.left.Load(), s.released}
 }
 
-// endLook takes over what the disk said after beginLook; admitted are bytes of publishes, counted between the two. What was
-// reserved, released or admitted meanwhile may show in free or not, and is taken off in any case: counted twice
-// until the next look, never forgotten. It gives the bytes that are left above the floor.
+// endLook takes over what the file system said after beginLook. admitted is the bytes of publishes that were counted between the two. free
+// may or may not include what was reserved, released or admitted meanwhile. So endLook subtracts it in any case: until the next look it may
+// count twice, but it is never missed. endLook returns the bytes that are left above the floor.
 func (s *space) endLook(began looking, free, total, floor, admitted int64) (room int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,33 +129,33 @@ func (s *space) endLook(began looking, free, total, floor, admitted int64) (room
 	s.resume.Store(free - room + floor/resumeShare)
 	step := floor / 2
 	s.step.Store(step)
-	s.left.Add(min(room, step) - began.left) // and not Store: event loops take from it meanwhile
+	s.left.Add(min(room, step) - began.left) // not Store, as event loops subtract from it meanwhile
 	return room
 }
 
-// refusal is what a client is told that would use the disk.
+// refusal is the error for a client whose request would use the disk.
 func (s *space) refusal() error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: spaceInterval, Value: uint64(s.floor.Load()),
 		Message: s.state().why() + "; nothing is stored until then"}
 }
 
-// DiskState is how the disk stands.
+// DiskState is the state of the disk.
 type DiskState struct {
 	Free, Total int64 // bytes
-	Floor       int64 // bytes kept free
-	Resume      int64 // bytes that must be free for publishes to go on; more than Floor
+	Floor       int64 // bytes that stay free
+	Resume      int64 // bytes that must be free before publishes go on; more than Floor
 	Full        bool  // publishes are refused
 }
 
-// why says of a disk that is full what publishes wait for.
+// why says why publishes are refused, and when they go on.
 func (d DiskState) why() string {
-	if d.Free >= d.Resume { // in a burst they are refused ahead of the look that would say so
+	if d.Free >= d.Resume { // in a burst, publishes are refused before a look has confirmed that the disk is full
 		return fmt.Sprintf("the disk may be almost full: %d bytes were free before the last publishes, and %d are kept so; they go on once it was looked at again", d.Free, d.Floor)
 	}
 	return fmt.Sprintf("the disk is almost full: %d bytes are free; publishes go on when %d are (%d are kept free)", d.Free, d.Resume, d.Floor)
 }
 
-// diskState tells how the disk stood a moment ago, for metrics and readiness.
+// diskState is the state of the disk at the last look, for metrics and readiness.
 func (n *Node) diskState() DiskState { return n.space.state() }
 
 func (s *space) state() DiskState {
@@ -169,13 +172,13 @@ func (n *Node) openSpace() (err error) {
 		return err
 	}
 	n.pool.SetSpace(&n.space)
-	if err := n.keepReserve(); err != nil { // what follows writes
-		n.log.Warn("the reserve for deletions", zap.Error(err))
+	if err := n.keepReserve(); err != nil { // before the next steps write
+		n.log.Warn("the reserve for deletions could not be made", zap.Error(err))
 	}
 	return nil
 }
 
-// watchDisk looks after the disk until the node stops.
+// watchDisk looks at the disk until the node stops.
 func (n *Node) watchDisk() {
 	tick := time.NewTicker(spaceInterval)
 	defer tick.Stop()
@@ -198,13 +201,13 @@ func (n *Node) watchDisk() {
 			return
 		}
 		if err != nil {
-			n.log.Warn("the disk cannot be looked at", zap.Error(err)) // a write will tell
+			n.log.Warn("the state of the disk cannot be read", zap.Error(err)) // if something is wrong, a write will fail
 		}
 	}
 }
 
-// sameDisk reports whether the data directory is still what was opened: files that are open live on after
-// they were removed or unmounted, and nobody would find what is acknowledged into them.
+// sameDisk returns an error if the data directory is not the one that was opened. Open files live on after they were removed or unmounted,
+// but nobody would find records that are acknowledged into them.
 func (n *Node) sameDisk() error {
 	now, err := os.Stat(n.data.dir)
 	switch {
@@ -213,7 +216,7 @@ func (n *Node) sameDisk() error {
 	case err != nil:
 		return err
 	case !os.SameFile(now, n.space.identity):
-		return fmt.Errorf("%w: %s is another directory now", ErrDataDirLost, n.data.dir)
+		return fmt.Errorf("%w: another directory has taken the place of %s", ErrDataDirLost, n.data.dir)
 	}
 	if readOnly(n.data.dir) {
 		return fmt.Errorf("%w: %s", ErrReadOnly, n.data.dir)
@@ -221,11 +224,11 @@ func (n *Node) sameDisk() error {
 	return nil
 }
 
-// lookAtDisk decides whether publishes are taken.
+// lookAtDisk decides whether the node takes publishes.
 func (n *Node) lookAtDisk() error {
 	s := &n.space
 	began := s.beginLook()
-	admitted := n.budget.Used() // read before free: what is written meanwhile is counted twice, not never
+	admitted := n.budget.Used() // read before free: so what is written meanwhile counts twice, and is never missed
 	free, total, err := n.data.fs.Space()
 	if err != nil {
 		return err
@@ -238,13 +241,13 @@ func (n *Node) lookAtDisk() error {
 		floor = 0
 	}
 	room := s.endLook(began, free, total, floor, admitted)
-	full := floor > 0 && (room <= 0 || n.toldFull && room < floor/resumeShare)
+	full := floor > 0 && (room <= 0 || n.wasFull && room < floor/resumeShare)
 	if full {
 		n.pool.Shrink()
 	}
 	s.full.Store(full)
-	told := n.toldFull
-	n.toldFull = full
+	told := n.wasFull
+	n.wasFull = full
 	switch {
 	case full && !told:
 		n.log.Error("the disk is almost full: publishes and new streams are refused, reads and deletes go on. Free space, or delete or shorten streams",
@@ -252,5 +255,13 @@ func (n *Node) lookAtDisk() error {
 	case !full && told:
 		n.log.Info("there is space again: publishes are taken", zap.Int64("free", free), zap.Int64("kept", floor))
 	}
+	if now := time.Now(); full && n.peers != nil && now.Sub(n.gaveAway) >= giveAwayAgain {
+		n.gaveAway = now
+		n.requests.Go(func() { n.handOver(n.ctx) }) // another node may have room
+	}
 	return nil
 }
+
+// giveAwayAgain is how often a node without space hands its leaderships to others. A transfer can fail, and a leadership can come back. If no
+// node has space, they pass the leaderships around, which does no harm at this pace.
+const giveAwayAgain = 10 * time.Second

@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// On a disk with less free than is to be kept, nothing new is stored and what is there is served.
+// When less is free on the disk than has to stay free, the node stores nothing new, and serves what is there.
 func TestMinFree(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -35,7 +35,7 @@ func TestMinFree(t *testing.T) {
 	p.receive(p.subscribe(wire.Subscribe{Filter: "a", Start: wire.Start{From: wire.FromFirst}}), 3)
 }
 
-// A refusal names the number that free is compared with, also while publishes do not go on though the floor is free again.
+// A refusal names the number with which the free space is compared, also while publishes still wait although the floor is free again.
 func TestRefusalNamesWhatIsCompared(t *testing.T) {
 	const floor, taken = 800, 30
 	s := &space{look: make(chan struct{}, 1)}
@@ -44,17 +44,17 @@ func TestRefusalNamesWhatIsCompared(t *testing.T) {
 		t.Errorf("it says %q", s.refusal())
 	}
 	if room := s.endLook(s.beginLook(), s.resume.Load(), 1<<20, floor, taken); room != floor/resumeShare {
-		t.Errorf("with what it names there is room for %d, want %d", room, floor/resumeShare)
+		t.Errorf("with the named number free there is room for %d, want %d", room, floor/resumeShare)
 	}
-	// A burst is refused before a look says that the disk is full.
+	// In a burst, publishes are refused before a look says that the disk is full.
 	s.endLook(s.beginLook(), 10*floor, 1<<20, floor, 0)
-	s.took(10 * floor)
+	s.countWrite(10 * floor)
 	if !s.full.Load() || !strings.Contains(s.refusal().Error(), "once it was looked at again") {
 		t.Errorf("it says %q", s.refusal())
 	}
 }
 
-// What happens while the disk is being looked at is counted once at least, and no longer once a later look has seen it.
+// What happens during a look at the disk is counted at least once. After a later look has seen it, it is not counted any more.
 func TestLookForgetsNothing(t *testing.T) {
 	const floor, unit = 1000, 100
 	fresh := func(free int64) *space {
@@ -68,7 +68,7 @@ func TestLookForgetsNothing(t *testing.T) {
 		}
 		return count
 	}
-	// Spares leave the floor once more above it.
+	// Spare segments leave as much as the floor free above it.
 	if got := fits(fresh(2*floor + 5*unit)); got != 5 {
 		t.Fatalf("%d fit, want 5", got)
 	}
@@ -100,20 +100,20 @@ func TestLookForgetsNothing(t *testing.T) {
 	s.Reserve(unit)
 	s.Release(unit)
 	if got := fits(s); got != 4 {
-		t.Errorf("before the next look, room given back was promised again: %d fit", got)
+		t.Errorf("before the next look, released space was reserved again: %d fit", got)
 	}
 
-	// Publishes: what is admitted while the disk is asked counts against what is left.
+	// Bytes of publishes that are admitted during a look count against what is left.
 	s = fresh(3 * floor)
 	began := s.beginLook()
-	s.took(floor/2 - frameCost)
+	s.countWrite(floor/2 - frameCost)
 	s.endLook(began, 3*floor, 1<<20, floor, 0)
 	if got := s.left.Load(); got != 0 {
 		t.Errorf("%d left, want 0", got)
 	}
 }
 
-// However looks and reservations meet, no more is promised than there is.
+// However looks and reservations meet, no more is reserved than there is.
 func TestReserveBesideLooks(t *testing.T) {
 	const floor, unit, spares = 1 << 20, 100, 50
 	s := &space{look: make(chan struct{}, 1)}
@@ -146,11 +146,11 @@ func TestReserveBesideLooks(t *testing.T) {
 	close(done)
 	wg.Wait()
 	if got := promised.Load(); got != spares*unit {
-		t.Errorf("%d bytes were promised, there are %d", got, spares*unit)
+		t.Errorf("%d bytes were reserved, there are %d", got, spares*unit)
 	}
 }
 
-// A kill while the reserve is made leaves a part of it, or nothing in the file.
+// A kill while the reserve is being made leaves a part of it, or an empty file.
 func TestReserveHalfMade(t *testing.T) {
 	dir := t.TempDir()
 	stopNode(t, startNode(t, dir))
@@ -167,7 +167,8 @@ func TestReserveHalfMade(t *testing.T) {
 	}
 }
 
-// Where others fill the disk, the node has a reserve to delete streams with; it is made anew when there is room.
+// When other programs have filled the disk, the node has a reserve, so that it can delete streams. When there is room, it makes the reserve
+// again.
 func TestReserve(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	size := func() int64 {
@@ -176,13 +177,13 @@ func TestReserve(t *testing.T) {
 	}
 	until(t, "the reserve is made", func() bool { return size() > 0 })
 	cfg := *n.config()
-	cfg.MinFree = -1 // nothing is kept: no reserve is made anew
+	cfg.MinFree = -1 // nothing has to stay free, so the reserve is not made again
 	n.cfg.Store(&cfg)
 	if free := n.diskState().Free; free < size() {
 		t.Fatalf("%d bytes are free", free)
 	}
 	until(t, "nothing is kept free", func() bool { return n.diskState().Floor == 0 })
 	if size() == 0 {
-		t.Error("given up though the disk is not full")
+		t.Error("the node has removed the reserve although the disk is not full")
 	}
 }

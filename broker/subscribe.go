@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"context"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
@@ -9,21 +11,23 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// subscription is a Corr that SUBSCRIBE made: a cursor in each partition of each stream its
-// filter meets. It lives on its session's loop.
+// subscription is a Corr that SUBSCRIBE made. It has a cursor in each partition of each stream that its filter meets. Only its session's
+// loop touches it.
 type subscription struct {
-	session *session
-	corr    uint32
-	pattern string
-	credit  int64 // bytes that may still be pushed; the last frame may overdraw it
-	asked   int64 // bytes that reads under way were asked for
-	cursors map[partKey]*cursor
-	turn    []*cursor              // those that wait for credit, in the order they will be fed
-	left    map[partKey]wire.Start // where it goes on in partitions of streams that were deleted: they may come back
+	session  *session
+	corr     uint32
+	pattern  string
+	fixed    bool  // it reads only the partitions that it named
+	credit   int64 // bytes that may still be pushed; the last frame may exceed them
+	reserved int64 // bytes that reads under way may return
+	cursors  map[partKey]*cursor
+	waiting  []*cursor              // cursors that wait for credit, in the order in which they will be fed
+	resumeAt map[partKey]wire.Start // where to go on in partitions that do not exist at present: their streams may be undeleted
 }
 
-// mostLeft bounds what one connection's subscriptions remember of deleted streams; what is beyond that begins at its first record.
-const mostLeft = 4096
+// maxRemembered bounds the partitions in resumeAt, for all subscriptions of a connection. In others a subscription begins at the first
+// record.
+const maxRemembered = 4096
 
 // subscribe serves SUBSCRIBE.
 func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
@@ -31,15 +35,72 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 		return err
 	}
 	if q.Consumer != "" {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("consumer %q: this node has no named consumers", q.Consumer)}
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("consumer %q: consumers are served by CONSUME", q.Consumer)}
 	}
-	if err := s.authorize(auth.Read, q.Filter); err != nil {
+	if err := s.authorize(auth.Read, "", q.Filter); err != nil {
 		return err
 	}
+	for i, at := range q.Partitions {
+		if i > 0 && at.Stream == q.Partitions[i-1].Stream {
+			continue
+		}
+		if err := s.mayKnow(at.Stream); err != nil {
+			return err
+		}
+	}
+	lagging := s.node.lagging(q)
+	if len(lagging) == 0 {
+		return s.subscribeHere(corr, q)
+	}
+	// As for FETCH: a replica that lags must not deny that a position exists.
+	err := s.later(corr, func(ctx context.Context) error { return s.node.confirm(ctx, lagging) }, func() {
+		err := s.authorize(auth.Read, "", q.Filter) // the rules may have changed
+		if err == nil {
+			err = s.subscribeHere(corr, q)
+		}
+		if err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+	if err == nil {
+		s.conversations[corr].(*request).subscribe = q
+	}
+	return err
+}
+
+// lagging returns this node's replicas that may not know a position where the subscription begins, although their partitions have it.
+func (n *Node) lagging(q *wire.Subscribe) (found []*partition) {
+	if n.peers == nil {
+		return nil
+	}
+	positions := make(map[partKey]wire.Start, len(q.Positions))
+	for _, at := range q.Positions {
+		positions[partKey{at.Stream, at.Partition}] = wire.Start{From: wire.FromOffset, Value: at.Offset}
+	}
+	all, _ := n.readable(q) // subscribeHere reports the error
+	for key, p := range all {
+		start, given := positions[key]
+		if !given {
+			start = q.Start
+		}
+		if p.replicated() && p.lags(start) && overlaps(p.stream(), q.Filter) {
+			found = append(found, p)
+		}
+	}
+	return found
+}
+
+// subscribeHere serves SUBSCRIBE after this node's replicas know every position where it begins.
+func (s *session) subscribeHere(corr uint32, q *wire.Subscribe) error {
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
-	sub := &subscription{session: s, corr: corr, pattern: q.Filter, credit: int64(q.Credit), cursors: make(map[partKey]*cursor)}
+	incomplete := s.node.incompleteStreams(q)
+	if len(incomplete) > 0 && !s.knowsReplicas() {
+		s.spend(int64(q.Credit))
+		return errIncomplete(incomplete[0])
+	}
+	sub := &subscription{session: s, corr: corr, pattern: q.Filter, fixed: len(q.Partitions) > 0, credit: int64(q.Credit), cursors: make(map[partKey]*cursor)}
 	if err := s.converse(corr, sub); err != nil {
 		s.spend(sub.credit)
 		return err
@@ -50,19 +111,23 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 		filter string
 	}
 	resume := make(map[partKey]place) // for the partitions that the filter meets
-	type state struct{ now, coming *cluster.Stream }
-	type sight struct {
+	type state struct{ now, upcoming *cluster.Stream }
+	type match struct {
 		meets  bool
 		filter string
 	}
-	seen := make(map[state]sight) // looked at once: some streams have thousands of partitions and hundreds of subjects
-	all := s.node.partitions.all()
+	seen := make(map[state]match) // one comparison for all partitions: a stream may have thousands of them, and hundreds of subjects
+	all, err := s.node.readable(q)
+	if err != nil {
+		s.finish(corr)
+		return err
+	}
 	for key, p := range all {
-		st := state{p.stream(), p.coming.Load()}
+		st := state{p.stream(), p.upcoming.Load()}
 		of, known := seen[st]
 		if !known {
 			if of.meets = overlaps(st.now, q.Filter); of.meets {
-				of.filter = sub.filterFor(st.now, st.coming)
+				of.filter = filterFor(q.Filter, st.now, st.upcoming)
 			}
 			seen[st] = of
 		}
@@ -75,44 +140,109 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 		return err
 	}
 	given := make(map[partKey]struct{})
-	for _, p := range q.Positions { // hundreds of thousands, perhaps: what the filter does not meet is kept within bounds
+	for _, p := range q.Positions { // there may be hundreds of thousands: remember bounds those that the filter does not meet
 		key, start := partKey{p.Stream, p.Partition}, wire.Start{From: wire.FromOffset, Value: p.Offset}
 		if at, met := resume[key]; met {
 			resume[key], given[key] = place{start, at.filter}, struct{}{}
-		} else { // deleted at present, perhaps
-			sub.leave(key, start)
+		} else { // perhaps the stream is deleted at present
+			sub.remember(key, start)
 		}
 	}
 	if q.Start.From == wire.FromOffset && len(resume) > 1 && len(given) < len(resume) {
 		s.finish(corr)
 		return &wire.Error{Code: wire.CodeUnsupported,
-			Message: fmt.Sprintf("filter %q meets %d partitions, and an offset belongs to one: give a position for each", q.Filter, len(resume))}
+			Message: fmt.Sprintf("filter %q meets %d partitions, and an offset is valid in only one: give a position for each", q.Filter, len(resume))}
 	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
 	for key, at := range resume {
 		if sub.attach(key, all[key], at.filter, at.start); s.conversations[corr] != conversation(sub) {
-			return nil // that place does not exist, and it has been told
+			return nil // the position does not exist, and the client has been told
 		}
+	}
+	if len(incomplete) > 0 {
+		s.topology(0, s.node.catalog.State(), incomplete)
 	}
 	return nil
 }
 
-// roomForCursors refuses to read more partitions at a time than one connection may.
+// readable returns the partitions that a subscription may read here: those that it names, or all.
+//
+// Errors: those of find, if a named partition is not here.
+func (n *Node) readable(q *wire.Subscribe) (map[partKey]*partition, error) {
+	if len(q.Partitions) == 0 {
+		return n.partitions.arrived(), nil
+	}
+	named := make(map[partKey]*partition, len(q.Partitions))
+	for _, at := range q.Partitions {
+		p, err := n.find(at.Stream, at.Partition)
+		if err != nil {
+			return nil, err
+		}
+		named[partKey{at.Stream, at.Partition}] = p
+	}
+	return named, nil
+}
+
+// incompleteStreams returns the streams that a subscription meets and of which this node lacks partitions.
+func (n *Node) incompleteStreams(q *wire.Subscribe) (found []*cluster.Stream) {
+	if n.peers == nil || len(q.Partitions) > 0 {
+		return nil
+	}
+	for _, st := range n.catalog.State().Living() {
+		if !n.readsAll(st) && overlaps(st, q.Filter) {
+			found = append(found, st)
+		}
+	}
+	return found
+}
+
+// errIncomplete is the error for a client that can read only from this node, and would miss records of the stream.
+func errIncomplete(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client", st.Name)}
+}
+
+// announceIncomplete tells clients that subscribe to a stream that this node lacks partitions of it. If the client cannot read them from
+// other nodes, its subscription ends.
+func (l *loop) announceIncomplete(st *cluster.Stream) {
+	for s := range l.sessions {
+		s.contained(func(s *session) {
+			told := false
+			for sub := range s.subscriptions {
+				switch {
+				case sub.fixed || !overlaps(st, sub.pattern):
+				case !s.knowsReplicas():
+					s.finish(sub.corr)
+					s.refuseRequest(sub.corr, errIncomplete(st))
+				case !told:
+					told = true
+					s.topology(0, s.node.catalog.State(), []*cluster.Stream{st})
+				}
+			}
+		})
+	}
+}
+
+// roomForCursors returns an error if the connection would read more partitions than it may.
 func (s *session) roomForCursors(filter string, more int) error {
 	limit := s.node.config().MaxCursors
 	if s.cursors+more <= limit {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Message: fmt.Sprintf(
-		"filter %q meets %d partitions beside %d that this connection reads already, limit %d: use narrower filters, or more connections",
+		"filter %q meets %d partitions, and this connection reads %d already, limit %d: use narrower filters, or more connections",
 		filter, more, s.cursors, limit)}
 }
 
-// filterFor is what a cursor has to look for in a partition of a stream as it is now, and is about to be unless coming is nil;
-// "" if it may see everything.
-func (sub *subscription) filterFor(now, coming *cluster.Stream) string {
-	if !covers(now, sub.pattern) || coming != nil && !covers(coming, sub.pattern) {
-		return sub.pattern
+// filterFor returns the filter that a cursor needs in the partitions of a stream; "" if pattern matches all its records. upcoming is
+// what the stream is about to become, or nil. If a stream has several replicas, records with new subjects can arrive before this node
+// learns of the subjects from the catalog.
+func filterFor(pattern string, now, upcoming *cluster.Stream) string {
+	switch {
+	case pattern == ">":
+		return ""
+	case now.Replicas > 1, !covers(now, pattern), upcoming != nil && !covers(upcoming, pattern):
+		return pattern
 	}
 	return ""
 }
@@ -120,7 +250,7 @@ func (sub *subscription) filterFor(now, coming *cluster.Stream) string {
 // attach begins reading a partition.
 func (sub *subscription) attach(key partKey, p *partition, filter string, start wire.Start) {
 	if _, ok := sub.cursors[key]; ok || sub.session.conversations[sub.corr] != conversation(sub) {
-		return // or it ended at the partition before
+		return // the subscription may have ended at the partition before
 	}
 	c := &cursor{session: sub.session, part: p, sink: sub, corr: sub.corr, start: start, filter: filter}
 	sub.cursors[key] = c
@@ -132,16 +262,16 @@ func (sub *subscription) attach(key partKey, p *partition, filter string, start 
 	c.feed()
 }
 
-// detach ends reading a partition. Call tidy when all that go have gone.
+// detach ends reading a partition. Call tidy after the last partition.
 func (sub *subscription) detach(key partKey, c *cursor) {
 	delete(sub.cursors, key)
 	sub.session.cursors--
 	c.end()
 }
 
-// tidy forgets those that have ended while they waited for credit.
+// tidy forgets the cursors that ended while they waited for credit.
 func (sub *subscription) tidy() {
-	sub.turn = slices.DeleteFunc(sub.turn, func(c *cursor) bool { return c.state == cursorEnded })
+	sub.waiting = slices.DeleteFunc(sub.waiting, func(c *cursor) bool { return c.state == cursorEnded })
 }
 
 // end implements conversation.
@@ -150,8 +280,8 @@ func (sub *subscription) end() {
 		sub.session.spend(sub.credit)
 	}
 	sub.session.loop.count.Subscriptions.Add(-1)
-	sub.session.left -= len(sub.left)
-	sub.turn, sub.left = nil, nil
+	sub.session.remembered -= len(sub.resumeAt)
+	sub.waiting, sub.resumeAt = nil, nil
 	for _, c := range sub.cursors {
 		c.end()
 	}
@@ -160,19 +290,19 @@ func (sub *subscription) end() {
 }
 
 // starved implements sink.
-func (sub *subscription) starved(c *cursor) { sub.turn = append(sub.turn, c) }
+func (sub *subscription) starved(c *cursor) { sub.waiting = append(sub.waiting, c) }
 
 // open implements sink.
 func (sub *subscription) open() bool { return sub.credit > 0 }
 
 // room implements sink.
-func (sub *subscription) room() int { return int(max(sub.credit-sub.asked, 0)) }
+func (sub *subscription) room() int { return int(max(sub.credit-sub.reserved, 0)) }
 
 // reserve implements sink.
-func (sub *subscription) reserve(bytes int) { sub.asked += int64(bytes) }
+func (sub *subscription) reserve(bytes int) { sub.reserved += int64(bytes) }
 
 // release implements sink.
-func (sub *subscription) release(bytes int) { sub.asked -= int64(bytes) }
+func (sub *subscription) release(bytes int) { sub.reserved -= int64(bytes) }
 
 // woken implements sink.
 func (sub *subscription) woken() {
@@ -192,8 +322,8 @@ func (sub *subscription) ready(_ *cursor, size int) bool {
 // caughtUp implements sink.
 func (sub *subscription) caughtUp(*cursor) bool { return true }
 
-// failed implements sink: the subscription is told and goes on behind what it cannot have,
-// unless it asked for what never was.
+// failed implements sink. The client is told of the error. The subscription goes on after the records that cannot be read, unless the
+// client asked for records that never existed.
 func (sub *subscription) failed(c *cursor, err error, passed bool) bool {
 	s := sub.session
 	we := *s.node.readError(c, err)
@@ -206,7 +336,7 @@ func (sub *subscription) failed(c *cursor, err error, passed bool) bool {
 	return true
 }
 
-// grant counts credit a client gives.
+// grant counts credit that the client gives.
 func (s *session) grant(bytes uint64) error {
 	if limit := s.creditLimit(); bytes > uint64(limit) || s.credit+int64(bytes) > limit {
 		return &wire.Error{Code: wire.CodeCredit, Value: uint64(limit),
@@ -217,7 +347,7 @@ func (s *session) grant(bytes uint64) error {
 	return nil
 }
 
-// spend takes back credit that was used, or whose subscription has ended.
+// spend takes back credit that was used, or that a subscription had left when it ended.
 func (s *session) spend(bytes int64) {
 	s.credit -= bytes
 	s.loop.count.Credit.Add(-bytes)
@@ -225,16 +355,23 @@ func (s *session) spend(bytes int64) {
 
 // creditFrame serves CREDIT. An error ends the connection.
 func (s *session) creditFrame(f wire.Frame) error {
-	s.costly = true // it may have many cursors go on
+	s.costly = true // many cursors may go on
 	var cr wire.Credit
-	if err := cr.Decode(f.Body); err != nil {
+	if err := cr.DecodeVersion(f.Body, f.Version); err != nil {
 		return err
+	}
+	if r, ok := s.conversations[f.Corr].(*request); ok && r.subscribe != nil { // subscribeHere will grant it
+		r.subscribe.Credit += min(cr.Bytes, math.MaxUint64-r.subscribe.Credit)
+		return nil
+	}
+	if m, ok := s.conversations[f.Corr].(*member); ok {
+		return m.more(cr)
 	}
 	sub, ok := s.conversations[f.Corr].(*subscription)
 	if !ok {
 		return nil // it ended while the credit was on its way
 	}
-	// What was overdrawn is paid back first; it counts no more as outstanding.
+	// Credit first pays back what was overdrawn. That part does not count as outstanding.
 	owed := uint64(max(-sub.credit, 0))
 	if cr.Bytes > owed {
 		if err := s.grant(cr.Bytes - owed); err != nil {
@@ -250,12 +387,12 @@ func (s *session) creditFrame(f wire.Frame) error {
 
 // feed wakes the cursors that wait for credit, in turn, so that no partition starves another.
 func (sub *subscription) feed() {
-	for sub.credit > 0 && len(sub.turn) > 0 {
-		c := sub.turn[0]
-		if c.state == cursorStarved && !c.pending && sub.room() == 0 {
-			return // reads under way have been promised all of it, and end in woken
+	for sub.credit > 0 && len(sub.waiting) > 0 {
+		c := sub.waiting[0]
+		if c.state == cursorStarved && sub.room() == 0 {
+			return // reads under way may take all of it; when they end, woken calls feed
 		}
-		sub.turn = sub.turn[1:]
+		sub.waiting = sub.waiting[1:]
 		if c.state == cursorStarved {
 			c.state = cursorIdle
 			c.feed()
@@ -263,7 +400,7 @@ func (sub *subscription) feed() {
 	}
 }
 
-// subscriptions yields those the session has open.
+// subscriptions yields the open subscriptions of the session.
 func (s *session) subscriptions(yield func(*subscription) bool) {
 	for _, conv := range s.conversations {
 		if sub, ok := conv.(*subscription); ok && !yield(sub) {
@@ -272,7 +409,7 @@ func (s *session) subscriptions(yield func(*subscription) bool) {
 	}
 }
 
-// follow has subscriptions of this loop read partitions that have started.
+// follow has the subscriptions of this loop read partitions that have started.
 func (l *loop) follow(started []*partition) {
 	streams := make(map[uint64][]*partition)
 	for _, p := range started {
@@ -293,84 +430,89 @@ func (s *session) follow(parts []*partition) {
 		if !overlaps(st, sub.pattern) {
 			continue
 		}
-		filter := sub.filterFor(st, parts[0].coming.Load()) // for all: subjects are only added, and all take over a stream together
+		// One filter serves all partitions: streams only gain subjects, and all partitions take over a change together.
+		filter := filterFor(sub.pattern, st, parts[0].upcoming.Load())
 		for _, p := range parts {
 			key := partKey{st.ID, p.number}
+			if _, left := sub.resumeAt[key]; sub.fixed && !left || p.joining.Load() {
+				continue
+			}
 			if _, ok := sub.cursors[key]; !ok {
 				if err := s.roomForCursors(sub.pattern, 1); err != nil {
-					s.refuse(sub.corr, err) // it goes on with what it has
+					s.refuse(sub.corr, err) // the subscription goes on with the partitions that it has
 					break
 				}
-				sub.attach(key, p, filter, sub.comesBack(key, p))
+				sub.attach(key, p, filter, sub.startIn(key, p))
 			}
 		}
 	}
 }
 
-// comesBack is where it begins in a partition that has started: where it stood, if the partition's stream was deleted meanwhile.
-func (sub *subscription) comesBack(key partKey, p *partition) wire.Start {
-	start, ok := sub.left[key]
+// startIn returns where the subscription begins in a partition that has started. If the stream was deleted meanwhile, that is where the
+// subscription stood.
+func (sub *subscription) startIn(key partKey, p *partition) wire.Start {
+	start, ok := sub.resumeAt[key]
 	if !ok {
 		return wire.Start{From: wire.FromFirst}
 	}
-	delete(sub.left, key)
-	sub.session.left--
+	delete(sub.resumeAt, key)
+	sub.session.remembered--
 	if start.From == wire.FromOffset {
 		start.Value = min(start.Value, uint64(p.raft.HighWatermark()))
 	}
 	return start
 }
 
-// leave remembers where it goes on in a partition that is not there now.
-func (sub *subscription) leave(key partKey, start wire.Start) {
-	if _, known := sub.left[key]; !known {
-		if sub.session.left >= mostLeft {
+// remember notes where the subscription goes on in a partition that does not exist at present.
+func (sub *subscription) remember(key partKey, start wire.Start) {
+	if _, known := sub.resumeAt[key]; !known {
+		if sub.session.remembered >= maxRemembered {
 			return
 		}
-		sub.session.left++
+		sub.session.remembered++
 	}
-	if sub.left == nil {
-		sub.left = make(map[partKey]wire.Start)
+	if sub.resumeAt == nil {
+		sub.resumeAt = make(map[partKey]wire.Start)
 	}
-	sub.left[key] = start
+	sub.resumeAt[key] = start
 }
 
-// purged forgets a stream that does not come back.
+// purged forgets a stream that cannot be undeleted.
 func (l *loop) purged(stream uint64) {
 	for s := range l.sessions {
-		if s.left == 0 {
+		if s.remembered == 0 {
 			continue
 		}
 		for sub := range s.subscriptions {
-			for key := range sub.left {
+			for key := range sub.resumeAt {
 				if key.stream == stream {
-					delete(sub.left, key)
-					s.left--
+					delete(sub.resumeAt, key)
+					s.remembered--
 				}
 			}
 		}
 	}
 }
 
-// forget ends the cursors in partitions that are going, and tells the client of each stream once.
-// The subscription goes on with the others.
+// forget ends the cursors in partitions that are closing, and tells the client of each stream once. The subscription goes on with the other
+// partitions.
 func (sub *subscription) forget(gone map[*partition]bool) {
 	told := make(map[uint64]bool)
 	for key, c := range sub.cursors {
 		if !gone[c.part] {
 			continue
 		}
-		sub.leave(key, c.place())
+		sub.remember(key, c.resumeStart())
 		sub.detach(key, c)
 		if !told[key.stream] {
 			told[key.stream] = true
-			sub.session.refuse(sub.corr, cluster.UnknownStream(c.part.stream().Name, "was deleted; the subscription goes on with what else its filter meets"))
+			sub.session.refuse(sub.corr, cluster.UnknownStream(c.part.stream().Name, "was deleted; the subscription goes on with the other streams that its filter meets"))
 		}
 	}
 	sub.tidy()
 }
 
-// forget ends what reads from partitions that are going, and lets go of them where publishes come.
+// forget ends the cursors in partitions that are closing. Producers let go of the partitions, and their next batch is refused.
 func (l *loop) forget(stopped []*partition) {
 	gone := make(map[*partition]bool, len(stopped))
 	for _, p := range stopped {
@@ -382,18 +524,23 @@ func (l *loop) forget(stopped []*partition) {
 }
 
 func (s *session) forget(gone map[*partition]bool) {
+	s.sendOn(gone)
 	for corr, conv := range s.conversations {
 		switch conv := conv.(type) {
 		case *subscription:
 			conv.forget(gone)
+		case *member:
+			if gone[conv.part] {
+				conv.lost()
+			}
 		case *fetch:
 			if gone[conv.cursor.part] {
 				s.finish(corr)
-				s.refuseRequest(corr, cluster.UnknownStream(conv.cursor.part.stream().Name, "was deleted"))
+				s.refuseRequest(corr, s.node.goneError(conv.cursor.part))
 			}
 		case *producer:
 			if gone[conv.part] {
-				conv.part = conv.part.remembrance() // its next batch is told
+				conv.part = conv.part.tombstone()
 			}
 		}
 	}

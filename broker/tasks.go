@@ -2,15 +2,15 @@ package broker
 
 import "sync"
 
-// tasks are goroutines for which Stop waits. The zero value is ready. Unlike with a bare sync.WaitGroup one may come while
-// somebody waits already: it is run and waited for, or it is not run at all.
+// tasks are goroutines that the end of the node waits for. The zero value is ready. With a bare sync.WaitGroup, Go must not be called while
+// another goroutine waits. Here it may be: either f runs and is waited for, or it does not run.
 type tasks struct {
 	mu    sync.Mutex // guards ended, and adding to group
 	ended bool
 	group sync.WaitGroup
 }
 
-// Go runs f on a goroutine of its own, unless end was called: false, and f is not run.
+// Go runs f in a new goroutine and returns true. After end was called, it returns false and does not run f.
 func (t *tasks) Go(f func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -21,7 +21,7 @@ func (t *tasks) Go(f func()) bool {
 	return true
 }
 
-// end waits for all that runs; nothing runs afterwards.
+// end waits for all goroutines. After that none starts.
 func (t *tasks) end() {
 	t.mu.Lock()
 	t.ended = true

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What comes while somebody waits is waited for or refused, never left behind.
+// end waits for a task that comes meanwhile, or the task is refused.
 func TestTasksEnd(t *testing.T) {
 	for range 1000 {
 		var ts tasks
@@ -27,14 +27,14 @@ func TestTasksEnd(t *testing.T) {
 		ts.end()
 		after := ran.Load()
 		if got := running.Load(); got != 0 {
-			t.Fatalf("%d run behind the end", got)
+			t.Fatalf("%d run after the end", got)
 		}
 		starters.Wait()
 		if ts.Go(func() {}) {
-			t.Fatal("a task was taken behind the end")
+			t.Fatal("a task was accepted after the end")
 		}
 		if ran.Load() != after || accepted.Load() != after {
-			t.Fatalf("%d ran when the end was told, %d in all, %d were taken", after, ran.Load(), accepted.Load())
+			t.Fatalf("%d had run when end returned, %d in all, %d were accepted", after, ran.Load(), accepted.Load())
 		}
 	}
 }

@@ -12,18 +12,20 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// asks are so many requests for the topology in one piece.
-func asks(count int) (b []byte) {
+// requests returns so many requests for the topology.
+func requests(count int) (b []byte) {
 	for i := range count {
 		b = (&wire.Metadata{}).AppendTo(b, uint32(i+1))
 	}
 	return b
 }
 
-// Who asks much at once has to wait; others on the same loop do not wait for it.
+// A client that sends many requests at once has to wait for the answers. Other clients of the same loop do not wait for them.
 func TestManyAsks(t *testing.T) {
 	const count = 10_000
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxRequests = count })
@@ -33,7 +35,7 @@ func TestManyAsks(t *testing.T) {
 	}
 	p := connect(t, n)
 	p.streamOf("orders")
-	flood := asks(count)
+	flood := requests(count)
 	var answered atomic.Int64
 	served := make(chan error, 1)
 	go func() {
@@ -50,14 +52,14 @@ func TestManyAsks(t *testing.T) {
 		}
 		served <- nil
 	}()
-	p.send(flood) // all but what the socket buffers hold has been read by the node
+	p.send(flood) // when it returns, the node has read all but what the socket buffers hold
 	for _, o := range others {
 		o.send(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0))
 	}
 	for i, o := range others {
 		o.recv(wire.OpPong)
 		if got := answered.Load(); got >= count {
-			t.Fatalf("%d others waited for all of %d answers", i+1, got)
+			t.Fatalf("%d other clients had to wait for all of %d answers", i+1, got)
 		}
 	}
 	if err := <-served; err != nil {
@@ -65,13 +67,13 @@ func TestManyAsks(t *testing.T) {
 	}
 }
 
-// What comes above the number of requests that a connection may have waiting is refused, and all is answered.
+// Requests beyond the number that a connection may have waiting are refused. All requests are answered.
 func TestTooManyAsks(t *testing.T) {
 	const limit, count = 16, 5_000
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxRequests = limit })
 	p := connect(t, n)
 	p.streamOf("orders")
-	go func() { _, _ = p.conn.Write(asks(count)) }()
+	go func() { _, _ = p.conn.Write(requests(count)) }()
 	answered, refused := 0, 0
 	for answered+refused < count {
 		f, err := p.read()
@@ -95,7 +97,39 @@ func TestTooManyAsks(t *testing.T) {
 	p.streamOf("orders")
 }
 
-// Who does not read the answers is given no more of them: making them is work, and others pay for it.
+// Clients that wait for answers before they send more are never refused, although so many share a loop that new requests arrive all the time.
+func TestSteadyAsks(t *testing.T) {
+	const limit, clients = 64, 8
+	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxRequests = limit })
+	connect(t, n).streamOf("orders")
+	var all errgroup.Group
+	for range clients * len(n.loops) {
+		p := connect(t, n)
+		p.send(requests(limit))
+		all.Go(func() error {
+			for answered := 0; answered < 100*limit; {
+				var more []byte
+				for range limit / 4 { // together, so that the node finds several when the client's turn comes
+					f, err := p.read()
+					if err != nil || f.Op != wire.OpTopology {
+						return fmt.Errorf("after %d answers: %s, %v", answered, f.Op, err)
+					}
+					answered++
+					more = (&wire.Metadata{}).AppendTo(more, f.Corr)
+				}
+				if _, err := p.conn.Write(more); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	if err := all.Wait(); err != nil {
+		t.Error(err)
+	}
+}
+
+// A client that does not read its answers gets no more of them. To make them is work that delays other clients.
 func TestUnreadAnswers(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -112,8 +146,9 @@ func TestUnreadAnswers(t *testing.T) {
 	p.streamOf("orders")
 }
 
-// Little is read for who has not read anything, however much is asked for, and all of it once that is read.
-func TestLittleAheadOfWhoDoesNotRead(t *testing.T) {
+// For a client that has not read anything, the node reads little in advance, however much the client asks for. When the client reads, it
+// gets everything.
+func TestLittleIsReadAhead(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	writer := connect(t, n)
 	st := writer.streamOf("a")
@@ -130,12 +165,12 @@ func TestLittleAheadOfWhoDoesNotRead(t *testing.T) {
 	for range 50 {
 		p.send((&wire.Fetch{Stream: st.ID, MaxBytes: size}).AppendTo(nil, p.next()))
 	}
-	for range 20 { // each is fsynced: time enough to look again
+	for range 20 { // each is fsynced, which is time enough for the loop to look again
 		writer.streamOf("a")
 		writer.fill(st, 0, []message{{"a", "", "v"}})
 	}
 	if sent := part.count.Delivered.Bytes.Load(); sent > 4*size {
-		t.Errorf("%d bytes are read ahead", sent)
+		t.Errorf("the node has read %d bytes in advance", sent)
 	}
 	got := 0
 	for got < entries*size {
@@ -149,8 +184,8 @@ func TestLittleAheadOfWhoDoesNotRead(t *testing.T) {
 	}
 }
 
-// Compressed publishes as fast as they go, of more bytes than the node keeps for frames that have not arrived whole, end no
-// connection: not that of who publishes, and not that of others.
+// Clients send compressed publishes as fast as they can. These are more bytes than the node keeps of frames that have not arrived whole.
+// That ends no connection.
 func TestCompressedWindow(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.InboundMemory = 2 << 20; c.InFlightBytes = 16 << 20 })
 	var publishing sync.WaitGroup
@@ -161,7 +196,7 @@ func TestCompressedWindow(t *testing.T) {
 		publishing.Go(func() {
 			value := make([]byte, 200<<10)
 			for i := range value {
-				value[i] = byte(rand.Uint32() % 16) // half its size, compressed
+				value[i] = byte(rand.Uint32() % 16) // compressed, the value has half its size
 			}
 			const batches = 130
 			go func() {
@@ -197,7 +232,7 @@ func TestCompressedWindow(t *testing.T) {
 						t.Errorf("%v, %v", &e, err)
 						return
 					}
-					acked++ // sent no more: that is not what this is about
+					acked++ // the test does not send it again
 				}
 			}
 		})
@@ -205,7 +240,7 @@ func TestCompressedWindow(t *testing.T) {
 	publishing.Wait()
 }
 
-// A turn serves something, however late it is when it begins: or nothing would ever be served on a machine that is slow.
+// A turn serves a frame, however late it begins. Otherwise a slow machine would never serve anything.
 func TestLateTurn(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -213,45 +248,23 @@ func TestLateTurn(t *testing.T) {
 		onSession(n, func(s *session) { bytes = s.conn.InboundBuffered() })
 		return bytes
 	}
-	onSession(n, func(s *session) { s.paced = true }) // what arrives waits
+	onSession(n, func(s *session) { s.need = 1 << 20 }) // what arrives waits
 	p.send(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0))
 	until(t, "the frame has arrived", func() bool { return waiting() > 0 })
 	onSession(n, func(s *session) {
-		s.paced, s.costly = false, true
+		s.need, s.costly = 1, true
 		s.loop.began = time.Now().Add(-2 * turn)
 		if s.traffic(); s.gaveWay {
-			t.Error("it gave way at once")
+			t.Error("the session gave way without serving a frame")
 		}
 	})
 	p.recv(wire.OpPong)
 }
 
-// Who asks for one long thing after the other waits as well: the loop is nobody's own.
-func TestOneAskAfterTheOther(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	p := connect(t, n)
-	p.send(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0))
-	p.recv(wire.OpPong)
-	onSession(n, func(s *session) {
-		s.paced, s.loop.began = true, time.Now().Add(-time.Hour) // what arrives waits; a request took that long
-		s.costly, s.asking = true, true
-		if used, over := s.serve(nil); used != 0 || over || !time.Now().Before(s.rests) {
-			t.Errorf("it may go on at once: %d, %v, %v", used, over, s.rests)
-		}
-		s.paced = false
-	})
-	p.send(wire.Ping{Data: 2}.AppendTo(nil, wire.OpPing, 0))
-	until(t, "what came next waits", func() (waits bool) {
-		onSession(n, func(s *session) { waits = s.paced && s.conn.InboundBuffered() > 0 || s.rests.IsZero() })
-		return waits
-	})
-	p.recv(wire.OpPong)
-}
-
-// pile sends what waits in the node, as the only connection, until its session is resumed.
+// pile sends bytes on the only connection. They wait in the node until the session is resumed.
 func (p *peer) pile(n *Node, flood []byte) {
 	p.t.Helper()
-	onSession(n, func(s *session) { s.gaveWay, s.paced = true, true })
+	onSession(n, func(s *session) { s.need = len(flood) + 1 })
 	p.send(flood)
 	until(p.t, "it has arrived", func() (all bool) {
 		onSession(n, func(s *session) { all = s.conn.InboundBuffered() == len(flood) })
@@ -259,8 +272,8 @@ func (p *peer) pile(n *Node, flood []byte) {
 	})
 }
 
-// However much of it waits, what costs more to answer than to send gets a part of the loop only.
-func TestRefusalsArePaced(t *testing.T) {
+// A client that sends many frames that are refused takes turns with the others.
+func TestRefusalsTakeTurns(t *testing.T) {
 	bad := encode(t, 0, false, message{"orders", "", ""})
 	bad[len(bad)-1] ^= 1
 	for name, frame := range map[string]func(corr uint32) []byte{
@@ -273,20 +286,20 @@ func TestRefusalsArePaced(t *testing.T) {
 			p := connect(t, n)
 			corr, _ := p.open(p.streamOf("orders"), wire.Open{})
 			frame := frame(corr)
-			flood := bytes.Repeat(frame, 2*waitBytes/len(frame))
+			flood := bytes.Repeat(frame, waitBytes/2/len(frame))
 			p.pile(n, flood)
 			onSession(n, func(s *session) {
 				s.loop.began = time.Now()
 				s.resume()
-				if left := s.conn.InboundBuffered(); !s.paced || left == 0 || left == len(flood) {
-					t.Errorf("%d of %d bytes are left after one turn; paced: %v", left, len(flood), s.paced)
+				if left := s.conn.InboundBuffered(); !s.gaveWay || left == 0 || left == len(flood) {
+					t.Errorf("%d of %d bytes are left after one turn; gave way: %v", left, len(flood), s.gaveWay)
 				}
 			})
 		})
 	}
 }
 
-// Frames that are larger than what is looked at together take turns as small ones do.
+// Frames that are larger than peekBytes take turns as small ones do.
 func TestLargeFramesTakeTurns(t *testing.T) {
 	value := strings.Repeat("v", peekBytes)
 	mixed := batch(t, 0, message{"orders", "", value}, message{"orders.x", "", value})
@@ -301,7 +314,7 @@ func TestLargeFramesTakeTurns(t *testing.T) {
 			flood := bytes.Repeat(frame, 3)
 			p.pile(n, flood)
 			onSession(n, func(s *session) {
-				s.loop.began = time.Now().Add(-time.Hour) // the turn is over, and a frame is served all the same
+				s.loop.began = time.Now().Add(-time.Hour) // the turn is over, but a frame is still served
 				s.resume()
 				if left := s.conn.InboundBuffered(); !s.gaveWay || left != 2*len(frame) {
 					t.Errorf("%d of %d bytes are left after one turn; gave way: %v", left, len(flood), s.gaveWay)
@@ -311,8 +324,8 @@ func TestLargeFramesTakeTurns(t *testing.T) {
 	}
 }
 
-// Nothing is written behind an error that ends the connection, also not what was answered before that error was sent.
-func TestLastWordsAreLast(t *testing.T) {
+// Nothing is written after an error that ends the connection, also no answer that was made before the error was written.
+func TestNothingIsWrittenAfterTheEnd(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	onSession(n, func(s *session) {
@@ -321,42 +334,12 @@ func TestLastWordsAreLast(t *testing.T) {
 	})
 	p.recv(wire.OpError)
 	if f, err := p.read(); err == nil {
-		t.Errorf("%s behind the last word", f.Op)
+		t.Errorf("%s after the last error", f.Op)
 	}
 }
 
-// When much waits in the node, who has many requests waiting is sent away, and who asks for one thing is served.
-func TestCrowdIsSentAway(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	honest, p := connect(t, n), connect(t, n)
-	half := n.config().InboundMemory / 2
-	n.waiting.Add(half)
-	defer n.waiting.Add(-half)
-	var asks []byte
-	for corr := range uint32(1 << 16) {
-		asks = (&wire.Metadata{}).AppendTo(asks, 1+corr)
-	}
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	asking.Go(func() { _, _ = p.conn.Write(asks) }) // it is cut off
-	for sent := false; !sent; {
-		f, err := p.read()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if f.Op == wire.OpError {
-			var e wire.Error
-			if err := e.Decode(f.Body); err != nil || e.Code != wire.CodeOverloaded {
-				t.Fatalf("%v, %v", &e, err)
-			}
-			sent = e.Bits&wire.ErrorEndsConnection != 0
-		}
-	}
-	alive(t, honest)
-}
-
-// Frames that others do not finish, however much of them, are no reason to send away who asks much.
-func TestUnfinishedFramesAreNoCrowd(t *testing.T) {
+// Other clients have many unfinished frames. That does not end the connection of a client that sends many requests.
+func TestUnfinishedFramesEndNobodyElse(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.InboundMemory = 4 << 20 })
 	big := wire.AppendPublish(nil, 1, make([]byte, wire.MaxBatch))
 	for range 3 {
@@ -365,7 +348,7 @@ func TestUnfinishedFramesAreNoCrowd(t *testing.T) {
 	until(t, "they have arrived", func() bool { return n.inbound.Load() > n.config().InboundMemory/2 })
 	p := connect(t, n)
 	const count = 5_000
-	go func() { _, _ = p.conn.Write(asks(count)) }()
+	go func() { _, _ = p.conn.Write(requests(count)) }()
 	for answers := 0; answers < count; answers++ {
 		f, err := p.read()
 		if err != nil {
@@ -380,7 +363,7 @@ func TestUnfinishedFramesAreNoCrowd(t *testing.T) {
 	}
 }
 
-// Many partitions are described away from the loops, one list at a time, each in full.
+// Many partitions are described off the loops, one list at a time, each in full.
 func TestLongTopology(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
@@ -407,7 +390,7 @@ func TestLongTopology(t *testing.T) {
 			}
 			want = f.Body
 		} else if !bytes.Equal(f.Body, want) {
-			t.Error("the same question has another answer")
+			t.Error("the same request has another answer")
 		}
 	}
 	p.send((&wire.Metadata{Select: wire.SelectFilter, Name: "wide1.>"}).AppendTo(nil, p.next()))
@@ -417,11 +400,11 @@ func TestLongTopology(t *testing.T) {
 	}
 }
 
-// A connection that had much open is forgotten bit by bit, and wholly.
+// A connection with much open is released in several turns, and completely.
 func TestManyConversationsEnd(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	p := connect(t, n)
 	const count = 5_000
+	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxRequests = count })
+	p := connect(t, n)
 	var all []byte
 	for i := range count {
 		all = (&wire.Subscribe{Filter: "nothing", Credit: 1}).AppendTo(all, uint32(i+1))
@@ -440,38 +423,36 @@ func TestManyConversationsEnd(t *testing.T) {
 		t.Fatalf("%d subscriptions", got)
 	}
 	_ = p.conn.Close()
-	until(t, "nothing of it is left", func() bool { return subscriptions() == 0 && n.weight.Load() == 0 })
+	until(t, "nothing of it is left", func() bool { return subscriptions() == 0 && n.stateBytes.Load() == 0 })
 }
 
-// What gives way goes on in its order, and nothing is called by two turns.
+// Functions that yield are called in order, and each once.
 func TestTurns(t *testing.T) {
 	n := startNode(t, t.TempDir())
-	connect(t, n) // its loop has begun
+	connect(t, n) // gnet has started its loop
 	l := n.loops[slices.IndexFunc(n.loops, func(l *loop) bool { l.mu.Lock(); defer l.mu.Unlock(); return l.events != nil })]
-	for _, queue := range []func(func()){l.yield, func(f func()) { l.pace(f, 0) }} {
-		var got []int
-		done := make(chan struct{})
-		l.post(func() {
-			for i := range 100 {
-				queue(func() {
-					for began := time.Now(); time.Since(began) < turn/4; { // a few fit into a turn
-					}
-					if got = append(got, i); i%10 == 0 {
-						queue(func() { got = append(got, 1000+i) })
-					}
-					if i == 99 {
-						queue(func() { close(done) })
-					}
-				})
-			}
-		})
-		select {
-		case <-done:
-		case <-time.After(patience):
-			t.Fatal("some were never called")
+	var got []int
+	done := make(chan struct{})
+	l.post(func() {
+		for i := range 100 {
+			l.yield(func() {
+				for began := time.Now(); time.Since(began) < turn/4; { // a few fit into a turn
+				}
+				if got = append(got, i); i%10 == 0 {
+					l.yield(func() { got = append(got, 1000+i) })
+				}
+				if i == 99 {
+					l.yield(func() { close(done) })
+				}
+			})
 		}
-		if want := 110; len(got) != want || !slices.IsSorted(got[:100]) || !slices.IsSorted(got[100:]) {
-			t.Errorf("%d calls: %v", len(got), got)
-		}
+	})
+	select {
+	case <-done:
+	case <-time.After(patience):
+		t.Fatal("some functions were never called")
+	}
+	if want := 110; len(got) != want || !slices.IsSorted(got[:100]) || !slices.IsSorted(got[100:]) {
+		t.Errorf("%d calls: %v", len(got), got)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unacknowledged is how many bytes the kernel keeps that the peer's has not acknowledged: what it has not sent, too.
+// unacknowledged is how many bytes of a connection the kernel still holds: sent and not acknowledged by the peer, or not sent yet.
 func unacknowledged(fd int) int64 {
 	n, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
 	if err != nil {
@@ -15,8 +15,8 @@ func unacknowledged(fd int) int64 {
 	return int64(n)
 }
 
-// unanswered is for how long the peer's kernel has said nothing although something that was sent to it is
-// unacknowledged and was sent again; 0 if there is no such thing. A peer that only does not read acknowledges.
+// unanswered is how long the peer's kernel has been silent although this one has sent it something again; 0 if everything is acknowledged.
+// A peer that only does not read still acknowledges.
 func unanswered(fd int) time.Duration {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err != nil || info.Unacked == 0 || info.Retransmits == 0 {

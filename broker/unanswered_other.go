@@ -4,8 +4,8 @@ package broker
 
 import "time"
 
-// unacknowledged is not told here: what the kernel keeps counts as taken.
+// unacknowledged is not known on this system: bytes that the kernel holds count as taken by the client.
 func unacknowledged(int) int64 { return 0 }
 
-// unanswered is not told here: IdleTimeout ends what vanished.
+// unanswered is not known on this system: IdleTimeout ends connections to clients that vanished.
 func unanswered(int) time.Duration { return 0 }

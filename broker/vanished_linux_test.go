@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// vanish has the kernel throw away all that comes for the connection, acknowledgements included: the other side
-// sees what it sees of a machine that lost its power.
+// vanish has the kernel throw away everything that comes for the connection, including acknowledgements. For the other side that looks like
+// a machine that has lost its power.
 func vanish(t *testing.T, p *peer) {
 	t.Helper()
 	raw, err := p.conn.(*net.TCPConn).SyscallConn()
@@ -25,7 +25,7 @@ func vanish(t *testing.T, p *peer) {
 	}
 }
 
-// Half-open connections end whether something waits for the client (it is sent again) or not (keepalive).
+// Half-open connections end, whether something waits for the client (the kernel sends it again) or not (keepalive).
 func TestVanishedClients(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	producer := connect(t, n)

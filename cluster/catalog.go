@@ -1,15 +1,13 @@
-// Package cluster knows who is here and what exists. The catalog is a Raft group of its own: its
-// log is commands, its state the streams and the numbers that must never be given out twice.
+// Package cluster holds the catalog: the cluster's nodes, its streams, the placement of their replicas, and the counters for ids
+// that are given out only once. Gossip tells each node where the others run.
 //
-// A command is one JSON object, {"op": …} with the fields of command (machine.go); a snapshot is
-// the whole state as one JSON object. Both name their format; a node that meets one it does not
-// know stops the catalog rather than guess.
+// The catalog is a Raft group of its own. The group's log holds commands, and the commands build the state. A command is one JSON
+// object, {"op": …} with the fields of command (machine.go). A snapshot is the whole state as one JSON object. Both name their
+// format. A node that reads an unknown format stops instead of guessing.
 package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -22,7 +20,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// CatalogGroup is the Raft group of the catalog; partitions count from 1.
+// CatalogGroup is the id of the catalog's Raft group. The groups of partitions start at 1.
 const CatalogGroup = 0
 
 // Limits of the catalog.
@@ -31,141 +29,35 @@ const (
 	MaxPartitions = wire.MaxPartitions     // of one stream
 	MaxFilters    = wire.MaxStreamSubjects // of one stream
 
-	// producerLease is how many producer ids a node takes with one command. Those it has not
-	// used when it stops are never used: ids are plentiful, fsyncs are not.
+	// producerLease is how many producer ids a node reserves with one command. A node that stops loses the ids that it has not
+	// used: there are plenty of ids, but each command costs an fsync.
 	producerLease = 4096
 )
 
-// Sentinels; the typed errors below carry the values and unwrap to them.
-var (
-	ErrUnknownStream = errors.New("cluster: unknown stream")
-	ErrStreamExists  = errors.New("cluster: stream exists")
-	ErrOverlap       = errors.New("cluster: subjects overlap")
-	ErrLimit         = errors.New("cluster: limit exceeded")
-	ErrUnsupported   = errors.New("cluster: not supported")
-	ErrChanged       = errors.New("cluster: the stream has changed since")
-	ErrLiving        = errors.New("cluster: the stream is not deleted")
-	ErrRequestReused = errors.New("cluster: request id belongs to another request")
-)
-
-// StreamError tells which stream was refused and why.
-type StreamError struct {
-	Stream string
-	Limit  uint64 // with ErrLimit
-	Detail string
-	reason error
-}
-
-func (e *StreamError) Error() string { return fmt.Sprintf("stream %q: %s", e.Stream, e.Detail) }
-func (e *StreamError) Unwrap() error { return e.reason }
-
-// UnknownStream is the error for a stream name, or the subject of none, that does not exist.
-func UnknownStream(name, detail string) error {
-	return &StreamError{Stream: name, Detail: detail, reason: ErrUnknownStream}
-}
-
-// Stream is one stream as the catalog holds it. It is never changed once published: a change
-// makes a new one.
-type Stream struct {
-	ID         uint64         `json:"id"`
-	Name       string         `json:"name"`
-	Subjects   []string       `json:"subjects"` // filters, at least one
-	Partitions []Partition    `json:"partitions"`
-	Replicas   uint8          `json:"replicas"`
-	Retention  wire.Retention `json:"retention"`
-	Created    int64          `json:"created"` // Unix ms
-	Deleted    int64          `json:"deleted"` // Unix ms; 0: it lives
-	MapVersion uint64         `json:"map_version"`
-	Revision   uint64         `json:"revision,omitempty"` // counts changes of the definition, deletion too
-}
-
-// ETag is different after every change of the stream, and for every stream.
-func (s *Stream) ETag() string { return fmt.Sprintf("%x-%x", s.ID, s.Revision) }
-
-// Partition is where one partition's replicas are.
-type Partition struct {
-	Group uint64   `json:"group"` // of Raft; numbers the directory; never reused
-	Nodes []uint64 `json:"nodes"` // that hold a replica
-}
-
-// Captures reports whether the stream captures subject.
-func (s *Stream) Captures(subject string) bool {
-	for _, f := range s.Subjects {
-		if wire.Match(f, subject) {
-			return true
-		}
-	}
-	return false
-}
-
-// StreamSpec says what stream to make. Zero fields mean their defaults.
-type StreamSpec struct {
-	Name       string
-	Subjects   []string // default: Name and Name.>
-	Partitions uint32   // default 1, at most MaxPartitions
-	Replicas   uint8    // default 1
-	Retention  wire.Retention
-}
-
-// validate fills in the defaults and refuses what no catalog would take.
-func (s *StreamSpec) validate() error {
-	if err := wire.ValidStreamName(s.Name); err != nil {
-		return err
-	}
-	if len(s.Subjects) == 0 {
-		s.Subjects = []string{s.Name, s.Name + ".>"}
-	}
-	if err := validSubjects(s.Name, s.Subjects); err != nil {
-		return err
-	}
-	if s.Partitions == 0 {
-		s.Partitions = 1
-	}
-	if s.Partitions > MaxPartitions {
-		return &StreamError{s.Name, MaxPartitions, fmt.Sprintf("%d partitions, limit %d", s.Partitions, MaxPartitions), ErrLimit}
-	}
-	if s.Replicas == 0 {
-		s.Replicas = 1
-	}
-	if s.Replicas > 1 {
-		return &StreamError{s.Name, 1, fmt.Sprintf("%d replicas, but the cluster has 1 node", s.Replicas), ErrUnsupported}
-	}
-	return nil
-}
-
-func validSubjects(name string, subjects []string) error {
-	if len(subjects) == 0 {
-		return &StreamError{name, 1, "captures no subject: name one at least", ErrLimit}
-	}
-	if len(subjects) > MaxFilters {
-		return &StreamError{name, MaxFilters, fmt.Sprintf("%d subjects, limit %d", len(subjects), MaxFilters), ErrLimit}
-	}
-	for i, f := range subjects {
-		if err := wire.ValidFilter(f); err != nil {
-			return err
-		}
-		for _, g := range subjects[:i] {
-			if f == g {
-				return &StreamError{name, 0, fmt.Sprintf("names subject %q twice", f), ErrOverlap}
-			}
-		}
-	}
-	return nil
-}
-
-// CatalogConfig is what OpenCatalog needs.
+// CatalogConfig configures OpenCatalog.
 type CatalogConfig struct {
 	Node   uint64 // this node's id
 	Server raft.ServerID
 	Log    *storage.Log
 	Stable *raft.Stable
 	Logger *zap.Logger
-	Fatal  func(error)      // a write failed, or the catalog cannot be read (ErrCatalog): the process must end
+	Fatal  func(error)      // called when a write fails or the catalog is unreadable (ErrCatalog); the process must exit
 	Clock  func() time.Time // default time.Now
 
-	// Changed is called after each applied change, with the stream as it now is; gone when it
-	// was purged. It runs on the state machine's goroutine and must not block.
-	Changed func(s *Stream, gone bool)
+	Peers raft.Peers  // default: this node runs alone
+	Join  bool        // with an empty log, wait for the leader of an existing cluster; default: start a new cluster
+	Full  func() bool // see raft.GroupConfig
+
+	// Changed is called after each applied change, with the new version of the stream. purged says that the stream was purged.
+	// Changed runs on the state machine's goroutine and must not block.
+	Changed func(s *Stream, purged bool)
+
+	// NodesChanged is called after State.Nodes has changed, or the places where replicas are or shall be. It too runs on the state machine's
+	// goroutine and must not block.
+	NodesChanged func()
+	// AccessChanged is called after State.Access has changed, and before the caller that changed it gets its answer. It too runs on the
+	// state machine's goroutine and must not block.
+	AccessChanged func()
 }
 
 // Catalog is this node's replica of the catalog. Its methods are safe for concurrent use.
@@ -174,93 +66,107 @@ type Catalog struct {
 	machine *machine
 	group   *raft.Group
 
-	mu    sync.Mutex // one lease at a time; guards changing lease
+	nodesChanged    chan struct{} // wakes reconcileMembers
+	reconciling     sync.WaitGroup
+	stopReconciling context.CancelFunc
+	stopOnce        sync.Once
+	stopped         chan struct{} // closed once nothing more will be applied
+
+	mu    sync.Mutex // held while a producer id is taken from lease; Minted reads lease without it
 	lease struct{ next, end atomic.Uint64 }
 }
 
-// OpenCatalog starts the group over the log, and returns once this node leads it and has applied
-// all of it, or ctx ends.
+// OpenCatalog starts the catalog's Raft group.
+//
+// Without peers, it returns once this node leads and has applied the whole log, and fails if ctx ends first. With peers, it does
+// not wait: until this node hears from a leader, State returns what the node knew when it last stopped.
 func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = time.Now
 	}
+	if cfg.Logger == nil {
+		cfg.Logger = zap.NewNop()
+	}
+	c := &Catalog{cfg: cfg, nodesChanged: make(chan struct{}, 1), stopped: make(chan struct{})}
 	failed := make(chan error, 1)
-	c := &Catalog{cfg: cfg, machine: newMachine(cfg.Changed, func(err error) {
+	c.machine = newMachine(cfg.Changed, func(err error) {
 		select {
 		case failed <- err:
 		default:
 		}
 		cfg.Fatal(err)
-	})}
+	})
+	c.machine.nodesChanged = c.notifyNodesChanged
+	if cfg.AccessChanged != nil {
+		c.machine.accessChanged = cfg.AccessChanged
+	}
 	group, err := raft.StartGroup(raft.GroupConfig{
-		ID: CatalogGroup, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable,
-		Machine: c.machine, Logger: cfg.Logger, Fatal: cfg.Fatal, Compact: true,
+		ID: CatalogGroup, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Peers: cfg.Peers, Join: cfg.Join, Full: cfg.Full,
+		Machine: c.machine, Logger: cfg.Logger, Fatal: cfg.Fatal, Compact: true, Forwarded: c.forwarded,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
 	}
 	c.group = group
-	select {
-	case <-group.Leading(): // which comes after its barrier
+	var background context.Context
+	background, c.stopReconciling = context.WithCancel(context.Background())
+	if cfg.Peers != nil {
+		c.reconciling.Go(func() { c.reconcileMembers(background) })
+	} else {
 		select {
-		case err := <-failed:
-			group.Stop()
-			return nil, err
-		default:
-			return c, nil
+		case <-group.Leading(): // closed after the leader's barrier, so the whole log is applied
+		case <-ctx.Done():
+			c.Stop()
+			return nil, fmt.Errorf("catalog: this node did not become leader in time: %w", ctx.Err())
 		}
-	case <-ctx.Done():
-		group.Stop()
-		return nil, fmt.Errorf("catalog: waiting to lead: %w", ctx.Err())
+	}
+	select {
+	case err := <-failed:
+		c.Stop()
+		return nil, err
+	default:
+		return c, nil
 	}
 }
 
-// Stop ends the group.
-func (c *Catalog) Stop() { c.group.Stop() }
+// notifyNodesChanged reports a change of State.Nodes to reconcileMembers and to the caller of OpenCatalog.
+func (c *Catalog) notifyNodesChanged() {
+	select {
+	case c.nodesChanged <- struct{}{}:
+	default:
+	}
+	if c.cfg.NodesChanged != nil {
+		c.cfg.NodesChanged()
+	}
+}
 
-// Applied is the index of the last entry applied.
+// Stop stops the Raft group and waits until it has ended.
+func (c *Catalog) Stop() {
+	c.stopOnce.Do(func() {
+		c.stopReconciling()
+		c.reconciling.Wait()
+		c.group.Stop()
+		close(c.stopped)
+	})
+}
+
+// Group returns the catalog's Raft group.
+func (c *Catalog) Group() *raft.Group { return c.group }
+
+// Applied returns the index of the last applied entry.
 func (c *Catalog) Applied() storage.Index { return c.group.Applied() }
 
-// State is the catalog as applied so far. It is never changed: a later call may give another.
+// State returns the catalog as applied so far. The returned State never changes. A later call may return a newer one.
 func (c *Catalog) State() *State { return c.machine.state.Load() }
 
-// propose commits a command and returns the stream it is about. One that is only to be checked is
-// tried on the present state, which it leaves alone.
-func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (result, error) {
-	cmd.Format, cmd.Now = commandFormat, c.cfg.Clock().UnixMilli()
-	for _, option := range options {
-		option(&cmd)
-	}
-	if cmd.checkOnly {
-		_, r := step(c.State(), &cmd)
-		return r, r.err
-	}
-	data, err := json.Marshal(cmd)
-	if err != nil {
-		return result{}, err
-	}
-	future := c.group.Propose(ctx, data)
-	select {
-	case <-future.Done():
-	case <-ctx.Done():
-		return result{}, fmt.Errorf("catalog: %s: %w; it may yet be done", cmd.Op, ctx.Err())
-	}
-	v, err := future.Wait()
-	if err != nil {
-		return result{}, fmt.Errorf("catalog: %s: %w", cmd.Op, err)
-	}
-	r := v.(result)
-	return r, r.err
-}
-
-// Option is a condition or a way of a change.
+// Option modifies a change, for example with a condition.
 type Option func(*command)
 
-// WithETag refuses the change with ErrChanged unless the stream's ETag is etag; an empty one allows any.
+// WithETag makes the change fail with ErrChanged unless the stream's ETag is etag. An empty etag allows any.
 func WithETag(etag string) Option { return func(c *command) { c.ETag = etag } }
 
-// WithRequest has the change remembered under an id: the same change again gives what the first gave,
-// and one whose digest differs is refused with ErrRequestReused. digest is of the whole request.
+// WithRequest makes the catalog remember the change under id, so that a caller can safely repeat it. A repetition returns the first
+// result. digest is that of the whole request: the same id with another digest fails with ErrRequestReused. An empty id is ignored.
 func WithRequest(id, digest string) Option {
 	return func(c *command) {
 		if id != "" {
@@ -269,16 +175,16 @@ func WithRequest(id, digest string) Option {
 	}
 }
 
-// CheckOnly finds out whether the change would be made, and makes none.
+// CheckOnly checks whether the change would succeed, without making it.
 func CheckOnly() Option { return func(c *command) { c.checkOnly = true } }
 
-// WithForce lets PurgeStream purge a stream that is not deleted.
+// WithForce allows PurgeStream to purge a stream that is not deleted.
 func WithForce() Option { return func(c *command) { c.Force = true } }
 
-// CreateStream makes a stream.
+// CreateStream creates a stream.
 //
-// Errors: *wire.NameError; *StreamError with ErrStreamExists, ErrOverlap, ErrLimit, ErrUnsupported or
-// ErrRequestReused; raft's.
+// Errors: *wire.NameError; *StreamError with ErrStreamExists, ErrOverlap, ErrLimit or ErrUnsupported; ErrRequestReused; errors of
+// package raft.
 func (c *Catalog) CreateStream(ctx context.Context, spec StreamSpec, options ...Option) (*Stream, error) {
 	if err := spec.validate(); err != nil {
 		return nil, err
@@ -287,80 +193,114 @@ func (c *Catalog) CreateStream(ctx context.Context, spec StreamSpec, options ...
 	return r.stream, err
 }
 
-// StreamUpdate is what to change of a stream; nil: as it is.
+// StreamUpdate describes a change of a stream. Nil fields stay unchanged.
 type StreamUpdate struct {
-	Subjects  []string        `json:"subjects,omitempty"` // all that it has, and more
+	Subjects  []string        `json:"subjects,omitempty"` // all current subjects and the new ones
 	Retention *wire.Retention `json:"retention,omitempty"`
+
+	// Since format 7.
+	Replicas   *uint8  `json:"replicas,omitempty"`
+	Partitions *uint32 `json:"partitions,omitempty"`  // only more than now. Most keys then go to another partition than before.
+	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream keeps the newest records of each key already
+
+	// Since format 8.
+	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring
+	Notes    Notes    `json:"notes,omitempty"`    // to add or replace; empty ones are removed
+	Tiering  *Tiering `json:"tiering,omitempty"`
 }
 
-// UpdateStream changes a stream. Subjects can be added, not removed: what was published under
-// them would stand in a stream that does not capture it. Errors as CreateStream's, and ErrChanged, ErrUnknownStream.
-func (c *Catalog) UpdateStream(ctx context.Context, name string, update StreamUpdate, options ...Option) (*Stream, error) {
-	if update.Subjects != nil {
-		if err := validSubjects(name, update.Subjects); err != nil {
-			return nil, err
+// validate refuses values that are invalid in every catalog.
+func (u *StreamUpdate) validate(name string) error {
+	if u.Subjects != nil {
+		if err := validSubjects(name, u.Subjects); err != nil {
+			return err
 		}
 	}
-	r, err := c.propose(ctx, command{Op: opUpdate, Name: name, Update: &update}, options...)
+	switch {
+	case u.Replicas != nil && (*u.Replicas == 0 || *u.Replicas > wire.MaxReplicas):
+		return &StreamError{name, wire.MaxReplicas, fmt.Sprintf("cannot have %d replicas: use 1 to %d", *u.Replicas, wire.MaxReplicas), ErrLimit}
+	case u.Partitions != nil && (*u.Partitions == 0 || *u.Partitions > MaxPartitions):
+		return &StreamError{name, MaxPartitions, fmt.Sprintf("cannot have %d partitions: use 1 to %d", *u.Partitions, MaxPartitions), ErrLimit}
+	case u.KeepLatest != nil && (*u.KeepLatest == 0 || *u.KeepLatest > wire.MaxKeepLatest):
+		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not %d", wire.MaxKeepLatest, *u.KeepLatest), ErrLimit}
+	}
+	return u.Notes.validate(name)
+}
+
+// UpdateStream changes a stream. It can add subjects, but not remove any: the stream would keep records whose subject it does not
+// capture. It can add partitions, but not remove any. Another number of replicas takes effect after UpdateStream has returned, see Plan.
+//
+// Errors: those of CreateStream; ErrChanged, ErrUnknownStream; *StreamError with ErrUnsafe if there are too few nodes for the replicas.
+func (c *Catalog) UpdateStream(ctx context.Context, name string, update StreamUpdate, options ...Option) (*Stream, error) {
+	if err := update.validate(name); err != nil {
+		return nil, err
+	}
+	r, err := c.propose(ctx, command{Op: opUpdate, Name: name, Node: c.cfg.Node, Update: &update}, options...)
 	return r.stream, err
 }
 
-// DeleteStream marks a stream deleted: nobody can publish or read any more, its name and
-// subjects are free, and its data stay until they are purged.
+// DeleteStream marks a stream as deleted. Clients can no longer publish to it or read it, and other streams may take its name and
+// subjects. Its data stay until PurgeStream.
 func (c *Catalog) DeleteStream(ctx context.Context, name string, options ...Option) (*Stream, error) {
 	r, err := c.propose(ctx, command{Op: opDelete, Name: name}, options...)
 	return r.stream, err
 }
 
-// UndeleteStream makes a deleted stream live again, unless its name or subjects were taken meanwhile.
+// UndeleteStream restores a deleted stream, unless another stream has taken its name or a subject.
 func (c *Catalog) UndeleteStream(ctx context.Context, id uint64, options ...Option) (*Stream, error) {
 	r, err := c.propose(ctx, command{Op: opUndelete, ID: id}, options...)
 	return r.stream, err
 }
 
-// PurgeStream forgets a deleted stream: the applied command is what lets nodes remove its data.
-// It gives the stream as it last was; one that lives is refused with ErrLiving, but for WithForce.
+// PurgeStream removes a deleted stream from the catalog. Nodes may remove its data only after they have applied this command.
+// PurgeStream returns the last version of the stream. It refuses a stream that is not deleted with ErrLiving, unless WithForce is
+// given.
 func (c *Catalog) PurgeStream(ctx context.Context, id uint64, options ...Option) (*Stream, error) {
 	r, err := c.propose(ctx, command{Op: opPurge, ID: id}, options...)
 	return r.stream, err
 }
 
-// StreamRemoved says that this node has removed its data of a purged stream. Until then State.Purged has it.
+// StreamRemoved records that this node has removed its data of a purged stream. The stream stays in State.Purged until every node
+// has done so.
 func (c *Catalog) StreamRemoved(ctx context.Context, id uint64) error {
 	_, err := c.propose(ctx, command{Op: opRemoved, ID: id, Node: c.cfg.Node})
 	return err
 }
 
-// Skip has numbers up to those of a group and of a producer that are in use never given out again, nor those of streams
-// that the catalog they were given by may have known. It changes nothing if this catalog gave them itself.
+// Skip makes the catalog pass over ids that are already in use. It is for a catalog that was restored from an older copy: group and
+// producer are the highest ids in use on this node. Skip also passes over the stream ids that the newer catalog may have given out.
+// It changes nothing if both ids are below the next ones that this catalog would give out.
 func (c *Catalog) Skip(ctx context.Context, group, producer uint64) error {
 	_, err := c.propose(ctx, command{Op: opSkip, Group: group, Producer: producer})
 	return err
 }
 
-// Replay gives what a remembered request gave; found is false if there is none under that id.
+// Replay returns the result of a remembered request. found is false if the catalog remembers no request with that id.
+//
 // Errors: ErrRequestReused.
 func (c *Catalog) Replay(id, digest string) (s *Stream, found bool, err error) {
 	return c.State().replay(&request{ID: id, Digest: digest}, c.cfg.Clock().UnixMilli())
 }
 
-// MintProducer gives a producer id that was never given before, by any node.
+// MintProducer returns a producer id that no node has given out before.
 func (c *Catalog) MintProducer(ctx context.Context) (uint64, error) {
 	c.mu.Lock()
-	defer c.mu.Unlock() // one lease at a time: the others wait for it rather than take their own
+	defer c.mu.Unlock() // concurrent calls share one lease instead of reserving one each
 	if c.lease.next.Load() == c.lease.end.Load() {
 		r, err := c.propose(ctx, command{Op: opLease, Count: producerLease})
 		if err != nil {
 			return 0, err
 		}
-		c.lease.next.Store(r.first) // first: Minted errs towards no
+		c.lease.next.Store(r.first) // before end, so that Minted never denies an id that another node has given out
 		c.lease.end.Store(r.first + producerLease)
 	}
 	return c.lease.next.Add(1) - 1, nil
 }
 
-// Minted reports whether id was given to somebody, as far as this node can tell: an id that is yet
-// to be given must not be used by who guesses it. It does not block.
+// Minted reports whether producer id was given out, as far as this node knows. It lets a node refuse clients that guess an id that
+// is not given out yet. It does not block.
+//
+// When Minted returns false, another node may just have given out the id. Only false after Confirm is certain.
 func (c *Catalog) Minted(id uint64) bool {
 	end, next := c.lease.end.Load(), c.lease.next.Load()
 	return id < c.State().NextProducer && (id < next || id >= end)

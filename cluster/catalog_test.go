@@ -25,7 +25,7 @@ func open(t *testing.T, dir string, changed func(*Stream, bool)) (c *Catalog, st
 	return openSized(t, dir, 0, changed)
 }
 
-// openSized is open with segments of so many bytes.
+// openSized is open with segments of segmentBytes bytes.
 func openSized(t *testing.T, dir string, segmentBytes int64, changed func(*Stream, bool)) (c *Catalog, stop func()) {
 	t.Helper()
 	c, stop, err := tryOpen(t, dir, segmentBytes, changed, func(err error) { t.Error(err) })
@@ -35,14 +35,21 @@ func openSized(t *testing.T, dir string, segmentBytes int64, changed func(*Strea
 	return c, stop
 }
 
-// tryOpen is openSized of a catalog that may fail, now or later.
+// tryOpen is openSized for a catalog that may fail to open, or fail later.
 func tryOpen(t *testing.T, dir string, segmentBytes int64, changed func(*Stream, bool), fatal func(error)) (c *Catalog, stop func(), err error) {
+	t.Helper()
+	return openWith(t, dir, storage.Config{SegmentBytes: segmentBytes}, CatalogConfig{Node: 1, Server: "1.1", Fatal: fatal, Changed: changed})
+}
+
+// openWith opens a catalog in dir and completes both configurations for that directory.
+func openWith(t *testing.T, dir string, files storage.Config, cfg CatalogConfig) (c *Catalog, stop func(), err error) {
 	t.Helper()
 	fsys, err := storage.OSFS(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, err := storage.Open(storage.Config{FS: fsys, Dir: "catalog", Partition: CatalogGroup, SegmentBytes: segmentBytes})
+	files.FS, files.Dir, files.Partition = fsys, "catalog", CatalogGroup
+	log, err := storage.Open(files)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,9 +61,10 @@ func tryOpen(t *testing.T, dir string, segmentBytes int64, changed func(*Stream,
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	c, err = OpenCatalog(ctx, CatalogConfig{Node: 1, Server: "1.1", Log: log, Stable: stable, Fatal: fatal, Changed: changed})
+	cfg.Log, cfg.Stable = log, stable
+	c, err = OpenCatalog(ctx, cfg)
 	stop = sync.OnceFunc(func() {
 		if c != nil {
 			c.Stop()
@@ -148,6 +156,7 @@ func TestCatalogRefuses(t *testing.T) {
 		"many partitions": {StreamSpec{Name: "b", Partitions: MaxPartitions + 1}, ErrLimit},
 		"many subjects":   {StreamSpec{Name: "b", Subjects: make([]string, MaxFilters+1)}, ErrLimit},
 		"replicas":        {StreamSpec{Name: "b", Replicas: 3}, ErrUnsupported},
+		"many replicas":   {StreamSpec{Name: "b", Replicas: wire.MaxReplicas + 1}, ErrLimit},
 	} {
 		if _, err := c.CreateStream(ctx, tc.spec); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v, want %v", name, err, tc.want)
@@ -189,7 +198,7 @@ func TestUnreadableCommandStopsTheCatalog(t *testing.T) {
 	for name, e := range map[string]storage.Entry{
 		"damaged":         {Index: 7, Records: 1},
 		"no json":         {Index: 7, Payload: []byte("{")},
-		"newer format":    {Index: 7, Payload: []byte(`{"format":4,"op":"create-stream"}`)},
+		"newer format":    {Index: 7, Payload: []byte(`{"format":99,"op":"create-stream"}`)},
 		"newer operation": {Index: 7, Payload: []byte(`{"format":1,"op":"merge-streams"}`)},
 	} {
 		var told error
@@ -201,13 +210,13 @@ func TestUnreadableCommandStopsTheCatalog(t *testing.T) {
 		}
 		after := storage.Entry{Index: 8, Payload: []byte(`{"format":1,"op":"lease-producers","count":5}`)}
 		if r := m.Apply(after).(result); r.err == nil || m.state.Load().NextProducer != 1 {
-			t.Errorf("%s: a command behind it was applied", name)
+			t.Errorf("%s: a later command was applied", name)
 		}
 	}
 }
 
-// TestUnreadableCommandIsNeverSkipped also stops and starts again, as who finds a node down will do: what was not applied must
-// not be taken for applied by a snapshot.
+// TestUnreadableCommandIsNeverSkipped also restarts the catalog, as an operator would after a failure. A snapshot must not make the
+// unreadable command count as applied.
 func TestUnreadableCommandIsNeverSkipped(t *testing.T) {
 	dir := t.TempDir()
 	told := make(chan error, 1)
@@ -218,13 +227,13 @@ func TestUnreadableCommandIsNeverSkipped(t *testing.T) {
 	if _, err := c.CreateStream(t.Context(), StreamSpec{Name: "before"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.group.Propose(t.Context(), []byte(`{"format":4,"op":"create-stream"}`)).Wait(); err != nil { // as a newer version writes it
+	if _, err := c.group.Propose(t.Context(), []byte(`{"format":99,"op":"create-stream"}`)).Wait(); err != nil { // as a newer version writes it
 		t.Fatal(err)
 	}
 	if err := <-told; !errors.Is(err, ErrCatalog) {
 		t.Fatalf("told %v", err)
 	}
-	if _, err := c.CreateStream(t.Context(), StreamSpec{Name: "behind"}); !errors.Is(err, ErrCatalog) {
+	if _, err := c.CreateStream(t.Context(), StreamSpec{Name: "after"}); !errors.Is(err, ErrCatalog) {
 		t.Fatalf("the next command: %v", err)
 	}
 	stop()

@@ -14,7 +14,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Changes are there after a restart, from commands and from a snapshot; what was refused left nothing.
+// Changes survive a restart, from commands and from a snapshot. A refused change leaves no trace.
 func TestChangesSurviveRestart(t *testing.T) {
 	dir, ctx := t.TempDir(), context.Background()
 	c, stop := openSized(t, dir, 4<<10, nil)
@@ -36,17 +36,17 @@ func TestChangesSurviveRestart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	thief, err := c.CreateStream(ctx, StreamSpec{Name: "thief", Subjects: []string{"x"}})
+	taker, err := c.CreateStream(ctx, StreamSpec{Name: "taker", Subjects: []string{"x"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.UndeleteStream(ctx, a.ID); !errors.Is(err, ErrOverlap) || !strings.Contains(err.Error(), `"thief"`) {
-		t.Errorf("its subject was taken: %v", err)
+	if _, err := c.UndeleteStream(ctx, a.ID); !errors.Is(err, ErrOverlap) || !strings.Contains(err.Error(), `"taker"`) {
+		t.Errorf("undelete although another stream has the subject: %v", err)
 	}
-	if _, err := c.PurgeStream(ctx, thief.ID); !errors.Is(err, ErrLiving) {
+	if _, err := c.PurgeStream(ctx, taker.ID); !errors.Is(err, ErrLiving) {
 		t.Errorf("purge of a living stream: %v", err)
 	}
-	if _, err := c.PurgeStream(ctx, thief.ID, WithForce()); err != nil || c.State().Stream("thief") != nil || c.State().StreamOf("x") != nil {
+	if _, err := c.PurgeStream(ctx, taker.ID, WithForce()); err != nil || c.State().Stream("taker") != nil || c.State().StreamOf("x") != nil {
 		t.Errorf("forced purge: %v", err)
 	}
 	if d := c.State().DeletedStreams("a"); len(d) != 1 || d[0].ETag() != gone.ETag() {
@@ -76,7 +76,7 @@ func TestChangesSurviveRestart(t *testing.T) {
 	}
 }
 
-// What is remembered is bounded in number, time and bytes, newest kept, and the same on every node.
+// Remembered requests are limited in number, age and bytes. The newest are kept, and every node keeps the same ones.
 func TestRequestsAreBounded(t *testing.T) {
 	run := func(n int, pause time.Duration, subjects []string) *State {
 		s := newState()
@@ -123,7 +123,7 @@ func TestRequestsAreBounded(t *testing.T) {
 	}
 }
 
-// A purged stream is known until all its nodes have removed it, over restarts.
+// A purged stream stays in the catalog until all its nodes have removed the data, also over restarts.
 func TestPurgedUntilRemoved(t *testing.T) {
 	dir := t.TempDir()
 	c, stop := open(t, dir, nil)
@@ -139,7 +139,7 @@ func TestPurgedUntilRemoved(t *testing.T) {
 	if got := c.State().Purged[st.ID]; got == nil || len(got.Partitions) != 2 || c.State().Streams[st.ID] != nil {
 		t.Fatalf("after a restart %+v", c.State())
 	}
-	for range 2 { // again, as after a kill before the answer
+	for range 2 { // a node that is killed before it gets the answer repeats the call
 		if err := c.StreamRemoved(t.Context(), st.ID); err != nil {
 			t.Fatal(err)
 		}
@@ -159,7 +159,7 @@ func TestPurgedUntilRemoved(t *testing.T) {
 	}
 }
 
-// A catalog that is older than what is in use gives no number of it again, and one that is not passes over none.
+// A catalog that is older than the data skips all ids that are in use. An up-to-date catalog skips none.
 func TestSkip(t *testing.T) {
 	c, _ := open(t, t.TempDir(), nil)
 	st, err := c.CreateStream(t.Context(), StreamSpec{Name: "a"})
@@ -186,7 +186,7 @@ func TestSkip(t *testing.T) {
 	}
 }
 
-// A log and a snapshot of the format before are read.
+// This version reads a log and a snapshot of format 1.
 func TestFormatOneIsRead(t *testing.T) {
 	m := newMachine(nil, func(err error) { t.Error(err) })
 	old := `{"format":1,"map_version":1,"next_stream":2,"next_group":2,"next_producer":1,"streams":{"1":{"id":1,"name":"a","subjects":["a"],"partitions":[{"group":1,"nodes":[1]}],"replicas":1,"retention":{},"created":5,"deleted":0,"map_version":1}}}`
@@ -198,10 +198,10 @@ func TestFormatOneIsRead(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	data, err := m.Snapshot()
-	if err != nil || !strings.Contains(string(data), `"format":3`) {
+	if err != nil || !strings.Contains(string(data), `"format":4`) {
 		t.Errorf("%s, %v", data, err)
 	}
-	if err := newMachine(nil, nil).Restore([]byte(`{"format":4}`)); err == nil {
+	if err := newMachine(nil, nil).Restore([]byte(`{"format":99}`)); err == nil {
 		t.Error("a newer snapshot was read")
 	}
 }

@@ -1,7 +1,7 @@
 package cluster
 
-// Leads reports whether this node leads the catalog: whether streams can be made and deleted.
+// Leads reports whether this node leads the catalog's Raft group.
 func (c *Catalog) Leads() bool { return c.group.IsLeader() }
 
-// CommitLag is how many entries of the catalog's log are not known to be committed.
+// CommitLag returns how many entries of this node's catalog log are not yet known to be committed.
 func (c *Catalog) CommitLag() uint64 { return c.group.CommitLag() }

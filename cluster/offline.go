@@ -7,11 +7,11 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ReadCatalog gives the catalog that a log holds, without a node: its newest snapshot and every command behind
-// it. It changes nothing and may be called on a log opened by storage.Inspect.
+// ReadCatalog returns the catalog that a log holds, without a running node. It reads the newest snapshot and every later command.
+// It changes nothing and accepts a log opened by storage.Inspect.
 //
-// Commands that were written and never committed count too: a catalog of one node commits what it writes.
-// Errors unwrap to ErrCatalog, or are what the log returns.
+// ReadCatalog also applies commands that may not be committed. In a catalog with one node, every written command is committed.
+// Errors unwrap to ErrCatalog, or come from the log.
 func ReadCatalog(log *storage.Log) (*State, error) {
 	m := newMachine(nil, func(error) {})
 	next := log.Bounds().First
@@ -35,7 +35,7 @@ func ReadCatalog(log *storage.Log) (*State, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: index %d: %w", ErrCatalog, next, err)
 		}
-		if e.Type != 0 { // Raft's own
+		if e.Type != 0 { // an entry of Raft itself, not a command
 			continue
 		}
 		if m.Apply(e); m.broken != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// inspected is the catalog below dir as ReadCatalog sees it.
+// inspected returns the catalog in dir as ReadCatalog sees it.
 func inspected(t *testing.T, dir string) (s *State, snapshots int, err error) {
 	t.Helper()
 	fsys, err := storage.OSFS(dir)
@@ -29,7 +29,7 @@ func inspected(t *testing.T, dir string) (s *State, snapshots int, err error) {
 	return s, len(log.Snapshots()), err
 }
 
-// What is read from a stopped node's files is what the node knew, with snapshots and without.
+// ReadCatalog returns what the node knew when it stopped, with snapshots and without.
 func TestReadCatalog(t *testing.T) {
 	dir, ctx := t.TempDir(), context.Background()
 	compare := func(want *State, withSnapshots bool) {
@@ -49,7 +49,7 @@ func TestReadCatalog(t *testing.T) {
 	if _, err := c.CreateStream(ctx, StreamSpec{Name: "first"}); err != nil {
 		t.Fatal(err)
 	}
-	compare(c.State(), false) // as a kill would leave it: stopping takes a snapshot
+	compare(c.State(), false) // before stop, which takes a snapshot: these are the files that a killed node leaves
 	stop()
 	c, stop = openSized(t, dir, 4<<10, nil)
 	for i := range 40 {

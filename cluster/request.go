@@ -5,32 +5,32 @@ import (
 	"time"
 )
 
-// What is remembered of requests: so many, for so long, and not above so many bytes.
+// Limits of the remembered requests: their number, their age, and their size in memory.
 const (
 	maxRequests      = 1024
 	requestWindow    = time.Hour
 	maxRequestsBytes = 4 << 20
-	MaxRequestID     = 64 // bytes of an id
+	MaxRequestID     = 64 // bytes
 )
 
-// request is a change that was made under an id of its caller's, and what it gave.
+// request is a change that was made under an id of the caller, and its result.
 type request struct {
 	ID     string  `json:"id"`
-	Digest string  `json:"digest"` // of all of it: the same id with another request is a mistake
+	Digest string  `json:"digest"` // of the whole request, to detect an id that is used for two different requests
 	At     int64   `json:"at,omitempty"`
 	Stream *Stream `json:"stream,omitempty"`
 }
 
-// reusedError is the error for a request id that belongs to another request. It does not tell of what: ids are one
-// space for all callers, and who met this one by chance may not be allowed to know.
+// reusedError says that a request id belongs to another request. It does not describe that request: all callers share the ids, and
+// this caller may not have access to it.
 type reusedError struct{ id string }
 
 func (e *reusedError) Error() string {
-	return fmt.Sprintf("request id %q was used for another request: take a new id", e.id)
+	return fmt.Sprintf("request id %q was already used for another request: use a new id", e.id)
 }
 func (e *reusedError) Unwrap() error { return ErrRequestReused }
 
-// bytes is about what the request takes in memory and in a snapshot.
+// bytes estimates the size of the request in memory and in a snapshot.
 func (r *request) bytes() (n int) {
 	n = 300 + len(r.ID) + 40*len(r.Stream.Partitions)
 	for _, f := range r.Stream.Subjects {
@@ -39,7 +39,7 @@ func (r *request) bytes() (n int) {
 	return n
 }
 
-// replay gives what the request gave, if it is remembered at that time (Unix ms).
+// replay returns the result of request r, if the catalog remembers it at time now (Unix ms).
 func (s *State) replay(r *request, now int64) (st *Stream, found bool, err error) {
 	if r == nil {
 		return nil, false, nil
@@ -56,7 +56,7 @@ func (s *State) replay(r *request, now int64) (st *Stream, found bool, err error
 	return nil, false, nil
 }
 
-// remember adds the command's request to a state that is not published yet, and drops what is too old or too much.
+// remember adds the command's request to a state that is not published yet. It drops old requests above the limits.
 func (s *State) remember(cmd *command, st *Stream) {
 	if cmd.Request == nil {
 		return

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/tidewire/tidewire/storage"
@@ -8,14 +9,14 @@ import (
 
 func storageOffset(n uint64) storage.Offset { return storage.Offset(n) }
 
-// partitionMachine is a Partition as its group's StateMachine; calls come from raft's FSM goroutine.
+// partitionMachine is the StateMachine of a Partition's group. raft's FSM goroutine calls it.
 type partitionMachine Partition
 
-// Apply takes one committed entry. It reads header and descriptors, and no byte of the batches.
+// Apply applies one committed entry. It reads the header, the descriptors, and the size and checksum of each batch.
 func (m *partitionMachine) Apply(e storage.Entry) any {
 	p := (*Partition)(m)
 	if e.Payload == nil {
-		// Damaged where no other copy exists. Its offsets stay; its producers will be told of a gap.
+		// The entry is damaged and there is no other copy. Its offsets stay. Its producers will get a sequence gap.
 		p.mu.Lock()
 		p.setEndLocked(e)
 		p.mu.Unlock()
@@ -25,13 +26,21 @@ func (m *partitionMachine) Apply(e storage.Entry) any {
 	}
 	h, err := parseHeader(e.Payload)
 	if err != nil {
-		// StoreLogs would not have stored it.
+		// StoreLogs never stores such an entry.
 		p.group.fail(err)
 		return nil
 	}
 	switch {
 	case h.kind == kindLogStart:
 		p.applyLogStart(logStart(e.Payload))
+	case h.kind == kindControl:
+		if err := p.cfg.Attachment.Apply(e.Payload[entryHeaderBytes:]); err != nil {
+			p.group.fail(fmt.Errorf("raft: the control entry at index %d: %w", e.Index, err))
+		}
+	case h.kind == kindRestored:
+		if e.Records > 0 {
+			p.applyRestored(e, h)
+		}
 	case e.Records == 0:
 		p.void(h)
 	default:
@@ -40,23 +49,24 @@ func (m *partitionMachine) Apply(e storage.Entry) any {
 	return nil
 }
 
-// sequenceRun is a run of records of one producer that stand one behind the other in an entry.
+// sequenceRun is a range of records of one producer that follow each other in an entry.
 type sequenceRun struct {
 	producer uint64
 	epoch    uint16
 	seqRange
+	batches int
 }
 
-// applyData takes an entry with records: the next one goes to raft first, unless it waits for company, so that the disk is not idle;
-// then the table learns, then the batches are answered.
+// applyData applies an entry with records. It first submits the next entry to raft, so that the disk is not idle, unless that entry waits
+// for more batches (producerWait). Then it updates the producer table, and then it answers the batches.
 func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 	p.mu.Lock()
 	o := p.takeLocked(h.term, h.number)
 	if o != nil {
-		p.tookLocked(time.Since(o.sealed))
+		p.recordLatencyLocked(time.Since(o.sealed))
 		p.transferSince = time.Time{}
-		p.expectLocked(o)
-		p.pumpLocked()
+		p.startWaitLocked(o)
+		p.submitQueuedLocked()
 	}
 	p.mu.Unlock()
 
@@ -68,10 +78,15 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 			times = p.timesOf(o, e)
 		}
 	}
-	p.sequences = p.sequences[:0]
-	offset := e.Base
+	p.sequences, p.sums = p.sequences[:0], p.sums[:0]
+	offset, rest, summed := e.Base, e.Payload[entryHeaderBytes:entryHeaderBytes+int(h.region)], true
 	for i := range int(h.batches) {
 		d := descriptor(e.Payload, h, i)
+		size, sum, ok := firstBatch(rest)
+		if ok {
+			rest = rest[size:]
+		}
+		summed = summed && ok
 		if o != nil {
 			pend := o.pendings[i]
 			pend.Offset, pend.Term, pend.Quorum, pend.Voters = offset, e.Term, quorum, voters
@@ -81,40 +96,51 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 		}
 		if d.Producer != 0 {
 			p.addRun(d, offset, e.Term)
+			p.sums = append(p.sums, batchSum{d.Count, sum})
 		}
 		offset += storage.Offset(d.Count)
 	}
 
 	p.mu.Lock()
 	p.state.advance(h.time)
+	sums := p.sums
 	for _, r := range p.sequences {
-		p.state.table.record(r.producer, r.epoch, r.seqRange, p.state.elapsed)
+		var of []batchSum
+		if of, sums = sums[:r.batches], sums[r.batches:]; !summed {
+			of = nil
+		}
+		p.state.table.record(r.producer, r.epoch, r.seqRange, p.state.elapsed, of...)
 		if o == nil {
 			continue
 		}
 		if f := p.flights[r.producer]; f != nil {
-			if f.land(o); len(f.ranges) == 0 {
-				p.landLocked(r.producer, f)
+			if f.remove(o); len(f.ranges) == 0 {
+				p.forgetFlightLocked(r.producer, f)
 			}
 		}
 	}
 	p.state.table.expire(p.state.elapsed)
+	if h.kind == kindIDs {
+		p.applyIDsLocked(e, h)
+	}
 	p.setEndLocked(e)
 	// After a failure nothing is acknowledged: the entry's future answers it, with an error.
-	answer := o != nil && p.to.Failed() == nil
+	answer := o != nil && p.to.Failed() == nil // After a failure nothing is acknowledged: the entry's future answers the batches, with an error.
 	if answer {
 		p.done = append(p.done[:0], o.pendings...)
-		for _, d := range o.waiters { // nobody can find the entry any more to wait for it
-			d.pending.Offset, d.pending.Term, d.pending.Duplicate = e.Base+storage.Offset(d.at), e.Term, true
-			d.pending.Quorum, d.pending.Voters = quorum, voters
+		for _, d := range o.waiters { // the entry is no longer in flight, so no more duplicates can join it
+			if d.pending.Err = d.refusal; d.refusal == nil {
+				d.pending.Offset, d.pending.Term, d.pending.Duplicate = e.Base+storage.Offset(d.at), e.Term, true
+				d.pending.Quorum, d.pending.Voters = quorum, voters
+			}
 			p.done = append(p.done, d.pending)
 		}
 		p.finishLocked(o)
 	}
 	p.mu.Unlock()
 
-	// Whoever sees an acknowledgement can read the records. Readers are told first: a record is theirs a write sooner, and ends its
-	// way there.
+	// The high watermark moves before the acknowledgement, so that a producer that got its acknowledgement can read the records. Readers
+	// are told before producers, so they get the records one write earlier.
 	p.raiseHighWatermark(p.state.end)
 	p.cfg.Advanced()
 	if answer {
@@ -122,19 +148,19 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 		p.cfg.Committed(p.done)
 		p.answerMu.Unlock()
 		clear(p.done)
-		if p.cfg.Observer != nil { // last: nobody waits for it
+		if p.cfg.Observer != nil { // last, because nobody waits for it
 			p.cfg.Observer.Entry(times)
 		}
 	}
 }
 
-// setEndLocked moves the end of what is applied behind e.
+// setEndLocked moves the end of the applied records to the end of e.
 func (p *Partition) setEndLocked(e storage.Entry) {
 	p.state.end = e.Base + storage.Offset(e.Records)
 	p.stamp = max(p.stamp, p.state.time)
 }
 
-// raiseHighWatermark never lowers it: after a restart it may lie above what is applied as yet.
+// raiseHighWatermark raises the high watermark but never lowers it. After a restart it may be above the last applied record.
 func (p *Partition) raiseHighWatermark(to storage.Offset) {
 	for {
 		now := p.highWatermark.Load()
@@ -144,22 +170,27 @@ func (p *Partition) raiseHighWatermark(to storage.Offset) {
 	}
 }
 
-// addRun notes a batch for the table, merged with the one before if it continues it.
+// addRun notes a batch for the producer table. If the batch continues the previous one, they are merged.
 func (p *Partition) addRun(d Descriptor, offset storage.Offset, term storage.Term) {
-	r := sequenceRun{d.Producer, d.Epoch, seqRange{d.Sequence, uint64(d.Count), offset, term}}
+	r := sequenceRun{d.Producer, d.Epoch, seqRange{d.Sequence, uint64(d.Count), offset, term}, 1}
 	if n := len(p.sequences); n > 0 {
 		last := &p.sequences[n-1]
 		if last.producer == r.producer && last.epoch == r.epoch && last.end() == r.sequence &&
 			last.offset+storage.Offset(last.count) == offset {
 			last.count += r.count
+			last.batches++
 			return
 		}
 	}
 	p.sequences = append(p.sequences, r)
 }
 
-// Snapshot encodes the state. The FSM goroutine is the only one that changes it, so no lock is held.
-func (m *partitionMachine) Snapshot() ([]byte, error) { return m.state.encode(), nil }
+// Snapshot encodes the state. It needs no lock, because only this goroutine changes the state.
+func (m *partitionMachine) Snapshot() ([]byte, error) {
+	m.state.attached = m.cfg.Attachment.Snapshot()
+	defer func() { m.state.attached = nil }()
+	return m.state.encode(), nil
+}
 
 // Restore replaces the state.
 func (m *partitionMachine) Restore(data []byte) error {
@@ -168,11 +199,17 @@ func (m *partitionMachine) Restore(data []byte) error {
 	if err != nil {
 		return err
 	}
+	if err := p.cfg.Attachment.Restore(state.attached); err != nil {
+		return err
+	}
+	state.attached = nil
 	p.mu.Lock()
 	p.state = state
+	p.restored.Add(1)
 	p.stamp = max(p.stamp, state.time)
 	p.mu.Unlock()
 	p.raiseHighWatermark(state.end)
-	p.startAt(state.logStart)
+	// If a snapshot was installed, the log begins at the snapshot, even if the leader had not moved the log start yet.
+	p.setLogStart(max(state.logStart, p.cfg.Log.Bounds().Start))
 	return nil
 }

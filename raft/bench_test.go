@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// BenchmarkPublish publishes 1 KiB batches, each with its own fdatasync'd acknowledgement: clients publish
-// their next batch when the last one is answered. An op is a batch.
+// BenchmarkPublish publishes batches of 1 KiB. Each client publishes its next batch
+// when the previous one was acknowledged after an fdatasync. An op is a batch.
 func BenchmarkPublish(b *testing.B) {
 	for _, inFlight := range []int{1, 2, 4} {
 		for _, clients := range []int{1, 16, 64, 256, 1000} {
@@ -20,7 +20,7 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// BenchmarkPublish128 is the same with small batches.
+// BenchmarkPublish128 does the same with batches of 128 B.
 func BenchmarkPublish128(b *testing.B) {
 	for _, inFlight := range []int{1, 2} {
 		for _, clients := range []int{1, 64, 1000} {
@@ -78,7 +78,7 @@ func benchmarkPublish(b *testing.B, inFlight, clients, size int) {
 			panic(err)
 		}
 	}
-	// The loop stands for an event loop: it publishes for all clients.
+	// This goroutine acts as an event loop and publishes for all clients.
 	var loop sync.WaitGroup
 	loop.Go(func() {
 		for {

@@ -2,27 +2,27 @@ package raft
 
 import "sync/atomic"
 
-// Budget limits bytes over many partitions: what is queued and in flight on a node. Safe for
-// concurrent use; it never blocks. A nil Budget has no limit.
+// Budget limits how many bytes are queued and in flight in all partitions of a
+// node. It never blocks and is safe for concurrent use. A nil Budget has no limit.
 type Budget struct {
 	limit atomic.Int64
 	used  atomic.Int64
 }
 
-// NewBudget makes a budget of limit bytes.
+// NewBudget returns a budget of limit bytes.
 func NewBudget(limit int64) *Budget {
 	b := new(Budget)
 	b.SetLimit(limit)
 	return b
 }
 
-// SetLimit changes the limit. What was taken stays taken: below it, nothing is given out until enough came back.
+// SetLimit changes the limit. If more bytes than the new limit are in use, take fails until enough of them were given back.
 func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
 
 // Limit returns the limit in bytes.
 func (b *Budget) Limit() int64 { return b.limit.Load() }
 
-// Used returns the bytes taken at present.
+// Used returns how many bytes are in use.
 func (b *Budget) Used() int64 {
 	if b == nil {
 		return 0
@@ -30,7 +30,7 @@ func (b *Budget) Used() int64 {
 	return b.used.Load()
 }
 
-// take takes n bytes if they are free.
+// take reserves n bytes. It returns false if fewer are free.
 func (b *Budget) take(n int64) bool {
 	if b == nil {
 		return true

@@ -9,14 +9,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// chain is the place an entry must follow to own offsets: the last entry that was not void, of the
-// term of the last one that was not void (package comment, "Void entries").
+// chain identifies the last valid data entry: its term and its number in that term. The next data entry must follow it to get offsets (see
+// "Void entries" in the package comment).
 type chain struct {
 	term   storage.Term
 	number uint64
 }
 
-// next is the Number that a data entry of term must follow.
+// next returns the Number that the next data entry of this term must follow.
 func (c chain) next(term storage.Term) uint64 {
 	if c.term == term {
 		return c.number
@@ -24,48 +24,66 @@ func (c chain) next(term storage.Term) uint64 {
 	return 0
 }
 
-// admits reports whether an entry with this header, logged in term, is valid.
-func (c chain) admits(term storage.Term, h entryHeader) bool {
-	return h.kind == kindData && h.term == term && h.follows == c.next(term)
+// accepts reports whether an entry with this header, stored in this term, is valid.
+func (c chain) accepts(term storage.Term, h entryHeader) bool {
+	return h.kind.hasRecords() && h.term == term && h.follows == c.next(term)
 }
 
-// entryRule decides, in log order and alike on every replica, what an entry of the machine counts for.
+// entryRule decides how many records an entry holds. It gives the same results
+// on every replica, because all replicas store the entries in the same order.
 type entryRule interface {
-	// weigh returns how many records the entry holds, its broker time, and the chain after it.
-	weigh(c chain, term storage.Term, payload []byte) (records uint32, ms int64, after chain, err error)
-	// mark returns the chain after a valid entry, from its payload. Error: ErrFormat.
-	mark(term storage.Term, payload []byte) (chain, error)
+	// evaluate returns how many records the entry holds, its time, and the chain after it. end is where the log ends before it.
+	evaluate(c chain, end storage.Offset, term storage.Term, payload []byte) (records uint32, ms int64, after chain, err error)
+	// chainAfter returns the chain after a valid entry with this payload. Errors: errKeepsChain; ErrFormat.
+	chainAfter(term storage.Term, payload []byte) (chain, error)
+	// published reports whether clients caused the entry: it holds their records, or what they did with
+	// records (a control entry). A replica without room on its disk refuses such entries.
+	published(payload []byte) bool
 }
 
-// commandRule is the rule of ordinary machines: each command counts as one record, so that the log
-// of the catalog can be trimmed by offset like any other.
+// commandRule is the rule for the catalog and other ordinary state machines. Each
+// command counts as one record, so that their logs can be trimmed by offset too.
 type commandRule struct{}
 
-func (commandRule) weigh(c chain, _ storage.Term, _ []byte) (uint32, int64, chain, error) {
+func (commandRule) evaluate(c chain, _ storage.Offset, _ storage.Term, _ []byte) (uint32, int64, chain, error) {
 	return 1, 0, c, nil
 }
 
-func (commandRule) mark(storage.Term, []byte) (chain, error) { return chain{}, nil }
+func (commandRule) chainAfter(storage.Term, []byte) (chain, error) { return chain{}, nil }
 
-// partitionRule is the rule of partitions.
+func (commandRule) published([]byte) bool { return false }
+
+// errKeepsChain means that an entry has records, but the chain after it is the one before it.
+var errKeepsChain = errors.New("raft: the entry does not change the chain")
+
+// partitionRule is the rule for partitions.
 type partitionRule struct{}
 
-func (partitionRule) weigh(c chain, term storage.Term, payload []byte) (uint32, int64, chain, error) {
+func (partitionRule) evaluate(c chain, end storage.Offset, term storage.Term, payload []byte) (uint32, int64, chain, error) {
 	h, err := parseEntry(payload)
 	if err != nil {
 		return 0, 0, c, err
 	}
-	if !c.admits(term, h) {
-		// Void, or control. Neither has a time: a void entry comes again, and in the log
-		// time must never run backwards.
+	if h.kind == kindRestored {
+		if storage.Offset(h.number) != end {
+			return 0, 0, c, nil
+		}
+		return h.records, h.time, c, nil
+	}
+	if !c.accepts(term, h) {
+		// The entry is void, or it is a control entry. Neither gets a time. A void
+		// entry is proposed again, and times in the log must never go backwards.
 		return 0, 0, c, nil
 	}
 	return h.records, h.time, chain{term: term, number: h.number}, nil
 }
 
-func (partitionRule) mark(term storage.Term, payload []byte) (chain, error) {
+func (partitionRule) chainAfter(term storage.Term, payload []byte) (chain, error) {
 	h, err := parseHeader(payload)
-	if err == nil && h.kind != kindData {
+	if err == nil && h.kind == kindRestored {
+		return chain{}, errKeepsChain
+	}
+	if err == nil && !h.kind.hasRecords() {
 		err = malformed("entry", "kind %d holds no records", h.kind)
 	}
 	if err != nil {
@@ -74,13 +92,18 @@ func (partitionRule) mark(term storage.Term, payload []byte) (chain, error) {
 	return chain{term: term, number: h.number}, nil
 }
 
-// rebuildChain finds the chain after the last entry of the log by walking back to the last valid
-// entry. atStart is the chain of the snapshot the log begins at.
+func (partitionRule) published(payload []byte) bool {
+	h, err := parseHeader(payload)
+	return err == nil && h.kind != kindLogStart
+}
+
+// rebuildChain finds the chain after the last entry of the log. It walks back to the
+// last valid entry, but not beyond entry from, because the chain before from is known.
 //
-// lost is not 0 if damage hides the answer: then entries of a term up to lost cannot be weighed. That is
-// no obstacle to a group that elects anew, as the chain starts again with each term.
-func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, atStart chain) (c chain, lost storage.Term, err error) {
-	for i := b.Last; i >= b.First && i > 0; i-- {
+// If damage hides the chain, it returns the log's last term as lost: data entries of terms up to lost cannot be checked. A group that
+// elects a new leader can still continue, because the chain starts again with each term.
+func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, from storage.Index, known chain) (c chain, lost storage.Term, err error) {
+	for i := b.Last; i >= from; i-- {
 		h, err := log.Header(i)
 		if errors.Is(err, storage.ErrCorrupt) {
 			return chain{}, b.LastTerm, nil
@@ -98,15 +121,17 @@ func rebuildChain(log entryReader, rule entryRule, b storage.Bounds, atStart cha
 		if err != nil {
 			return chain{}, 0, err
 		}
-		if c, err = rule.mark(e.Term, e.Payload); err != nil {
+		if c, err = rule.chainAfter(e.Term, e.Payload); errors.Is(err, errKeepsChain) {
+			continue
+		} else if err != nil {
 			return chain{}, 0, fmt.Errorf("raft: index %d, which holds %d records: %w", i, h.Records, err)
 		}
 		return c, 0, nil
 	}
-	return atStart, 0, nil
+	return known, 0, nil
 }
 
-// entryReader is what rebuildChain reads: a *storage.Log.
+// entryReader has the methods of *storage.Log that rebuildChain uses.
 type entryReader interface {
 	Header(storage.Index) (storage.Entry, error)
 	Entry(storage.Index) (storage.Entry, error)

@@ -1,8 +1,10 @@
 package raft
 
 import (
+	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -13,59 +15,70 @@ import (
 
 // GroupConfig describes one group on this node. A zero field means its default.
 type GroupConfig struct {
-	// ID of the group, the same on every node, never used again. The catalog's is 0.
+	// ID is the number of the group. It is the same on every node and is never used again. The catalog's group has ID 0.
 	ID uint64
-	// Server is this node's name in the group's configuration. Required.
+	// Server is the name of this node in the group's configuration. Required.
 	Server ServerID
-	// Log holds the group's entries; nobody else writes to it. The group does not close it. Required.
+	// Log holds the group's entries. Only the group writes to it. The group does not close it. Required.
 	Log *storage.Log
 	// Stable holds the group's term and vote. Required.
 	Stable *Stable
-	// Machine is what the group replicates. Required.
+	// Machine is the state machine that the group replicates. Required.
 	Machine StateMachine
-	// Logger: raft tells of elections at debug level. Default: none.
+	// Logger receives raft's messages, for example about elections, at debug level. Default: none.
 	Logger *zap.Logger
-	// Fatal is called once, with the first write that failed: of the log, of term and vote, or of a
-	// snapshot. What is on disk is then unknown, and the process must exit: it is not expected to
-	// return, and must not call into the group. Should it return, the group acknowledges nothing more,
-	// votes for nobody and sends nothing. Required.
+	// Fatal is called once, with the error of the first write that failed: of the log, of term and vote, or of a snapshot. The contents of
+	// the disk are then unknown, so the process must exit. Fatal should not return, and must not call the group. If it does return, the
+	// group acknowledges nothing, does not vote and sends nothing. Required.
 	Fatal func(error)
-	// Peers carries requests to other nodes. Default: NoPeers.
+	// Peers sends requests to other nodes. Default: NoPeers.
 	Peers Peers
-	// Join says that an empty log waits for the leader of an existing group. Default false: an empty
-	// log becomes a group with this server as its only voter.
+	// Voters are the voters of a new group. An empty log begins with an entry that names them. Give each of them the same list in the same
+	// order. The first voter starts an election at once. Default: Server alone.
+	Voters []ServerID
+	// Join makes an empty log wait for the leader of an existing group, instead of writing a first entry of its own. Default: false.
 	Join bool
-	// Compact drops the log below the last but one snapshot whenever a snapshot is taken: for machines whose
-	// log nobody reads, the catalog. Default false: only retention drops entries.
+	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
+	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.
+	Full func() bool
+	// Damaged is called with damaged entries of the log that Raft, or another replica, needs. It may be called often for the same entries.
+	// It must not block. The caller should have them repaired (Group.Repair). Default: none.
+	Damaged func(*storage.CorruptError)
+	// Learners limits how fast this replica sends entries to learners while it leads. Default: no limit.
+	Learners *Throttle
+	// Forwarded handles the requests that replicas send with Forward, while this replica leads. Default: the group refuses them.
+	Forwarded func(ctx context.Context, request []byte) error
+	// Compact makes the group trim its log with every snapshot. Only the entries after the previous snapshot stay. It is for state machines
+	// whose log nobody reads, such as the catalog. Default: false; only retention deletes entries.
 	Compact bool
-	// Leadership is called when this node begins to lead (after its Barrier: everything committed before
-	// is applied here) and when it stops, always in turn and from one goroutine. It must not block, nor call
-	// Propose, Barrier or Stop.
+	// Leadership is called when this node begins to lead and when it stops. When it begins, the
+	// node has applied everything that was committed before. The calls alternate and come from
+	// one goroutine. Leadership must not block, and must not call Propose, Barrier or Stop.
 	Leadership func(leading bool, term storage.Term)
-	// Observer is told what the group does, for measuring. Default: nobody.
+	// Observer receives measurements of the group. Default: none.
 	Observer Observer
 
-	// HeartbeatTimeout is how long a follower waits for its leader before it asks for votes (up to twice
-	// that, at random). Default 2 s: heartbeats wait behind an fdatasync, and a shorter time makes a slow
-	// disk an election. Without peers all three are an hour.
+	// HeartbeatTimeout is how long a follower waits for its leader before it starts an election. raft adds a random time of up to as much
+	// again. Default 2 s. Heartbeats wait while an fdatasync runs, so with a shorter time a slow disk causes elections. On a node without
+	// peers, HeartbeatTimeout, ElectionTimeout and LeaderLease default to one hour.
 	HeartbeatTimeout time.Duration
-	// ElectionTimeout is how long an election may take before the next. Default 2 s; at least HeartbeatTimeout.
+	// ElectionTimeout is how long an election may take before the next one starts. Default 2 s; at least HeartbeatTimeout.
 	ElectionTimeout time.Duration
-	// CommitTimeout is how often an idle leader tells followers the commit index. Default 1 s; a shorter
-	// one costs CPU in every group.
+	// CommitTimeout is how often an idle leader sends an append to each follower. With it the leader notices a follower that has lost
+	// entries. Default 1 s. A shorter time costs CPU in every group.
 	CommitTimeout time.Duration
-	// LeaderLease is how long a leader goes on without a majority. Default 1 s; at most HeartbeatTimeout,
-	// and above HeartbeatTimeout/5 with room to spare, or a healthy leader steps down.
+	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is HeartbeatTimeout: a follower
+	// answers heartbeats only after its current sync, and a slow sync must not end the leadership.
 	LeaderLease time.Duration
-	// MaxAppendEntries is how many entries one request to a follower holds, and the length of the queue before
-	// raft. Default 32; 16 to 1024. Raft allocates that many pointers with every request, and entries are up
-	// to 1 MiB each.
+	// MaxAppendEntries is the largest number of entries in one request to a follower, and also the length
+	// of the queue in front of raft. Default 32; from 16 to 1024. raft allocates that many pointers for
+	// every request. A request carries about 1 MiB, so it has fewer entries if they are large.
 	MaxAppendEntries int
-	// DiskStall is how long one write may run before this node's heartbeats stop. Default 5 s.
+	// DiskStall is how long one write may run before this node stops sending heartbeats. Default 5 s.
 	DiskStall time.Duration
 
-	rule  entryRule    // how entries count; default commandRule
-	ready func(*Group) // called before anything else learns of the group
+	rule  entryRule    // decides how many records an entry holds; default commandRule
+	ready func(*Group) // called before any other goroutine learns of the group
 }
 
 func (c GroupConfig) withDefaults() GroupConfig {
@@ -77,14 +90,13 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	if c.Peers == nil {
 		c.Peers = NoPeers{}
 	}
-	if c.alone() {
-		def(&c.HeartbeatTimeout, aloneTimeout)
-		def(&c.LeaderLease, c.HeartbeatTimeout)
+	if c.noPeers() {
+		def(&c.HeartbeatTimeout, singleTimeout)
 	}
 	def(&c.HeartbeatTimeout, 2*time.Second)
 	def(&c.ElectionTimeout, max(2*time.Second, c.HeartbeatTimeout))
 	def(&c.CommitTimeout, time.Second)
-	def(&c.LeaderLease, min(time.Second, c.HeartbeatTimeout))
+	def(&c.LeaderLease, c.HeartbeatTimeout)
 	def(&c.DiskStall, defaultDiskStall)
 	if c.MaxAppendEntries == 0 {
 		c.MaxAppendEntries = 32
@@ -95,23 +107,32 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	if c.Leadership == nil {
 		c.Leadership = func(bool, storage.Term) {}
 	}
+	if c.Full == nil {
+		c.Full = func() bool { return false }
+	}
+	if c.Damaged == nil {
+		c.Damaged = func(*storage.CorruptError) {}
+	}
+	if len(c.Voters) == 0 {
+		c.Voters = []ServerID{c.Server}
+	}
 	if c.rule == nil {
 		c.rule = commandRule{}
 	}
 	return c
 }
 
-// aloneTimeout is for groups without peers: nobody's silence means anything there, and a leader would wake once in
-// each lease, in every group, to find that it still has itself (1,000 idle streams: 9 % of a core).
-const aloneTimeout = time.Hour
+// singleTimeout is the timeout of groups with a single server. Such a leader has nobody to wait for. With short timers it would wake up
+// once in each lease, in every group, only to find that it still has itself (1,000 idle streams: 9 % of a core).
+const singleTimeout = time.Hour
 
-// alone reports whether there is nobody to hear from.
-func (c *GroupConfig) alone() bool {
+// noPeers reports whether the node has no peers, so that none of its groups has more than one server.
+func (c *GroupConfig) noPeers() bool {
 	_, none := c.Peers.(NoPeers)
 	return none
 }
 
-// Validate reports every field that is wrong.
+// Validate returns an error for every invalid field.
 func (c GroupConfig) Validate() error {
 	var errs []error
 	must := func(ok bool, what string) {
@@ -125,7 +146,8 @@ func (c GroupConfig) Validate() error {
 	must(c.Machine != nil, "Machine is required")
 	must(c.Fatal != nil, "Fatal is required")
 	c = c.withDefaults()
-	must(c.MaxAppendEntries >= minAppendEntries && c.MaxAppendEntries <= 1024, "MaxAppendEntries must be 16 to 1024")
+	must(c.Join || slices.Contains(c.Voters, c.Server), "Voters must name Server")
+	must(c.MaxAppendEntries >= minAppendEntries && c.MaxAppendEntries <= maxAppendEntries, "MaxAppendEntries must be 16 to 1024")
 	must(c.ElectionTimeout >= c.HeartbeatTimeout, "ElectionTimeout must not be below HeartbeatTimeout")
 	must(c.LeaderLease <= c.HeartbeatTimeout, "LeaderLease must not exceed HeartbeatTimeout")
 	must(min(c.HeartbeatTimeout, c.LeaderLease) >= 5*time.Millisecond, "HeartbeatTimeout and LeaderLease must be at least 5 ms")
@@ -134,27 +156,30 @@ func (c GroupConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Of the queue before raft, some places are never for Propose: those of a partition's entries in flight,
-// and of the barrier. So no send into it ever waits (see Group.submit).
+// Some places in the queue in front of raft are reserved: for the entries that a partition has in flight, and for the barrier. Propose
+// never uses them. So sending to that queue never blocks (see Group.submit).
 const (
 	reservedSlots    = 8
 	minAppendEntries = 2 * reservedSlots
 )
 
-// raftConfig is the configuration of hashicorp/raft.
-func (c *GroupConfig) raftConfig(notify chan<- bool) *hraft.Config {
+// raftConfig returns the configuration for hashicorp/raft.
+func (c *GroupConfig) raftConfig(notify chan<- bool, single bool) *hraft.Config {
 	conf := hraft.DefaultConfig()
 	conf.LocalID = hraft.ServerID(c.Server)
 	conf.HeartbeatTimeout = c.HeartbeatTimeout
 	conf.ElectionTimeout = c.ElectionTimeout
 	conf.CommitTimeout = c.CommitTimeout
 	conf.LeaderLeaseTimeout = c.LeaderLease
+	if single && !c.noPeers() {
+		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = singleTimeout, singleTimeout, singleTimeout
+	}
 	conf.MaxAppendEntries = c.MaxAppendEntries
-	conf.BatchApplyCh = true           // a buffered queue: submit relies on it
-	conf.ShutdownOnRemove = false      // being removed must not stop the instance under us
-	conf.TrailingLogs = math.MaxUint64 // raft never deletes a prefix: that is retention's business
+	conf.BatchApplyCh = true           // a buffered queue, which submit needs
+	conf.ShutdownOnRemove = false      // raft must not stop by itself when this server is removed
+	conf.TrailingLogs = math.MaxUint64 // raft must never delete entries: retention does that
 	conf.SnapshotThreshold = math.MaxUint64
-	conf.SnapshotInterval = 24 * time.Hour // it counts entries; snapshots come with segments instead
+	conf.SnapshotInterval = 24 * time.Hour // raft would count entries; the group takes a snapshot with each new segment instead
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.NotifyCh = notify

@@ -1,19 +1,16 @@
-// Package raft replicates: one Group is one hashicorp/raft group over one storage.Log, and a
-// Partition is a group whose log is the data log of one partition of a stream. It is the only
-// package that imports hashicorp/raft.
+// Package raft replicates data. A Group is one hashicorp/raft group that stores its entries in one storage.Log. A Partition is a group
+// whose log is the data log of one partition of a stream. No other package imports hashicorp/raft.
 //
 // # Single write
 //
-// The Raft log is the data log. StoreLogs (logstore.go) writes an entry once, with one pwritev and
-// one fdatasync, and assigns offsets as it writes: every replica stores the same entries in the
-// same order (Log Matching, Raft §5.3), so every replica assigns the same offsets. The state
-// machine reads headers and descriptors and never copies payload; readers go to the log itself,
-// below the high watermark.
+// The Raft log is the data log. StoreLogs (logstore.go) writes each entry once, with one pwritev and one fdatasync, and assigns offsets as
+// it writes. Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same offsets.
+// The state machine reads headers and descriptors and never copies payload. Consumers read from the log itself, below the high watermark.
 //
 // # The entry of a partition
 //
-// Integers are little-endian. A data entry is a header, the batches exactly as their producers
-// encoded them, and one descriptor a batch:
+// Integers are little-endian. A data entry consists of a header, the batches
+// exactly as their producers encoded them, and one descriptor for each batch:
 //
 //	0         1      2              10       18        26        30        34     42       46
 //	+---------+------+--------------+--------+---------+---------+---------+------+--------+
@@ -23,63 +20,87 @@
 //	+--------------------------------------------------------------------------------------+
 //	| Batches descriptors of 22 bytes: Producer u64 | Epoch u16 | Sequence u64 | Count u32 |
 //	+--------------------------------------------------------------------------------------+
+//	| with kind 5, for each record with an id: Record u32 (records before it) | ID 16 bytes |
+//	+--------------------------------------------------------------------------------------+
 //
-//	Version       u8   1; a reader refuses any other (ErrFormat), it never guesses
-//	Kind          u8   1 data, 2 log start; 0 is invalid, so zeroed bytes never decode
+//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6; a reader refuses higher versions (ErrFormat)
+//	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (kept.go), 5 data with ids,
+//	                   6 records with the offsets of another log (restored.go); 0 is invalid, so zeroed bytes never decode
 //	ProposerTerm  u64  the term in which the proposer was leader when it sealed the entry
-//	Number        u64  counts the data entries the proposer sealed in that term, from 1
-//	Follows       u64  Number of the entry it must come directly after; 0 for the first of its term
-//	Batches       u32  descriptors at the end; at least 1
+//	Number        u64  counts the data entries that the proposer sealed in that term, from 1
+//	Follows       u64  Number of the entry that must come directly before this one; 0 for the first of its term
+//	Batches       u32  number of descriptors at the end; at least 1
 //	Records       u32  the sum of their counts; at least 1
-//	Time          i64  broker time, Unix milliseconds, never below that of the entry before it
+//	Time          i64  the leader's time, Unix milliseconds, never below that of the previous entry
 //	Region        u32  bytes of the batches, at most MaxEntryBytes
 //
-// Producer 0 in a descriptor means a batch that is not deduplicated. A log start entry has the
-// same header with every number zero, and an offset (u64) where the batches would stand: the
-// offset at which the log now starts.
+// A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with every number zero.
+// In place of the batches it has an offset (u64): the offset at which the log now starts. A control entry also has a header of zeros. The
+// rest of it belongs to the partition's Attachment (attachment.go).
 //
-// No checksum stands here: the storage frame around an entry has one, and so has each batch.
+// An entry has no checksum of its own, because the storage frame around it has one, and so has each batch.
 //
 // # Void entries
 //
-// Raft.Apply calls can fail singly while later ones succeed: during a leadership transfer entry
-// N is refused and N+1, already queued, is appended. Were N+1 to own offsets, records of one
-// producer would stand in the log in the wrong order. So StoreLogs gives an entry zero records,
-// on every replica alike, unless ProposerTerm is the term of the log entry and Follows is the
-// Number of the last entry of that term that was not void itself (0: none yet). A void entry is
-// proposed again in its place, with the same bytes (flight.go).
+// One Raft.Apply call can fail while later ones succeed. For example, during a leadership transfer raft refuses entry N, but appends entry
+// N+1, which was already queued. If N+1 then got offsets, the records of one producer would be in the log in the wrong order.
 //
-// # What a snapshot holds
+// So StoreLogs makes such an entry void: it gives the entry zero records, in the same way on every replica. An entry is valid only if
+// ProposerTerm is the term of the log entry, and Follows is the Number of the last valid entry of that term (0 if there is none). The
+// leader proposes a void entry again, with the same bytes (flight.go).
 //
-// Metadata only, a few KB beside the log: Raft's index, term and configuration, the chain of void
-// entries, and the state of the machine. The log itself is never part of it.
+// # Contents of a snapshot
+//
+// A snapshot holds only metadata, a few KB: Raft's index, term and configuration, the state that decides about void entries (the chain),
+// and the state of the state machine. It never holds the log itself.
 //
 //	Magic "TWSN" | Version u8 | Index u64 | Term u64 | ConfigurationIndex u64 |
 //	len u32, configuration | len u32, body | CRC-32C u32 of everything before it
 //
-// The body is what raft carries to a follower: ChainTerm u64 | ChainNumber u64 |
-// End u64 (the offset after the last record) | state.
+// The body is the part that raft sends to a follower: ChainTerm u64 | ChainNumber u64 | End u64 (the offset after the last record) | state.
 //
 // # Start
 //
-// A group brings its machine up to the last entry that the log itself proves committed, in one pass through one
-// window (replay.go), before raft is there; raft restores that state as if it were a snapshot, and replays the rest, which
-// is the last write. From a snapshot on that is at most about a segment.
+// Before it starts raft, a group applies all entries that the log itself proves to be committed. It reads them in one pass (replay.go).
+// raft then restores that state as if it were a snapshot, and replays only the rest, which is the last write. The pass starts at the newest
+// snapshot, so it normally reads at most about one segment.
 //
-// # Who runs where
+// The first entry of a new group names its voters. Each voter writes that entry from its own configuration, so no leader is needed for it.
+// A group of one server leads at once, and uses no timers until another server is added (members.go).
 //
-//	raft's main goroutine   StoreLogs and every vote; blocked while fdatasync runs
-//	raft's FSM goroutine    Apply, Committed, Advanced; seals and submits the next entry
-//	any event loop          Publish: copies, seals when nothing is in flight and no company is awaited, never waits
-//	a timer                 seals and submits what has waited for company that did not come
-//	resolver of the group   waits for futures, so that a refused entry is seen
-//	leadership of the group gains and losses, one after the other
+// # Several replicas
 //
-// # hashicorp/raft, and how to live with it
+//	push.go      the leader tells followers at once which entries are committed
+//	confirm.go   a replica waits until it has everything that was acknowledged
+//	forward.go   a replica sends a request to the leader
+//	members.go   adds and removes servers, and transfers leadership
+//	damage.go    handles damaged entries
+//	repair.go    fetches damaged entries again from other replicas
+//	install.go   replaces the log of a follower that lacks entries which the leader has deleted
+//	records.go   lets a follower fetch records whose entries the leader has settled (settle.go)
 //
-// Version 1.7.3 has open reports about safety and liveness; each has its answer in code of ours and a
-// test that names it: no heartbeat fast path (#695, transport.go), raft's installSnapshot never
-// runs (#697, install.go), vote term and candidate in one durable write (#661, stable.go), a hung
-// disk stops heartbeats (#666, transport.go), a transfer that never ends (#696, flight.go), pre-vote
-// really implemented (transport.go), fail-stop after any failed write (group.go).
+// # Goroutines
+//
+//	raft's main goroutine       StoreLogs and every vote; blocked while fdatasync runs
+//	raft's FSM goroutine        Apply, Committed, Advanced; seals and submits the next entry
+//	any event loop              Publish: copies the batch; if nothing is in flight, also seals and submits. Never blocks
+//	a timer                     seals and submits an entry whose wait for more batches has ended (producer_wait.go)
+//	the group's resolver        waits for raft's futures, so that refused entries are noticed
+//	the group's leadership      handles each gain and loss of leadership, one after the other
+//	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
+//	one goroutine per request   Group.Serve, for another node (mux.go)
+//
+// # Problems of hashicorp/raft
+//
+// Version 1.7.3 has open reports about safety and liveness. This package works around each of them, and has a test that names it:
+//
+//   - A follower commits more entries than the leader's request covers. serve.go lowers the commit index.
+//   - Heartbeats change term and state while the main goroutine writes, #695. Here they take the same path as other requests (transport.go).
+//   - installSnapshot leaves a stale last entry, #697. It never runs (install.go).
+//   - The term and the candidate of a vote are two writes, #661. Here they are one write (stable.go).
+//   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (transport.go).
+//   - A leadership transfer may never end, #696. The group then restarts raft (flight.go).
+//   - A pipeline may wait for ever, #612. Here there is no pipeline (transport.go).
+//   - If the transport lacks one method, raft silently disables pre-vote. The transport has it (transport.go).
+//   - raft continues after a failed write. The group stops (group.go).
 package raft

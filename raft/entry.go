@@ -4,37 +4,57 @@ import (
 	"encoding/binary"
 	"iter"
 
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Sizes of an entry (package comment), in bytes.
+// Sizes of the parts of an entry (see the package comment), in bytes.
 const (
-	// MaxEntryBytes is the most the batches of one entry take, and so the largest batch.
+	// MaxEntryBytes is the largest total size of the batches in one entry, and so the size of the largest batch.
 	MaxEntryBytes = 1 << 20
 
 	entryHeaderBytes = 46
 	descriptorBytes  = 22
+	entryIDBytes     = 20
 	logStartBytes    = entryHeaderBytes + 8
-	entryVersion     = 1
+	maxEntryVersion  = 3
 )
 
 var (
-	_ = [1]struct{}{}[entryHeaderBytes-(1+1+8+8+8+4+4+8+4)] // compile-time: the picture in doc.go is 46 bytes
+	_ = [1]struct{}{}[entryHeaderBytes-(1+1+8+8+8+4+4+8+4)] // compile-time check: the header in doc.go has 46 bytes
 	_ = [1]struct{}{}[descriptorBytes-(8+2+8+4)]
+	_ = [1]struct{}{}[entryIDBytes-(4+wire.IDBytes)]
 )
 
-// entryKind says what an entry of a partition is.
+// entryKind is the kind of a partition's entry.
 type entryKind uint8
 
 const (
 	kindData     entryKind = 1
 	kindLogStart entryKind = 2
+	kindControl  entryKind = 3
+	kindIDs      entryKind = 5 // data, and some records have ids; 4 is kindKept
+	kindRestored entryKind = 6 // records with the offsets of another log (restored.go)
 )
 
-// entryHeader is the head of a partition's entry, as the package comment draws it.
+// hasRecords reports whether entries of this kind have records.
+func (k entryKind) hasRecords() bool { return k == kindData || k == kindIDs }
+
+// version returns the version of entries of this kind. Programs that are older than a kind refuse its entries by their version.
+func (k entryKind) version() uint8 {
+	switch {
+	case k >= kindRestored:
+		return 3
+	case k >= kindControl:
+		return 2
+	}
+	return 1
+}
+
+// entryHeader is the header of a partition's entry. The package comment shows its layout.
 type entryHeader struct {
 	kind    entryKind
-	term    storage.Term // the proposer's
+	term    storage.Term // the proposer's term
 	number  uint64
 	follows uint64
 	batches uint32
@@ -43,19 +63,19 @@ type entryHeader struct {
 	region  uint32
 }
 
-// Descriptor is what an entry says about one of its batches.
+// Descriptor describes one batch of an entry.
 type Descriptor struct {
-	Producer uint64 // 0: not deduplicated
+	Producer uint64 // 0 if the batch is not deduplicated
 	Epoch    uint16
 	Sequence uint64
-	Count    uint32         // records
-	Offset   storage.Offset // of its first record
+	Count    uint32         // number of records
+	Offset   storage.Offset // offset of the first record
 }
 
-// put writes the header over the first bytes of b, which must have room for it.
+// put writes the header into the first entryHeaderBytes of b.
 func (h *entryHeader) put(b []byte) {
 	_ = b[entryHeaderBytes-1]
-	b[0] = entryVersion
+	b[0] = h.kind.version()
 	b[1] = byte(h.kind)
 	binary.LittleEndian.PutUint64(b[2:], uint64(h.term))
 	binary.LittleEndian.PutUint64(b[10:], h.number)
@@ -66,22 +86,26 @@ func (h *entryHeader) put(b []byte) {
 	binary.LittleEndian.PutUint32(b[42:], h.region)
 }
 
-// parseEntry reads the header of an entry and checks everything but the batches themselves.
+// parseEntry decodes the header of an entry and checks everything except the batches.
 func parseEntry(b []byte) (entryHeader, error) {
 	h, err := parseHeader(b)
-	if err == nil && h.kind == kindData {
+	switch {
+	case err != nil:
+	case h.kind.hasRecords():
 		err = checkDescriptors(b, h)
+	case h.kind == kindRestored:
+		err = checkRestored(b, h)
 	}
 	return h, err
 }
 
-// parseHeader reads the header of b and checks that the rest of b has the size it tells.
+// parseHeader decodes the header of b and checks that b has the size that the header says.
 func parseHeader(b []byte) (entryHeader, error) {
 	if len(b) < entryHeaderBytes {
-		return entryHeader{}, malformed("entry", "%d bytes, the header alone has %d", len(b), entryHeaderBytes)
+		return entryHeader{}, malformed("entry", "%d bytes are fewer than the header's %d", len(b), entryHeaderBytes)
 	}
-	if b[0] != entryVersion {
-		return entryHeader{}, &VersionError{What: "entry", Version: b[0], Reads: entryVersion}
+	if b[0] > maxEntryVersion {
+		return entryHeader{}, &VersionError{What: "entry", Version: b[0], Reads: maxEntryVersion}
 	}
 	h := entryHeader{
 		kind:    entryKind(b[1]),
@@ -93,16 +117,21 @@ func parseHeader(b []byte) (entryHeader, error) {
 		time:    int64(binary.LittleEndian.Uint64(b[34:])),
 		region:  binary.LittleEndian.Uint32(b[42:]),
 	}
+	if b[0] != h.kind.version() {
+		return entryHeader{}, malformed("entry", "kind %d in version %d", h.kind, b[0])
+	}
 	switch h.kind {
-	case kindData:
+	case kindData, kindIDs:
 		if h.region > MaxEntryBytes {
 			return entryHeader{}, malformed("entry", "batches of %d bytes, limit %d", h.region, MaxEntryBytes)
 		}
 		if h.term == 0 || h.number == 0 || h.follows >= h.number || h.batches == 0 || h.records < h.batches {
 			return entryHeader{}, malformed("entry", "impossible header %+v", h)
 		}
-		if want := entryHeaderBytes + uint64(h.region) + descriptorBytes*uint64(h.batches); uint64(len(b)) != want {
-			return entryHeader{}, malformed("entry", "%d bytes, the header tells %d", len(b), want)
+		want := entryHeaderBytes + uint64(h.region) + descriptorBytes*uint64(h.batches)
+		ids := int64(len(b)) - int64(want)
+		if ids < 0 || (ids > 0) != (h.kind == kindIDs) || ids%entryIDBytes != 0 {
+			return entryHeader{}, malformed("entry", "%d bytes, but the header says %d", len(b), want)
 		}
 		return h, nil
 	case kindLogStart:
@@ -110,14 +139,26 @@ func parseHeader(b []byte) (entryHeader, error) {
 			return entryHeader{}, malformed("entry", "impossible log start of %d bytes", len(b))
 		}
 		return h, nil
+	case kindControl:
+		if n := len(b) - entryHeaderBytes; n == 0 || n > MaxEntryBytes || h != (entryHeader{kind: kindControl}) {
+			return entryHeader{}, malformed("entry", "impossible control entry of %d bytes", len(b))
+		}
+		return h, nil
+	case kindRestored:
+		if h.term != 0 || h.follows != 0 || h.records == 0 || h.region > maxRestoredBytes || uint64(len(b)) != entryHeaderBytes+uint64(h.region) {
+			return entryHeader{}, malformed("entry", "impossible header %+v of %d bytes", h, len(b))
+		}
+		return h, nil
 	}
 	return entryHeader{}, malformed("entry", "kind %d", h.kind)
 }
 
-// checkDescriptors checks that no batch is empty and that the counts add up: offsets are made of them.
+// checkDescriptors checks that no batch is empty and that the counts add up, because offsets are calculated from them. It also checks that
+// the ids belong to records of the entry.
 func checkDescriptors(b []byte, h entryHeader) error {
 	var sum uint64
-	for at := entryHeaderBytes + int(h.region); at < len(b); at += descriptorBytes {
+	ids := entryIDs(b, h)
+	for at := entryHeaderBytes + int(h.region); at < len(b)-len(ids); at += descriptorBytes {
 		count := binary.LittleEndian.Uint32(b[at+18:])
 		if count == 0 {
 			return malformed("entry", "a batch without records")
@@ -125,7 +166,14 @@ func checkDescriptors(b []byte, h entryHeader) error {
 		sum += uint64(count)
 	}
 	if sum != uint64(h.records) {
-		return malformed("entry", "the batches have %d records, the header tells %d", sum, h.records)
+		return malformed("entry", "the batches have %d records, but the header says %d", sum, h.records)
+	}
+	for first := uint32(0); len(ids) > 0; {
+		var next entryID
+		if next, ids = nextEntryID(ids); next.record < first || next.record >= h.records {
+			return malformed("entry", "an id for record %d of %d", next.record, h.records)
+		}
+		first = next.record + 1
 	}
 	return nil
 }
@@ -137,7 +185,7 @@ func appendDescriptor(b []byte, d Descriptor) []byte {
 	return binary.LittleEndian.AppendUint32(b, d.Count)
 }
 
-// descriptor reads the i-th descriptor of an entry that parseEntry accepted; Offset is left 0.
+// descriptor decodes the i-th descriptor of an entry that parseEntry accepted. It does not set Offset.
 func descriptor(payload []byte, h entryHeader, i int) Descriptor {
 	b := payload[entryHeaderBytes+int(h.region)+i*descriptorBytes:]
 	return Descriptor{
@@ -148,7 +196,7 @@ func descriptor(payload []byte, h entryHeader, i int) Descriptor {
 	}
 }
 
-// encodeLogStart makes the entry that moves the start of the log to o.
+// encodeLogStart encodes the entry that moves the log start to o.
 func encodeLogStart(o storage.Offset) []byte {
 	b := make([]byte, logStartBytes)
 	(&entryHeader{kind: kindLogStart}).put(b)
@@ -160,39 +208,50 @@ func logStart(payload []byte) storage.Offset {
 	return storage.Offset(binary.LittleEndian.Uint64(payload[entryHeaderBytes:]))
 }
 
-// Batches returns the batches of an entry read from a partition's log, back to back and as their
-// producers encoded them; nil if it holds no records (control and void entries). The result
-// aliases e.Payload and lives as long as that does.
+// Batches returns the batches of an entry from a partition's log, one after the other, as their producers encoded them. It returns nil for
+// an entry without records (control and void entries). The result aliases e.Payload and is valid as long as that.
 func Batches(e storage.Entry) []byte {
 	if e.Records == 0 {
 		return nil
+	}
+	if isKept(e.Payload) {
+		return e.Payload[keptHeaderBytes:]
 	}
 	region := binary.LittleEndian.Uint32(e.Payload[42:])
 	return e.Payload[entryHeaderBytes : entryHeaderBytes+region : entryHeaderBytes+region]
 }
 
-// BatchCount is how many batches stand in Batches(e).
+// BatchCount returns the number of batches in Batches(e).
 func BatchCount(e storage.Entry) int {
 	if e.Records == 0 {
 		return 0
 	}
+	if isKept(e.Payload) {
+		return int(binary.LittleEndian.Uint32(e.Payload[2:]))
+	}
 	return int(binary.LittleEndian.Uint32(e.Payload[26:]))
 }
 
-// Descriptors yields what the entry e tells about each batch, in the order in which they stand in
-// Batches(e), with the offset of its first record. Nothing for an entry without records.
+// Descriptors returns a description of each batch of the entry e, in the order of Batches(e), with the offset of its first record. For an
+// entry without records it returns none.
 //
-// Error: ErrFormat for an entry that is not one of a partition's.
+// Error: ErrFormat if e is not an entry of a partition.
 func Descriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
 	if e.Records == 0 {
 		return func(func(Descriptor) bool) {}, nil
+	}
+	if isKept(e.Payload) {
+		return keptDescriptors(e)
+	}
+	if isRestored(e.Payload) {
+		return restoredDescriptors(e)
 	}
 	h, err := parseEntry(e.Payload)
 	if err != nil {
 		return nil, err
 	}
-	if h.kind != kindData || h.records != e.Records {
-		return nil, malformed("entry", "the log tells %d records, the entry %d", e.Records, h.records)
+	if !h.kind.hasRecords() || h.records != e.Records {
+		return nil, malformed("entry", "the log says %d records, but the entry says %d", e.Records, h.records)
 	}
 	return func(yield func(Descriptor) bool) {
 		offset := e.Base

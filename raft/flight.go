@@ -10,54 +10,71 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// outgoing is one entry on its way: gathered, sealed, with raft, and answered. Guarded by Partition.mu.
+// outgoing is one entry on its way: first it is filled, then sealed, then in raft's hands, and finally answered. Partition.mu guards it.
 //
-// buf is handed to raft and never used again for another entry, as raft, appends to followers and
-// the hot tail alias it. The rest is used again once raft's futures of the entry are resolved.
+// buf belongs to raft after the entry was submitted and is never used for another entry, because raft, the appends to followers and the
+// log's memory refer to it. The other fields are used again after raft has resolved all futures of the entry.
 type outgoing struct {
 	partition *Partition
-	buf       []byte // the header's place and the batches; the whole entry once sealed
+	buf       []byte // room for the header, and the batches; the whole entry once it is sealed
 	pendings  []*Pending
-	waiters   []duplicate // batches sent again meanwhile
+	waiters   []duplicate // batches that get their answer together with the entry, and are not in it
+	ids       []entryID
 	records   uint64
-	charged   int64 // bytes taken from the budget
+	end       storage.Offset // after its last record, if the entries before it are stored
+	charged   int64          // bytes taken from the budget
 
 	term     storage.Term
 	number   uint64
-	opened   time.Time // zero if nobody measures
+	opened   time.Time // zero if there is no observer
 	sealed   time.Time
-	refused  bool // certainly not part of the log: to be proposed again
-	finished bool // answered
-	futures  int  // attempts whose future is not yet resolved
+	refused  bool // the entry is certainly not in the log and must be proposed again
+	finished bool // its batches were answered
+	futures  int  // futures of this entry that raft has not resolved yet
 }
 
-// duplicate is a batch that waits for the entry which holds its first copy.
+// duplicate is a batch that waits for the entry that holds the first copy of it. Or the entry holds a record because of which the batch will be
+// refused.
 type duplicate struct {
 	pending *Pending
-	at      uint64 // records before it in the entry
+	at      uint64 // number of records before it in the entry
+	refusal error  // nil: the batch is a copy
 }
 
-// flight is what one producer has queued and in flight.
+// flight lists the batches of one producer that are queued or in flight.
 type flight struct {
 	epoch  uint16
 	next   uint64
 	ranges []flightRange // ascending
 }
 
-// flightRange is a run of a producer's records that stand one behind the other in one entry.
+// flightRange is a range of records of one producer that follow each other in an entry.
 type flightRange struct {
 	sequence uint64
 	count    uint64
 	entry    *outgoing
-	at       uint64 // records before it in the entry
+	at       uint64 // number of records before it in the entry
+	first    int    // position of its first batch in entry.pendings
 }
 
 func (r flightRange) end() uint64 { return r.sequence + r.count }
 
-// pumpLocked seals and submits as long as an entry may be added and none waits for company. While one was refused none is: it
-// would be void.
-func (p *Partition) pumpLocked() {
-	for p.term != 0 && len(p.inFlight) < p.cfg.InFlight && !p.anyRefusedLocked() && !p.waitsLocked() {
+// holds reports whether the range has a batch that begins at sequence and is equal to b.
+func (r flightRange) holds(sequence uint64, b batchSum) bool {
+	at := r.sequence
+	for _, pend := range r.entry.pendings[r.first:] {
+		if at >= sequence {
+			return at == sequence && b == batchSum{pend.Count, pend.sum}
+		}
+		at += uint64(pend.Count)
+	}
+	return false
+}
+
+// submitQueuedLocked seals and submits entries from the queue, as long as InFlight allows it and the next entry need not wait for more
+// batches. If raft has refused an entry, it submits nothing, because the next entry would be void.
+func (p *Partition) submitQueuedLocked() {
+	for p.term != 0 && len(p.inFlight) < p.cfg.InFlight && !p.anyRefusedLocked() && !p.mustWaitLocked() {
 		o := p.nextLocked()
 		if o == nil {
 			break
@@ -73,7 +90,7 @@ func (p *Partition) pumpLocked() {
 	}
 }
 
-// nextLocked takes the oldest entry off the queue.
+// nextLocked removes the oldest entry from the queue and returns it.
 func (p *Partition) nextLocked() *outgoing {
 	o := p.open
 	if len(p.full) > 0 {
@@ -91,7 +108,7 @@ func (p *Partition) nextLocked() *outgoing {
 	return o
 }
 
-// sealLocked makes the gathered batches an entry.
+// sealLocked turns the batches of o into a complete entry.
 func (p *Partition) sealLocked(o *outgoing) {
 	p.number++
 	p.stamp = max(p.stamp, p.cfg.Clock().UnixMilli())
@@ -104,11 +121,18 @@ func (p *Partition) sealLocked(o *outgoing) {
 	for _, pend := range o.pendings {
 		o.buf = appendDescriptor(o.buf, Descriptor{Producer: pend.Producer, Epoch: pend.Epoch, Sequence: pend.Sequence, Count: pend.Count})
 	}
+	if len(o.ids) > 0 {
+		h.kind = kindIDs
+		for _, id := range o.ids {
+			o.buf = appendEntryID(o.buf, id)
+		}
+		o.ids = nil
+	}
 	h.put(o.buf)
 	o.buf = p.size.fit(o.buf)
 }
 
-// submitLocked hands a sealed entry to raft. Group.submit does not block.
+// submitLocked gives a sealed entry to raft. It does not block, because Group.submit does not.
 func (p *Partition) submitLocked(o *outgoing) bool {
 	o.refused = false
 	o.futures++
@@ -130,7 +154,7 @@ func (p *Partition) anyRefusedLocked() bool {
 	return false
 }
 
-// takeLocked removes the entry with this term and number from those in flight; nil if it is not one of them.
+// takeLocked removes the entry with this term and number from those in flight. It returns nil if there is no such entry.
 func (p *Partition) takeLocked(term storage.Term, number uint64) *outgoing {
 	for i, o := range p.inFlight {
 		if o.term == term && o.number == number {
@@ -148,26 +172,26 @@ func (p *Partition) removeLocked(i int) {
 	p.inFlight = p.inFlight[:last]
 }
 
-// void marks an entry that was committed without records (FSM goroutine).
+// void marks an entry in flight that was committed without records. The FSM goroutine calls it.
 func (p *Partition) void(h entryHeader) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range p.inFlight {
 		if o.term == h.term && o.number == h.number {
 			o.refused = true
-			p.settleLocked()
+			p.retryRefusedLocked()
 			return
 		}
 	}
 }
 
-// settleLocked goes on once every entry in flight is known not to be in the log: they are proposed again in
-// their order, with the same bytes, as each still names the one it follows; or, when this node no
-// longer leads in their term, answered.
+// retryRefusedLocked does nothing until every entry in flight is known not to be in the log. Then it
+// proposes them again in their order. Their bytes stay the same, because each entry still names the one
+// that it follows. If this node no longer leads in their term, it answers them with an error instead.
 //
-// Until then nothing is submitted. Of entries N, N+1 in flight with N refused, N+1 either is refused too or
-// becomes void, so the wait ends with its future.
-func (p *Partition) settleLocked() {
+// Until then nothing is submitted. If entries N and N+1 are in flight and raft refused N, then it also refuses N+1, or N+1 becomes void. So
+// the wait ends with the future of N+1.
+func (p *Partition) retryRefusedLocked() {
 	for _, o := range p.inFlight {
 		if !o.refused {
 			return
@@ -178,24 +202,24 @@ func (p *Partition) settleLocked() {
 		for len(p.inFlight) > 0 {
 			o := p.inFlight[0]
 			p.removeLocked(0)
-			p.abandonLocked(o, err)
+			p.failLocked(o, err)
 		}
-		p.pumpLocked()
+		p.submitQueuedLocked()
 		return
 	}
 	if p.retry != nil {
-		return // the timer goes on
+		return // the timer will retry
 	}
 	for _, o := range p.inFlight {
 		if !p.submitLocked(o) {
 			return
 		}
 	}
-	p.pumpLocked()
+	p.submitQueuedLocked()
 }
 
-// resolved is told how raft took the entry (resolver goroutine). Success needs no answer here: the entry
-// was applied before, and was finished or found void.
+// resolved handles the result of a future, on the resolver's goroutine. After a success there is nothing to answer, because the entry was
+// applied before, and was then finished or found void.
 func (o *outgoing) resolved(_ hraft.Future, err error) {
 	p := o.partition
 	p.mu.Lock()
@@ -206,8 +230,7 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 	case o.finished:
 	case err == nil && failed == nil:
 	case err == nil || !notAppended(err):
-		// Committed but not applied because the group failed, or lost in a change of leader: the entry may
-		// yet stand in the log.
+		// The entry was committed but not applied, because the group failed. Or leadership was lost, and the entry may still be in the log.
 		p.stepDownLocked(p.to.notLeader())
 		p.dropLocked(o)
 		if err == nil {
@@ -218,21 +241,21 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 		if !errors.Is(err, ErrUnknownOutcome) {
 			err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 		}
-		p.abandonLocked(o, err)
-		p.settleLocked()
+		p.failLocked(o, err)
+		p.retryRefusedLocked()
 	case errors.Is(err, hraft.ErrLeadershipTransferInProgress):
 		o.refused = true
 		p.transferLocked()
-		p.settleLocked()
+		p.retryRefusedLocked()
 	default:
 		o.refused = true
 		p.stepDownLocked(p.to.notLeader())
-		p.settleLocked()
+		p.retryRefusedLocked()
 	}
 	p.recycleLocked(o)
 }
 
-// dropLocked removes o from those in flight.
+// dropLocked removes o from the entries in flight.
 func (p *Partition) dropLocked(o *outgoing) {
 	for i, other := range p.inFlight {
 		if other == o {
@@ -242,12 +265,11 @@ func (p *Partition) dropLocked(o *outgoing) {
 	}
 }
 
-// transferRetry is how long entries wait that raft refused because leadership is being handed over: until
-// it is lost, or kept after all.
+// transferRetry is how long the partition waits before it submits entries again that raft refused during a leadership transfer.
 const transferRetry = 10 * time.Millisecond
 
-// transferLocked delays the next attempt. A transfer that was interrupted can leave raft refusing for ever
-// (hashicorp/raft #696); nothing but a new instance cures that.
+// transferLocked delays the next attempt. After an interrupted transfer, raft may refuse
+// entries for ever (hashicorp/raft #696). Only a new instance of raft helps then.
 func (p *Partition) transferLocked() {
 	now := time.Now()
 	if p.transferSince.IsZero() {
@@ -256,7 +278,7 @@ func (p *Partition) transferLocked() {
 	if p.group != nil && now.Sub(p.transferSince) > 3*p.group.cfg.ElectionTimeout {
 		p.transferSince = now
 		if r := p.group.current(); r != nil {
-			p.logger.Warn("a leadership transfer does not end, raft is restarted")
+			p.logger.Warn("a leadership transfer does not end: raft is restarted")
 			p.background.Go(func() { p.group.restart(r) })
 		}
 	}
@@ -265,13 +287,13 @@ func (p *Partition) transferLocked() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.retry = nil
-			p.settleLocked()
+			p.retryRefusedLocked()
 		})
 	}
 }
 
-// stepDownLocked stops taking publishes and answers what is queued. Entries in flight are answered as raft
-// resolves them.
+// stepDownLocked stops accepting publishes and answers the queued batches
+// with err. Entries in flight are answered when raft resolves their futures.
 func (p *Partition) stepDownLocked(err error) {
 	if p.term == 0 {
 		return
@@ -279,14 +301,16 @@ func (p *Partition) stepDownLocked(err error) {
 	p.term = 0
 	p.transferSince = time.Time{}
 	clear(p.flights)
+	p.claimed = nil
+	p.forgetKeysLocked()
 	for o := p.nextLocked(); o != nil; o = p.nextLocked() {
-		p.abandonLocked(o, err)
+		p.failLocked(o, err)
 	}
-	p.settleLocked()
+	p.retryRefusedLocked()
 }
 
-// abandonLocked answers every batch of an entry with err.
-func (p *Partition) abandonLocked(o *outgoing, err error) {
+// failLocked answers every batch of an entry with err.
+func (p *Partition) failLocked(o *outgoing, err error) {
 	for _, pend := range o.pendings {
 		pend.Err = err
 		p.answers = append(p.answers, pend)
@@ -299,7 +323,7 @@ func (p *Partition) abandonLocked(o *outgoing, err error) {
 	p.answerLocked()
 }
 
-// finishLocked gives back what an answered entry held.
+// finishLocked releases the resources of an answered entry.
 func (p *Partition) finishLocked(o *outgoing) {
 	o.finished = true
 	p.cfg.Budget.give(o.charged)
@@ -307,7 +331,7 @@ func (p *Partition) finishLocked(o *outgoing) {
 	p.recycleLocked(o)
 }
 
-// recycleLocked keeps a finished entry for another one, when raft has resolved all its futures. Not its buf.
+// recycleLocked keeps a finished entry for reuse, without its buf, when raft has resolved all its futures.
 func (p *Partition) recycleLocked(o *outgoing) {
 	if !o.finished || o.futures > 0 || len(p.spare) > 2*MaxInFlight {
 		return
@@ -318,7 +342,7 @@ func (p *Partition) recycleLocked(o *outgoing) {
 	p.spare = append(p.spare, o)
 }
 
-// answerLocked hands p.answers to Committed from a goroutine that lives as long as there are any.
+// answerLocked passes p.answers to Committed, from a goroutine that runs until there are no more answers.
 func (p *Partition) answerLocked() {
 	if p.answering || len(p.answers) == 0 {
 		return

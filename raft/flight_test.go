@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// scriptedRaft is a proposer whose futures the test resolves, and a log with the rule of StoreLogs behind it.
+// scriptedRaft is a proposer whose futures the test resolves. It also has a log that follows the rules of StoreLogs.
 type scriptedRaft struct {
 	t testing.TB
 	p *Partition
@@ -22,10 +22,10 @@ type scriptedRaft struct {
 	refuse    error
 	failure   error
 
-	arrived chan struct{} // a value for each attempt
+	arrived chan struct{} // has a value for each attempt
 
 	chain chain
-	next  storage.Entry // index and base of the next entry
+	next  storage.Entry // has the index and base of the next entry
 	log   []storage.Entry
 	done  chan []*Pending
 }
@@ -50,7 +50,7 @@ func (s *scriptedRaft) notLeader() error       { return &NotLeaderError{Group: 1
 func (s *scriptedRaft) Quorum() (uint8, uint8) { return 2, 3 }
 func (s *scriptedRaft) Failed() error          { return s.failure }
 
-// take waits for the oldest attempt and removes it.
+// take waits for the oldest attempt, removes it and returns it.
 func (s *scriptedRaft) take() attempt {
 	s.t.Helper()
 	wait(s.t, s.arrived, "an attempt")
@@ -67,13 +67,13 @@ func (s *scriptedRaft) waiting() int {
 	return len(s.submitted)
 }
 
-// commit logs and applies an attempt in term, and resolves its future, as raft does.
+// commit stores and applies an attempt in term, and resolves its future, as raft does.
 func (s *scriptedRaft) commit(a attempt, term storage.Term) storage.Entry {
 	s.t.Helper()
 	e := s.next
 	e.Index, e.Term, e.Payload = e.Index+1, term, a.data
 	var err error
-	e.Records, e.Time, s.chain, err = partitionRule{}.weigh(s.chain, term, a.data)
+	e.Records, e.Time, s.chain, err = partitionRule{}.evaluate(s.chain, 0, term, a.data)
 	must(s.t, err)
 	s.log = append(s.log, e)
 	s.next = storage.Entry{Index: e.Index, Base: e.Base + storage.Offset(e.Records)}
@@ -96,7 +96,7 @@ func scripted(t testing.TB, inFlight int) *scriptedRaft {
 		Budget:    NewBudget(1 << 30),
 	})
 	s.p.to = s
-	s.p.company.rest = 1 << 62 // nothing waits for company on a slow machine, unless that is the test
+	s.p.wait.toSkip = 1 << 62 // entries do not wait for more batches, unless the test is about that
 	s.p.leadership(true, 1)
 	t.Cleanup(func() {
 		s.p.leadership(false, 0)
@@ -108,7 +108,7 @@ func scripted(t testing.TB, inFlight int) *scriptedRaft {
 	return s
 }
 
-// publish queues one batch of 2 records of producer 5 for each sequence.
+// publish queues one batch of producer 5 with 2 records for each sequence.
 func (s *scriptedRaft) publish(sequences ...uint64) []*Pending {
 	s.t.Helper()
 	var out []*Pending
@@ -151,8 +151,8 @@ func TestWhatQueuesMeanwhileTravelsTogether(t *testing.T) {
 	}
 }
 
-// Entry N is refused during a transfer, N+1 was queued before and is appended: it is void, and both come again in
-// their order.
+// During a transfer raft refuses entry N, but appends N+1, which was already
+// queued. N+1 is void, and the partition proposes both again in order.
 func TestRefusedEntriesAreProposedAgainInOrder(t *testing.T) {
 	s := scripted(t, 3)
 	pends := s.publish(0, 2, 4)
@@ -162,18 +162,18 @@ func TestRefusedEntriesAreProposedAgainInOrder(t *testing.T) {
 		t.Fatal("an entry was given offsets before the one it follows")
 	}
 	if s.waiting() != 0 {
-		t.Fatal("an entry was proposed again while another was under way")
+		t.Fatal("an entry was proposed again while another was in flight")
 	}
-	late := s.publish(6) // waits: it would be void
+	late := s.publish(6) // waits, because it would be void
 	if s.waiting() != 0 {
-		t.Fatal("an entry was submitted behind a refused one")
+		t.Fatal("an entry was submitted after a refused one")
 	}
 	two.waiter.resolved(nil, hraft.ErrLeadershipTransferInProgress)
-	// After a moment both come again, with the same bytes, and then the late one.
+	// After a moment the partition proposes both again, with the same bytes, and then the late entry.
 	for _, want := range []attempt{two, three} {
 		a := s.take()
 		if &a.data[0] != &want.data[0] {
-			t.Fatal("not the entry expected")
+			t.Fatal("this is not the expected entry")
 		}
 		s.commit(a, 1)
 	}
@@ -187,7 +187,7 @@ func TestLostLeadershipAnswersEverything(t *testing.T) {
 	pends := s.publish(0, 2, 4, 6) // two in flight, two queued
 	one, two := s.take(), s.take()
 	one.waiter.resolved(nil, hraft.ErrLeadershipLost)
-	// The queue was never with raft, the first entry may be in the log.
+	// raft never had the queued batches. The first entry may be in the log.
 	got := s.answered(3)
 	for _, pend := range got {
 		want := ErrNotLeader
@@ -197,7 +197,7 @@ func TestLostLeadershipAnswersEverything(t *testing.T) {
 		wantErr(t, pend.Err, want)
 	}
 	wantErr(t, s.p.Publish(&Pending{Producer: 5, Sequence: 8, Count: 2}, batch(5, 8, 30)), ErrNotLeader)
-	// The new leader commits both: what was not answered yet is true.
+	// The new leader commits both entries, so the answer that is still missing is a success.
 	s.p.leadership(false, 1)
 	s.commitOnly(one, 1)
 	s.commitOnly(two, 1)
@@ -205,7 +205,7 @@ func TestLostLeadershipAnswersEverything(t *testing.T) {
 		t.Fatalf("%+v", got[0])
 	}
 	two.waiter.resolved(nil, hraft.ErrLeadershipLost)
-	// The table knows both: a resend under a new leader is answered with the first offset.
+	// The producer table knows both batches, so the new leader answers a resend with the first offset.
 	s.p.leadership(true, 2)
 	again := s.publish(0, 2)
 	for _, pend := range s.answered(2) {
@@ -216,7 +216,7 @@ func TestLostLeadershipAnswersEverything(t *testing.T) {
 	wantOffsets(t, again, 0, 2)
 }
 
-// commitOnly logs and applies an attempt without resolving its future.
+// commitOnly stores and applies an attempt without resolving its future.
 func (s *scriptedRaft) commitOnly(a attempt, term storage.Term) {
 	a.waiter = ignored{}
 	s.commit(a, term)
@@ -240,7 +240,7 @@ func TestEntriesRefusedForGoodAreAnsweredWithNotLeader(t *testing.T) {
 	}
 }
 
-// Entries of an older term that come to the log late are void, and a node that leads again has long answered them.
+// Entries of an older term that reach the log late are void. The node that leads again answered them long ago.
 func TestANewTermBeginsItsOwnChain(t *testing.T) {
 	s := scripted(t, 2)
 	old := s.publish(0, 2)
@@ -272,7 +272,7 @@ func TestARefusedSubmitStepsDown(t *testing.T) {
 	wantErr(t, s.p.Publish(&Pending{Count: 1}, batch(0, 0, 20)), ErrNotLeader)
 }
 
-// A duplicate of a batch in flight waits for it, and shares its fate.
+// A duplicate of a batch in flight waits for that batch and gets the same answer.
 func TestDuplicatesInFlight(t *testing.T) {
 	s := scripted(t, 1)
 	first := s.publish(0, 2, 4)
@@ -283,9 +283,9 @@ func TestDuplicatesInFlight(t *testing.T) {
 	wantOffsets(t, first, 0, 2, 4)
 	wantOffsets(t, twice, 0, 4)
 	if first[0].Duplicate || !twice[0].Duplicate || !twice[1].Duplicate {
-		t.Fatal("which is the duplicate?")
+		t.Fatal("the wrong batch is marked as the duplicate")
 	}
-	// And when the entry is lost.
+	// The same if the entry is lost.
 	s.publish(6)
 	s.publish(6)
 	s.take().waiter.resolved(nil, hraft.ErrLeadershipLost)
@@ -294,7 +294,7 @@ func TestDuplicatesInFlight(t *testing.T) {
 	}
 }
 
-// Nobody has a node wait for as many duplicates as he likes.
+// The budget limits how many duplicates can wait on a node.
 func TestDuplicatesCountAgainstTheBudget(t *testing.T) {
 	s := scripted(t, 1)
 	s.publish(0)
@@ -326,7 +326,7 @@ func TestBrokerTimeNeverRunsBackwards(t *testing.T) {
 	s.answered(4)
 }
 
-// An entry that was committed in the moment in which a later write failed: it is not acknowledged.
+// An entry is committed at the moment when a later write fails. It must not be acknowledged.
 func TestNothingIsAcknowledgedAfterAFailure(t *testing.T) {
 	s := scripted(t, 1)
 	pend := s.publish(0)[0]

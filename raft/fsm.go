@@ -3,47 +3,47 @@ package raft
 import (
 	"fmt"
 	"io"
-	"sync/atomic"
 
 	hraft "github.com/hashicorp/raft"
 
 	"github.com/tidewire/tidewire/storage"
 )
 
-// StateMachine is what a group replicates. One call comes after the other: from one goroutine, and before that exists,
-// while the group starts, from the one that starts it.
+// StateMachine is the state that a group replicates. The group calls its methods one at a time: during the start from the goroutine that
+// starts the group, and afterwards from a single goroutine of raft.
 type StateMachine interface {
-	// Apply takes one committed entry, in log order. e.Payload is neither to be changed nor to be kept.
-	// What Apply returns is what the proposer's Future yields. It must depend on nothing but the state and the entry.
+	// Apply applies one committed entry. Entries come in log order. Apply must not change or keep e.Payload. Its result goes to the
+	// proposer's Future. The new state and the result may depend only on the old state and the entry.
 	//
-	// A nil Payload is an entry that was damaged where no other copy exists: e.Records offsets are lost.
+	// If e.Payload is nil, the entry was damaged and no other copy exists. The records at its e.Records offsets are lost.
 	Apply(e storage.Entry) any
 
-	// Snapshot returns the state, small: a few KB to a few MB.
+	// Snapshot returns the encoded state. It should be small: a few KB to a few MB.
 	Snapshot() ([]byte, error)
 
-	// Restore replaces the state by one that Snapshot returned; nil means the state before the first
-	// entry. It must not keep data.
+	// Restore replaces the state by one that Snapshot returned. If data is nil,
+	// it restores the state before the first entry. It must not keep data.
 	Restore(data []byte) error
 }
 
-// fsm hands committed entries to a StateMachine (hraft.BatchingFSM). On the leader an entry's payload
-// is the slice that was proposed, elsewhere the one GetLog returned: no byte of it is copied here.
+// fsm gives committed entries to a StateMachine (hraft.BatchingFSM). It does not copy their payload. On the leader, that is the slice that
+// was proposed; on other replicas it is mostly in the log's memory.
 //
-// With ApplyBatch raft's last applied index also moves past configurations, so that an idle group
-// can take a snapshot after a change of membership.
+// With ApplyBatch, raft also counts configurations as applied. So an idle group can take a snapshot after a change of members.
 type fsm struct {
 	machine StateMachine
-	header  func(storage.Index) (storage.Entry, error) // of the log; its error ends the group
+	header  func(storage.Index) (storage.Entry, error) // reads the header of an entry; an error ends the group
+	entry   func(storage.Index) (storage.Entry, error) // reads an entry with its payload; an error ends the group
 	rule    entryRule
 	failed  func() error
 	fail    func(error)
-	// configured is told each committed configuration.
+	// configured is called with each committed configuration.
 	configured func(hraft.Configuration)
+	moved      func() // called after entries were applied
 
-	applied atomic.Uint64 // index of the last entry applied
-	mark    mark          // FSM goroutine
-	one     [1]*hraft.Log // FSM goroutine
+	applied progress
+	mark    mark          // used only by the FSM goroutine
+	one     [1]*hraft.Log // used only by the FSM goroutine
 }
 
 var (
@@ -57,8 +57,7 @@ func (f *fsm) Apply(l *hraft.Log) any {
 	return f.ApplyBatch(f.one[:])[0]
 }
 
-// ApplyBatch applies entries in order. After a failure nothing is applied any more, and so nothing is
-// acknowledged.
+// ApplyBatch applies entries in order. After a failure it applies nothing more, so nothing more is acknowledged.
 func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 	out := make([]any, len(logs))
 	for i, l := range logs {
@@ -69,29 +68,38 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 		case hraft.LogConfiguration:
 			f.StoreConfiguration(l.Index, hraft.DecodeConfiguration(l.Data))
 		case hraft.LogCommand:
-			// What the entry counts for was decided when it was stored.
-			h, err := f.header(storage.Index(l.Index))
+			e, err := f.read(l)
 			if err != nil {
 				f.fail(fmt.Errorf("raft: applying index %d: %w", l.Index, err))
 				return out
 			}
-			if uint64(h.Term) != l.Term && l.Data != nil {
-				panic(fmt.Sprintf("raft: applying index %d of term %d, the log holds term %d there", l.Index, l.Term, h.Term))
+			if uint64(e.Term) != l.Term && e.Payload != nil {
+				panic(fmt.Sprintf("raft: raft applies index %d of term %d, but the log has term %d there", l.Index, l.Term, e.Term))
 			}
-			e := h
-			e.Payload = l.Data
 			out[i] = f.command(e)
 		}
-		f.applied.Store(l.Index)
+		f.applied.reach(l.Index)
 	}
+	f.moved()
 	return out
 }
 
-// command applies the entry of a command.
+// read returns the entry of a command. The number of its records was decided when it was stored. raft has the payload only if the entry was
+// proposed here (see logStore.GetLog).
+func (f *fsm) read(l *hraft.Log) (storage.Entry, error) {
+	if l.Data == nil {
+		return f.entry(storage.Index(l.Index))
+	}
+	e, err := f.header(storage.Index(l.Index))
+	e.Payload = l.Data
+	return e, err
+}
+
+// command applies a command.
 func (f *fsm) command(e storage.Entry) any {
 	out := f.machine.Apply(e)
 	if e.Records > 0 {
-		if c, err := f.rule.mark(e.Term, e.Payload); err == nil { // else it is damaged, and tells nothing
+		if c, err := f.rule.chainAfter(e.Term, e.Payload); err == nil { // a damaged entry has no number
 			f.mark.chain = c
 		}
 		f.mark.end = e.Base + storage.Offset(e.Records)
@@ -99,11 +107,11 @@ func (f *fsm) command(e storage.Entry) any {
 	return out
 }
 
-// StoreConfiguration is told committed configurations when raft does not batch.
+// StoreConfiguration handles a committed configuration. raft calls it if it does not batch.
 func (f *fsm) StoreConfiguration(_ uint64, c hraft.Configuration) { f.configured(c) }
 
-// Snapshot takes the state. It runs on the FSM goroutine and holds up Apply; writing does not. After a failure there is none:
-// raft takes for applied what ApplyBatch has left out.
+// Snapshot returns the state to be saved. It runs on the FSM goroutine and delays Apply, but saving the state does not. After a failure it
+// returns an error, because raft counts entries as applied that ApplyBatch skipped.
 func (f *fsm) Snapshot() (hraft.FSMSnapshot, error) {
 	if err := f.failed(); err != nil {
 		return nil, err
@@ -132,14 +140,14 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// begin puts the state to that of a snapshot, or to the one before the first entry.
+// begin sets the state to that of a snapshot, or to the state before the first entry.
 func (f *fsm) begin(s *snapshotBlob) error {
 	f.mark = s.mark
-	f.applied.Store(uint64(s.index))
+	f.applied.reach(uint64(s.index))
 	return f.machine.Restore(s.state)
 }
 
-// stateSnapshot is a state waiting to be written.
+// stateSnapshot is an encoded state that raft will save.
 type stateSnapshot struct{ body []byte }
 
 func (s *stateSnapshot) Persist(sink hraft.SnapshotSink) error {

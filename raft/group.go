@@ -14,10 +14,10 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Group is one Raft group on this node. Safe for concurrent use.
+// Group is one Raft group on this node. It is safe for concurrent use.
 //
-// It outlives the instances of hashicorp/raft inside it: installing a snapshot, and a leadership transfer
-// that raft never ends, each stop one and start the next.
+// A Group outlives the instances of hashicorp/raft inside it. Installing a snapshot, or
+// a leadership transfer that raft never ends, stops one instance and starts the next.
 type Group struct {
 	cfg    GroupConfig
 	logs   *logStore
@@ -27,25 +27,40 @@ type Group struct {
 
 	failure atomic.Pointer[error]
 	voters  atomic.Int32
-	slots   chan struct{} // one for each proposal in raft's hands
+	// learners are the members without a vote; nil if there is none.
+	learners atomic.Pointer[map[ServerID]bool]
+	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's timers depend on it.
+	single   atomic.Bool
+	growing  atomic.Bool   // another server is about to be added
+	reported atomic.Uint64 // index of the first damaged entry that was needed, in this run or leadership; 0 if there was none
+	slots    chan struct{} // one for each proposal in raft's hands
 
-	restartMu sync.Mutex // one start, stop or install at a time; before mu
+	grace     atomic.Int64 // see Partition.Settle; 0 until it was called
+	importing sync.Mutex   // held by InstallRecords; taken before restartMu
+	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu
 
-	mu      sync.Mutex // guards what follows; taken under a partition's lock, so nothing is called under it
-	run     *run       // nil while stopped
+	mu      sync.Mutex // guards the fields below; taken while holding a partition's lock, so nothing is called while holding it
+	run     *run       // nil while raft is stopped
 	stopped bool
 	leads   bool
-	leading chan struct{} // closed while it leads
+	changed time.Time     // when leads changed
+	leading chan struct{} // closed while this node leads
 
-	background sync.WaitGroup // snapshots
-	snapshots  atomic.Int32   // snapshotSoon: 0 idle, 1 running, 2 running and asked for another
+	confirms    confirms
+	reconcileMu sync.Mutex // held during a change of members, so that there is one at a time
+
+	ctx        context.Context // ends with the group; context.Cause returns the reason
+	end        context.CancelCauseFunc
+	background sync.WaitGroup // snapshots, barriers and transfers; see goBackground
+	snapshots  atomic.Int32   // state of snapshotSoon: 0 idle, 1 running, 2 running and asked for another snapshot
 }
 
-// StartGroup starts the group. On an empty log, unless cfg.Join says otherwise, it first becomes a
-// group of one voter. A lone voter leads at once, without waiting for timers; see Leading.
+// StartGroup starts the group. If the log is empty, it first writes the entry that names the voters,
+// unless cfg.Join is set. If this server is the only voter, it leads at once, without waiting for timers;
+// see Leading. If the group is new and has several voters, the first one starts an election at once.
 //
-// Errors: of cfg; ErrStable if term and vote are missing or older than the log; ErrLogLost if the log
-// ends before its snapshot, or is empty though the group has voted; what the log returns.
+// Errors: an invalid cfg; ErrStable if term and vote are missing or older than the log; ErrLogLost if the log ends before its snapshot, or
+// is empty although the group has voted; errors of the log.
 func StartGroup(cfg GroupConfig) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -57,20 +72,23 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 		leading: make(chan struct{}),
 		slots:   make(chan struct{}, cfg.MaxAppendEntries-reservedSlots),
 	}
+	g.ctx, g.end = context.WithCancelCause(context.Background())
 	g.logs = &logStore{
 		log: cfg.Log, rule: cfg.rule, commit: g.commitIndex, rolled: g.snapshotSoon,
 		applied: func() storage.Index { return storage.Index(g.fsm.applied.Load()) },
-		failed:  g.Failed, fail: g.fail, logger: g.logger,
+		failed:  g.Failed, fail: g.fail, logger: g.logger, single: g.single.Load, damaged: g.damaged,
 	}
-	if cfg.alone() {
-		g.logs.alone = g.loneConfiguration()
+	if !cfg.Join {
+		g.logs.first = configurationOf(cfg.Voters)
+	} else {
+		g.logs.beforeFirstAck = cfg.Stable.recordEntries
 	}
 	if cfg.Observer != nil {
 		g.logs.writes = new(writeTimes)
 	}
 	g.fsm = &fsm{
-		machine: cfg.Machine, header: g.logs.header, rule: cfg.rule,
-		failed: g.Failed, fail: g.fail, configured: g.configured,
+		machine: cfg.Machine, header: g.logs.header, entry: g.logs.entry, rule: cfg.rule,
+		failed: g.Failed, fail: g.fail, configured: g.configured, moved: g.push,
 	}
 	g.snaps = &snapshotStore{log: cfg.Log, fail: g.fail}
 	if cfg.ready != nil {
@@ -80,27 +98,38 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	if empty && !cfg.Join {
+	isNew := empty && !cfg.Join
+	if isNew {
 		if err := g.bootstrap(); err != nil {
 			return nil, err
 		}
+	}
+	if err := g.noteTornTail(); err != nil {
+		return nil, err
 	}
 	g.restartMu.Lock()
 	defer g.restartMu.Unlock()
 	if err := g.start(); err != nil {
 		return nil, err
 	}
+	if isNew && len(cfg.Voters) > 1 && cfg.Voters[0] == cfg.Server {
+		if err := g.Campaign(); err != nil {
+			g.logger.Warn("the first voter starts its election only after a timeout", zap.Error(err))
+		}
+	}
 	return g, nil
 }
 
-// checkState compares log, snapshots and vote before raft is let near them.
+// checkState checks that log, snapshots and vote fit together, before raft uses them.
 func (g *Group) checkState() (empty bool, err error) {
 	b := g.cfg.Log.Bounds()
 	snaps := g.cfg.Log.Snapshots()
 	vote, exists := g.cfg.Stable.state()
 	hasEntries := b.Last >= b.First
 	if !hasEntries && len(snaps) == 0 && b.First <= 1 {
-		if (vote.term > 1 || vote.voteTerm > 0) && !g.cfg.Join {
+		// An empty log may have a term above 1 if a leader was elected and its first entry never arrived. A vote proves that there were
+		// entries (Stable.recordEntries). If the log was cut before its first entry, it is not lost: the ballot records what it held.
+		if vote.missing == (position{}) && (vote.voteTerm > 0 || vote.term > 1 && !g.cfg.Join) {
 			return false, &LogLostError{Group: g.cfg.ID}
 		}
 		return true, nil
@@ -120,46 +149,42 @@ func (g *Group) checkState() (empty bool, err error) {
 	}
 	switch {
 	case !exists:
-		return false, &StableError{Group: g.cfg.ID, Reason: "missing, though the log has entries"}
+		return false, &StableError{Group: g.cfg.ID, Reason: "they are missing, but the log has entries"}
 	case storage.Term(vote.term) < lastTerm:
-		return false, &StableError{Group: g.cfg.ID, Reason: fmt.Sprintf("term %d, though the log has entries of term %d", vote.term, lastTerm)}
+		return false, &StableError{Group: g.cfg.ID, Reason: fmt.Sprintf("the term is %d, but the log has entries of term %d", vote.term, lastTerm)}
 	}
 	return false, nil
 }
 
-// bootstrap makes this server the only voter: entry 1 of term 1 says so. It is what
-// hraft.BootstrapCluster writes, but can be done again after a crash between its two writes.
+// bootstrap writes entry 1 of term 1, which names the voters. hraft.BootstrapCluster writes the same, but cannot be repeated after a crash
+// between its two writes. Every voter writes the same bytes.
 func (g *Group) bootstrap() error {
-	if err := g.logs.open(); err != nil {
-		return err
-	}
-	if err := g.cfg.Stable.SetUint64([]byte(keyCurrentTerm), 1); err != nil {
+	if err := g.cfg.Stable.advanceTerm(1); err != nil {
 		g.fail(err)
 		return err
 	}
-	return g.logs.StoreLog(&hraft.Log{
-		Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: g.loneConfiguration(),
-	})
+	return g.logs.storeFirst()
 }
 
-// loneConfiguration has this server as the only voter.
-func (g *Group) loneConfiguration() []byte {
-	return hraft.EncodeConfiguration(hraft.Configuration{Servers: []hraft.Server{{
-		Suffrage: hraft.Voter,
-		ID:       hraft.ServerID(g.cfg.Server),
-		Address:  hraft.ServerAddress(g.cfg.Server),
-	}}})
+// configurationOf encodes a configuration with these voters.
+func configurationOf(voters []ServerID) []byte {
+	var c hraft.Configuration
+	for _, v := range voters {
+		c.Servers = append(c.Servers, hraft.Server{Suffrage: hraft.Voter, ID: hraft.ServerID(v), Address: hraft.ServerAddress(v)})
+	}
+	return hraft.EncodeConfiguration(c)
 }
 
-// Stop ends the group: what is in flight is answered, a snapshot is taken if raft has applied anything since
-// the last, so that the next start replays nothing, and raft is shut down. It waits for all
-// of it, as long as the disk takes. The log stays open.
+// Stop ends the group. It first waits until everything in flight is answered. If raft has applied
+// anything since the last snapshot, Stop then takes a snapshot, so that the next start replays
+// nothing. Finally it shuts down raft. All this takes as long as the disk needs. The log stays open.
 func (g *Group) Stop() {
 	g.restartMu.Lock()
 	g.mu.Lock()
 	r := g.run
 	g.stopped = true
 	g.mu.Unlock()
+	g.end(ErrClosed)
 	if r != nil {
 		r.resolver.drain()
 		if g.Failed() == nil {
@@ -171,10 +196,10 @@ func (g *Group) Stop() {
 	g.background.Wait()
 }
 
-// ID is the group's number.
+// ID returns the number of the group.
 func (g *Group) ID() uint64 { return g.cfg.ID }
 
-// Failed returns the error that ended the group, wrapped in ErrFailed; nil while it is sound.
+// Failed returns the error that ended the group, wrapped in ErrFailed, or nil if there was none.
 func (g *Group) Failed() error {
 	if p := g.failure.Load(); p != nil {
 		return *p
@@ -182,34 +207,35 @@ func (g *Group) Failed() error {
 	return nil
 }
 
-// fail ends the group. The first caller's error goes to Fatal.
+// fail ends the group. The first error goes to Fatal.
 func (g *Group) fail(err error) {
 	wrapped := fmt.Errorf("%w: %w", ErrFailed, err)
 	if g.failure.CompareAndSwap(nil, &wrapped) {
-		g.logger.Error("the group stops: what is on disk is unknown", zap.Error(err))
+		g.end(wrapped)
+		g.logger.Error("the group stops after a failed write", zap.Error(err))
 		g.cfg.Fatal(err)
 	}
 }
 
-// Applied is the index of the last entry applied here.
+// Applied returns the index of the last entry that was applied here.
 func (g *Group) Applied() storage.Index { return storage.Index(g.fsm.applied.Load()) }
 
-// IsLeader reports whether this node leads and has applied everything committed before it led.
+// IsLeader reports whether this node leads and has applied everything that was committed before it became leader.
 func (g *Group) IsLeader() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.leads
 }
 
-// Leading returns a channel that is closed while this node leads, as IsLeader tells it. Once
-// leadership is lost a new call returns a new channel.
+// Leading returns a channel that is closed while IsLeader returns true.
+// After the node has lost leadership, a new call returns a new channel.
 func (g *Group) Leading() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.leading
 }
 
-// Leader names the leader, "" when none is known.
+// Leader returns the leader, or "" if none is known.
 func (g *Group) Leader() ServerID {
 	if r := g.current(); r != nil {
 		_, id := r.raft.LeaderWithID()
@@ -218,7 +244,7 @@ func (g *Group) Leader() ServerID {
 	return ""
 }
 
-// Term is the current term, which an election may already have raised.
+// Term returns the current term. An election may already have raised it.
 func (g *Group) Term() storage.Term {
 	if r := g.current(); r != nil {
 		return storage.Term(r.raft.CurrentTerm())
@@ -227,15 +253,14 @@ func (g *Group) Term() storage.Term {
 	return storage.Term(b.term)
 }
 
-// Quorum returns how many voters make a majority, and how many there are.
+// Quorum returns how many voters are a majority, and how many voters there are.
 func (g *Group) Quorum() (quorum, voters uint8) {
 	n := g.voters.Load()
 	return uint8(n/2 + 1), uint8(n)
 }
 
-// Propose replicates data and applies it everywhere. data belongs to the group from now on and must not
-// be changed; it must not be empty. Propose waits while too many proposals are under way, at most until ctx ends, so it
-// is not for event loops.
+// Propose replicates data and applies it on every replica. data must not be empty, and the caller must not change it afterwards. While
+// there are too many proposals in progress, Propose waits until ctx ends, so do not call it on an event loop.
 func (g *Group) Propose(ctx context.Context, data []byte) Future {
 	if len(data) == 0 || len(data) > storage.MaxPayloadBytes {
 		return failedProposal(fmt.Errorf("%w: a proposal of %d bytes", ErrTooLarge, len(data)))
@@ -253,7 +278,7 @@ func (g *Group) Propose(ctx context.Context, data []byte) Future {
 	return p
 }
 
-// Barrier waits until everything committed so far is applied here. Only on the leader.
+// Barrier waits until everything that is committed so far is applied here. It works only on the leader.
 func (g *Group) Barrier(ctx context.Context) error {
 	select {
 	case g.slots <- struct{}{}:
@@ -273,26 +298,25 @@ func (g *Group) Barrier(ctx context.Context) error {
 	}
 }
 
-// submit gives data to raft and w to the resolver. It never blocks, and so may be called on an event loop
-// and under a lock that the machine takes.
+// submit gives data to raft and w to the resolver. It never blocks. So it may be
+// called on an event loop, or while holding a lock that the state machine takes.
 //
-// Proof, from raft 1.7.3. ApplyLog sends to applyCh in a select without timeout; with BatchApplyCh that
-// channel has MaxAppendEntries places (NewRaft). A place is taken by a future that raft's main goroutine
-// has not received, and such a future is not resolved. Unresolved futures are: at most
-// MaxAppendEntries-reservedSlots of Propose and Barrier (g.slots, given back when resolved), at most
-// MaxInFlight of a partition (a slot is free again when its entry was applied or its future failed), and the
-// barriers of leadership, one at a time. That is less than MaxAppendEntries, so a place is free. The rest
-// of ApplyLog counts a metric.
+// Proof, for raft 1.7.3: ApplyLog sends to applyCh in a select without timeout. With BatchApplyCh, that channel has MaxAppendEntries places
+// (NewRaft). Each taken place belongs to a future that raft's main goroutine has not received, and such a future is not resolved. There are
+// at most this many unresolved futures: MaxAppendEntries-reservedSlots of Propose and Barrier (they hold a slot of g.slots until they are
+// resolved); MaxInFlight of a partition (an entry is in flight until it was applied or its future failed); and one barrier of a new
+// leadership. That is less than MaxAppendEntries, so a place is free. The rest of ApplyLog only counts a metric.
 func (g *Group) submit(data []byte, w waiter) error {
-	return g.hand(w, func(r *hraft.Raft) hraft.Future { return r.ApplyLog(hraft.Log{Data: data}, 0) })
+	return g.submitFuture(w, func(r *hraft.Raft) hraft.Future { return r.ApplyLog(hraft.Log{Data: data}, 0) })
 }
 
 func (g *Group) submitBarrier(w waiter) error {
-	return g.hand(w, func(r *hraft.Raft) hraft.Future { return r.Barrier(0) })
+	return g.submitFuture(w, func(r *hraft.Raft) hraft.Future { return r.Barrier(0) })
 }
 
-// hand keeps the order: futures reach the resolver as entries reach raft.
-func (g *Group) hand(w waiter, to func(*hraft.Raft) hraft.Future) error {
+// submitFuture calls to and gives the future to the resolver. It holds mu, so
+// the resolver gets the futures in the order in which raft gets the entries.
+func (g *Group) submitFuture(w waiter, to func(*hraft.Raft) hraft.Future) error {
 	if err := g.Failed(); err != nil {
 		return err
 	}
@@ -308,30 +332,22 @@ func (g *Group) hand(w waiter, to func(*hraft.Raft) hraft.Future) error {
 	return nil
 }
 
-// Deliver hands a request that came from a peer to raft and returns the answer, after whatever writes it
-// asks for. Entries' payload is kept for ever.
-//
-// Errors: ErrRefused for a snapshot, which goes to Install: raft's own installSnapshot leaves the group with
-// a stale last entry, and it then grants votes it must refuse (hashicorp/raft #697). ErrFailed and ErrClosed
-// mean that no answer may be sent at all.
-func (g *Group) Deliver(request any) (any, error) {
-	switch request.(type) {
-	case *hraft.AppendEntriesRequest, *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest, *hraft.TimeoutNowRequest:
-	default:
-		return nil, fmt.Errorf("%w: %T", ErrRefused, request)
+// goBackground runs f on a goroutine that Stop waits for. If the group is stopped, it does nothing and returns false.
+func (g *Group) goBackground(f func()) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.stopped {
+		return false
 	}
-	if err := g.Failed(); err != nil {
-		return nil, err
+	g.background.Go(f)
+	return true
+}
+
+// push tells the followers which entries are committed, if this node leads.
+func (g *Group) push() {
+	if r := g.current(); r != nil {
+		r.trans.push()
 	}
-	r := g.current()
-	if r == nil {
-		return nil, ErrClosed
-	}
-	response, err := r.trans.deliver(request)
-	if failed := g.Failed(); failed != nil {
-		return nil, failed // the answer may speak of a term or vote that is not durable
-	}
-	return response, err
 }
 
 func (g *Group) current() *run {
@@ -342,13 +358,13 @@ func (g *Group) current() *run {
 
 func (g *Group) notLeader() error { return &NotLeaderError{Group: g.cfg.ID, Leader: g.Leader()} }
 
-// CommitLag is how many entries of this replica's log are not known to be committed.
+// CommitLag returns how many entries of this replica's log are not known to be committed.
 func (g *Group) CommitLag() uint64 {
-	commit := g.commitIndex() // first: the log only grows meanwhile
+	commit := g.commitIndex() // read first, because the log may grow meanwhile
 	return uint64(max(g.cfg.Log.Bounds().Last, commit) - commit)
 }
 
-// commitIndex is the hint that goes into the log beside each entry.
+// commitIndex returns the commit index that is written into the log as a hint beside each entry.
 func (g *Group) commitIndex() storage.Index {
 	applied := g.fsm.applied.Load()
 	if r := g.current(); r != nil {
@@ -357,22 +373,11 @@ func (g *Group) commitIndex() storage.Index {
 	return storage.Index(applied)
 }
 
-// writeAge is how long the write or sync under way has been running.
+// writeAge returns how long the current write or sync has been running.
 func (g *Group) writeAge() time.Duration { return g.cfg.Log.WriteAge() }
 
-// configured learns how many voters there are.
-func (g *Group) configured(c hraft.Configuration) {
-	n := int32(0)
-	for _, s := range c.Servers {
-		if s.Suffrage == hraft.Voter {
-			n++
-		}
-	}
-	g.voters.Store(n)
-}
-
-// snapshotSoon takes a snapshot on a goroutine of its own; requests meanwhile become one more. Called by
-// raft's main goroutine when a segment is full.
+// snapshotSoon takes a snapshot in the background. Requests during a snapshot lead
+// to one more snapshot. raft's main goroutine calls it when a segment is full.
 func (g *Group) snapshotSoon() {
 	for {
 		switch n := g.snapshots.Load(); {
@@ -383,23 +388,21 @@ func (g *Group) snapshotSoon() {
 				return
 			}
 		case g.snapshots.CompareAndSwap(0, 1):
-			g.background.Add(1)
-			go func() {
-				defer g.background.Done()
+			g.goBackground(func() {
 				for again := true; again; again = !g.snapshots.CompareAndSwap(1, 0) {
 					g.snapshots.Store(1)
 					if r := g.current(); r != nil && g.Failed() == nil {
 						g.takeSnapshot(r)
 					}
 				}
-			}()
+			})
 			return
 		}
 	}
 }
 
-// takeSnapshot saves the machine's state beside the log. That it is refused now and then is no harm: the
-// next segment brings the next, and until then a restart replays more.
+// takeSnapshot saves the state of the state machine beside the log. It does no harm if raft refuses: the next segment causes another
+// snapshot, and until then a restart replays more entries.
 func (g *Group) takeSnapshot(r *run) {
 	before := g.cfg.Log.Snapshots()
 	began := time.Now()

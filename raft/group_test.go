@@ -17,27 +17,27 @@ import (
 
 func TestConfigOfRaft(t *testing.T) {
 	alone := GroupConfig{Server: "1.1"}.withDefaults()
-	if conf := alone.raftConfig(nil); hraft.ValidateConfig(conf) != nil || conf.LeaderLeaseTimeout < time.Hour {
-		t.Fatalf("a leader without peers wakes every %v", conf.LeaderLeaseTimeout)
+	if conf := alone.raftConfig(nil, true); hraft.ValidateConfig(conf) != nil || conf.LeaderLeaseTimeout < time.Hour {
+		t.Fatalf("a leader without peers wakes up every %v", conf.LeaderLeaseTimeout)
 	}
 	c := GroupConfig{Server: "1.1", Peers: &scriptedPeers{}}.withDefaults()
-	conf := c.raftConfig(nil)
+	conf := c.raftConfig(nil, false)
 	must(t, hraft.ValidateConfig(conf))
 	switch {
 	case conf.HeartbeatTimeout != 2*time.Second, conf.ElectionTimeout != 2*time.Second, conf.CommitTimeout != time.Second,
-		conf.LeaderLeaseTimeout != time.Second, conf.PreVoteDisabled, conf.ShutdownOnRemove, !conf.BatchApplyCh,
+		conf.LeaderLeaseTimeout != 2*time.Second, conf.PreVoteDisabled, conf.ShutdownOnRemove, !conf.BatchApplyCh,
 		conf.TrailingLogs != 1<<64-1, conf.SnapshotThreshold != 1<<64-1, !conf.NoLegacyTelemetry, conf.NoSnapshotRestoreOnStart,
 		conf.MaxAppendEntries > 64:
 		t.Fatalf("%+v", conf)
 	}
-	// What submit's proof needs.
+	// The proof at Group.submit needs this.
 	if reserved := MaxInFlight + 2; reserved > reservedSlots || minAppendEntries <= reservedSlots {
 		t.Fatalf("%d places are reserved, %d are used", reservedSlots, reserved)
 	}
 	err := GroupConfig{MaxAppendEntries: 3}.Validate()
 	for _, field := range []string{"Server", "Log", "Stable", "Machine", "Fatal", "MaxAppendEntries"} {
 		if err == nil || !contains(err.Error(), field) {
-			t.Errorf("%v does not tell of %s", err, field)
+			t.Errorf("%v does not mention %s", err, field)
 		}
 	}
 }
@@ -51,18 +51,12 @@ func contains(s, part string) bool {
 	return false
 }
 
-// The group's own timers would let a lone voter wait 2-4 s.
+// If a single voter waited for its timers, this test would never end.
 func TestALoneVoterLeadsAtOnce(t *testing.T) {
 	n := newNode(t)
 	n.open()
-	for range 2 { // empty, and restarted
-		began := time.Now()
-		g, _ := n.leader()
-		took := time.Since(began)
-		if took > time.Second {
-			t.Fatalf("it took %s", took)
-		}
-		t.Logf("leads after %s", took)
+	for range 2 { // first with an empty log, then after a restart
+		g, _ := n.leader(func(c *GroupConfig) { c.HeartbeatTimeout, c.ElectionTimeout = time.Hour, time.Hour })
 		if q, v := g.Quorum(); q != 1 || v != 1 {
 			t.Fatalf("quorum %d of %d", q, v)
 		}
@@ -113,11 +107,11 @@ func TestProposeAppliesAndAnswers(t *testing.T) {
 	_, err = g.Propose(t.Context(), []byte("late")).Wait()
 	wantErr(t, err, ErrClosed)
 	wantErr(t, g.Barrier(context.Background()), ErrClosed)
-	// The commands count as records, so that the log can be trimmed by offset.
+	// Each command counts as a record, so that the log can be trimmed by offset.
 	if end := n.log.Bounds().End; end != 100 {
 		t.Fatalf("the log ends at offset %d", end)
 	}
-	// A clean stop leaves a snapshot of everything: the next start replays nothing.
+	// A clean stop leaves a snapshot of everything, so the next start replays nothing.
 	g, m = n.leader()
 	g.Stop()
 	if len(m.applied) != 100 || len(m.restored) != 2 {
@@ -147,13 +141,13 @@ func TestARestartReplaysOnlyAboveTheSnapshot(t *testing.T) {
 	if len(m.applied) != 15 || m.applied[14] != "14" {
 		t.Fatalf("applied %q", m.applied)
 	}
-	// The last write tells that the one before it was committed: raft is left with that one alone.
+	// The last write proves that the one before it was committed. Only the last entry is left for raft.
 	if len(m.restored) != 2 || m.restored[0] != commands(10) || m.restored[1] != commands(14) {
-		t.Fatalf("restored %q: the snapshot of 10 commands was expected, and what 4 more of the log make of it", m.restored)
+		t.Fatalf("restored %q, want the snapshot of 10 commands, and then the state after 4 more from the log", m.restored)
 	}
 }
 
-// commands is the state after the first n of TestARestartReplaysOnlyAboveTheSnapshot.
+// commands returns the state after the first n commands of TestARestartReplaysOnlyAboveTheSnapshot.
 func commands(n int) (state string) {
 	for i := range n {
 		state += fmt.Sprintf("%d\x00", i)
@@ -190,6 +184,7 @@ func TestAGroupThatLostSomethingDoesNotStart(t *testing.T) {
 	t.Run("its vote", func(t *testing.T) {
 		n := prepared(t)
 		must(t, os.Remove(filepath.Join(n.dir, "stable.db")))
+		must(t, os.Remove(filepath.Join(n.dir, "stable.copy.db")))
 		n.open()
 		wantErr(t, start(n), ErrStable)
 	})
@@ -213,14 +208,14 @@ func TestAGroupThatLostSomethingDoesNotStart(t *testing.T) {
 	t.Run("both copies of its vote", func(t *testing.T) {
 		n := prepared(t)
 		n.open()
-		b := ballot{}.encode(2) // another group's
-		must(t, n.stable.store(1, b))
+		b := ballot{}.encode(2) // a ballot of another group
+		must(t, n.stable.files.store(1, b))
 		_, err := n.stable.Group(1)
 		wantErr(t, err, ErrStable)
 	})
 }
 
-// Fail-stop: a failed write reaches Fatal, once, and nothing is acknowledged any more.
+// A failed write causes one call of Fatal, and nothing is acknowledged any more.
 func TestAFailedWriteEndsTheGroup(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -272,7 +267,7 @@ func TestAFailedSnapshotEndsTheGroup(t *testing.T) {
 	g.Stop()
 }
 
-// Raft takes for applied what a failed group has left out: no snapshot may say so.
+// raft counts entries as applied that a failed group has skipped. No snapshot may include them.
 func TestAFailedGroupTakesNoSnapshot(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -317,7 +312,7 @@ func TestCompactDropsTheLogBelowTheSnapshotBefore(t *testing.T) {
 	}
 }
 
-// A run can be replaced under load: what raft refuses meanwhile is refused, nothing hangs.
+// raft can be restarted while the group is in use. Proposals may be refused meanwhile, but nothing hangs.
 func TestRestartOfRaft(t *testing.T) {
 	n := newNode(t)
 	n.open()

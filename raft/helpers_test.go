@@ -4,15 +4,18 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"go.etcd.io/bbolt"
 	"go.uber.org/goleak"
 
 	"github.com/tidewire/tidewire/storage"
@@ -20,10 +23,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for something that must happen; nothing waits this long unless it is broken.
-const patience = 30 * time.Second
+// timeout is how long a test waits for an event. No test waits that long unless something is broken.
+const timeout = 2 * time.Minute
 
-// testNode is one node's directory, and what is open in it.
+// testNode is the directory of one node, with the files that are open in it.
 type testNode struct {
 	tb     testing.TB
 	dir    string
@@ -40,7 +43,7 @@ func newNode(tb testing.TB) *testNode {
 	return n
 }
 
-// open opens log and stable store.
+// open opens the log and the stable store.
 func (n *testNode) open() {
 	n.tb.Helper()
 	base, err := storage.OSFS(n.dir)
@@ -65,15 +68,14 @@ func (n *testNode) close() {
 	}
 }
 
-// copyKilled copies a node that is being written to, as a kill at one moment would leave it: no write to the
-// log while it is copied.
+// copyKilled copies a node while it is in use, as a kill at this moment would leave it. It blocks writes to the log meanwhile.
 func (n *testNode) copyKilled() *testNode {
 	n.fs.writes.Lock()
 	defer n.fs.writes.Unlock()
 	return n.copyTo()
 }
 
-// copyTo copies the node's files as they are, as a kill would leave them, into a new node.
+// copyTo copies the node's files, as a kill would leave them, into a new node.
 func (n *testNode) copyTo() *testNode {
 	n.tb.Helper()
 	c := newNode(n.tb)
@@ -90,6 +92,10 @@ func (n *testNode) copyTo() *testNode {
 		if d.IsDir() {
 			return os.MkdirAll(to, 0o755)
 		}
+		if n.log != nil && filepath.Ext(rel) == ".db" { // it may be written to at this moment
+			file := n.stable.files.files[slices.Index(n.stable.files.paths[:], path)].(*sharedFile)
+			return file.db.View(func(tx *bbolt.Tx) error { return tx.CopyFile(to, 0o600) })
+		}
 		b, err := os.ReadFile(path)
 		if err != nil {
 			return err
@@ -100,7 +106,7 @@ func (n *testNode) copyTo() *testNode {
 	return c
 }
 
-// damage flips bytes on disk, from the middle of one entry's payload to that of another, or a single one.
+// damage flips bytes on disk, from the middle of the payload of one entry to the middle of another, or only in one.
 func (n *testNode) damage(from, to []byte) {
 	n.tb.Helper()
 	found := false
@@ -132,11 +138,11 @@ func (n *testNode) group() *Stable {
 	return s
 }
 
-// testPartition is a partition and what it answered.
+// testPartition is a partition with the answers that it gave.
 type testPartition struct {
 	*Partition
 	node    *testNode
-	answers chan []*Pending // copies of what Committed was given
+	answers chan []*Pending // copies of the slices passed to Committed
 }
 
 func (n *testNode) partition(change ...func(*PartitionConfig)) *testPartition {
@@ -156,7 +162,7 @@ func (n *testNode) partition(change ...func(*PartitionConfig)) *testPartition {
 	return p
 }
 
-// lead waits until the partition takes publishes.
+// lead waits until the partition accepts publishes.
 func (p *testPartition) lead() *testPartition {
 	p.node.tb.Helper()
 	wait(p.node.tb, p.Leading(), "leadership")
@@ -167,7 +173,7 @@ func (p *testPartition) lead() *testPartition {
 func (p *testPartition) take(n int) []*Pending {
 	p.node.tb.Helper()
 	var out []*Pending
-	deadline := time.After(patience)
+	deadline := time.After(timeout)
 	for len(out) < n {
 		select {
 		case done := <-p.answers:
@@ -190,14 +196,16 @@ func (p *testPartition) publish(pend *Pending, b []byte) *Pending {
 	return pend
 }
 
-// batch makes bytes that say whose they are.
+// batch returns bytes that depend on the producer and the sequence. They begin with the size and checksum of a batch.
 func batch(producer, sequence uint64, size int) []byte {
-	b := make([]byte, max(size, 16))
-	binary.LittleEndian.PutUint64(b, producer)
-	binary.LittleEndian.PutUint64(b[8:], sequence)
-	for i := 16; i < len(b); i++ {
+	b := make([]byte, max(size, 24))
+	binary.LittleEndian.PutUint32(b, uint32(len(b)-4))
+	binary.LittleEndian.PutUint64(b[8:], producer)
+	binary.LittleEndian.PutUint64(b[16:], sequence)
+	for i := 24; i < len(b); i++ {
 		b[i] = byte(i)
 	}
+	binary.LittleEndian.PutUint32(b[4:], crc32.Checksum(b[8:], castagnoli))
 	return b
 }
 
@@ -212,8 +220,8 @@ func wait(tb testing.TB, ch <-chan struct{}, what string) {
 	tb.Helper()
 	select {
 	case <-ch:
-	case <-time.After(patience):
-		tb.Fatalf("waited in vain for %s", what)
+	case <-time.After(timeout):
+		tb.Fatalf("timeout while waiting for %s", what)
 	}
 }
 
@@ -224,15 +232,15 @@ func wantErr(tb testing.TB, err, want error) {
 	}
 }
 
-// faultFS is a file system whose syncs can be made to fail or to wait, and are counted.
+// faultFS is a file system that counts syncs and can make them fail or wait.
 type faultFS struct {
 	storage.FS
 	syncs    atomic.Int64
 	mu       sync.Mutex
 	failSync error
-	hold     chan struct{} // while not nil, syncs wait until it is closed
+	hold     chan struct{} // if not nil, syncs wait until it is closed
 	held     chan struct{} // gets a value for each sync that waits
-	writes   sync.RWMutex  // held while anything changes
+	writes   sync.RWMutex  // read-locked during every write
 }
 
 var errDisk = errors.New("disk broken")
@@ -243,7 +251,7 @@ func (f *faultFS) breakSync() {
 	f.failSync = errDisk
 }
 
-// holdSync makes every sync wait until release is called; held gets a value for each one that does.
+// holdSync makes every sync wait until release is called. held gets a value for each sync that waits.
 func (f *faultFS) holdSync() (held <-chan struct{}, release func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 
 	hraft "github.com/hashicorp/raft"
@@ -8,18 +9,16 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Install takes a snapshot that a leader sent, in the way a crash, a repair by hand and a restart would:
-// raft is shut down, the log replaced by an empty one that begins behind the snapshot, and raft started
-// again. It inherits the proof of a restart.
+// Install installs a snapshot that a leader sent. It shuts down raft, replaces the log by an empty one that begins after the snapshot, and
+// starts raft again. That is the same as a crash, a repair of the files and a restart, so it is as safe as a restart. Until raft is shut
+// down, it may still acknowledge entries, so Install checks the log again afterwards.
 //
-// Raft's own installSnapshot is never run. It does not set its last entry, so that the follower refuses every
-// append behind the snapshot (hashicorp/raft #697) and, worse, grants votes from the last entry
-// it had before: a candidate without the snapshot's entries can win. With a monotonic store it also
-// deletes entries it has acknowledged when the snapshot lies behind them.
+// raft's own installSnapshot never runs. It does not update raft's last entry, so the follower would refuse every append after the snapshot
+// (hashicorp/raft #697). Worse, the follower would vote according to its old last entry, so a candidate without the entries of the snapshot
+// could win. With a monotonic store, it also deletes acknowledged entries if the snapshot is older than they are.
 //
-// body is the snapshot's, of which req tells index, term and configuration. A snapshot whose last entry
-// the log already holds changes nothing and succeeds (Raft §7, figure 13, rule 6). Any error after raft was
-// shut down ends the group.
+// body is the body of the snapshot. req has its index, term and configuration. If the log already holds the last entry of the snapshot,
+// Install changes nothing and succeeds (Raft §7, figure 13, rule 6). Any error after raft was shut down ends the group.
 func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
 	m, state, err := splitBody(body)
 	if err != nil {
@@ -28,6 +27,18 @@ func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.
 	if _, err := decodeConfiguration(req.Configuration); err != nil {
 		return nil, err
 	}
+	return g.install(req, &snapshotBlob{
+		index:         storage.Index(req.LastLogIndex),
+		term:          storage.Term(req.LastLogTerm),
+		configIndex:   req.ConfigurationIndex,
+		configuration: req.Configuration,
+		mark:          m,
+		state:         state,
+	}, g.cfg.Log.Reset)
+}
+
+// install calls store, which replaces the log, unless the log holds the last entry of the snapshot.
+func (g *Group) install(req *hraft.InstallSnapshotRequest, blob *snapshotBlob, store func(storage.Snapshot) error) (*hraft.InstallSnapshotResponse, error) {
 	g.restartMu.Lock()
 	defer g.restartMu.Unlock()
 	r := g.current()
@@ -50,15 +61,23 @@ func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.
 		return resp, nil
 	}
 	g.halt(r)
-	blob := snapshotBlob{
-		index:         storage.Index(req.LastLogIndex),
-		term:          storage.Term(req.LastLogTerm),
-		configIndex:   req.ConfigurationIndex,
-		configuration: req.Configuration,
-		mark:          m,
-		state:         state,
+	if resp.Term = g.cfg.Stable.Term(); req.Term < resp.Term || g.holds(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
+		resp.Success = req.Term >= resp.Term
+		if err := g.start(); err != nil {
+			g.fail(err)
+			return nil, err
+		}
+		return resp, nil
 	}
-	if err := g.replace(req.Term, &blob); err != nil {
+	err := g.replace(req.Term, blob, store)
+	if errors.Is(err, storage.ErrSequence) || errors.Is(err, storage.ErrPinned) || errors.Is(err, storage.ErrOutOfRange) {
+		// The log has changed since an import of records began. The leader will try again.
+		if failed := g.start(); failed != nil {
+			g.fail(failed)
+		}
+		return nil, err
+	}
+	if err != nil {
 		err = fmt.Errorf("raft: installing the snapshot at index %d in group %d: %w", blob.index, g.cfg.ID, err)
 		g.fail(err)
 		return nil, err
@@ -67,7 +86,7 @@ func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.
 	return resp, nil
 }
 
-// holds reports whether the log holds the snapshot's last entry, or begins behind it.
+// holds reports whether the log holds the snapshot's last entry, or begins after it.
 func (g *Group) holds(index storage.Index, term storage.Term) bool {
 	b := g.cfg.Log.Bounds()
 	if index < b.First {
@@ -77,12 +96,16 @@ func (g *Group) holds(index storage.Index, term storage.Term) bool {
 	return err == nil && h.Term == term
 }
 
-// replace is the part between shutting down and serving again.
-func (g *Group) replace(term uint64, blob *snapshotBlob) error {
+// replace replaces the log while raft is shut down, and starts raft again.
+func (g *Group) replace(term uint64, blob *snapshotBlob, store func(storage.Snapshot) error) error {
 	if err := g.cfg.Stable.advanceTerm(term); err != nil {
 		return err
 	}
-	err := g.cfg.Log.Reset(storage.Snapshot{
+	// Damage may hide that the log holds the snapshot's last entry. Then the log may reach further than the snapshot.
+	if err := g.cfg.Stable.recordMissing(endOf(g.cfg.Log)); err != nil {
+		return err
+	}
+	err := store(storage.Snapshot{
 		Index:  blob.index,
 		Term:   blob.term,
 		Offset: blob.mark.end,
@@ -90,6 +113,11 @@ func (g *Group) replace(term uint64, blob *snapshotBlob) error {
 	})
 	if err != nil {
 		return err
+	}
+	if g.cfg.Join {
+		if err := g.cfg.Stable.recordEntries(); err != nil {
+			return err
+		}
 	}
 	return g.start()
 }

@@ -16,20 +16,20 @@ func installRequest(term, last, lastTerm uint64) *hraft.InstallSnapshotRequest {
 	}
 }
 
-// bodyOf is a snapshot's body with a recorder's state.
+// bodyOf returns the body of a snapshot with the state of a recorder.
 func bodyOf(end storage.Offset, applied ...string) []byte {
 	m := &recorder{applied: applied}
 	state, _ := m.Snapshot()
 	return (&snapshotBlob{mark: mark{end: end}, state: state}).body()
 }
 
-// hashicorp/raft #697 and the stale vote beside it: after the install the follower takes the next entry, and refuses
-// its vote to a candidate that lacks what the snapshot covers.
+// After an install, the follower accepts the next entry (hashicorp/raft #697). It
+// also refuses its vote to a candidate that lacks the entries of the snapshot.
 func TestInstallIsCrashInstallRestart(t *testing.T) {
 	n := newNode(t)
 	n.open()
 	g, m := n.follower(t)
-	// Ten entries of term 1 that will turn out to conflict with what was committed.
+	// These entries of term 1 conflict with the entries that were committed.
 	for i := uint64(3); i <= 10; i++ {
 		if !appendTo(t, g, 1, i-1, 1, 0, command(i, 1, []byte("old"))).Success {
 			t.Fatal("append refused")
@@ -41,21 +41,21 @@ func TestInstallIsCrashInstallRestart(t *testing.T) {
 		t.Fatalf("install: %+v", resp)
 	}
 	if last := m.restored[len(m.restored)-1]; last != "a\x00b\x00c\x00" {
-		t.Fatalf("the machine was given %q", last)
+		t.Fatalf("the state machine was restored from %q", last)
 	}
 	if b := n.log.Bounds(); b.First != 6 || b.Last != 5 || b.Start != 3 || b.End != 3 {
 		t.Fatalf("the log holds %+v", b)
 	}
 	if !appendTo(t, g, 3, 5, 2, 5, command(6, 3, []byte("d"))).Success {
-		t.Fatal("the entry behind the snapshot was refused")
+		t.Fatal("the entry after the snapshot was refused")
 	}
 	if askVote(t, g, 4, 12, 1) {
-		t.Fatal("the follower voted for a candidate without what it has committed")
+		t.Fatal("the follower voted for a candidate that lacks committed entries")
 	}
 	if !askVote(t, g, 5, 6, 3) {
-		t.Fatal("the follower refuses a candidate that has all")
+		t.Fatal("the follower refuses a candidate that has all entries")
 	}
-	// What it applies goes on from the snapshot, and a restart finds all of it.
+	// New entries are applied on top of the snapshot, and a restart finds all of them.
 	if !appendTo(t, g, 6, 6, 3, 6).Success {
 		t.Fatal("commit refused")
 	}
@@ -84,19 +84,19 @@ func TestInstallOfWhatIsHeldChangesNothing(t *testing.T) {
 		appendTo(t, g, 1, i-1, 1, 0, command(i, 1, []byte("x")))
 	}
 	before := g.current()
-	// Behind the log's end, of the same term: rule 6 keeps the suffix, which may have been acknowledged.
+	// The snapshot ends before the log's end, with the same term. Rule 6 keeps the later entries, which may have been acknowledged.
 	resp, err := g.Install(installRequest(1, 4, 1), bodyOf(2, "x", "x"))
 	must(t, err)
 	if !resp.Success || n.log.Bounds().Last != 6 || g.current() != before {
 		t.Fatalf("%+v, log %+v", resp, n.log.Bounds())
 	}
-	// An older term is refused.
+	// A snapshot of an older term is refused.
 	resp, err = g.Install(installRequest(0, 40, 1), bodyOf(2))
 	must(t, err)
 	if resp.Success || resp.Term != 1 || g.current() != before {
 		t.Fatalf("%+v", resp)
 	}
-	// Nonsense is refused before anything is touched.
+	// Invalid data is refused before anything is changed.
 	if _, err := g.Install(installRequest(2, 40, 2), []byte("short")); err == nil || g.current() != before {
 		t.Fatal("a broken snapshot was installed")
 	}
@@ -107,20 +107,64 @@ func TestInstallOfWhatIsHeldChangesNothing(t *testing.T) {
 	}
 }
 
+// raft acknowledges entries until it is shut down. An older snapshot must not remove them.
+func TestInstallErasesNothingThatIsAcknowledgedMeanwhile(t *testing.T) {
+	n := newNode(t)
+	n.open()
+	g, _ := n.follower(t)
+	r := g.current()
+	hold := make(chan struct{})
+	r.resolver.add(heldFuture(hold), make(changed, 1)) // the shutdown waits for this future
+	done := make(chan *hraft.InstallSnapshotResponse)
+	go func() { // the snapshot of the leader of term 1 arrives late
+		resp, err := g.Install(installRequest(1, 5, 1), bodyOf(3, "a", "b", "c"))
+		if err != nil {
+			t.Error(err)
+		}
+		done <- resp
+	}()
+	eventually(t, "the shutdown", func() bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return r.closing
+	})
+	var logs []*hraft.Log
+	for i := uint64(3); i <= 9; i++ {
+		logs = append(logs, command(i, 2, []byte("acknowledged")))
+	}
+	if !appendTo(t, g, 2, 2, 1, 0, logs...).Success {
+		t.Fatal("refused")
+	}
+	close(hold)
+	if resp := <-done; resp.Success || resp.Term != 2 {
+		t.Fatalf("%+v", resp)
+	}
+	if b := n.log.Bounds(); b.First != 1 || b.Last != 9 {
+		t.Fatalf("the log holds [%d, %d]", b.First, b.Last)
+	}
+	if !appendTo(t, g, 2, 9, 2, 9).Success {
+		t.Fatal("the replica refuses the next append")
+	}
+}
+
+type heldFuture chan struct{}
+
+func (h heldFuture) Error() error { <-h; return nil }
+
 func TestAFailedInstallEndsTheGroup(t *testing.T) {
 	n := newNode(t)
 	n.open()
 	g, _ := n.follower(t)
 	n.fs.breakSync()
 	if _, err := g.Install(installRequest(2, 40, 2), bodyOf(2)); err == nil {
-		t.Fatal("it succeeded")
+		t.Fatal("the install succeeded")
 	}
 	wantErr(t, g.Failed(), ErrFailed)
 	wantErr(t, <-n.fatal, errDisk)
 }
 
 func TestInstalledPartitionContinuesOffsetsAndChain(t *testing.T) {
-	// A leader's partition with a snapshot, handed to an empty follower.
+	// The test installs a snapshot of a leader's partition on an empty follower.
 	leader := newNode(t)
 	leader.open()
 	p := leader.partition().lead()
@@ -150,7 +194,7 @@ func TestInstalledPartitionContinuesOffsetsAndChain(t *testing.T) {
 	if !resp.Success {
 		t.Fatal("install failed")
 	}
-	// The leader's next entry of the same term names the one before, which the follower never saw.
+	// The leader's next entry of the same term names the previous entry, which the follower never saw.
 	term := uint64(newest.Term)
 	next := uint64(newest.Index) + 1
 	follows := blob.mark.chain.number
@@ -160,6 +204,38 @@ func TestInstalledPartitionContinuesOffsetsAndChain(t *testing.T) {
 	h, err := n.log.Header(storage.Index(next))
 	must(t, err)
 	if h.Base != 15 || h.Records != 2 {
-		t.Fatalf("the entry behind the snapshot has offset %d and %d records", h.Base, h.Records)
+		t.Fatalf("the entry after the snapshot has offset %d and %d records", h.Base, h.Records)
 	}
+}
+
+// The last entry of the snapshot is damaged here. So the snapshot replaces a log that reaches further.
+func TestInstallOverAcknowledgedEntries(t *testing.T) {
+	n := newNode(t)
+	n.open()
+	p := n.followerPartition(t)
+	e := sealed(1, 1, 0, 2)
+	if !appendTo(t, p.Group(), 1, 2, 1, 4, command(3, 1, e), noop(4, 1)).Success {
+		t.Fatal("refused")
+	}
+	eventually(t, "the entry", func() bool { return p.HighWatermark() == 2 })
+	p.Close() // takes a snapshot
+	n.close()
+	n.damage(e, e)
+	n.open()
+	p = n.followerPartition(t)
+	if !appendTo(t, p.Group(), 1, 4, 1, 4, command(5, 1, sealed(1, 2, 1, 2))).Success {
+		t.Fatal("refused")
+	}
+	state := &partitionState{end: 2, table: newProducerTable(defaultLimits)}
+	blob := &snapshotBlob{mark: mark{end: 2, chain: chain{1, 1}}, state: state.encode()}
+	req := installRequest(1, 3, 1)
+	req.Configuration = configurationOf(trioIDs)
+	_, err := p.Group().Install(req, blob.body())
+	must(t, err)
+	if resp, err := p.Group().Deliver(&hraft.RequestVoteRequest{
+		RPCHeader: header("1.1"), Term: 2, LastLogIndex: 4, LastLogTerm: 1, LeadershipTransfer: true,
+	}); err == nil && resp.(*hraft.RequestVoteResponse).Granted {
+		t.Fatal("it votes for a candidate that lacks entries which it had acknowledged")
+	}
+	p.Close()
 }

@@ -13,8 +13,9 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// zapLogger lets hashicorp/raft write to zap. Raft's Info tells of every election of every group:
-// it becomes Debug, so that a node with a thousand partitions starts quietly.
+// zapLogger lets hashicorp/raft write to zap. raft logs elections and missing entries of followers at Info and Warn, and unreachable nodes
+// often at Error, all of it for each group. zapLogger logs these messages at Debug, so that a node with a thousand partitions does not
+// flood its log. The Mux logs each lost node once.
 type zapLogger struct {
 	z       *zap.Logger
 	name    string
@@ -27,13 +28,11 @@ func newLogger(z *zap.Logger) *zapLogger {
 	return &zapLogger{z: z.WithOptions(zap.AddCallerSkip(2))}
 }
 
-// zapLevel maps raft's levels to ours.
+// zapLevel returns the zap level for a level of raft.
 func zapLevel(l hclog.Level) zapcore.Level {
 	switch l {
 	case hclog.Error:
 		return zapcore.ErrorLevel
-	case hclog.Warn:
-		return zapcore.WarnLevel
 	default:
 		return zapcore.DebugLevel
 	}
@@ -51,9 +50,13 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 	}
 }
 
-// expected reports whether raft complains of what is no trouble: a snapshot of nothing new.
+// expected reports whether the message does not concern this replica:
+// there is nothing new for a snapshot, or the problem is another server.
 func expected(args []any) bool {
 	for _, a := range args {
+		if a == "peer" || a == "target" {
+			return true
+		}
 		if err, ok := a.(error); ok && errors.Is(err, hraft.ErrNothingNewToSnapshot) {
 			return true
 		}
@@ -61,7 +64,7 @@ func expected(args []any) bool {
 	return false
 }
 
-// fields turns alternating names and values into zap fields.
+// fields converts alternating names and values into zap fields.
 func fields(args []any) []zap.Field {
 	out := make([]zap.Field, 0, (len(args)+1)/2)
 	for i := 0; i < len(args); i += 2 {
@@ -76,7 +79,7 @@ func fields(args []any) []zap.Field {
 		switch v := args[i+1].(type) {
 		case error:
 			out = append(out, zap.NamedError(name, v))
-		case hclog.Format: // "%+v" and its values, formatted only now that it is written
+		case hclog.Format: // a format and its values, formatted only if the message is written
 			if len(v) > 0 {
 				if format, ok := v[0].(string); ok {
 					out = append(out, zap.String(name, fmt.Sprintf(format, v[1:]...)))
@@ -124,7 +127,7 @@ func (l *zapLogger) ResetNamed(name string) hclog.Logger {
 	return &zapLogger{z: l.z, name: name, implied: l.implied}
 }
 
-// SetLevel does nothing: levels belong to the zap logger.
+// SetLevel does nothing, because the zap logger decides about levels.
 func (l *zapLogger) SetLevel(hclog.Level) {}
 
 func (l *zapLogger) GetLevel() hclog.Level {
@@ -146,7 +149,7 @@ func (l *zapLogger) StandardWriter(*hclog.StandardLoggerOptions) io.Writer {
 	return lineWriter{l}
 }
 
-// lineWriter writes each line as one entry.
+// lineWriter writes each line as one log message.
 type lineWriter struct{ l *zapLogger }
 
 func (w lineWriter) Write(b []byte) (int, error) {

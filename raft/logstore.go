@@ -12,35 +12,40 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// logStore is a storage.Log as raft sees it (hraft.LogStore). It writes nothing but what StoreLogs is
-// given, once, and forgets nothing: prefixes go through retention alone (storage.Log.Trim).
+// logStore lets raft use a storage.Log (hraft.LogStore). It writes each entry that raft gives to StoreLogs exactly once. It never deletes
+// old entries: only retention does (storage.Log.Trim).
 //
-// StoreLogs and DeleteRange come from raft's main goroutine, GetLog from any.
+// raft calls StoreLogs and DeleteRange from its main goroutine, and GetLog from any goroutine.
 type logStore struct {
 	log    *storage.Log
 	rule   entryRule
-	commit func() storage.Index // highest index known committed
-	// applied is the highest index handed to the machine: nothing up to it may be taken back.
+	commit func() storage.Index // returns the highest index known to be committed
+	// applied returns the highest index given to the state machine. Entries up to it must never be removed as a conflict.
 	applied func() storage.Index
-	// alone is the configuration that a group of a node without peers begins with and keeps; nil: it has peers. Where no
-	// one has a better copy and no one is sent this one, a damaged entry may pass for one without payload, and the first
-	// one for this configuration.
-	alone []byte
-	// fail ends the group: after a failed write nothing is known about what is on disk.
+	// single reports whether this server is the only one of the group. Then no other copy of a damaged entry exists, and none is sent to
+	// others, so the entry is treated as one without payload. In a larger group, reading a damaged entry is an error.
+	single func() bool
+	// first is the configuration that this server wrote as entry 1, and replaces
+	// that entry if it is damaged. It is nil if entry 1 came from a leader.
+	first []byte
+	// beforeFirstAck is called before the first entries of a run are acknowledged. It may be nil.
+	beforeFirstAck func() error
+	// damaged is called with the error of each damaged entry that is needed and cannot be skipped. It must not block.
+	damaged func(error)
+	// fail ends the group. After a failed write the contents of the disk are unknown.
 	fail   func(error)
 	failed func() error
-	rolled func() // a segment was sealed; must not block
+	rolled func() // called after a segment was sealed; must not block
 	logger *zap.Logger
 
-	booting atomic.Bool // NewRaft is reading the log
-
-	// Below: raft's main goroutine only, once booted.
+	// After the start, only raft's main goroutine uses the fields below.
 	chain     chain
-	chainLost storage.Term // entries up to this term cannot be weighed (rebuildChain); 0: none
+	chainLost storage.Term // damage hides the chain of commands up to this term (see rebuildChain), so StoreLogs refuses them; 0: none
 	scratch   []storage.Entry
-	seals     uint64 // of the log, when StoreLogs last looked
+	seals     uint64 // Bounds.Seals of the log at the last call of StoreLogs
 
-	writes *writeTimes // nil: nobody measures
+	writes  *writeTimes  // nil if there is no observer
+	written atomic.Int64 // bytes of payload that StoreLogs has written in this run of the process
 }
 
 var (
@@ -48,36 +53,36 @@ var (
 	_ hraft.MonotonicLogStore = (*logStore)(nil)
 )
 
-// open rebuilds the chain from the log. Called before each run of raft.
+// open rebuilds the chain from the log. It is called before each start of raft.
 func (s *logStore) open() error {
-	atStart, err := s.chainAtStart()
+	from, known, err := s.snapshotChain()
 	if err != nil {
 		return err
 	}
 	b := s.log.Bounds()
 	s.seals = b.Seals
-	s.chain, s.chainLost, err = rebuildChain(s.log, s.rule, b, atStart)
+	s.chain, s.chainLost, err = rebuildChain(s.log, s.rule, b, from, known)
 	return err
 }
 
-// chainAtStart is the chain of the snapshot the log begins at; zero for a log that begins at index 1.
-func (s *logStore) chainAtStart() (chain, error) {
-	start, ok := logStartSnapshot(s.log)
-	if !ok {
-		return chain{}, nil
+// snapshotChain returns the chain at the newest snapshot, and the index after that snapshot. If there is no snapshot, the chain is zero.
+func (s *logStore) snapshotChain() (next storage.Index, known chain, err error) {
+	infos := s.log.Snapshots()
+	if len(infos) == 0 {
+		return 1, chain{}, nil
 	}
-	snap, err := s.log.LoadSnapshot(start.Index)
+	snap, err := s.log.LoadSnapshot(infos[len(infos)-1].Index)
 	if err != nil {
-		return chain{}, err
+		return 0, chain{}, err
 	}
 	blob, err := decodeSnapshot(snap.Data)
 	if err != nil {
-		return chain{}, err
+		return 0, chain{}, err
 	}
-	return blob.mark.chain, nil
+	return snap.Index + 1, blob.mark.chain, nil
 }
 
-// logStartSnapshot is the snapshot right below the first entry of a log that was trimmed or installed.
+// logStartSnapshot returns the snapshot directly before the first entry of a log that was trimmed or installed.
 func logStartSnapshot(log *storage.Log) (storage.SnapshotInfo, bool) {
 	first := log.Bounds().First
 	for _, info := range log.Snapshots() {
@@ -88,38 +93,38 @@ func logStartSnapshot(log *storage.Log) (storage.SnapshotInfo, bool) {
 	return storage.SnapshotInfo{}, false
 }
 
-// FirstIndex always answers 0, "no entries". Raft has two uses for it: compaction, which is off
-// (TrailingLogs), and a gauge, for which every leader would read its oldest entry every ten seconds,
-// cold and up to 1 MiB of it, in every group.
+// FirstIndex always returns 0, which means "no entries". raft uses it for two things: for compaction, which is off (TrailingLogs), and for
+// a gauge. For that gauge, every leader would read its oldest entry from disk every ten seconds, up to 1 MiB, in every group.
 func (s *logStore) FirstIndex() (uint64, error) { return 0, nil }
 
-// LastIndex is that of the last entry; 0 when there is none, also in a log that begins at a snapshot
-// (raft then takes the snapshot's index and term for its last).
+// LastIndex returns the index of the last entry, or 0 if there is none. It also returns 0 if the
+// log begins at a snapshot and is empty, or, in a group of several servers, if the last entry is
+// damaged and a snapshot exists at its index. raft then uses the index and term of that snapshot.
 func (s *logStore) LastIndex() (uint64, error) {
 	b := s.log.Bounds()
 	if b.Last < b.First {
 		return 0, nil
 	}
+	if _, err := s.log.Header(b.Last); errors.Is(err, storage.ErrCorrupt) && !s.single() {
+		if infos := s.log.Snapshots(); len(infos) > 0 && infos[len(infos)-1].Index == b.Last {
+			return 0, nil
+		}
+	}
 	return uint64(b.Last), nil
 }
 
-// GetLog reads one entry into heap bytes that raft may keep. While NewRaft scans the log for
-// configurations it gets headers, and payload only of those.
+// GetLog reads one entry. It returns commands without their payload, because raft reads up to MaxAppendEntries of them at a time, of up to
+// 1.4 MB each. raft reads commands to learn their term, to send them to followers, and to apply them after a restart or on a follower.
+// transport.load and fsm read each payload when they need it.
 //
-// A missing entry is hraft.ErrLogNotFound itself: raft compares with ==.
+// If the entry is missing, GetLog returns exactly hraft.ErrLogNotFound, because raft compares with ==.
 func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	i := storage.Index(index)
-	var e storage.Entry
-	var err error
-	if s.booting.Load() {
-		e, err = s.header(i)
-	}
-	if err == nil && (!s.booting.Load() || hraft.LogType(e.Type) == hraft.LogConfiguration) {
+	e, err := s.header(i)
+	if err == nil && hraft.LogType(e.Type) == hraft.LogConfiguration && e.Payload == nil {
 		e, err = s.log.Entry(i)
-	}
-	if errors.Is(err, storage.ErrCorrupt) {
-		if e, err = s.header(i); err == nil {
-			s.logger.Error("a damaged entry is passed over; what it held of records, and of their producers' sequences, is lost", zap.Uint64("index", index))
+		if errors.Is(err, storage.ErrCorrupt) && s.single() {
+			e, err = s.header(i)
 		}
 	}
 	switch {
@@ -127,8 +132,8 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 		*out = hraft.Log{Index: index, Term: uint64(e.Term), Type: hraft.LogType(e.Type), Data: e.Payload}
 		return nil
 	case errors.Is(err, storage.ErrNotFound):
-		// The snapshot the log begins at stands for its last entry: a follower is asked for the term
-		// there when the first entry behind it arrives, and has no body to show.
+		// The snapshot at the log start stands for the last entry that was deleted. raft asks a follower for the term of that entry when
+		// the first entry after it arrives. The payload is gone, but raft does not need it.
 		if start, ok := logStartSnapshot(s.log); ok && start.Index == i {
 			*out = hraft.Log{Index: index, Term: uint64(start.Term), Type: hraft.LogNoop}
 			return nil
@@ -138,18 +143,36 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	return err
 }
 
-// header returns an entry without its payload. Where no one else can have a copy, a damaged range passes for
-// commands without payload: the first holds all the offsets that are lost, the others none. There is no one to
-// disagree about it, and the offsets behind the damage stay what they were. Entry 1 is a configuration, and there is one only
-// that it can be.
+// entry returns an entry with its payload, which must not be changed. If the entry
+// is damaged and this server is the only one of the group, the payload is nil.
+func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
+	e, err := s.log.Entry(i)
+	if !errors.Is(err, storage.ErrCorrupt) {
+		return e, err
+	}
+	if !s.single() {
+		s.damaged(err)
+		return e, err
+	}
+	s.logger.Error("a damaged entry is skipped; its records, and the sequences of their producers, are lost", zap.Uint64("index", uint64(i)))
+	return s.header(i)
+}
+
+// header returns an entry without its payload. In a group of one server, it returns commands without payload for a damaged range. The first
+// of them gets all the lost offsets, and the others none. So the offsets after the damage stay the same. No other replica exists that could
+// disagree. If entry 1 is damaged, its contents are known from first.
 func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	h, err := s.log.Header(i)
 	damage, ok := errors.AsType[*storage.CorruptError](err)
-	if !ok || s.alone == nil {
+	if !ok {
 		return h, err
 	}
-	if i == 1 {
-		return storage.Entry{Index: 1, Term: 1, Type: uint8(hraft.LogConfiguration), Base: damage.Start, Payload: s.alone}, nil
+	if i == 1 && s.first != nil {
+		return storage.Entry{Index: 1, Term: 1, Type: uint8(hraft.LogConfiguration), Base: damage.Start, Payload: s.first}, nil
+	}
+	if !s.single() {
+		s.damaged(err)
+		return h, err
 	}
 	h = storage.Entry{Index: i, Term: 1, Type: uint8(hraft.LogCommand), Base: damage.End}
 	if i == max(damage.FirstIndex, 2) {
@@ -163,22 +186,32 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	return h, nil
 }
 
+// storeFirst writes entry 1 into the empty log.
+func (s *logStore) storeFirst() error {
+	if err := s.open(); err != nil {
+		return err
+	}
+	return s.StoreLog(&hraft.Log{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: s.first})
+}
+
 // StoreLog stores one entry.
 func (s *logStore) StoreLog(l *hraft.Log) error { return s.StoreLogs([]*hraft.Log{l}) }
 
-// StoreLogs weighs the entries and writes them with one pwritev and one fdatasync; when it returns
-// nil they are durable. The log keeps the Data of each: nobody may change it afterwards, ever.
+// StoreLogs decides which entries are void, and writes all of them with one pwritev and one fdatasync. When it returns nil, they are
+// durable. The log keeps the Data of each entry, so nobody may ever change it.
 //
-// Any error ends the group. Raft itself would go on after one, with a wrong idea of its last index.
+// Any error ends the group. raft itself would continue after an error, with a wrong last index.
 func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	if err := s.failed(); err != nil {
 		return err
 	}
-	c := s.chain
+	c, end := s.chain, s.log.Bounds().End
 	s.scratch = s.scratch[:0]
+	bytes := 0
 	for _, l := range logs {
+		bytes += len(l.Data)
 		if len(l.Extensions) > 0 {
-			return s.refuse(fmt.Errorf("raft: index %d has extensions, for which the log has no place", l.Index))
+			return s.refuse(fmt.Errorf("raft: index %d has extensions, which the log cannot store", l.Index))
 		}
 		e := storage.Entry{
 			Index:   storage.Index(l.Index),
@@ -188,12 +221,13 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		if l.Type == hraft.LogCommand {
 			if s.chainLost >= e.Term {
-				return s.refuse(fmt.Errorf("raft: index %d: damage hides which entry of term %d was the last", l.Index, l.Term))
+				return s.refuse(fmt.Errorf("raft: index %d: the log is damaged, so the last valid entry of term %d is unknown", l.Index, l.Term))
 			}
 			var err error
-			if e.Records, e.Time, c, err = s.rule.weigh(c, e.Term, l.Data); err != nil {
+			if e.Records, e.Time, c, err = s.rule.evaluate(c, end, e.Term, l.Data); err != nil {
 				return s.refuse(fmt.Errorf("raft: index %d: %w", l.Index, err))
 			}
+			end += storage.Offset(e.Records)
 		}
 		s.scratch = append(s.scratch, e)
 	}
@@ -207,14 +241,21 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	if s.writes != nil {
 		s.writes.add(logs[0].Index, logs[len(logs)-1].Index, began, time.Now())
 	}
+	s.written.Add(int64(bytes))
 	clear(s.scratch)
 	s.chain = c
+	if s.beforeFirstAck != nil {
+		if err := s.beforeFirstAck(); err != nil {
+			return s.refuse(err)
+		}
+		s.beforeFirstAck = nil
+	}
 	s.noticeRoll()
 	return nil
 }
 
-// noticeRoll tells when a segment was sealed. (storage's OnRoll says the same, but it is set when the log
-// is opened, and the log is there before the group.)
+// noticeRoll calls rolled if a segment was sealed. It cannot use storage's
+// OnRoll, because that is set when the log is opened, before the group exists.
 func (s *logStore) noticeRoll() {
 	if n := s.log.Bounds().Seals; n != s.seals {
 		s.seals = n
@@ -227,8 +268,8 @@ func (s *logStore) refuse(err error) error {
 	return err
 }
 
-// DeleteRange removes the entries [low, high], and only as raft does on a conflict: a suffix that was
-// never committed. Whatever else is asked for is refused and ends the group.
+// DeleteRange removes the entries [low, high]. raft calls it only for a conflict, to remove entries at the end of the log that were never
+// committed. Any other range is refused and ends the group.
 func (s *logStore) DeleteRange(low, high uint64) error {
 	if err := s.failed(); err != nil {
 		return err
@@ -248,6 +289,5 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	return nil
 }
 
-// IsMonotonic says that gaps in the index are not tolerated. Raft asks only in installSnapshot and
-// Restore, which never run.
+// IsMonotonic reports that the log does not accept gaps in the index. raft asks only in installSnapshot and Restore, which never run.
 func (s *logStore) IsMonotonic() bool { return true }

@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// storeFor puts a partition's log store on the node's log, without a group around it.
+// storeFor returns a log store for a partition on the node's log, without a group.
 func storeFor(t *testing.T, n *testNode) *logStore {
 	t.Helper()
 	s := &logStore{
@@ -19,6 +19,8 @@ func storeFor(t *testing.T, n *testNode) *logStore {
 		applied: func() storage.Index { return 0 },
 		failed:  func() error { return nil },
 		fail:    func(err error) { n.fatal <- err },
+		single:  func() bool { return false },
+		damaged: func(error) {},
 	}
 	must(t, s.open())
 	return s
@@ -32,7 +34,7 @@ func noop(index, term uint64) *hraft.Log {
 	return &hraft.Log{Index: index, Term: term, Type: hraft.LogNoop}
 }
 
-// records lists the records of each entry of the log.
+// records returns the number of records of each entry in the log.
 func records(t *testing.T, l *storage.Log) []uint32 {
 	t.Helper()
 	var out []uint32
@@ -66,7 +68,7 @@ func TestVoidEntries(t *testing.T) {
 		{"in order", []*hraft.Log{
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, sealed(1, 2, 1, 4)),
 		}, []uint32{0, 3, 4}},
-		{"N was refused during a transfer, N+1 was appended, both come again", []*hraft.Log{
+		{"N was refused during a transfer, N+1 was appended, both are proposed again", []*hraft.Log{
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)),
 			command(3, 1, sealed(1, 3, 2, 9)), // 2 was refused
 			command(4, 1, sealed(1, 2, 1, 5)), command(5, 1, sealed(1, 3, 2, 9)),
@@ -78,19 +80,19 @@ func TestVoidEntries(t *testing.T) {
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)),
 			noop(3, 2), command(4, 2, sealed(1, 2, 1, 4)),
 		}, []uint32{0, 3, 0, 0}},
-		{"a new term begins anew", []*hraft.Log{
+		{"a new term begins at 1 again", []*hraft.Log{
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, sealed(1, 2, 1, 3)),
 			noop(4, 2), command(5, 2, sealed(2, 1, 0, 6)), command(6, 2, sealed(2, 2, 1, 7)),
 		}, []uint32{0, 3, 3, 0, 6, 7}},
 		{"the same entry twice counts once", []*hraft.Log{
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, sealed(1, 1, 0, 3)), command(4, 1, sealed(1, 2, 1, 1)),
 		}, []uint32{0, 3, 0, 1}},
-		{"control entries stand outside", []*hraft.Log{
+		{"control entries do not count", []*hraft.Log{
 			noop(1, 1), command(2, 1, sealed(1, 1, 0, 3)), command(3, 1, encodeLogStart(1)), command(4, 1, sealed(1, 2, 1, 1)),
 		}, []uint32{0, 3, 0, 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			// One by one, all at once, and reopened after every entry: the same offsets.
+			// The offsets must be the same if the entries are stored one by one, all at once, or with a restart after each.
 			one := newNode(t)
 			one.open()
 			s := storeFor(t, one)
@@ -142,7 +144,7 @@ func TestChainIsRebuiltAfterTruncation(t *testing.T) {
 		noop(1, 1), command(2, 1, sealed(1, 1, 0, 1)), command(3, 1, sealed(1, 2, 1, 1)), command(4, 1, sealed(1, 3, 2, 1)),
 	}))
 	must(t, s.DeleteRange(3, 4))
-	// The leader of term 2 goes on from its own first entry; were the chain that of entry 4, this would be void.
+	// The leader of term 2 continues after its own first entry. If the chain were still that of entry 4, this entry would be void.
 	must(t, s.StoreLogs([]*hraft.Log{command(3, 1, sealed(1, 2, 1, 8)), noop(4, 2), command(5, 2, sealed(2, 1, 0, 5))}))
 	wantRecords(t, n.log, 0, 1, 8, 0, 5)
 }
@@ -160,27 +162,21 @@ func TestChainIsTakenFromTheSnapshotTheLogBeginsAt(t *testing.T) {
 	}
 }
 
-func TestGetLogGivesHeadersWhileBooting(t *testing.T) {
+// raft reads up to 32 entries at a time for a follower that lags. Reading their payloads too would need much memory.
+func TestGetLogGivesNoPayloadOfCommands(t *testing.T) {
 	n := newNode(t)
 	n.open()
 	s := storeFor(t, n)
-	configuration := hraft.EncodeConfiguration(hraft.Configuration{Servers: []hraft.Server{{ID: "1.1", Address: "1.1"}}})
-	data := sealed(1, 1, 0, 3)
-	must(t, s.StoreLogs([]*hraft.Log{{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: configuration}, command(2, 1, data)}))
-	s.booting.Store(true)
+	configuration := configurationOf([]ServerID{"1.1"})
+	must(t, s.StoreLogs([]*hraft.Log{{Index: 1, Term: 1, Type: hraft.LogConfiguration, Data: configuration}, command(2, 1, sealed(1, 1, 0, 3))}))
 	var l hraft.Log
 	must(t, s.GetLog(2, &l))
 	if l.Data != nil || l.Index != 2 || l.Term != 1 || l.Type != hraft.LogCommand {
-		t.Fatalf("booting: %+v", l)
+		t.Fatalf("a command: %+v", l)
 	}
 	must(t, s.GetLog(1, &l))
 	if !bytes.Equal(l.Data, configuration) || l.Type != hraft.LogConfiguration {
-		t.Fatalf("booting, a configuration: %+v", l)
-	}
-	s.booting.Store(false)
-	must(t, s.GetLog(2, &l))
-	if !bytes.Equal(l.Data, data) {
-		t.Fatalf("after booting: %+v", l)
+		t.Fatalf("a configuration: %+v", l)
 	}
 }
 
@@ -189,13 +185,9 @@ func TestMissingEntryIsRaftsOwnError(t *testing.T) {
 	n.open()
 	s := storeFor(t, n)
 	var l hraft.Log
-	for _, booting := range []bool{false, true} {
-		s.booting.Store(booting)
-		if err := s.GetLog(1, &l); err != hraft.ErrLogNotFound { //nolint:errorlint // raft compares with ==
-			t.Fatalf("empty log: %v", err)
-		}
+	if err := s.GetLog(1, &l); err != hraft.ErrLogNotFound { //nolint:errorlint // raft compares with ==
+		t.Fatalf("empty log: %v", err)
 	}
-	s.booting.Store(false)
 	must(t, s.StoreLog(noop(1, 1)))
 	for _, i := range []uint64{0, 2, 99} {
 		if err := s.GetLog(i, &l); err != hraft.ErrLogNotFound { //nolint:errorlint
@@ -247,7 +239,7 @@ func TestDeleteRangeOnlyCutsASuffixThatWasNotApplied(t *testing.T) {
 				t.Fatal("it was done")
 			}
 			if len(n.fatal) != 1 {
-				t.Fatal("the group goes on")
+				t.Fatal("the group continues")
 			}
 			wantRecords(t, n.log, 0, 0, 0, 0)
 		})
@@ -259,12 +251,12 @@ func TestStoreLogsRefusesWhatItCannotRead(t *testing.T) {
 	n.open()
 	s := storeFor(t, n)
 	newer := sealed(1, 1, 0, 1)
-	newer[0] = 2
+	newer[0] = maxEntryVersion + 1
 	wantErr(t, s.StoreLog(command(1, 1, newer)), ErrFormat)
 	if len(n.fatal) != 1 || n.log.Bounds().Last != 0 {
-		t.Fatal("an entry of a newer version was stored, or the group goes on")
+		t.Fatal("an entry of a newer version was stored, or the group continues")
 	}
-	// One that a newer version has stored is not damage, and must not be called so: somebody would put an older copy back.
+	// An entry of a newer version is not damage, and the error must not say so. Otherwise an operator might restore an older copy.
 	must(t, n.log.Append([]storage.Entry{{Index: 1, Term: 1, Type: uint8(hraft.LogCommand), Records: 1, Payload: newer}}, 0))
 	wantErr(t, s.open(), storage.ErrVersion)
 }

@@ -7,43 +7,43 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Observer is told what a group does. Its methods must not block: Entry runs on the state machine's goroutine.
+// Observer receives measurements of a group. Its methods must not block, because Entry runs on the goroutine of the state machine.
 type Observer interface {
-	// Entry is called for each entry with records that this node proposed, after its batches were answered.
+	// Entry is called for each entry with records that this node has proposed, after its batches were answered.
 	Entry(EntryTimes)
-	// Snapshot is called when one was taken, or failed.
+	// Snapshot is called after a snapshot was taken or has failed.
 	Snapshot(took time.Duration, err error)
 }
 
-// EntryTimes says how one entry went through its stages. The times are monotonic clock readings of this node.
+// EntryTimes says when one entry reached each stage. The times are monotonic clock readings of this node.
 type EntryTimes struct {
 	Batches int
 	Records uint64
-	Bytes   int // of its batches
+	Bytes   int // size of its batches
 
-	Queued    time.Time // its first batch was enqueued
-	Proposed  time.Time // it was handed to raft
-	Storing   time.Time // StoreLogs began to write it; zero if that is not known any more
-	Stored    time.Time // it was on stable storage here
-	Committed time.Time // the state machine took it, which answers it
+	Queued    time.Time // when its first batch was enqueued
+	Proposed  time.Time // when it was given to raft
+	Storing   time.Time // when StoreLogs began to write it; zero if that is unknown
+	Stored    time.Time // when it was on stable storage on this node
+	Committed time.Time // when the state machine applied it; the answers follow
 }
 
-// timesOf gathers the times of an entry that is being applied (FSM goroutine).
+// timesOf returns the times of an entry that is being applied. The FSM goroutine calls it.
 func (p *Partition) timesOf(o *outgoing, e storage.Entry) EntryTimes {
 	t := EntryTimes{
 		Batches: len(o.pendings), Records: uint64(e.Records), Bytes: len(Batches(e)),
 		Queued: o.opened, Proposed: o.sealed, Committed: time.Now(),
 	}
-	if p.group != nil { // nil in tests with a script for raft
-		t.Storing, t.Stored = p.group.logs.writes.of(uint64(e.Index))
+	if p.group != nil { // nil in tests that simulate raft
+		t.Storing, t.Stored = p.group.logs.writes.find(uint64(e.Index))
 	}
 	return t
 }
 
-// writeTimes remembers when the last few writes to the log began and ended: more than may be stored and not yet
-// applied, which is MaxInFlight of a partition and a few that are nobody's.
+// writeTimes records when the last few writes to the log began and ended. It has room for more entries than can be stored but not yet
+// applied: MaxInFlight of a partition, and a few that raft writes itself.
 type writeTimes struct {
-	mu   sync.Mutex // between raft's main goroutine and the state machine's
+	mu   sync.Mutex // used by raft's main goroutine and by the FSM goroutine
 	ring [4 * MaxInFlight]writeTime
 	next int
 }
@@ -60,8 +60,8 @@ func (w *writeTimes) add(first, last uint64, began, ended time.Time) {
 	w.next = (w.next + 1) % len(w.ring)
 }
 
-// of finds the newest write of an entry; zero times if it was forgotten.
-func (w *writeTimes) of(index uint64) (began, ended time.Time) {
+// find returns the times of the newest write of an entry, or zero times if they are no longer recorded.
+func (w *writeTimes) find(index uint64) (began, ended time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for i := range w.ring {

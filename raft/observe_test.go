@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// witness is an Observer that keeps what it is told.
-type witness struct {
+// recordingObserver records what the partition reports.
+type recordingObserver struct {
 	mu        sync.Mutex
 	entries   []EntryTimes
 	snapshots int
-	told      chan struct{}
+	called    chan struct{}
 }
 
-func (w *witness) Entry(t EntryTimes) {
+func (w *recordingObserver) Entry(t EntryTimes) {
 	w.mu.Lock()
 	w.entries = append(w.entries, t)
 	w.mu.Unlock()
-	w.told <- struct{}{}
+	w.called <- struct{}{}
 }
 
-func (w *witness) Snapshot(_ time.Duration, err error) {
+func (w *recordingObserver) Snapshot(_ time.Duration, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err == nil {
@@ -29,11 +29,11 @@ func (w *witness) Snapshot(_ time.Duration, err error) {
 	}
 }
 
-// An observer is told of each entry once, with times in the order of the stages; a batch that asks gets the same.
+// The observer is called once for each entry, with times in the order of the stages. A batch with Times gets the same times.
 func TestObserver(t *testing.T) {
 	n := newNode(t)
 	n.open()
-	w := &witness{told: make(chan struct{}, 100)}
+	w := &recordingObserver{called: make(chan struct{}, 100)}
 	p := n.partition(func(c *PartitionConfig) { c.Observer = w }).lead()
 	var asked EntryTimes
 	const entries = 3
@@ -44,7 +44,7 @@ func TestObserver(t *testing.T) {
 		}
 		must(t, p.Publish(pend, []byte("12345")))
 		p.take(1)
-		wait(t, w.told, "the observer")
+		wait(t, w.called, "the observer")
 	}
 	var again EntryTimes
 	must(t, p.Publish(&Pending{Producer: 1, Sequence: 0, Count: 2, Times: &again}, []byte("12345")))
@@ -53,7 +53,7 @@ func TestObserver(t *testing.T) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.entries) != entries || w.snapshots != 1 {
-		t.Fatalf("told of %d entries and %d snapshots, want %d and that of Close", len(w.entries), w.snapshots, entries)
+		t.Fatalf("%d entries and %d snapshots, want %d and the snapshot of Close", len(w.entries), w.snapshots, entries)
 	}
 	for _, e := range w.entries {
 		if e.Batches != 1 || e.Records != 2 || e.Bytes != 5 {
@@ -68,22 +68,22 @@ func TestObserver(t *testing.T) {
 		}
 	}
 	if asked != w.entries[entries-1] {
-		t.Errorf("the batch was told %+v, the observer %+v", asked, w.entries[entries-1])
+		t.Errorf("the batch got %+v, but the observer got %+v", asked, w.entries[entries-1])
 	}
 	if again != (EntryTimes{}) {
-		t.Errorf("a duplicate was told %+v", again)
+		t.Errorf("a duplicate got %+v", again)
 	}
 }
 
-// Writes are found by any index they hold, the newest first, and forgotten in time.
+// find returns the newest write that holds an index. Old writes are removed after some time.
 func TestWriteTimes(t *testing.T) {
 	var w writeTimes
 	at := func(n int) time.Time { return time.Unix(int64(n), 0) }
 	w.add(1, 3, at(1), at(2))
 	w.add(4, 4, at(3), at(4))
-	w.add(3, 4, at(5), at(6)) // a suffix was cut and written again
+	w.add(3, 4, at(5), at(6)) // a suffix was removed and written again
 	for index, want := range map[uint64]int{1: 1, 2: 1, 3: 5, 4: 5} {
-		if began, ended := w.of(index); began != at(want) || ended != at(want+1) {
+		if began, ended := w.find(index); began != at(want) || ended != at(want+1) {
 			t.Errorf("index %d: %v to %v, want that of %d", index, began, ended, want)
 		}
 	}
@@ -91,8 +91,8 @@ func TestWriteTimes(t *testing.T) {
 		w.add(uint64(100+i), uint64(100+i), at(9), at(9))
 	}
 	for _, index := range []uint64{1, 4, 99} {
-		if began, ended := w.of(index); !began.IsZero() || !ended.IsZero() {
-			t.Errorf("index %d is still known", index)
+		if began, ended := w.find(index); !began.IsZero() || !ended.IsZero() {
+			t.Errorf("the write of index %d is still recorded", index)
 		}
 	}
 }

@@ -1,18 +1,18 @@
 package raft
 
 import (
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"os"
-	"runtime/debug"
 	"time"
 
+	hraft "github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
-// SnapshotState returns the machine's state in a snapshot as a log keeps it (storage.Snapshot.Data); it
-// aliases data. Error: ErrFormat.
+// SnapshotState returns the state of the state machine from the data of a
+// snapshot (storage.Snapshot.Data). The result aliases data. Error: ErrFormat.
 func SnapshotState(data []byte) ([]byte, error) {
 	s, err := decodeSnapshot(data)
 	if err != nil {
@@ -21,52 +21,68 @@ func SnapshotState(data []byte) ([]byte, error) {
 	return s.state, nil
 }
 
-// boltStoreBucket is where raft-boltdb keeps what is not log.
+// Recover makes server the only member of a group that has lost its majority for good. The server leads when the group is started next, and
+// Reconcile can then add others. Call it while the group is stopped, and only on one survivor: the one whose log reaches furthest.
+//
+// Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data again, because a
+// majority of them would elect a leader of their own.
+func Recover(log *storage.Log, stable *Stable, server ServerID) error {
+	b := log.Bounds()
+	term := max(storage.Term(stable.Term()), b.LastTerm) + 1
+	if err := stable.advanceTerm(uint64(term)); err != nil {
+		return err
+	}
+	return log.Append([]storage.Entry{{
+		Index: b.Last + 1, Term: term, Type: uint8(hraft.LogConfiguration), Payload: configurationOf([]ServerID{server}),
+	}}, b.CommitHint)
+}
+
+// boltStoreBucket is the bucket in which raft-boltdb stores everything except the log.
 var boltStoreBucket = []byte("conf")
 
-// Elected reads a file of terms and votes, of the partitions or of the catalog, that no node has open, and
-// returns the groups that have had a leader: their logs hold entries, so one that is empty has lost them. It
-// changes nothing. A copy that is damaged counts as absent, as the other one says the same.
+// Elected reads a file of terms and votes, of the partitions or of the catalog, and the second copy beside it. No node may have them open.
+// It returns the groups that have had a leader. Their logs hold entries, so if such a log is empty, its entries were lost. Elected changes
+// nothing. It ignores a damaged copy, because the other copy has the same contents.
 //
-// Errors: of opening the file, fs.ErrNotExist among them; ErrStable if it is damaged.
+// If neither file can be read, it returns the error of the first: that of
+// opening it, for example fs.ErrNotExist, or ErrStable if it is damaged.
 func Elected(path string) (groups map[uint64]bool, err error) {
-	if _, err := os.Stat(path); err != nil {
-		return nil, err
-	}
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil { // bbolt, of pages that contradict themselves
-			err = fmt.Errorf("%w: %s is damaged (%v)", ErrStable, path, r)
-		}
-	}()
-	db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
-	if err != nil {
-		return nil, fmt.Errorf("raft: opening %s: %w", path, err)
-	}
-	defer func() { err = errors.Join(err, db.Close()) }()
 	groups = make(map[uint64]bool)
-	err = db.View(func(tx *bbolt.Tx) error {
-		for _, name := range [][]byte{firstCopies, secondCopies, boltStoreBucket} {
-			bucket := tx.Bucket(name)
-			if bucket == nil {
-				continue
-			}
-			err := bucket.ForEach(func(_, record []byte) error {
-				if len(record) < ballotFixedBytes {
-					return nil
-				}
-				group := binary.LittleEndian.Uint64(record[1:])
-				// Term 1 is that of the first entry, which a group has before it elects anybody.
-				if b, err := decodeBallot(group, record); err == nil && (b.term > 1 || b.voteTerm > 0) {
-					groups[group] = true
-				}
-				return nil
-			})
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	err = elected(path, groups)
+	if elected(secondPath(path), groups) == nil {
+		err = nil
+	}
 	return groups, err
+}
+
+func elected(path string, groups map[uint64]bool) error {
+	if _, err := os.Stat(path); err != nil {
+		return err
+	}
+	return callBolt(path, func() error {
+		db, err := bbolt.Open(path, 0, &bbolt.Options{ReadOnly: true, Timeout: time.Second})
+		if err != nil {
+			return err
+		}
+		err = db.View(func(tx *bbolt.Tx) error {
+			for _, name := range [][]byte{firstCopies, secondCopies, boltStoreBucket} {
+				bucket := tx.Bucket(name)
+				if bucket == nil {
+					continue
+				}
+				err := bucket.ForEach(func(_, record []byte) error {
+					// The first entry has term 1, and a group has it before its first election.
+					if group, b, err := readBallot(record); err == nil && (b.term > 1 || b.voteTerm > 0) {
+						groups[group] = true
+					}
+					return nil
+				})
+				if err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		return errors.Join(err, db.Close())
+	})
 }

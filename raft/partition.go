@@ -9,12 +9,13 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // PartitionConfig describes one replica of a partition. A zero field means its default.
 type PartitionConfig struct {
-	// ID, Server, Log, Stable, Logger, Fatal, Peers and Join: see GroupConfig.
+	// These fields are as in GroupConfig.
 	ID     uint64
 	Server ServerID
 	Log    *storage.Log
@@ -22,38 +23,46 @@ type PartitionConfig struct {
 	Logger *zap.Logger
 	Fatal  func(error)
 	Peers  Peers
+	Voters []ServerID
 	Join   bool
+	Full   func() bool
+	// Damaged is as in GroupConfig.
+	Damaged func(*storage.CorruptError)
+	// Learners is as in GroupConfig.
+	Learners *Throttle
 
-	// Committed answers batches that Publish took: once per commit with all of that entry's, and those of
-	// failed ones with Err set. done is only borrowed for the call. Calls come one at a time, from the state
-	// machine's goroutine or another of the partition's, never from within Publish, and must not block.
-	// After Fatal nothing is answered without Err any more. Required.
+	// Committed receives the batches that Publish accepted, when they are committed or have failed (then Err is set). Each commit causes
+	// one call with all batches of the entry. Committed must not keep the slice done, and must not block. The partition makes one call at a
+	// time, from goroutines of its own, never from within Publish. After Fatal was called, every batch is answered with Err set. Required.
 	Committed func(done []*Pending)
-	// Advanced is called after the high watermark moved, and before Committed, so that readers who wait have
-	// records as soon as may be. It must not block. Default: nothing.
+	// Advanced is called after the high watermark moved. It is called before Committed, so that waiting readers get the records as early as
+	// possible. It must not block. Default: none.
 	Advanced func()
-	// Leadership is called when this node begins to take publishes and when it stops. It must not block.
-	// Default: nothing.
+	// Leadership is called when this node begins to accept publishes, and when it stops. It must not block. Default: none.
 	Leadership func(leading bool, term storage.Term)
-	// Observer is told what the partition does, for measuring. Default: nobody.
+	// Attachment is replicated together with the partition. Default: none; the partition then refuses control entries and their state.
+	Attachment Attachment
+	// Older has records before the start of the log. What it has must follow from the state of the Attachment. Default: none.
+	Older Older
+	// Observer receives measurements of the partition. Default: none.
 	Observer Observer
-	// Budget is the node's limit of bytes queued and in flight. Default: none.
+	// Budget limits how many bytes are queued and in flight on the whole node. Default: no limit.
 	Budget *Budget
-	// QueueBytes is how much may wait in this partition. Default 32 MiB; at least MaxEntryBytes. One that is
-	// too large makes latency; one too small refuses bursts: with less than one connection may have in flight, 16 MiB, a
-	// single producer sends most of its batches twice (1 KiB: a third of the throughput).
+	// QueueBytes is how many bytes may wait in this partition. Default 32 MiB; at least MaxEntryBytes. A large queue adds latency, and a
+	// small one refuses bursts. If it is smaller than the 16 MiB that one connection may have in flight, a single producer must send most
+	// of its batches twice (with records of 1 KiB, throughput falls to a third).
 	QueueBytes int64
-	// InFlight is how many entries are with raft at a time. Default 1; at most MaxInFlight. With one, the
-	// next is gathered while it is synced, and goes as large as it can be. With more, raft's main goroutine
-	// may sync the next entry before it commits the one before, which then waits for two.
+	// InFlight is how many entries may be in raft's hands at a time. Default 1; at most MaxInFlight. With one, the next entry is filled
+	// while the current one is synced, and so gets as large as possible. With more, raft's main goroutine may sync the next entry before it
+	// commits the current one, which then waits for two syncs.
 	InFlight int
-	// Clock tells broker time. Default time.Now.
+	// Clock returns the time that records are stamped with. Default time.Now.
 	Clock func() time.Time
-	// Timers of the group; see GroupConfig.
+	// These are timers of the group; see GroupConfig.
 	HeartbeatTimeout, ElectionTimeout, CommitTimeout, LeaderLease time.Duration
 }
 
-// MaxInFlight is the most entries of one partition that may be with raft: 4 MiB of batches.
+// MaxInFlight is the largest number of entries of one partition that may be in raft's hands: 4 MiB of batches.
 const MaxInFlight = 4
 
 func (c PartitionConfig) withDefaults() PartitionConfig {
@@ -62,6 +71,9 @@ func (c PartitionConfig) withDefaults() PartitionConfig {
 	}
 	if c.Leadership == nil {
 		c.Leadership = func(bool, storage.Term) {}
+	}
+	if c.Attachment == nil {
+		c.Attachment = noAttachment{}
 	}
 	if c.QueueBytes == 0 {
 		c.QueueBytes = 32 << 20
@@ -78,7 +90,7 @@ func (c PartitionConfig) withDefaults() PartitionConfig {
 	return c
 }
 
-// Validate reports every field that is wrong, but those of the group, which StartGroup checks.
+// Validate returns an error for every invalid field. StartGroup checks the fields of the group.
 func (c PartitionConfig) Validate() error {
 	var errs []error
 	if c.Committed == nil {
@@ -94,26 +106,31 @@ func (c PartitionConfig) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Pending is one batch handed to Publish: the caller fills in the upper half, and gets it back through
-// Committed with the lower half filled in. Between the two it belongs to the partition.
+// Pending is one batch that was given to Publish. The caller fills in the upper half. Committed returns the batch with the lower half
+// filled in. In between, only the partition may use it.
 type Pending struct {
-	Producer uint64 // 0: not idempotent
+	Producer uint64 // 0 if the producer is not idempotent
 	Epoch    uint16
-	Sequence uint64 // of its first record
-	Count    uint32 // records
-	Owner    any    // the caller's own
-	// Times, if given, is filled in with those of the entry that held the batch, unless Err or Duplicate are set.
+	Sequence uint64 // sequence of the first record
+	Count    uint32 // number of records
+	Owner    any    // for the caller's own use
+	sum      uint32 // checksum of the batch
+	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
+	If *wire.Conditions
+	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
+	Keys *Keys
+	// Times, if not nil, receives the times of the entry that held the batch, unless Err or Duplicate is set.
 	Times *EntryTimes
 
-	Offset    storage.Offset // of its first record
-	Term      storage.Term   // the leader epoch it was written under
-	Err       error          // nil: the records are on stable storage on Quorum of Voters replicas
+	Offset    storage.Offset // offset of the first record
+	Term      storage.Term   // leader epoch in which the batch was written
+	Err       error          // nil if the records are on stable storage on Quorum of Voters replicas
 	Quorum    uint8
 	Voters    uint8
-	Duplicate bool // it had been written before; Offset and Term are those of the first time
+	Duplicate bool // the batch had been written before; Offset and Term are those of the first time
 }
 
-// proposer takes entries for raft: a Group, or a script in tests.
+// proposer accepts entries for raft. It is a Group, or a simulated one in tests.
 type proposer interface {
 	submit(data []byte, w waiter) error
 	notLeader() error
@@ -121,8 +138,8 @@ type proposer interface {
 	Failed() error
 }
 
-// Partition is one replica of a partition: a group whose log is the data, and on the leader the place
-// where batches gather into entries. Safe for concurrent use.
+// Partition is one replica of a partition. Its group's log holds the data. On the
+// leader, it also collects batches into entries. It is safe for concurrent use.
 type Partition struct {
 	cfg    PartitionConfig
 	group  *Group
@@ -130,62 +147,66 @@ type Partition struct {
 	logger *zap.Logger
 
 	highWatermark atomic.Uint64
+	tracksKeys    atomic.Bool // keys.on
 	logStart      atomic.Uint64
+	restored      atomic.Uint64
 
-	mu     sync.Mutex // short and never held while anything waits; Publish takes it on event loops
-	idle   *sync.Cond // mu; nothing queued nor in flight
+	mu     sync.Mutex // held only briefly, never while waiting; Publish takes it on event loops
+	idle   *sync.Cond // uses mu; signalled when nothing is queued or in flight
 	closed bool
-	term   storage.Term // in which this node takes publishes; 0: it does not
-	number uint64       // of the last entry sealed in that term
-	stamp  int64        // broker time of the last entry sealed or applied
+	term   storage.Term   // the term in which this node accepts publishes; 0 if it does not
+	number uint64         // number of the last entry that was sealed in that term
+	stamp  int64          // time of the last entry that was sealed or applied
+	tail   storage.Offset // offset of the next record that Enqueue accepts in this term
 
-	// The queue: entries that are full, and the one being gathered (nil: none). queued is their bytes.
+	// The queue: entries that are full, and the entry that is being filled
+	// (nil if there is none). queued is the size of their batches in bytes.
 	full   []*outgoing
 	open   *outgoing
 	queued int64
 
-	inFlight []*outgoing // by number; at most cfg.InFlight
-	company  company
+	inFlight []*outgoing // ordered by number; at most cfg.InFlight
+	wait     producerWait
 	flights  map[uint64]*flight
+	claimed  map[wire.ID]struct{} // ids of records that are queued or in flight
+	keys     recentKeys
 	size     sizeHint
-	latency  time.Duration // of recent entries, from seal to apply
+	latency  time.Duration // average time of recent entries, from seal to apply
 
-	transferSince time.Time   // when raft first refused an entry because of a transfer; zero: it does not
-	retry         *time.Timer // of entries refused because of a transfer
+	transferSince time.Time   // when raft first refused an entry because of a leadership transfer; zero if it does not refuse
+	retry         *time.Timer // resubmits entries that raft refused because of a leadership transfer
 
-	spare       []*outgoing // to be used again
+	spare       []*outgoing // for reuse
 	spareFlight []*flight
 
-	answers   []*Pending // waiting for the answering goroutine
+	answers   []*Pending // to be passed to Committed by the answering goroutine
 	answering bool
-	answerMu  sync.Mutex // one call of Committed at a time; never taken under mu
+	answerMu  sync.Mutex // held during a call of Committed, so that there is one at a time; never taken while holding mu
 
 	trimming   bool
 	background sync.WaitGroup
 
-	// state is changed by the FSM goroutine alone, under mu; that goroutine reads it without.
+	// Only the FSM goroutine changes state, and it holds mu for that. It reads state without mu.
 	state *partitionState
-	// FSM goroutine only.
+	// Only the FSM goroutine uses these.
 	sequences []sequenceRun
+	sums      []batchSum // checksums of the batches in sequences
 	done      []*Pending
 }
 
-// StartPartition starts one replica. The high watermark begins where the log proves a commit; publishes
-// are taken once this node leads.
+// StartPartition starts one replica. The high watermark begins at the last record that the log proves to be committed. The partition
+// accepts publishes once this node leads.
 //
-// Errors: as StartGroup.
+// It returns the errors of StartGroup.
 func StartPartition(cfg PartitionConfig) (*Partition, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	p := newPartition(cfg)
-	if cfg.Log != nil {
-		p.raiseHighWatermark(committedEnd(cfg.Log))
-		p.logStart.Store(uint64(cfg.Log.Bounds().Start))
-	}
 	_, err := StartGroup(GroupConfig{
 		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: (*partitionMachine)(p),
-		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Join: cfg.Join,
+		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
+		Learners:         cfg.Learners,
 		Leadership:       p.leadership,
 		Observer:         cfg.Observer,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, ElectionTimeout: cfg.ElectionTimeout,
@@ -197,6 +218,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		p.background.Wait()
 		return nil, err
 	}
+	p.raiseHighWatermark(committedEnd(cfg.Log)) // only now, because StartGroup may have cut a damaged log
 	return p, nil
 }
 
@@ -212,8 +234,8 @@ func newPartition(cfg PartitionConfig) *Partition {
 	return p
 }
 
-// committedEnd is the offset after the last record that the log itself proves committed: by a
-// snapshot, or by the commit hint beside a later entry.
+// committedEnd returns the offset after the last record that the log itself
+// proves to be committed, by a snapshot or by the commit hint of a later entry.
 func committedEnd(log *storage.Log) storage.Offset {
 	b := log.Bounds()
 	end := b.Start
@@ -228,14 +250,14 @@ func committedEnd(log *storage.Log) storage.Offset {
 	return end
 }
 
-// Group is the partition's Raft group.
+// Group returns the partition's Raft group.
 func (p *Partition) Group() *Group { return p.group }
 
-// Log is the partition's log, for reading.
+// Log returns the partition's log, for reading.
 func (p *Partition) Log() *storage.Log { return p.cfg.Log }
 
-// Cool lets go of memory that a partition in use needs again, if this one is not: the log's hot tail (storage.Log.Cool), and what
-// the next large entry would be gathered in.
+// Cool frees memory if the partition is idle: entries that the log keeps in
+// memory (see storage.Log.Cool), and the spare buffer for the next large entry.
 func (p *Partition) Cool() {
 	p.cfg.Log.Cool()
 	p.mu.Lock()
@@ -245,28 +267,64 @@ func (p *Partition) Cool() {
 	}
 }
 
-// Reader reads from an offset on. Records at or above the high watermark are not committed: give
-// HighWatermark as the limit of Next.
-func (p *Partition) Reader(from storage.Offset) *storage.Reader { return p.cfg.Log.Reader(from) }
+// Reader returns a reader that starts at an offset. Records at or above the
+// high watermark are not committed, so pass HighWatermark as the limit of Next.
+//
+// It also returns records that PartitionConfig.Older has. Reading those may take long.
+func (p *Partition) Reader(from storage.Offset) *storage.Reader {
+	r := p.cfg.Log.Reader(from)
+	if p.cfg.Older != nil { // an interface with a nil pointer would not be nil
+		r.Older = p.cfg.Older
+	}
+	return r
+}
 
-// HighWatermark is the first offset not yet committed, as far as this replica knows.
+// HighWatermark returns the first offset that is not committed yet, as far as this replica knows.
 func (p *Partition) HighWatermark() storage.Offset { return storage.Offset(p.highWatermark.Load()) }
 
-// LogStart is the first offset that retention has left. Bytes below may still be on disk for a while.
-func (p *Partition) LogStart() storage.Offset { return storage.Offset(p.logStart.Load()) }
+// LogStart returns the first offset that retention has kept. Older records may still be on disk for a while.
+func (p *Partition) LogStart() storage.Offset {
+	if p.cfg.Older != nil {
+		if first, ok := p.cfg.Older.First(); ok {
+			return min(first, p.LocalStart())
+		}
+	}
+	return p.LocalStart()
+}
 
-// IsLeader reports whether this node takes publishes.
+// LocalStart returns the first offset that the log of this replica keeps. PartitionConfig.Older may have records before it.
+func (p *Partition) LocalStart() storage.Offset { return storage.Offset(p.logStart.Load()) }
+
+// Older has records of a partition that its replicas have given up, because they are stored elsewhere.
+type Older interface {
+	storage.Older
+	// First returns the first offset; ok is false if there are no records. It never blocks.
+	First() (first storage.Offset, ok bool)
+}
+
+// Restored returns how often the partition has begun with the state of a snapshot. If that changes, the log may have been replaced by that of
+// another replica.
+func (p *Partition) Restored() uint64 { return p.restored.Load() }
+
+// LastTime returns the time of the last record that this replica has applied, Unix milliseconds. It never goes back, and is the same on every
+// replica. So it is a better clock than that of the node for what depends on the age of records.
+func (p *Partition) LastTime() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.time
+}
+
+// IsLeader reports whether this node accepts publishes.
 func (p *Partition) IsLeader() bool { return p.group.IsLeader() }
 
-// Leading returns a channel that is closed while this node takes publishes (Group.Leading).
+// Leading returns a channel that is closed while this node accepts publishes (see Group.Leading).
 func (p *Partition) Leading() <-chan struct{} { return p.group.Leading() }
 
-// Leader names the leader, "" when none is known, and the current term.
+// Leader returns the leader ("" if none is known) and the current term.
 func (p *Partition) Leader() (ServerID, storage.Term) { return p.group.Leader(), p.group.Term() }
 
-// NextSequence tells which sequence is expected next of a producer, batches in flight included, and
-// under which epoch. known is false for one the partition has never seen, or has forgotten. Only the
-// leader's answer is of use.
+// NextSequence returns the sequence that is expected next from a producer, counting batches in flight, and the producer's epoch. known is
+// false if the partition has never seen the producer or has forgotten it. Only the answer of the leader is useful.
 func (p *Partition) NextSequence(id uint64) (epoch uint16, next uint64, known bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -279,14 +337,14 @@ func (p *Partition) NextSequence(id uint64) (epoch uint16, next uint64, known bo
 	return 0, 0, false
 }
 
-// Producers returns how many producers are remembered.
+// Producers returns how many producers the partition remembers.
 func (p *Partition) Producers() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.state.table.producers)
 }
 
-// HighestProducer is the highest producer id that has ever published here, as far as is known; 0: none has.
+// HighestProducer returns the highest id of all producers that have published here, as far as the partition knows; 0 if there is none.
 func (p *Partition) HighestProducer() uint64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -297,11 +355,11 @@ func (p *Partition) HighestProducer() uint64 {
 	return highest
 }
 
-// Close stops taking batches, waits until those taken are answered, and stops the group. The log stays open.
+// Close stops accepting batches, waits until all accepted batches are answered, and stops the group. The log stays open.
 func (p *Partition) Close() {
 	p.mu.Lock()
 	p.closed = true
-	p.flushLocked() // what was enqueued and not flushed
+	p.flushLocked() // submits batches that were enqueued without a flush
 	for p.open != nil || len(p.full) > 0 || len(p.inFlight) > 0 {
 		p.idle.Wait()
 	}
@@ -310,18 +368,19 @@ func (p *Partition) Close() {
 	p.background.Wait()
 }
 
-// leadership follows the group's. Called from one goroutine.
+// leadership handles gains and losses of the group's leadership. It is called from one goroutine.
 func (p *Partition) leadership(leading bool, term storage.Term) {
 	p.mu.Lock()
 	if leading {
 		if len(p.inFlight) > 0 || p.open != nil || len(p.full) > 0 {
-			// The barrier's future was resolved after those of every entry before it.
+			// Raft resolves the barrier's future after the futures of all earlier entries, so none can be left.
 			panic(fmt.Sprintf("raft: group %d leads in term %d with %d entries of an older term", p.cfg.ID, term, len(p.inFlight)))
 		}
-		p.term, p.number = term, 0
+		p.term, p.number, p.tail = term, 0, p.state.end
 		p.transferSince = time.Time{}
 		p.stamp = max(p.stamp, p.state.time)
 		clear(p.flights)
+		p.forgetKeysLocked()
 	} else {
 		p.stepDownLocked(p.to.notLeader())
 	}

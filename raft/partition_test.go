@@ -14,7 +14,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// stored is a batch as a reader finds it.
+// stored is a batch as a reader gets it.
 type stored struct {
 	Descriptor
 	data string
@@ -22,7 +22,7 @@ type stored struct {
 	ms   int64
 }
 
-// readAll reads every committed batch of size bytes each.
+// readAll reads every committed batch. Each must have the given size.
 func (p *testPartition) readAll(size int) []stored {
 	p.node.tb.Helper()
 	r := p.Reader(p.Log().Bounds().Start)
@@ -43,7 +43,7 @@ func (p *testPartition) readAll(size int) []stored {
 				region = region[size:]
 			}
 			if len(region) != 0 {
-				p.node.tb.Fatalf("%d bytes behind the last batch", len(region))
+				p.node.tb.Fatalf("%d bytes after the last batch", len(region))
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func TestPublishIsAcknowledgedInOrder(t *testing.T) {
 			t.Fatal("acknowledged without a sync")
 		}
 		if hw := p.HighWatermark(); hw != pend.Offset+1 {
-			t.Fatalf("high watermark %d behind the acknowledgement of %d", hw, pend.Offset)
+			t.Fatalf("high watermark %d after the acknowledgement of %d", hw, pend.Offset)
 		}
 	}
 	got := p.readAll(100)
@@ -81,7 +81,7 @@ func TestPublishIsAcknowledgedInOrder(t *testing.T) {
 	wantErr(t, p.Publish(&Pending{Count: 1}, batch(0, 0, 20)), ErrClosed)
 }
 
-// Nothing may be acknowledged before fdatasync has returned.
+// A batch must not be acknowledged before fdatasync has returned.
 func TestNoAcknowledgementBeforeTheSync(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -92,11 +92,11 @@ func TestNoAcknowledgementBeforeTheSync(t *testing.T) {
 	<-held
 	select {
 	case <-p.answers:
-		t.Fatal("acknowledged while the sync was under way")
+		t.Fatal("acknowledged during the sync")
 	default:
 	}
 	if p.HighWatermark() != 0 {
-		t.Fatal("the high watermark moved while the sync was under way")
+		t.Fatal("the high watermark moved during the sync")
 	}
 	release()
 	p.take(1)
@@ -104,7 +104,7 @@ func TestNoAcknowledgementBeforeTheSync(t *testing.T) {
 	p.Close()
 }
 
-// Publish runs on event loops: while the disk hangs it must neither wait nor grow without limit.
+// Publish runs on event loops. While the disk hangs, it must not wait, and the queue must not grow without limit.
 func TestPublishNeverBlocks(t *testing.T) {
 	for _, inFlight := range []int{1, MaxInFlight} {
 		t.Run(fmt.Sprint(inFlight), func(t *testing.T) {
@@ -142,7 +142,7 @@ func TestPublishNeverBlocks(t *testing.T) {
 					t.Fatalf("batch %d: %+v", i, pend)
 				}
 			}
-			// The refused one comes again.
+			// The refused batch is sent again.
 			i := uint64(len(taken))
 			if pend := p.publish(&Pending{Producer: 3, Sequence: i, Count: 1}, batch(3, i, size)); pend.Err != nil {
 				t.Fatal(pend.Err)
@@ -165,15 +165,16 @@ func TestTheNodesBudgetRefuses(t *testing.T) {
 	if !strings.Contains(err.Error(), "node memory") {
 		t.Fatal(err)
 	}
-	// It left no trace: the sequence is still free.
+	// The refused batch left no trace, so its sequence is still free.
 	if _, _, known := p.NextSequence(1); known {
-		t.Fatal("the refused batch is remembered")
+		t.Fatal("the partition remembers the refused batch")
 	}
 	must(t, p.publish(&Pending{Producer: 1, Count: 1}, batch(1, 0, 100)).Err)
 	p.Close()
 }
 
-// Many producers on several goroutines: offsets without gaps, each batch acknowledged once, each producer in order.
+// Many producers publish from several goroutines. Offsets have no gaps, each
+// batch is acknowledged once, and each producer's batches stay in order.
 func TestManySmallBatches(t *testing.T) {
 	const goroutines, producersEach, window = 4, 4, 64
 	total := 100_000
@@ -186,7 +187,7 @@ func TestManySmallBatches(t *testing.T) {
 	type client struct {
 		id       uint64
 		acked    chan struct{} // a value frees a place in the window
-		expected uint64        // FSM goroutine: the next sequence to be acknowledged
+		expected uint64        // the next sequence to be acknowledged; used by the FSM goroutine
 		last     storage.Offset
 	}
 	offsets := make([]bool, total)
@@ -242,7 +243,7 @@ func TestManySmallBatches(t *testing.T) {
 	case <-finished:
 	case msg := <-fail:
 		t.Fatal(msg)
-	case <-time.After(2 * patience):
+	case <-time.After(2 * timeout):
 		t.Fatalf("%d batches were not answered", left.Load())
 	}
 	publishers.Wait()
@@ -252,7 +253,7 @@ func TestManySmallBatches(t *testing.T) {
 	default:
 	}
 	if i := slices.Index(offsets, false); i >= 0 {
-		t.Fatalf("offset %d was never given", i)
+		t.Fatalf("offset %d was never assigned", i)
 	}
 	check := func(p *testPartition) {
 		t.Helper()
@@ -309,7 +310,7 @@ func TestRestart(t *testing.T) {
 			if epoch, sequence, known := p.NextSequence(5); epoch != 3 || sequence != 40 || !known {
 				t.Fatalf("producer 5 is at %d of epoch %d, %v", sequence, epoch, known)
 			}
-			// A resend of what was acknowledged before is answered with its first offset and term.
+			// A batch that was acknowledged before the restart is sent again. The answer has its first offset and term.
 			again := p.publish(&Pending{Producer: 5, Epoch: 3, Sequence: 10, Count: 2}, batch(5, 5, 50))
 			if again.Err != nil || !again.Duplicate || again.Offset != 15 || again.Term != firstTerm {
 				t.Fatalf("resend: %+v, first term %d", again, firstTerm)
@@ -330,7 +331,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// Memory that a process has not touched before is slow: what is replayed goes through one window.
+// Memory that a process has not used before is slow, so replay reads all entries through one window.
 func TestReplayTakesOneWindow(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -355,14 +356,14 @@ func TestReplayTakesOneWindow(t *testing.T) {
 	q.Close()
 }
 
-// What a kill leaves behind while batches are in flight: everything acknowledged, each record once, in order.
+// After a kill under load, every acknowledged record is there, once and in order.
 func TestKillUnderLoad(t *testing.T) {
 	n := newNode(t)
 	n.config = func(c *storage.Config) { c.SegmentBytes = 64 << 10 }
 	n.open()
-	var acked atomic.Uint64                // sequences below are acknowledged
-	window := make(chan struct{}, 200)     // what may be unacknowledged
-	progress := make(chan struct{}, 1<<16) // a value every 300 acknowledgements
+	var acked atomic.Uint64                // all lower sequences are acknowledged
+	window := make(chan struct{}, 200)     // limits the unacknowledged batches
+	progress := make(chan struct{}, 1<<16) // gets a value every 300 acknowledgements
 	p := n.partition(func(c *PartitionConfig) {
 		c.Committed = func(done []*Pending) {
 			for _, pend := range done {
@@ -431,7 +432,7 @@ func TestSegmentsBringSnapshots(t *testing.T) {
 	}
 	killed := n.copyKilled()
 	p.Close()
-	// A restart replays only what is above the newest one.
+	// A restart replays only the entries after the newest snapshot.
 	killed.open()
 	q := killed.partition()
 	q.lead()
@@ -443,10 +444,10 @@ func TestSegmentsBringSnapshots(t *testing.T) {
 
 func TestRestartsGatherNoSnapshots(t *testing.T) {
 	n := newNode(t)
-	for range 4 { // each start is a term, whose first entry is one more to take a snapshot behind
+	for range 4 { // each start begins a term, whose first entry could cause another snapshot
 		n.open()
 		p := n.partition().lead()
-		must(t, p.publish(&Pending{Producer: 1, Sequence: 0, Count: 1}, batch(1, 0, 10)).Err) // a duplicate from the second on
+		must(t, p.publish(&Pending{Producer: 1, Sequence: 0, Count: 1}, batch(1, 0, 10)).Err) // a duplicate from the second start on
 		p.Close()
 		if infos := n.log.Snapshots(); len(infos) != 1 {
 			t.Fatalf("snapshots %v", infos)
@@ -505,14 +506,14 @@ func TestRetention(t *testing.T) {
 	q.Close()
 }
 
-// A segment that goes as soon as another is sealed leaves their number what it was: a snapshot is taken all the same.
+// If retention deletes a segment as soon as another is sealed, the number of segments stays the same. The group must still take a snapshot.
 func TestEverySegmentBringsASnapshotWhileTheFirstGoes(t *testing.T) {
 	const keep = 4
 	n := newNode(t)
 	n.config = func(c *storage.Config) { c.SegmentBytes = 128 << 10 }
 	n.open()
 	p := n.partition().lead()
-	for i := range uint64(1200) { // some 85 fill a segment
+	for i := range uint64(1200) { // about 85 entries fill a segment
 		must(t, p.publish(&Pending{Producer: 1, Sequence: i, Count: 1}, batch(1, i, 1500)).Err)
 		p.group.background.Wait()
 		_, err := p.Retain(Retention{Bytes: keep * 128 << 10})
@@ -529,7 +530,7 @@ func TestEverySegmentBringsASnapshotWhileTheFirstGoes(t *testing.T) {
 	p.Close()
 }
 
-// After a failed sync: Fatal, once, and no acknowledgement ever again, on this partition or by a copy of it.
+// After a failed sync, Fatal is called once, and nothing is ever acknowledged again.
 func TestAFailedSyncIsNeverAcknowledged(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -541,7 +542,7 @@ func TestAFailedSyncIsNeverAcknowledged(t *testing.T) {
 	}
 	for i, pend := range lost {
 		if err := p.Publish(pend, batch(1, uint64(i+1), 50)); err != nil {
-			// The failure was faster.
+			// The group noticed the failure before this publish.
 			wantAny(t, err, ErrFailed, ErrNotLeader)
 			lost = lost[:i]
 			break
@@ -578,7 +579,7 @@ func wantAny(t *testing.T, err error, any ...error) {
 	t.Fatalf("got %v", err)
 }
 
-// Close flushes what was taken.
+// Close flushes the batches that were accepted.
 func TestCloseAnswersWhatWasTaken(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -613,7 +614,7 @@ func TestLargestBatches(t *testing.T) {
 	p.Close()
 }
 
-// killedAfterTen gives a partition with ten entries of a record each, and a copy of its node as a kill leaves it.
+// killedAfterTen returns a partition with ten entries of one record each, and a copy of its node as a kill would leave it.
 func killedAfterTen(t *testing.T) (p *testPartition, killed *testNode) {
 	t.Helper()
 	n := newNode(t)
@@ -625,7 +626,7 @@ func killedAfterTen(t *testing.T) (p *testPartition, killed *testNode) {
 	return p, n.copyKilled()
 }
 
-// A damaged entry on a node without peers costs its own records and nothing else.
+// On a node without peers, a damaged entry loses only its own records.
 func TestDamageAboveTheSnapshotIsPassedOver(t *testing.T) {
 	p, killed := killedAfterTen(t)
 	p.Close()
@@ -654,21 +655,22 @@ func TestDamageAboveTheSnapshotIsPassedOver(t *testing.T) {
 		}
 	}
 	if bad == nil || bad.Start != 4 || bad.End != 5 {
-		t.Fatalf("the damage is said to be %+v", bad)
+		t.Fatalf("the damage is reported as %+v", bad)
 	}
 	q.Close()
 }
 
-// The first entry is a configuration, and a group without peers has had no other: it starts, and nothing that can be read is lost.
+// The first entry is a configuration, and a group without peers never had
+// a different one. So the group starts, and every readable record stays.
 func TestDamagedConfiguration(t *testing.T) {
 	for name, damaged := range map[string]uint64{"alone": 0, "with what follows": 2} {
 		t.Run(name, func(t *testing.T) {
 			p, killed := killedAfterTen(t)
-			last := p.group.loneConfiguration()
+			last := configurationOf([]ServerID{"1.1"})
 			if damaged > 0 {
 				last = batch(1, damaged-1, 500)
 			}
-			killed.damage(p.group.loneConfiguration(), last)
+			killed.damage(configurationOf([]ServerID{"1.1"}), last)
 			p.Close()
 			killed.open()
 			q := killed.partition().lead()
@@ -684,7 +686,7 @@ func TestDamagedConfiguration(t *testing.T) {
 			defer r.Close()
 			entries, err := r.Next(q.HighWatermark(), 1<<20)
 			if err != nil || len(entries) == 0 || entries[0].Base != storage.Offset(damaged) {
-				t.Errorf("behind the damage: %v, %v", entries, err)
+				t.Errorf("after the damage: %v, %v", entries, err)
 			}
 		})
 	}
@@ -694,7 +696,7 @@ func TestPartitionConfig(t *testing.T) {
 	err := PartitionConfig{QueueBytes: 1, InFlight: 9}.Validate()
 	for _, field := range []string{"Committed", "QueueBytes", "InFlight"} {
 		if err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("%v does not tell of %s", err, field)
+			t.Errorf("%v does not mention %s", err, field)
 		}
 	}
 }

@@ -7,29 +7,29 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Limits of a partition's producer table. They are part of the state machine: replicas that differ in
-// them would differ in what they have forgotten.
+// Limits of a partition's producer table. They are part of the state machine:
+// if replicas had different limits, they would forget different producers.
 const (
-	// maxRanges is how many ranges of sequences are remembered of one producer.
+	// maxRanges is how many ranges of sequences a partition remembers for each producer.
 	maxRanges = 256
-	// maxProducers is how many producers one partition remembers.
+	// maxProducers is how many producers a partition remembers.
 	maxProducers = 100_000
-	// maxTotalRanges bounds what a hostile mix of producers can make a partition remember, to some 40 MiB.
-	// At least 4096 producers have all their ranges; ordinary ones need one or two.
+	// maxTotalRanges limits the memory that malicious producers can use in a partition, to about 40 MiB. At least 4096 producers can have
+	// all their ranges; ordinary producers need one or two.
 	maxTotalRanges = 1 << 20
-	// producerRetention is how long an idle producer is remembered, in elapsed time (state.go).
+	// producerRetention is how long a partition remembers an idle producer, in elapsed time (state.go).
 	producerRetention = 7 * 24 * time.Hour
 )
 
-// tableLimits are the constants above, or smaller ones in tests.
+// tableLimits holds the constants above, or smaller values in tests.
 type tableLimits struct {
-	producers, ranges int
-	retention         time.Duration
+	producers, ranges, summed int
+	retention                 time.Duration
 }
 
-var defaultLimits = tableLimits{maxProducers, maxTotalRanges, producerRetention}
+var defaultLimits = tableLimits{maxProducers, maxTotalRanges, maxSummed, producerRetention}
 
-// seqRange is records of one producer that follow each other in sequence, in offset and within one term.
+// seqRange is a range of records of one producer with consecutive sequences and offsets, all of the same term.
 type seqRange struct {
 	sequence uint64
 	count    uint64
@@ -39,28 +39,31 @@ type seqRange struct {
 
 func (r seqRange) end() uint64 { return r.sequence + r.count }
 
-// contains reports whether [sequence, sequence+count) lies in the range.
+// contains reports whether the range contains all of [sequence, sequence+count).
 func (r seqRange) contains(sequence uint64, count uint64) bool {
 	return sequence >= r.sequence && sequence+count <= r.end()
 }
 
-// producer is what a partition remembers of one producer.
+// producer is what a partition remembers about one producer.
 type producer struct {
 	id    uint64
 	epoch uint16
-	next  uint64 // the sequence expected
-	last  int64  // elapsed time of the state at its last entry, ms
+	next  uint64 // the sequence that is expected next
+	last  int64  // partitionState.elapsed at its last entry, in ms
 
-	// ranges[dropped:] are its last ranges, ascending; those before were dropped and wait to be moved over.
+	// ranges[dropped:] are the producer's last ranges, ascending. Earlier ones are dropped, and append removes them from the slice later.
 	ranges  []seqRange
 	dropped int
 
-	older, newer *producer // by last entry
+	sums   batchSums // checksums of the last batches, up to next
+	summed bool      // whether it is one of the producers whose checksums are remembered
+
+	older, newer *producer // neighbours in the order of their last entries
 }
 
 func (p *producer) kept() []seqRange { return p.ranges[p.dropped:] }
 
-// find returns the range that holds all of [sequence, sequence+count).
+// find returns the range that contains all of [sequence, sequence+count).
 func (p *producer) find(sequence, count uint64) (seqRange, bool) {
 	kept := p.kept()
 	i := sort.Search(len(kept), func(i int) bool { return kept[i].end() > sequence })
@@ -70,44 +73,49 @@ func (p *producer) find(sequence, count uint64) (seqRange, bool) {
 	return seqRange{}, false
 }
 
-// producerTable is the part of a partition's state that makes publishing idempotent: for each
-// producer the sequences of its last batches and where they are. It changes only as entries are
-// applied, alike on every replica.
+// producerTable makes publishing idempotent. For each producer it has the sequences of the last batches and their offsets. It changes only
+// when entries are applied, in the same way on every replica.
 type producerTable struct {
 	limits    tableLimits
 	producers map[uint64]*producer
 	oldest    *producer
 	newest    *producer
-	ranges    int    // of all producers
-	expired   uint64 // the highest id ever forgotten: an unknown one up to it may be one of those
+	summed    *producer // the producer that has been idle longest among those with checksums
+	sums      int       // number of producers with checksums
+	ranges    int       // number of ranges of all producers
+	expired   uint64    // the highest id that was ever forgotten; an unknown producer with an id up to this one may have been forgotten
 }
 
 func newProducerTable(limits tableLimits) *producerTable {
 	return &producerTable{limits: limits, producers: make(map[uint64]*producer)}
 }
 
-// record remembers a committed range.
-func (t *producerTable) record(id uint64, epoch uint16, r seqRange, ms int64) {
+// record adds a committed range of a producer. sums are the checksums of its batches, or none if they are unknown.
+func (t *producerTable) record(id uint64, epoch uint16, r seqRange, ms int64, sums ...batchSum) {
 	p := t.producers[id]
 	switch {
 	case p != nil && (epoch < p.epoch || epoch == p.epoch && r.sequence < p.next):
-		return // no leader proposes this; what is remembered stays in order
+		return // no leader proposes this; ignoring it keeps the ranges in order
 	case p == nil:
 		p = &producer{id: id, epoch: epoch}
 		t.producers[id] = p
 	case epoch > p.epoch:
 		t.ranges -= len(p.kept())
-		p.epoch, p.ranges, p.dropped = epoch, nil, 0
+		p.epoch, p.ranges, p.dropped, p.sums = epoch, nil, 0, nil
 		t.unlink(p)
 	default:
 		t.unlink(p)
 	}
 	t.append(p, r)
+	if r.sequence != p.next || len(sums) == 0 {
+		p.sums = nil // the remembered checksums would not reach up to next
+	}
+	p.sums.add(sums...)
 	p.next, p.last = r.end(), ms
 	t.link(p)
 }
 
-// append adds r to p's ranges, merged with the last one if it continues it.
+// append adds r to p's ranges. If r continues the last range, they are merged.
 func (t *producerTable) append(p *producer, r seqRange) {
 	if n := len(p.ranges); n > p.dropped {
 		last := &p.ranges[n-1]
@@ -129,8 +137,8 @@ func (t *producerTable) append(p *producer, r seqRange) {
 	}
 }
 
-// expire forgets producers that have been idle for too long when ms have elapsed, and beyond the limits those idle
-// longest. It runs after each entry's producers were recorded.
+// expire forgets producers that have been idle too long. ms is the elapsed time. If the table exceeds its limits, it also forgets the
+// producers that have been idle longest. It runs after the producers of an entry were recorded.
 func (t *producerTable) expire(ms int64) {
 	cutoff := ms - t.limits.retention.Milliseconds()
 	for p := t.oldest; p != nil; p = t.oldest {
@@ -152,9 +160,26 @@ func (t *producerTable) link(p *producer) {
 		t.oldest = p
 	}
 	t.newest = p
+	p.summed = true
+	if t.sums++; t.summed == nil {
+		t.summed = p
+	}
+	if t.sums > t.limits.summed {
+		last := t.summed
+		last.sums, last.summed = nil, false
+		t.summed = last.newer
+		t.sums--
+	}
 }
 
 func (t *producerTable) unlink(p *producer) {
+	if p.summed {
+		p.summed = false
+		t.sums--
+	}
+	if t.summed == p {
+		t.summed = p.newer
+	}
 	if p.older != nil {
 		p.older.newer = p.newer
 	} else {

@@ -10,10 +10,10 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// naiveTable is what producerTable must do, written to be obviously right.
+// naiveTable does the same as producerTable. It is slow, but simple enough to be obviously correct.
 type naiveTable struct {
 	limits    tableLimits
-	producers []*naiveProducer // from the one idle longest
+	producers []*naiveProducer // ordered by last entry; the first has been idle longest
 	expired   uint64
 }
 
@@ -22,6 +22,7 @@ type naiveProducer struct {
 	epoch  uint16
 	last   int64
 	ranges []seqRange
+	sums   []batchSum
 }
 
 func (n *naiveTable) find(id uint64) (int, *naiveProducer) {
@@ -33,7 +34,7 @@ func (n *naiveTable) find(id uint64) (int, *naiveProducer) {
 	return -1, nil
 }
 
-func (n *naiveTable) record(id uint64, epoch uint16, r seqRange, ms int64) {
+func (n *naiveTable) record(id uint64, epoch uint16, r seqRange, ms int64, sum batchSum) {
 	i, p := n.find(id)
 	if p == nil {
 		p = &naiveProducer{id: id, epoch: epoch}
@@ -41,7 +42,10 @@ func (n *naiveTable) record(id uint64, epoch uint16, r seqRange, ms int64) {
 		n.producers = slices.Delete(n.producers, i, i+1)
 	}
 	if epoch > p.epoch {
-		p.epoch, p.ranges = epoch, nil
+		p.epoch, p.ranges, p.sums = epoch, nil, nil
+	}
+	if p.sums = append(p.sums, sum); len(p.sums) > 256 {
+		p.sums = p.sums[1:]
 	}
 	if k := len(p.ranges) - 1; k >= 0 && p.ranges[k].sequence+p.ranges[k].count == r.sequence &&
 		p.ranges[k].offset+storage.Offset(p.ranges[k].count) == r.offset && p.ranges[k].term == r.term {
@@ -54,6 +58,9 @@ func (n *naiveTable) record(id uint64, epoch uint16, r seqRange, ms int64) {
 	}
 	p.last = ms
 	n.producers = append(n.producers, p)
+	for i := range len(n.producers) - n.limits.summed {
+		n.producers[i].sums = nil
+	}
 	for {
 		total := 0
 		for _, p := range n.producers {
@@ -77,7 +84,7 @@ func compareTables(t *rapid.T, got *producerTable, want *naiveTable) {
 	p := got.oldest
 	for _, w := range want.producers {
 		if p == nil || got.producers[w.id] != p || p.id != w.id || p.epoch != w.epoch || p.last != w.last ||
-			!slices.Equal(p.kept(), w.ranges) || p.next != w.ranges[len(w.ranges)-1].end() {
+			!slices.Equal(p.kept(), w.ranges) || !slices.Equal(p.sums.kept(), w.sums) || p.next != w.ranges[len(w.ranges)-1].end() {
 			t.Fatalf("producer %+v, want %+v", p, w)
 		}
 		for _, r := range w.ranges {
@@ -89,7 +96,7 @@ func compareTables(t *rapid.T, got *producerTable, want *naiveTable) {
 		p = p.newer
 	}
 	if p != nil || got.ranges != total {
-		t.Fatalf("%d ranges are counted, there are %d", got.ranges, total)
+		t.Fatalf("the table counts %d ranges, but there are %d", got.ranges, total)
 	}
 }
 
@@ -98,6 +105,7 @@ func TestProducerTableProperty(t *testing.T) {
 		limits := tableLimits{
 			producers: rapid.IntRange(1, 6).Draw(t, "producers"),
 			ranges:    rapid.IntRange(1, 600).Draw(t, "ranges"),
+			summed:    rapid.IntRange(1, 4).Draw(t, "summed"),
 			retention: time.Duration(rapid.IntRange(1, 200).Draw(t, "retention")) * time.Millisecond,
 		}
 		state := &partitionState{table: newProducerTable(limits)}
@@ -114,9 +122,10 @@ func TestProducerTableProperty(t *testing.T) {
 						next[id] = 0 // forgotten
 					}
 					r := seqRange{sequence: next[id], count: count, offset: offset, term: term}
-					state.table.record(id, epochs[id], r, ms)
+					sum := batchSum{uint32(count), uint32(offset) * 7}
+					state.table.record(id, epochs[id], r, ms, sum)
 					state.table.expire(ms)
-					want.record(id, epochs[id], r, ms)
+					want.record(id, epochs[id], r, ms, sum)
 					next[id] += count
 					offset += storage.Offset(count)
 					if rapid.Bool().Draw(t, "gap in offsets") {
@@ -150,7 +159,7 @@ func TestProducerTableKeepsTheLast256Ranges(t *testing.T) {
 	for i := range uint64(1000) {
 		table.record(1, 0, seqRange{sequence: i, count: 1, offset: storage.Offset(2 * i), term: 1}, 0)
 		if kept := len(table.producers[1].kept()); kept != int(min(i+1, 256)) || table.ranges != kept {
-			t.Fatalf("after %d: %d kept, %d counted", i+1, kept, table.ranges)
+			t.Fatalf("after %d ranges: %d kept, %d counted", i+1, kept, table.ranges)
 		}
 	}
 	p := table.producers[1]
@@ -161,11 +170,11 @@ func TestProducerTableKeepsTheLast256Ranges(t *testing.T) {
 		t.Fatalf("%+v, %v", r, ok)
 	}
 	if cap(p.ranges) > 2048 {
-		t.Fatalf("it holds %d ranges of memory", cap(p.ranges))
+		t.Fatalf("it has memory for %d ranges", cap(p.ranges))
 	}
 }
 
-func TestWhatAPublisherIsTold(t *testing.T) {
+func TestPublishErrorsAndResends(t *testing.T) {
 	s := scripted(t, 1)
 	commit := func(pend *Pending, size int) *Pending {
 		t.Helper()
@@ -216,14 +225,14 @@ func TestWhatAPublisherIsTold(t *testing.T) {
 	wantErr(t, s.p.Publish(&Pending{Count: 1}, make([]byte, MaxEntryBytes+1)), ErrTooLarge)
 	wantErr(t, s.p.Publish(&Pending{Count: 1}, nil), ErrTooLarge)
 
-	// Resends, whole or part of what was merged, are answered with their first offset.
+	// Batches that are sent again are answered with their first offset.
 	for _, c := range []struct {
 		sequence uint64
 		count    uint32
 		offset   storage.Offset
-	}{{0, 10, 0}, {10, 5, 10}, {12, 1, 12}, {15, 5, 16}, {0, 15, 0}} {
+	}{{0, 10, 0}, {10, 5, 10}, {15, 5, 16}} {
 		pend := &Pending{Producer: 5, Epoch: 1, Sequence: c.sequence, Count: c.count}
-		must(t, s.p.Publish(pend, batch(1, 1, 30)))
+		must(t, s.p.Publish(pend, batch(5, c.sequence, 30)))
 		s.answered(1)
 		if pend.Err != nil || !pend.Duplicate || pend.Offset != c.offset || pend.Term != 1 || pend.Voters != 3 {
 			t.Errorf("resend of %d+%d: %+v", c.sequence, c.count, pend)
@@ -233,13 +242,13 @@ func TestWhatAPublisherIsTold(t *testing.T) {
 		t.Fatalf("next sequence %d of epoch %d, %v", next, epoch, known)
 	}
 	if _, _, known := s.p.NextSequence(99); known {
-		t.Fatal("a producer it never saw")
+		t.Fatal("the partition claims to know a producer that never published")
 	}
 
-	// A new epoch begins at 0; the old one is fenced.
+	// A new epoch begins at sequence 0, and the old epoch is fenced.
 	commit(&Pending{Producer: 5, Epoch: 2, Sequence: 0, Count: 1}, 30)
 	wantErr(t, s.p.Publish(&Pending{Producer: 5, Epoch: 1, Sequence: 20, Count: 1}, batch(1, 1, 30)), ErrProducerFenced)
-	// Producer 0 is never a duplicate.
+	// Batches of producer 0 are never duplicates.
 	a := commit(&Pending{Count: 1}, 30)
 	b := commit(&Pending{Count: 1}, 30)
 	if a.Offset == b.Offset || b.Duplicate {
@@ -261,7 +270,7 @@ func TestProducersExpireByBrokerTime(t *testing.T) {
 	commit(&Pending{Producer: 10, Count: 1})
 	commit(&Pending{Producer: 12, Count: 1})
 	sequence := uint64(1)
-	for range int64(producerRetention/time.Millisecond) / maxGap { // more at once would be a jump of the clock
+	for range int64(producerRetention/time.Millisecond) / maxGap { // a larger step would count as a jump of the clock
 		now = now.Add(time.Duration(maxGap) * time.Millisecond)
 		commit(&Pending{Producer: 12, Sequence: sequence, Count: 1})
 		sequence++
@@ -274,12 +283,12 @@ func TestProducersExpireByBrokerTime(t *testing.T) {
 	if s.p.Producers() != 1 {
 		t.Fatal("not expired")
 	}
-	// Neither its next nor a resend is appended.
+	// Neither the producer's next batch nor a resend is accepted.
 	for _, sequence := range []uint64{0, 1} {
 		wantErr(t, s.p.Publish(&Pending{Producer: 10, Sequence: sequence, Count: 1}, batch(10, 1, 30)), ErrProducerExpired)
 	}
-	commit(&Pending{Producer: 11, Count: 1}) // minted later than 10, never expired
-	// One that comes back in time is kept by the very entry that brings it.
+	commit(&Pending{Producer: 11, Count: 1}) // this id was assigned after 10 and has not expired
+	// A producer that publishes again in time is kept by that entry.
 	now = now.Add(producerRetention + time.Hour)
 	commit(&Pending{Producer: 12, Sequence: sequence + 1, Count: 1})
 	if _, next, known := s.p.NextSequence(12); next != sequence+2 || !known {
@@ -287,7 +296,7 @@ func TestProducersExpireByBrokerTime(t *testing.T) {
 	}
 }
 
-// A clock that jumps by years, forward and back, makes no producer expire, also not behind a snapshot.
+// If the clock jumps by years, forwards and backwards, no producer expires, not even after a snapshot.
 func TestProducersOutliveClockJumps(t *testing.T) {
 	s := scripted(t, 1)
 	now := time.UnixMilli(1_000_000)

@@ -11,36 +11,35 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// TestPublishProperty drives a partition through publishes, resends, commits, refusals, changes of leader and
-// snapshots in any order, and then checks the log: each record of a producer stands there once and in order, and
-// each batch was answered once, truly.
+// TestPublishProperty applies publishes, resends, commits, refusals, changes of leader and snapshots to a partition in random order. Then
+// it checks the log: each record of a producer is there once and in order, and each batch got exactly one answer, which is correct.
 func TestPublishProperty(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		w := &publishWorld{rt: rt, t: t, term: 1, answered: map[*Pending]int{}, next: map[uint64]uint64{}}
+		w := &publishTest{rt: rt, t: t, term: 1, answered: map[*Pending]int{}, next: map[uint64]uint64{}}
 		w.s = scripted(t, rapid.IntRange(1, MaxInFlight).Draw(rt, "in flight"))
 		rt.Repeat(map[string]func(*rapid.T){
 			"publish": w.publish,
 			"resend":  w.resend,
 			"commit":  w.commit,
 			"refuse":  w.refuse,
-			"lose":    w.lose,
+			"lose":    w.loseLeadership,
 			"restore": w.restore,
 		})
 		w.finish()
 	})
 }
 
-type publishWorld struct {
+type publishTest struct {
 	rt       *rapid.T
 	t        *testing.T
 	s        *scriptedRaft
 	term     storage.Term
 	pends    []*Pending
 	answered map[*Pending]int
-	next     map[uint64]uint64 // what each producer's client sends next
+	next     map[uint64]uint64 // the next sequence of each producer
 }
 
-func (w *publishWorld) try(pend *Pending) {
+func (w *publishTest) try(pend *Pending) {
 	err := w.s.p.Publish(pend, batch(pend.Producer, pend.Sequence, 20+int(pend.Count)))
 	if err == nil {
 		w.pends = append(w.pends, pend)
@@ -48,14 +47,14 @@ func (w *publishWorld) try(pend *Pending) {
 	}
 	var gap *SequenceError
 	if errors.As(err, &gap) && errors.Is(err, ErrSequenceGap) {
-		// Batches before it were never written: the client goes back, as it must.
+		// Earlier batches were never written, so the client must go back to the expected sequence.
 		w.next[pend.Producer] = gap.Expected
 		return
 	}
 	w.rt.Fatalf("publish of %+v: %v", pend, err)
 }
 
-func (w *publishWorld) publish(t *rapid.T) {
+func (w *publishTest) publish(t *rapid.T) {
 	id := rapid.Uint64Range(1, 3).Draw(t, "id")
 	for range rapid.IntRange(1, 4).Draw(t, "batches") {
 		pend := &Pending{Producer: id, Sequence: w.next[id], Count: uint32(rapid.IntRange(1, 3).Draw(t, "count"))}
@@ -64,8 +63,8 @@ func (w *publishWorld) publish(t *rapid.T) {
 	}
 }
 
-// resend sends again a batch that was accepted once; where it failed it is new again, or a gap.
-func (w *publishWorld) resend(t *rapid.T) {
+// resend sends a batch again that was accepted before. If the first attempt failed, the batch is new again, or leaves a gap.
+func (w *publishTest) resend(t *rapid.T) {
 	if len(w.pends) == 0 {
 		return
 	}
@@ -77,46 +76,46 @@ func (w *publishWorld) resend(t *rapid.T) {
 		w.pends = append(w.pends, pend)
 		w.next[pend.Producer] = max(w.next[pend.Producer], pend.Sequence+uint64(pend.Count))
 	case errors.Is(err, ErrSequenceGap), errors.Is(err, ErrBadSequence):
-		// The first try failed, and the client meanwhile cut its records into other batches.
+		// The first attempt failed, and the client has split its records into different batches since.
 	default:
 		w.rt.Fatalf("resend of %+v: %v", pend, err)
 	}
 }
 
-func (w *publishWorld) commit(*rapid.T) {
+func (w *publishTest) commit(*rapid.T) {
 	if w.s.waiting() > 0 {
 		w.s.commit(w.s.take(), w.term)
 	}
 }
 
-// refuse lets raft refuse the oldest attempt because of a transfer; those behind it become void.
-func (w *publishWorld) refuse(*rapid.T) {
+// refuse makes raft refuse the oldest attempt because of a leadership transfer. The later attempts become void.
+func (w *publishTest) refuse(*rapid.T) {
 	if w.s.waiting() == 0 {
 		return
 	}
 	w.s.take().waiter.resolved(nil, hraft.ErrLeadershipTransferInProgress)
-	w.rest()
+	w.commitAll()
 	w.s.p.mu.Lock()
 	retry := w.s.p.retry
 	w.s.p.retry = nil
 	if retry != nil {
 		retry.Stop()
-		w.s.p.settleLocked()
+		w.s.p.retryRefusedLocked()
 	}
 	w.s.p.mu.Unlock()
 }
 
-// rest commits every attempt that raft has.
-func (w *publishWorld) rest() {
+// commitAll commits every attempt that is in raft's hands.
+func (w *publishTest) commitAll() {
 	for w.s.waiting() > 0 {
 		w.s.commit(w.s.take(), w.term)
 	}
 }
 
-// lose changes the leader and back: of what is in flight the first few entries make it into the log.
-func (w *publishWorld) lose(t *rapid.T) {
+// loseLeadership changes the leader and back. Of the entries in flight, the first few reach the log.
+func (w *publishTest) loseLeadership(t *rapid.T) {
 	survive := rapid.IntRange(0, MaxInFlight).Draw(t, "survive")
-	early := rapid.Bool().Draw(t, "told early")
+	early := rapid.Bool().Draw(t, "leadership lost first")
 	if early {
 		w.s.p.leadership(false, w.term)
 	}
@@ -138,8 +137,8 @@ func (w *publishWorld) lose(t *rapid.T) {
 	}
 }
 
-// restore puts the state through a snapshot.
-func (w *publishWorld) restore(*rapid.T) {
+// restore encodes and decodes the state, as a snapshot does.
+func (w *publishTest) restore(*rapid.T) {
 	b, err := (*partitionMachine)(w.s.p).Snapshot()
 	must(w.t, err)
 	state, err := decodeState(b, defaultLimits)
@@ -149,8 +148,8 @@ func (w *publishWorld) restore(*rapid.T) {
 	w.s.p.mu.Unlock()
 }
 
-func (w *publishWorld) finish() {
-	w.rest()
+func (w *publishTest) finish() {
+	w.commitAll()
 	w.s.p.leadership(false, w.term)
 	w.s.p.background.Wait()
 	close(w.s.done)
@@ -168,7 +167,7 @@ func (w *publishWorld) finish() {
 		must(w.t, err)
 		for d := range seq {
 			if d.Offset != end || d.Sequence != next[d.Producer] {
-				w.rt.Fatalf("offset %d holds %+v; expected offset %d, sequence %d", d.Offset, d, end, next[d.Producer])
+				w.rt.Fatalf("offset %d holds %+v, want offset %d and sequence %d", d.Offset, d, end, next[d.Producer])
 			}
 			for i := range uint64(d.Count) {
 				offsets[record{d.Producer, d.Sequence + i}] = d.Offset + storage.Offset(i)
@@ -178,7 +177,7 @@ func (w *publishWorld) finish() {
 		}
 	}
 	if hw := w.s.p.HighWatermark(); hw != end {
-		w.rt.Fatalf("high watermark %d, the log ends at %d", hw, end)
+		w.rt.Fatalf("high watermark %d, but the log ends at %d", hw, end)
 	}
 	for _, pend := range w.pends {
 		if w.answered[pend] != 1 {
@@ -192,12 +191,12 @@ func (w *publishWorld) finish() {
 		}
 		for i := range uint64(pend.Count) {
 			if got, ok := offsets[record{pend.Producer, pend.Sequence + i}]; !ok || got != pend.Offset+storage.Offset(i) {
-				w.rt.Fatalf("acknowledged %+v, the log has record %d at %d (%v)", pend, i, got, ok)
+				w.rt.Fatalf("acknowledged %+v, but the log has record %d at %d (%v)", pend, i, got, ok)
 			}
 		}
 	}
 	if len(w.answered) != len(w.pends) {
-		w.rt.Fatalf("%d answers to %d batches", len(w.answered), len(w.pends))
+		w.rt.Fatalf("%d answers for %d batches", len(w.answered), len(w.pends))
 	}
 	if slices.Contains(w.s.p.inFlight, nil) {
 		w.rt.Fatal("a nil entry is in flight")

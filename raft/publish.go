@@ -1,18 +1,22 @@
 package raft
 
 import (
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
 )
 
 const (
-	// batchOverhead is what a waiting batch costs beside its bytes: Pending, descriptor, bookkeeping.
+	// batchOverhead is the memory that a waiting batch needs in addition to its bytes, for its Pending, descriptor and bookkeeping.
 	batchOverhead = 96
-	// maxBatches bounds the batches of one entry, so that answering it never takes long.
+	// maxBatches limits the batches of one entry, so that answering them never takes long.
 	maxBatches = 1 << 14
 )
 
-// Publish is Enqueue and Flush.
+// Publish calls Enqueue and Flush.
 func (p *Partition) Publish(pend *Pending, b []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -23,8 +27,8 @@ func (p *Partition) Publish(pend *Pending, b []byte) error {
 	return nil
 }
 
-// Flush hands what is queued to raft if fewer than InFlight entries are there; otherwise it goes when one of
-// those is done, with all that came meanwhile, or a little later (company).
+// Flush submits the queued batches to raft if fewer than InFlight entries are in raft's hands. Otherwise the partition submits them when
+// one of those entries is done, together with all batches that arrive until then. It may also wait a little longer (see producerWait).
 func (p *Partition) Flush() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -33,28 +37,29 @@ func (p *Partition) Flush() {
 
 func (p *Partition) flushLocked() {
 	if len(p.inFlight) < p.cfg.InFlight {
-		p.pumpLocked()
+		p.submitQueuedLocked()
 	}
 }
 
-// Enqueue takes one batch of records: it copies b, the one copy, into the entry being gathered, and
-// returns at once. The caller calls Flush when it has no more at hand: an event loop enqueues every
-// batch of one read and then flushes, or the first would travel alone and all others wait for it.
-// (64 producers of 128 B, one batch in flight each: 75,000 batches/s flushed one by one, 120,000 at
-// once, with half the fdatasyncs.)
+// Enqueue copies the batch b into the entry that is being filled, and returns at once. The caller must call Flush when it has no more
+// batches. For example, an event loop enqueues all batches of one read and then flushes. If it flushed after each, the first batch would
+// travel alone and all others would wait for it. (64 producers with one batch of 128 B in flight each: 75,000 batches/s if flushed one by
+// one, 120,000 if flushed together, with half the fdatasyncs.)
 //
-// b is the batch as it will be stored and delivered, at most MaxEntryBytes; nobody here looks into
-// it. pend describes it and is answered through Committed, unless Enqueue returns an error; then
-// nothing was taken and pend is the caller's. A batch that was committed before is answered with its first
-// offset, and one that is still in flight together with its entry.
+// b is the batch as it will be stored and delivered, at most MaxEntryBytes. Enqueue reads only its checksum, to tell a batch that is sent
+// again from a different one. pend describes the batch. The partition answers it through Committed, unless Enqueue returns an error. In
+// that case the batch was not accepted, and pend belongs to the caller again. If the batch was committed before, the answer has its first
+// offset. If it is still in flight, it is answered together with its entry.
 //
-// Sequences of a producer count records. A producer that is new to the partition, or comes with a
-// higher epoch, begins at 0.
+// The sequences of a producer count its records. They begin at 0 for a producer that is new to the partition or has a higher epoch.
 //
-// Errors: ErrNotLeader; ErrOverloaded with a delay; ErrSequenceGap and ErrBadSequence with the sequence
-// expected; ErrProducerFenced; ErrProducerExpired; ErrTooLarge; ErrClosed; ErrFailed.
+// If pend has conditions, the batch is stored only if they hold. Batches in flight count as stored.
 //
-// None of these blocks on disk or Raft; they may be called on event loops, from any number at a time.
+// Errors: ErrNotLeader; ErrOverloaded with a delay; ErrSequenceGap and ErrBadSequence with the expected sequence; ErrProducerFenced;
+// ErrProducerExpired; ErrTooLarge; ErrClosed; ErrFailed. With conditions also *DuplicateError; ErrOffset; ErrKey; ErrUndecided with a delay;
+// ErrRepeatedID.
+//
+// Publish, Enqueue and Flush never wait for the disk or for Raft, and may run at the same time on any number of event loops.
 func (p *Partition) Enqueue(pend *Pending, b []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -77,31 +82,65 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	case p.term == 0:
 		return p.to.notLeader()
 	}
-	var f *flight
+	conditions, keys := pend.If, pend.Keys
+	pend.If, pend.Keys = nil, nil // they may refer to bytes that the caller uses again
 	if pend.Producer != 0 {
-		found, err := p.lookupLocked(pend)
+		_, pend.sum, _ = firstBatch(b)
+		found, err := p.lookupLocked(pend, conditions)
+		if conditions != nil && errors.Is(err, ErrSequenceGap) {
+			// The client learns of the duplicates in all its batches at once, not only of those in the first one.
+			if dup := p.duplicatesLocked(conditions.IDs); dup != nil {
+				return dup
+			}
+		}
 		if err != nil || found {
 			return err
 		}
+	}
+	var ids []byte
+	if conditions != nil {
+		ids = conditions.IDs
+		if err := p.duplicatesLocked(ids); err != nil {
+			return err
+		}
+		if conditions.Key != 0 {
+			if waits, err := p.keyConditionLocked(pend, conditions, keys); waits || err != nil {
+				return err
+			}
+		}
+		if err := p.conditionsLocked(conditions); err != nil {
+			return err
+		}
+	}
+	var f *flight
+	if pend.Producer != 0 {
 		f = p.flightLocked(pend)
 	}
-	if err := p.reserveLocked(int64(len(b)) + batchOverhead); err != nil {
+	overhead := batchOverhead + int64(len(ids)/wire.IDBytes)*idOverhead
+	if err := p.reserveLocked(int64(len(b)) + overhead); err != nil {
+		p.releaseLocked(ids)
 		if f != nil && len(f.ranges) == 0 {
-			p.landLocked(pend.Producer, f)
+			p.forgetFlightLocked(pend.Producer, f)
 		}
 		return err
 	}
-	o := p.gatherLocked(pend, b)
+	o := p.gatherLocked(pend, b, len(ids)/wire.IDBytes)
+	o.charged += int64(len(b)) + overhead
+	o.addIDs(ids)
+	p.addKeysLocked(keys, pend.Count)
+	p.tail += storage.Offset(pend.Count)
 	if f != nil {
-		f.add(flightRange{sequence: pend.Sequence, count: uint64(pend.Count), entry: o, at: o.records}, pend.Epoch)
+		f.add(flightRange{sequence: pend.Sequence, count: uint64(pend.Count), entry: o, at: o.records, first: len(o.pendings) - 1}, pend.Epoch)
 	}
 	o.records += uint64(pend.Count)
+	o.end = p.tail
 	return nil
 }
 
-// lookupLocked decides whether a batch is the next of its producer (false, nil), one sent again (true,
-// nil: it is or will be answered), or wrong. What is queued and in flight counts as published.
-func (p *Partition) lookupLocked(pend *Pending) (found bool, err error) {
+// lookupLocked checks the sequence of a batch. Batches that are queued or in flight count as
+// published. It returns false and nil if the batch is the producer's next one. It returns true and
+// nil if the batch was sent before; then it is answered now or later. Otherwise it returns an error.
+func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (found bool, err error) {
 	table := p.state.table
 	known := table.producers[pend.Producer]
 	f := p.flights[pend.Producer]
@@ -123,11 +162,13 @@ func (p *Partition) lookupLocked(pend *Pending) (found bool, err error) {
 	if pend.Epoch > epoch {
 		epoch, next = pend.Epoch, 0
 	}
-	count := uint64(pend.Count)
+	count, sum := uint64(pend.Count), batchSum{pend.Count, pend.sum}
 	wrong := func(reason error) error {
 		return &SequenceError{Producer: pend.Producer, Sequence: pend.Sequence, Expected: next, reason: reason}
 	}
 	switch {
+	case pend.Sequence > next && conditions != nil && pend.Sequence-conditions.Skipped <= next:
+		return false, nil
 	case pend.Sequence > next:
 		return false, wrong(ErrSequenceGap)
 	case pend.Sequence+count < pend.Sequence:
@@ -140,17 +181,23 @@ func (p *Partition) lookupLocked(pend *Pending) (found bool, err error) {
 	if f != nil && f.epoch == epoch {
 		for _, r := range f.ranges {
 			if pend.Sequence >= r.sequence && pend.Sequence+count <= r.end() {
+				if !r.holds(pend.Sequence, sum) {
+					return false, wrong(errOtherRecords)
+				}
 				if !p.cfg.Budget.take(batchOverhead) {
 					return false, p.overloadedLocked()
 				}
 				r.entry.charged += batchOverhead
-				r.entry.waiters = append(r.entry.waiters, duplicate{pend, r.at + pend.Sequence - r.sequence})
+				r.entry.waiters = append(r.entry.waiters, duplicate{pending: pend, at: r.at + pend.Sequence - r.sequence})
 				return true, nil
 			}
 		}
 	}
 	if known != nil && known.epoch == epoch {
 		if r, ok := known.find(pend.Sequence, count); ok {
+			if !known.sums.allow(known.next, pend.Sequence, sum) {
+				return false, wrong(errOtherRecords)
+			}
 			pend.Offset = r.offset + storageOffset(pend.Sequence-r.sequence)
 			pend.Term, pend.Duplicate = r.term, true
 			pend.Quorum, pend.Voters = p.to.Quorum()
@@ -162,7 +209,7 @@ func (p *Partition) lookupLocked(pend *Pending) (found bool, err error) {
 	return false, wrong(ErrBadSequence)
 }
 
-// flightLocked returns the producer's flight, a new one if nothing of it is under way.
+// flightLocked returns the producer's flight. It creates one if the producer has no batches queued or in flight.
 func (p *Partition) flightLocked(pend *Pending) *flight {
 	f := p.flights[pend.Producer]
 	if f == nil {
@@ -176,8 +223,8 @@ func (p *Partition) flightLocked(pend *Pending) *flight {
 	return f
 }
 
-// landLocked forgets a flight of which nothing is under way any more.
-func (p *Partition) landLocked(id uint64, f *flight) {
+// forgetFlightLocked removes a flight that has no batches left.
+func (p *Partition) forgetFlightLocked(id uint64, f *flight) {
 	delete(p.flights, id)
 	if len(p.spareFlight) < 64 {
 		*f = flight{ranges: f.ranges[:0]}
@@ -185,10 +232,10 @@ func (p *Partition) landLocked(id uint64, f *flight) {
 	}
 }
 
-// add appends a range that was just queued, merged with the one before if it continues it.
+// add appends a range that was just queued. If the range continues the last one, they are merged.
 func (f *flight) add(r flightRange, epoch uint16) {
 	if epoch != f.epoch {
-		// What the older epoch has in flight is still committed, but can no longer be asked for.
+		// Batches of the older epoch that are in flight are still committed, but the producer can no longer ask for them.
 		f.epoch, f.ranges = epoch, f.ranges[:0]
 	}
 	f.next = r.end()
@@ -201,8 +248,8 @@ func (f *flight) add(r flightRange, epoch uint16) {
 	f.ranges = append(f.ranges, r)
 }
 
-// land removes the ranges of an entry that was applied.
-func (f *flight) land(o *outgoing) {
+// remove removes the ranges of an entry that was applied.
+func (f *flight) remove(o *outgoing) {
 	keep := f.ranges[:0]
 	for _, r := range f.ranges {
 		if r.entry != o {
@@ -213,7 +260,7 @@ func (f *flight) land(o *outgoing) {
 	f.ranges = keep
 }
 
-// reserveLocked finds room for n bytes.
+// reserveLocked reserves n bytes in the queue and in the node's budget.
 func (p *Partition) reserveLocked(n int64) error {
 	if p.queued+n > p.cfg.QueueBytes {
 		return &OverloadedError{Limit: "partition queue", RetryAfter: p.retryAfterLocked()}
@@ -224,23 +271,23 @@ func (p *Partition) reserveLocked(n int64) error {
 	return nil
 }
 
-// overloadedLocked refuses what the node has no memory for.
+// overloadedLocked returns the error for a batch that exceeds the node's memory budget.
 func (p *Partition) overloadedLocked() error {
 	return &OverloadedError{Limit: "node memory", RetryAfter: p.retryAfterLocked()}
 }
 
-// retryAfterLocked is how long what is queued here will take, at the speed of the last entries.
+// retryAfterLocked estimates how long the partition needs for its queue, from the time of recent entries.
 func (p *Partition) retryAfterLocked() time.Duration {
 	entries := len(p.full) + len(p.inFlight) + 1
 	return min(max(p.latency*time.Duration(entries), time.Millisecond), time.Second)
 }
 
-// gatherLocked copies the batch into the entry being gathered, a new one if it does not fit. The caller adds
-// its records.
-func (p *Partition) gatherLocked(pend *Pending, b []byte) *outgoing {
+// gatherLocked copies the batch into the entry that is being filled, or
+// into a new one if it does not fit. The caller adds the number of records, their ids and the bytes charged.
+func (p *Partition) gatherLocked(pend *Pending, b []byte, ids int) *outgoing {
 	o := p.open
 	if o != nil && (len(o.buf)-entryHeaderBytes+len(b) > MaxEntryBytes || len(o.pendings) == maxBatches ||
-		o.records+uint64(pend.Count) > maxRecords) {
+		o.records+uint64(pend.Count) > maxRecords || len(o.ids)+ids > maxEntryIDs) {
 		p.full = append(p.full, o)
 		o = nil
 	}
@@ -259,24 +306,23 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte) *outgoing {
 	o.buf = grow(o.buf, len(b), descriptorBytes*(len(o.pendings)+1))
 	o.buf = append(o.buf, b...)
 	o.pendings = append(o.pendings, pend)
-	o.charged += int64(len(b)) + batchOverhead
 	p.queued += int64(len(b))
 	return o
 }
 
-// maxRecords keeps an entry's count within its 32 bits.
+// maxRecords is the largest number of records that the entry's 32-bit count can express.
 const maxRecords = 1<<32 - 1
 
-// sizeHint guesses how large the next entry will be, so that its buffer seldom grows, which is a copy.
+// sizeHint estimates the size of the next entry, so that its buffer rarely has to grow, which would copy it.
 type sizeHint struct {
 	bytes int
-	spare []byte // a large buffer that was not handed out after all
+	spare []byte // a large buffer that was not needed
 }
 
 // minBuffer is the smallest buffer of an entry.
 const minBuffer = 512
 
-// buffer makes room for a header, a first batch of n bytes, and as much again as recent entries had.
+// buffer returns a buffer for a header, a first batch of n bytes, and more batches up to the size of recent entries.
 func (s *sizeHint) buffer(n int) []byte {
 	need := entryHeaderBytes + n + descriptorBytes
 	if b := s.spare; cap(b) >= need {
@@ -287,7 +333,7 @@ func (s *sizeHint) buffer(n int) []byte {
 	return make([]byte, entryHeaderBytes, max(minBuffer, need, c))
 }
 
-// grow makes sure that n bytes and then tail bytes can be appended, at least doubling what it has to move.
+// grow makes room to append n bytes and then tail bytes. If it must copy, it at least doubles the capacity.
 func grow(b []byte, n, tail int) []byte {
 	if len(b)+n+tail <= cap(b) {
 		return b
@@ -296,9 +342,9 @@ func grow(b []byte, n, tail int) []byte {
 	return append(make([]byte, 0, c), b...)
 }
 
-// fit learns from a sealed entry and returns it in a buffer that wastes little memory: the hot tail keeps it
-// until newer ones push it out. A buffer that proved much too large is used for the next entry instead, while
-// entries of that size are still likely.
+// fit updates the estimate with the size of a sealed entry. It returns the entry in a buffer that
+// wastes little memory, because the log keeps the entry in memory until newer ones replace it. If the
+// old buffer was much too large, fit keeps it for the next entry, as long as large entries are likely.
 func (s *sizeHint) fit(b []byte) []byte {
 	if len(b) > s.bytes {
 		s.bytes = len(b)

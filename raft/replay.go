@@ -11,12 +11,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// replay brings the machine to the last entry that the log itself proves committed (storage.Bounds.CommitHint), and returns
-// the state there, which NewRaft restores as if it were a snapshot; nil if there is none.
+// replay applies all entries that the log itself proves to be committed (storage.Bounds.CommitHint). It returns the state after them, which
+// NewRaft restores as if it were a snapshot, or nil if there is none.
 //
-// Raft would replay the same entries, from the last snapshot on, but each into memory of its own and only once it
-// knows again what is committed: up to a segment of fresh memory, which takes ten times as long to fill as one
-// window that is used again. After this, raft is left with the few entries of the last write.
+// raft itself would replay the same entries from the last snapshot on. But it would read each into new memory, up to a whole segment, which
+// takes ten times as long as reading through one window. It would also have to find out first what is committed. After replay, raft has
+// only the few entries of the last write left.
 func (g *Group) replay() (*snapshotBlob, error) {
 	began := time.Now()
 	state := &snapshotBlob{}
@@ -43,13 +43,16 @@ func (g *Group) replay() (*snapshotBlob, error) {
 		state.index, state.term = e.Index, e.Term
 		return g.Failed()
 	})
-	if err != nil && !errors.Is(err, storage.ErrCorrupt) { // what is damaged is for GetLog to decide, entry by entry
+	if err == nil && !g.single.Load() {
+		err = g.checkHeaders(state.index+1, b.Last)
+	}
+	if err != nil && !(errors.Is(err, storage.ErrCorrupt) && g.single.Load()) { // GetLog skips the damaged entries one by one
 		return nil, err
 	}
 	if state.index == 0 {
 		return nil, nil
 	}
-	g.fsm.applied.Store(uint64(state.index))
+	g.fsm.applied.reach(uint64(state.index))
 	if state.index > from {
 		state.mark = g.fsm.mark
 		if state.state, err = g.cfg.Machine.Snapshot(); err != nil {
@@ -58,4 +61,15 @@ func (g *Group) replay() (*snapshotBlob, error) {
 		g.logger.Debug("replayed", zap.Uint64("from", uint64(from)+1), zap.Uint64("to", uint64(state.index)), zap.Duration("took", time.Since(began)))
 	}
 	return state, nil
+}
+
+// checkHeaders looks for damage in the entries that are left for raft. The entries of
+// the last write are in the active segment, which was verified when the log was opened.
+func (g *Group) checkHeaders(from, to storage.Index) error {
+	for ; from <= to; from++ {
+		if _, err := g.cfg.Log.Header(from); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -8,21 +8,21 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// waiter is told how a future ended, on the resolver's goroutine.
+// waiter receives the result of a future, on the resolver's goroutine.
 type waiter interface {
 	resolved(f hraft.Future, err error)
 }
 
-// resolver waits for the futures of one run of raft, one after the other in the order in which they were
-// submitted. Nobody else waits: a future that raft still holds when it shuts down is never answered, so
-// a run is only shut down after its resolver is idle.
+// resolver waits for the futures of one run of raft, one after the other, in the order in which
+// they were submitted. No other goroutine waits for them. raft never resolves a future that it
+// still holds when it shuts down, so a run is shut down only after its resolver is idle.
 type resolver struct {
 	mu      sync.Mutex
 	queue   []resolution
-	waiting bool // for a future that was taken off the queue
+	waiting bool // waiting for a future that was taken from the queue
 	closed  bool
-	idle    *sync.Cond    // mu; the queue is empty and nothing is waited for
-	wake    chan struct{} // one slot
+	idle    *sync.Cond    // uses mu; signalled when the queue is empty and waiting is false
+	wake    chan struct{} // has one place
 }
 
 type resolution struct {
@@ -36,22 +36,22 @@ func newResolver() *resolver {
 	return r
 }
 
-// add never blocks.
+// add adds a future to the queue. It never blocks.
 func (r *resolver) add(f hraft.Future, w waiter) {
 	r.mu.Lock()
 	r.queue = append(r.queue, resolution{f, w})
 	r.mu.Unlock()
-	r.poke()
+	r.signal()
 }
 
-func (r *resolver) poke() {
+func (r *resolver) signal() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
 	}
 }
 
-// run resolves until close.
+// run resolves futures until close is called.
 func (r *resolver) run() {
 	var taken []resolution
 	for range r.wake {
@@ -78,7 +78,7 @@ func (r *resolver) run() {
 	}
 }
 
-// drain waits until every future added so far, and by their waiters, is resolved.
+// drain waits until all futures are resolved, including those that their waiters add.
 func (r *resolver) drain() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,23 +87,23 @@ func (r *resolver) drain() {
 	}
 }
 
-// close ends run once the queue is empty.
+// close ends run when the queue is empty.
 func (r *resolver) close() {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
-	r.poke()
+	r.signal()
 }
 
-// notAppended reports whether err proves that raft never put the entry into its log: it is answered
-// before dispatchLogs in every place where raft 1.7.3 returns these.
+// notAppended reports whether err proves that raft never put the entry
+// into its log. raft 1.7.3 returns these errors only before dispatchLogs.
 func notAppended(err error) bool {
 	return errors.Is(err, hraft.ErrNotLeader) ||
 		errors.Is(err, hraft.ErrLeadershipTransferInProgress) ||
 		errors.Is(err, hraft.ErrEnqueueTimeout)
 }
 
-// outcome turns a future's error into ours.
+// outcome converts the error of a future into an error of this package.
 func (g *Group) outcome(err error) error {
 	switch {
 	case err == nil:
@@ -117,17 +117,17 @@ func (g *Group) outcome(err error) error {
 	}
 }
 
-// Future is an entry on its way.
+// Future is the result of a proposal that is in progress.
 type Future interface {
-	// Wait returns what the machine's Apply returned, once the entry is committed and applied here.
+	// Wait waits until the entry is committed and applied here, and returns the result of the state machine's Apply.
 	//
-	// Errors: ErrNotLeader (never written), ErrUnknownOutcome, ErrFailed, ErrClosed.
+	// Errors: ErrNotLeader (the entry was never written), ErrUnknownOutcome, ErrFailed, ErrClosed.
 	Wait() (any, error)
-	// Done is closed when Wait does not block any more.
+	// Done returns a channel that is closed when Wait no longer blocks.
 	Done() <-chan struct{}
 }
 
-// proposal is the Future of Propose.
+// proposal is the Future that Propose returns.
 type proposal struct {
 	group *Group
 	done  chan struct{}
@@ -145,7 +145,7 @@ func (p *proposal) Done() <-chan struct{} { return p.done }
 func (p *proposal) resolved(f hraft.Future, err error) {
 	p.err = p.group.outcome(err)
 	if p.err == nil {
-		// Committed, but after a failure nothing is acknowledged: it was not applied here.
+		// The entry is committed. But if the group has failed, it was not applied here, and nothing may be acknowledged.
 		p.err = p.group.Failed()
 	}
 	if apply, ok := f.(hraft.ApplyFuture); ok && p.err == nil {
@@ -155,7 +155,7 @@ func (p *proposal) resolved(f hraft.Future, err error) {
 	close(p.done)
 }
 
-// failedProposal is a Future that never started.
+// failedProposal returns a Future that has already failed with err.
 func failedProposal(err error) Future {
 	p := &proposal{done: make(chan struct{}), err: err}
 	close(p.done)

@@ -9,46 +9,85 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Retention says what a partition keeps. A zero field does not limit; what exceeds any limit may go.
+// Retention says which records a partition keeps. A zero field sets no limit. Records that exceed any limit may be deleted.
 type Retention struct {
-	Bytes   int64     // of the log
-	Records uint64    // of the partition
-	Since   time.Time // by the broker time of a record
+	Bytes   int64     // size of the log
+	Records uint64    // records in the partition
+	Since   time.Time // records with an older time may be deleted
 }
 
-// Retain moves the start of the log as far as the policy allows, and returns where it is then. Only the leader
-// does: it proposes the new start, and every replica that applies it gives the space back when it finds
-// the time. Only whole sealed segments go, never anything at or above the high watermark.
+// Retain moves the log start as far as the policy allows, and returns the new log start. It works only
+// on the leader, which proposes the new start. Every replica that applies it frees the space in the
+// background. Retain deletes only whole sealed segments, and no record at or above the high watermark.
+//
+// Before it deletes records, it calls each function of before with their range.
 //
 // Retain waits for the commit. Errors: ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
-func (p *Partition) Retain(policy Retention) (storage.Offset, error) {
+func (p *Partition) Retain(policy Retention, before ...func(from, to storage.Offset)) (storage.Offset, error) {
 	if !p.IsLeader() {
-		return p.LogStart(), p.group.notLeader()
+		return p.LocalStart(), p.group.notLeader()
 	}
+	to, err := p.Exceeds(policy)
+	if err != nil || to <= p.LocalStart() {
+		return p.LocalStart(), err
+	}
+	for _, f := range before {
+		f(p.LocalStart(), to)
+	}
+	err = p.DeleteBelow(to)
+	return p.LocalStart(), err
+}
+
+// Exceeds returns the offset below which all committed records of the log exceed the policy. It is the start of a segment. To apply an age
+// limit, it seals the active segment if that is old enough.
+func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 	olderThan := int64(0)
 	if !policy.Since.IsZero() {
 		olderThan = policy.Since.UnixMilli()
 		if err := p.rollBefore(olderThan); err != nil {
-			return p.LogStart(), err
+			return p.LocalStart(), err
 		}
 	}
-	to := min(p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan), p.HighWatermark())
-	if to <= p.LogStart() {
-		return p.LogStart(), nil
-	}
-	if _, err := p.group.Propose(context.Background(), encodeLogStart(to)).Wait(); err != nil {
-		return p.LogStart(), fmt.Errorf("raft: moving the log start of group %d to %d: %w", p.cfg.ID, to, err)
-	}
-	return p.LogStart(), nil
+	return min(p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan), p.HighWatermark()), nil
 }
 
-// rollBefore seals the active segment if it began before ms, so that age reaches also the records of
-// a partition that is too quiet to fill one, and takes the snapshot without which Trim keeps a segment.
+// DeleteBelow moves the log start to an offset, which must not be above the high watermark. It works only on the leader. Every replica that
+// applies the new log start frees the space of whole segments in the background.
+//
+// It waits for the commit. Errors: ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
+func (p *Partition) DeleteBelow(to storage.Offset) error {
+	if to <= p.LocalStart() {
+		return nil
+	}
+	if !p.IsLeader() {
+		return p.group.notLeader()
+	}
+	if _, err := p.group.Propose(context.Background(), encodeLogStart(to)).Wait(); err != nil {
+		return fmt.Errorf("raft: moving the log start of group %d to %d: %w", p.cfg.ID, to, err)
+	}
+	return nil
+}
+
+// rollBefore seals the active segment if it began before ms. Otherwise, age limits would never affect a partition that is too quiet to fill
+// a segment. It also takes a snapshot, because Trim keeps a segment until a snapshot covers it.
 func (p *Partition) rollBefore(ms int64) error {
 	since, ok := p.cfg.Log.ActiveSince()
 	if !ok || since >= ms {
 		return nil
 	}
+	return p.roll()
+}
+
+// rollIfDeleted does on a follower what rollBefore does on the leader. It
+// seals the active segment if all its records are below the new log start.
+func (p *Partition) rollIfDeleted(to storage.Offset) error {
+	if _, ok := p.cfg.Log.ActiveSince(); !ok || to < p.cfg.Log.Bounds().End {
+		return nil
+	}
+	return p.roll()
+}
+
+func (p *Partition) roll() error {
 	if err := p.cfg.Log.Roll(); err != nil {
 		if errors.Is(err, storage.ErrFailed) {
 			p.group.fail(err)
@@ -61,8 +100,8 @@ func (p *Partition) rollBefore(ms int64) error {
 	return nil
 }
 
-// applyLogStart takes a committed log start (FSM goroutine). It only ever moves forward, and never past what
-// is applied.
+// applyLogStart applies a committed log start. The FSM goroutine calls it.
+// The log start moves only forward, and never beyond the applied records.
 func (p *Partition) applyLogStart(to storage.Offset) {
 	to = min(to, p.state.end)
 	if to <= p.state.logStart {
@@ -71,19 +110,18 @@ func (p *Partition) applyLogStart(to storage.Offset) {
 	p.mu.Lock()
 	p.state.logStart = to
 	p.mu.Unlock()
-	p.startAt(to)
+	p.setLogStart(to)
 }
 
-// startAt announces the start of the log and trims it, on a goroutine of its own: recycling files takes time that
-// the FSM goroutine does not have.
-func (p *Partition) startAt(to storage.Offset) {
+// setLogStart publishes the log start and trims the log in the background, because deleting files takes too long for the FSM goroutine.
+func (p *Partition) setLogStart(to storage.Offset) {
 	for {
 		now := p.logStart.Load()
 		if uint64(to) <= now {
 			if to <= p.cfg.Log.Bounds().Start {
 				return
 			}
-			break // announced before, but the node stopped before it trimmed
+			break // the log start was published before, but the node stopped before it trimmed the log
 		}
 		if p.logStart.CompareAndSwap(now, uint64(to)) {
 			break
@@ -98,18 +136,22 @@ func (p *Partition) startAt(to storage.Offset) {
 	p.background.Go(p.trim)
 }
 
-// trim follows the announced start until it has caught up.
+// trim trims the log to the published log start, until it has caught up.
 func (p *Partition) trim() {
 	for {
 		p.mu.Lock()
-		to := p.LogStart()
+		to := p.LocalStart()
 		if to <= p.cfg.Log.Bounds().Start || p.to.Failed() != nil {
 			p.trimming = false
 			p.mu.Unlock()
 			return
 		}
 		p.mu.Unlock()
-		if err := p.cfg.Log.Trim(to); err != nil {
+		err := p.rollIfDeleted(to)
+		if err == nil {
+			err = p.cfg.Log.Trim(to)
+		}
+		if err != nil {
 			p.mu.Lock()
 			p.trimming = false
 			p.mu.Unlock()

@@ -12,29 +12,29 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// run is one instance of hashicorp/raft and the two goroutines beside it.
+// run is one instance of hashicorp/raft, with the two goroutines that belong to it.
 type run struct {
 	raft     *hraft.Raft
 	trans    *transport
 	resolver *resolver
-	notify   chan bool // raft tells each gain and loss, and waits until it is read
+	notify   chan bool // raft sends each gain and loss of leadership, and waits until it is received
 	barriers chan barrierResult
 	stop     chan struct{} // closed when raft has shut down
 	done     sync.WaitGroup
 
-	closing bool // Group.mu; takes no more futures
+	closing bool // guarded by Group.mu; the run accepts no more futures
 }
 
-// start begins a run. The caller holds restartMu.
+// start starts a run. The caller holds restartMu.
 func (g *Group) start() error {
-	if err := g.logs.open(); err != nil {
-		return err
-	}
-	boot, err := g.replay()
+	boot, err := g.prepare()
 	if err != nil {
 		return fmt.Errorf("raft: replaying the log of group %d: %w", g.cfg.ID, err)
 	}
-	g.logs.booting.Store(true)
+	if err := g.logs.open(); err != nil {
+		return err
+	}
+	g.reported.Store(0)
 	g.snaps.boot.Store(boot)
 	r := &run{
 		resolver: newResolver(),
@@ -42,10 +42,7 @@ func (g *Group) start() error {
 		barriers: make(chan barrierResult),
 		stop:     make(chan struct{}),
 	}
-	r.trans = newTransport(g, func() {
-		g.logs.booting.Store(false)
-		g.snaps.boot.Store(nil)
-	})
+	r.trans = newTransport(g, func() { g.snaps.boot.Store(nil) })
 	if r.raft, err = g.newRaft(r); err != nil {
 		return err
 	}
@@ -60,15 +57,16 @@ func (g *Group) start() error {
 	g.mu.Unlock()
 	r.done.Go(r.resolver.run)
 	r.done.Go(func() { g.followLeadership(r) })
-	if loneVoter(servers, g.cfg.Server) {
+	g.clearMissing(r)
+	if onlyVoter(servers, g.cfg.Server) {
 		if err := r.trans.timeoutNow(); err != nil {
-			g.logger.Warn("the lone voter waits for its timer", zap.Error(err))
+			g.logger.Warn("the only voter starts its election only after a timeout", zap.Error(err))
 		}
 	}
 	return nil
 }
 
-// newRaft starts raft. It panics on a log it cannot read, and that must not take other groups with it.
+// newRaft starts raft. raft panics if it cannot read the log. newRaft returns that panic as an error, so that other groups continue.
 func (g *Group) newRaft(r *run) (raft *hraft.Raft, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -79,12 +77,12 @@ func (g *Group) newRaft(r *run) (raft *hraft.Raft, err error) {
 			}
 		}
 	}()
-	conf := g.cfg.raftConfig(r.notify)
+	conf := g.cfg.raftConfig(r.notify, g.single.Load())
 	return hraft.NewRaft(conf, g.fsm, g.logs, guardedStable{g.cfg.Stable, g}, g.snaps, r.trans)
 }
 
-// halt ends a run: no new futures, those under way resolved, raft shut down, the goroutines gone. The
-// order matters, as raft never answers what it still holds when it shuts down (resolver).
+// halt ends a run. It accepts no new futures, waits until raft has resolved all others, shuts down raft and waits for the goroutines. The
+// order matters, because raft never resolves futures that it still holds when it shuts down (see resolver).
 func (g *Group) halt(r *run) {
 	g.mu.Lock()
 	r.closing = true
@@ -100,7 +98,7 @@ func (g *Group) halt(r *run) {
 	g.mu.Unlock()
 }
 
-// restart replaces raft's instance, for reasons that only a new one cures (hashicorp/raft #696).
+// restart replaces the instance of raft, if only a new one solves a problem (hashicorp/raft #696).
 func (g *Group) restart(r *run) {
 	g.restartMu.Lock()
 	defer g.restartMu.Unlock()
@@ -113,26 +111,15 @@ func (g *Group) restart(r *run) {
 	}
 }
 
-func loneVoter(c hraft.Configuration, me ServerID) bool {
-	voters, mine := 0, false
-	for _, s := range c.Servers {
-		if s.Suffrage == hraft.Voter {
-			voters++
-			mine = mine || s.ID == hraft.ServerID(me)
-		}
-	}
-	return voters == 1 && mine
-}
-
-// guardedStable ends the group when term or vote cannot be stored.
+// guardedStable ends the group if term or vote cannot be stored.
 type guardedStable struct {
 	*Stable
 	group *Group
 }
 
-// SetUint64 stores a term. Raft panics if the current term cannot be stored, which would end the
-// process without its own exit code. A failed group may take the new term for stored: from that
-// moment nothing leaves it (transport.call, Deliver), it stores no entry (StoreLogs) and no vote.
+// SetUint64 stores a term. If the current term cannot be stored, raft panics, and the process would
+// end without its own exit code. So SetUint64 reports success in that case. That is safe, because a
+// failed group sends nothing (transport.call, Deliver) and stores no entry (StoreLogs) and no vote.
 func (s guardedStable) SetUint64(key []byte, v uint64) error {
 	err := s.group.Failed()
 	if err == nil {
@@ -159,14 +146,14 @@ func (s guardedStable) Set(key, value []byte) error {
 	return err
 }
 
-// barrierResult tells the leadership goroutine how the barrier of a gain ended.
+// barrierResult tells the leadership goroutine how the barrier ended that belongs to a gain of leadership.
 type barrierResult struct {
 	gain  uint64 // which gain it belongs to
 	index uint64
 	err   error
 }
 
-// barrier is the waiter of a leadership's barrier.
+// barrier waits for the barrier of a new leadership.
 type barrier struct {
 	run  *run
 	gain uint64
@@ -183,14 +170,14 @@ func (b *barrier) resolved(f hraft.Future, err error) {
 	}
 }
 
-// barrierRetry is how long to wait when a leadership transfer keeps raft from taking the barrier.
+// barrierRetry is how long to wait if a leadership transfer keeps raft from accepting the barrier.
 const barrierRetry = 10 * time.Millisecond
 
-// followLeadership turns raft's gains and losses into ours: leading begins when the barrier is applied.
-// Before that the machine may lack entries of earlier terms, and a resend of one would be taken for new.
+// followLeadership handles raft's gains and losses of leadership. The group leads only after its barrier is applied. Before that, the state
+// machine may lack entries of earlier terms, and a batch that is sent again could look like a new one.
 func (g *Group) followLeadership(r *run) {
 	var (
-		term  storage.Term // in which the current gain was seen
+		term  storage.Term // the term in which the last gain was noticed
 		gain  uint64
 		led   bool
 		retry <-chan time.Time
@@ -215,8 +202,12 @@ func (g *Group) followLeadership(r *run) {
 		case leader := <-r.notify:
 			gain++
 			lose()
+			if !leader {
+				r.trans.followers.lost(uint64(term))
+			}
 			if leader {
 				term = storage.Term(r.raft.CurrentTerm())
+				g.reported.Store(0)
 				ask()
 			}
 		case res := <-r.barriers:
@@ -227,7 +218,7 @@ func (g *Group) followLeadership(r *run) {
 			case res.err != nil || g.Failed() != nil:
 			case g.termAt(res.index) == term:
 				led = true
-				g.cfg.Leadership(true, term) // first: who waits for Leading may publish at once
+				g.cfg.Leadership(true, term) // before setLeading, because a caller that waits for Leading may publish at once
 				g.setLeading(true)
 			}
 		case <-retry:
@@ -239,7 +230,7 @@ func (g *Group) followLeadership(r *run) {
 	}
 }
 
-// termAt is the term of an entry; 0 if it is no longer there.
+// termAt returns the term of an entry, or 0 if the log no longer has it.
 func (g *Group) termAt(index uint64) storage.Term {
 	h, err := g.cfg.Log.Header(storage.Index(index))
 	if err != nil {
@@ -251,7 +242,7 @@ func (g *Group) termAt(index uint64) storage.Term {
 func (g *Group) setLeading(leads bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.leads = leads
+	g.leads, g.changed = leads, time.Now()
 	if leads {
 		close(g.leading)
 	} else {

@@ -17,15 +17,15 @@ const (
 	markBytes          = 24
 )
 
-// snapshotBlob is the content of a snapshot: everything raft must know again, and the state of the
-// machine, under one checksum (layout: package comment).
+// snapshotBlob is the content of a snapshot: everything that raft needs after a restart, and the state of the state machine, with one
+// checksum. The package comment has its layout.
 type snapshotBlob struct {
 	index         storage.Index
 	term          storage.Term
 	configIndex   uint64
 	configuration []byte // hraft.EncodeConfiguration
 	mark          mark
-	state         []byte // of the machine
+	state         []byte // of the state machine
 }
 
 func (s *snapshotBlob) encode() []byte {
@@ -43,12 +43,12 @@ func (s *snapshotBlob) encode() []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// body is what raft carries to a follower.
+// body returns the part that raft sends to a follower.
 func (s *snapshotBlob) body() []byte {
 	return append(s.mark.append(make([]byte, 0, markBytes+len(s.state))), s.state...)
 }
 
-// meta describes the snapshot to raft.
+// meta returns the description of the snapshot for raft.
 func (s *snapshotBlob) meta() (*hraft.SnapshotMeta, error) {
 	configuration, err := decodeConfiguration(s.configuration)
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *snapshotBlob) meta() (*hraft.SnapshotMeta, error) {
 	}, nil
 }
 
-// decodeSnapshot reads what encode wrote; the result aliases b.
+// decodeSnapshot decodes what encode returned. The result aliases b.
 func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	if len(b) < snapshotFixedBytes {
 		return nil, malformed("snapshot", "%d bytes", len(b))
@@ -89,31 +89,30 @@ func decodeSnapshot(b []byte) (*snapshotBlob, error) {
 	var content []byte
 	var ok bool
 	if s.configuration, rest, ok = cut(rest); !ok {
-		return nil, malformed("snapshot", "configuration runs past the end")
+		return nil, malformed("snapshot", "the configuration extends past the end")
 	}
 	if content, rest, ok = cut(rest); !ok || len(rest) != 0 {
-		return nil, malformed("snapshot", "body does not end where the snapshot does")
+		return nil, malformed("snapshot", "there are bytes after the body")
 	}
 	var err error
 	s.mark, s.state, err = splitBody(content)
 	return s, err
 }
 
-// mark is where the machine stands: the chain after the last entry it applied, and the offset after the
-// last record.
+// mark describes the state of the state machine: the chain after the last applied entry, and the offset after the last record.
 type mark struct {
 	chain chain
 	end   storage.Offset
 }
 
-// append writes the mark as a snapshot's body begins with it.
+// append appends the encoded mark, with which the body of a snapshot begins.
 func (m mark) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(m.chain.term))
 	b = binary.LittleEndian.AppendUint64(b, m.chain.number)
 	return binary.LittleEndian.AppendUint64(b, uint64(m.end))
 }
 
-// splitBody takes apart what raft carries of a snapshot: the mark and the machine's state.
+// splitBody splits the body of a snapshot into the mark and the state of the state machine.
 func splitBody(b []byte) (m mark, state []byte, err error) {
 	if len(b) < markBytes {
 		return mark{}, nil, malformed("snapshot", "body of %d bytes", len(b))
@@ -124,7 +123,7 @@ func splitBody(b []byte) (m mark, state []byte, err error) {
 	return m, b[markBytes:], nil
 }
 
-// cut takes a length-prefixed field off the front of b.
+// cut returns a length-prefixed field from the front of b, and the rest.
 func cut(b []byte) (field, rest []byte, ok bool) {
 	if len(b) < 4 {
 		return nil, nil, false
@@ -136,7 +135,7 @@ func cut(b []byte) (field, rest []byte, ok bool) {
 	return b[4 : 4+n : 4+n], b[4+n:], true
 }
 
-// decodeConfiguration reads a configuration; hashicorp/raft panics on bytes it cannot read.
+// decodeConfiguration decodes a configuration. hashicorp/raft panics on bytes that it cannot read; decodeConfiguration returns an error.
 func decodeConfiguration(b []byte) (c hraft.Configuration, err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -56,10 +56,10 @@ func FuzzSnapshot(f *testing.F) {
 func sampleState() *partitionState {
 	s := &partitionState{logStart: 5, end: 900, time: 1234, table: newProducerTable(defaultLimits)}
 	s.table.expired = 3
-	s.table.record(10, 1, seqRange{sequence: 0, count: 5, offset: 100, term: 2}, 10)
+	s.table.record(10, 1, seqRange{sequence: 0, count: 5, offset: 100, term: 2}, 10, batchSum{2, 77}, batchSum{3, 78})
 	s.table.record(11, 0, seqRange{sequence: 0, count: 1, offset: 105, term: 2}, 11)
-	s.table.record(10, 1, seqRange{sequence: 5, count: 5, offset: 106, term: 3}, 12)
-	s.table.record(10, 1, seqRange{sequence: 10, count: 1, offset: 50, term: 3}, 1000)
+	s.table.record(10, 1, seqRange{sequence: 5, count: 5, offset: 106, term: 3}, 12, batchSum{5, 79})
+	s.table.record(10, 1, seqRange{sequence: 10, count: 1, offset: 50, term: 3}, 1000, batchSum{1, 80})
 	return s
 }
 
@@ -81,20 +81,25 @@ func TestStateSurvives(t *testing.T) {
 
 func FuzzState(f *testing.F) {
 	f.Add(sampleState().encode())
+	f.Add((&partitionState{table: newProducerTable(defaultLimits), attached: []byte("data")}).encode())
 	f.Add((&partitionState{table: newProducerTable(defaultLimits)}).encode())
+	f.Add(stateWithIDs(nil).encode())
+	f.Add(stateWithIDs([]byte("data")).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b == nil {
 			return
 		}
-		s, err := decodeState(b, tableLimits{1000, 1000, time.Hour})
+		s, err := decodeState(b, tableLimits{1000, 1000, 1000, time.Hour})
 		if err != nil {
 			if !errors.Is(err, ErrFormat) {
 				t.Fatalf("untyped error %v", err)
 			}
 			return
 		}
-		if !bytes.Equal(s.encode(), b) {
+		if again := s.encode(); b[0] >= stateVersion && !bytes.Equal(again, b) {
 			t.Fatal("a state does not encode to the same bytes")
+		} else if _, err := decodeState(again, tableLimits{1000, 1000, 1000, time.Hour}); err != nil {
+			t.Fatal(err)
 		}
 		for p := s.table.oldest; p != nil; p = p.newer {
 			if len(p.kept()) == 0 {

@@ -14,19 +14,19 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// snapshotStore keeps raft's snapshots beside the log (hraft.SnapshotStore). They hold metadata
-// only, a few KB. storage keeps them until retention passes them, and the oldest one kept lies at the
-// start of the log: a follower below it gets that one, and then the log as ordinary appends.
+// snapshotStore stores raft's snapshots beside the log (hraft.SnapshotStore). They hold only metadata, a few KB. storage keeps each
+// snapshot until retention has passed it. The oldest one is at the log start. A follower that lacks entries below the log start gets that
+// snapshot, and then the log as ordinary appends.
 type snapshotStore struct {
 	log  *storage.Log
 	fail func(error)
 
-	boot atomic.Pointer[snapshotBlob] // what NewRaft is to restore; nil once it has
+	boot atomic.Pointer[snapshotBlob] // the state that NewRaft must restore; nil afterwards
 }
 
 var _ hraft.SnapshotStore = (*snapshotStore)(nil)
 
-// Create begins a snapshot at an index that the machine has applied.
+// Create begins a snapshot at an index that the state machine has applied.
 func (s *snapshotStore) Create(_ hraft.SnapshotVersion, index, term uint64, configuration hraft.Configuration,
 	configIndex uint64, _ hraft.Transport,
 ) (hraft.SnapshotSink, error) {
@@ -38,8 +38,9 @@ func (s *snapshotStore) Create(_ hraft.SnapshotVersion, index, term uint64, conf
 	}}, nil
 }
 
-// List returns one snapshot. While NewRaft looks for a state to restore it is what was replayed; afterwards only
-// a leader asks, for a follower that is behind the log start, and it is the log-start snapshot.
+// List returns one snapshot. While NewRaft looks for a state to restore, that is the replayed state. Later only a leader calls List, for a
+// follower that lacks entries below the log start, and gets the log-start snapshot. If older records are settled, the follower gets the
+// newest snapshot: it has to fetch records anyway, and the log-start snapshot may be gone before it has them.
 func (s *snapshotStore) List() ([]*hraft.SnapshotMeta, error) {
 	if blob := s.boot.Load(); blob != nil {
 		meta, err := blob.meta()
@@ -49,7 +50,11 @@ func (s *snapshotStore) List() ([]*hraft.SnapshotMeta, error) {
 	if len(infos) == 0 {
 		return nil, nil
 	}
-	blob, err := s.load(infos[0].Index)
+	send := infos[0]
+	if b := s.log.Bounds(); b.Settled > b.Start {
+		send = infos[len(infos)-1]
+	}
+	blob, err := s.load(send.Index)
 	if err != nil {
 		return nil, err
 	}
@@ -89,12 +94,12 @@ func (s *snapshotStore) load(index storage.Index) (*snapshotBlob, error) {
 		return nil, fmt.Errorf("raft: snapshot at index %d: %w", index, err)
 	}
 	if blob.index != snap.Index || blob.term != snap.Term {
-		return nil, malformed("snapshot", "it says index %d of term %d, the log %d of term %d", blob.index, blob.term, snap.Index, snap.Term)
+		return nil, malformed("snapshot", "it has index %d and term %d, but the log says %d and %d", blob.index, blob.term, snap.Index, snap.Term)
 	}
 	return blob, nil
 }
 
-// snapshotSink gathers the body of a snapshot and saves it when it is closed.
+// snapshotSink collects the body of a snapshot and saves it when it is closed.
 type snapshotSink struct {
 	store *snapshotStore
 	blob  snapshotBlob
@@ -109,13 +114,13 @@ func (k *snapshotSink) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Cancel forgets the snapshot. Nothing was written yet.
+// Cancel discards the snapshot. Nothing was written yet.
 func (k *snapshotSink) Cancel() error {
 	k.done = true
 	return nil
 }
 
-// Close saves the snapshot; it is durable when Close returns nil. A failed write ends the group, as any does.
+// Close saves the snapshot. When it returns nil, the snapshot is durable. Like any failed write, a failed one here ends the group.
 func (k *snapshotSink) Close() error {
 	if k.done {
 		return nil
@@ -126,7 +131,7 @@ func (k *snapshotSink) Close() error {
 		return err
 	}
 	if slices.ContainsFunc(k.store.log.Snapshots(), func(i storage.SnapshotInfo) bool { return i.Index == k.blob.index }) {
-		return nil // nothing was applied since the last one
+		return nil // nothing was applied since the last snapshot
 	}
 	err = k.store.log.SaveSnapshot(storage.Snapshot{
 		Index:  k.blob.index,
@@ -136,7 +141,7 @@ func (k *snapshotSink) Close() error {
 	})
 	if err != nil {
 		err = fmt.Errorf("raft: saving the snapshot at index %d: %w", k.blob.index, err)
-		if !errors.Is(err, storage.ErrTooLarge) { // nothing was written then: the log stays as long as it is
+		if !errors.Is(err, storage.ErrTooLarge) { // nothing was written in that case; the log only stays longer
 			k.store.fail(err)
 		}
 	}

@@ -12,139 +12,196 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// The three values raft keeps, under the names it gives them.
+// The three values that raft stores, with the names that it uses.
 const (
 	keyCurrentTerm   = "CurrentTerm"
 	keyLastVoteTerm  = "LastVoteTerm"
 	keyLastVoteCand  = "LastVoteCand"
 	maxCandidate     = 255
-	ballotVersion    = 1
-	ballotFixedBytes = 1 + 8 + 8 + 8 + 8 + 1 + 4
+	ballotVersion    = 3
+	missingBytes     = 16
+	ballotFixedBytes = 1 + 8 + 8 + 8 + 8 + 1 + 4 // without the candidate and the missing position
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ballot is a group's term and vote. It is stored as one record, in two copies, so that the term
-// of a vote and its candidate can never be told apart by a crash:
+// ballot is the term and the vote of a group. They are stored as one record,
+// so that a crash can never separate the term of a vote from its candidate:
 //
-//	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | CRC-32C u32
+//	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | MissingTerm u64 | MissingIndex u64 | CRC-32C u32
 //
-// Little-endian; the CRC covers everything before it. Revision counts writes: of two valid copies
-// the higher one is the newer.
+// Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the one with the higher
+// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (damage.go).
+//
+// Version 3 means that the two copies are in two files (ballotFiles). A program that reads only up to version 2 would write only one of
+// them. Version 2 has the same fields. Version 1 has no MissingTerm and MissingIndex.
 type ballot struct {
 	revision  uint64
 	term      uint64
-	voteTerm  uint64
-	candidate string
+	voteTerm  uint64 // 0 if the group has never voted and never held an entry from a leader
+	candidate string // "" with a voteTerm: the group voted for nobody in that term
+	// missing is how far the log reached before it was cut; zero if it lacks nothing.
+	missing position
 }
 
 func (b ballot) encode(group uint64) []byte {
-	out := make([]byte, 0, ballotFixedBytes+len(b.candidate))
+	out := make([]byte, 0, ballotFixedBytes+len(b.candidate)+missingBytes)
 	out = append(out, ballotVersion)
-	out = binary.LittleEndian.AppendUint64(out, group)
-	out = binary.LittleEndian.AppendUint64(out, b.revision)
-	out = binary.LittleEndian.AppendUint64(out, b.term)
-	out = binary.LittleEndian.AppendUint64(out, b.voteTerm)
+	out = appendUint64s(out, group, b.revision, b.term, b.voteTerm)
 	out = append(out, byte(len(b.candidate)))
 	out = append(out, b.candidate...)
+	out = appendUint64s(out, uint64(b.missing.term), uint64(b.missing.index))
 	return binary.LittleEndian.AppendUint32(out, crc32.Checksum(out, castagnoli))
 }
 
+// decodeBallot decodes the ballot of a group.
 func decodeBallot(group uint64, b []byte) (ballot, error) {
+	of, decoded, err := readBallot(b)
+	if err == nil && of != group {
+		return ballot{}, malformed("vote", "it is that of group %d", of)
+	}
+	return decoded, err
+}
+
+// readBallot decodes the ballot of any group.
+//
+// Errors: *VersionError if the version is newer than this program reads; ErrFormat.
+func readBallot(b []byte) (group uint64, _ ballot, err error) {
 	if len(b) < ballotFixedBytes {
-		return ballot{}, malformed("vote", "%d bytes", len(b))
+		return 0, ballot{}, malformed("vote", "%d bytes", len(b))
 	}
 	body, sum := b[:len(b)-4], binary.LittleEndian.Uint32(b[len(b)-4:])
 	if got := crc32.Checksum(body, castagnoli); got != sum {
-		return ballot{}, malformed("vote", "checksum %08x, computed %08x", sum, got)
+		return 0, ballot{}, malformed("vote", "checksum %08x, computed %08x", sum, got)
 	}
-	if b[0] != ballotVersion {
-		return ballot{}, &VersionError{What: "vote", Version: b[0], Reads: ballotVersion}
+	if b[0] == 0 || b[0] > ballotVersion {
+		return 0, ballot{}, &VersionError{What: "vote", Version: b[0], Reads: ballotVersion}
 	}
-	if of := binary.LittleEndian.Uint64(b[1:]); of != group {
-		return ballot{}, malformed("vote", "it is that of group %d", of)
+	candidate, missing := body[34:], position{}
+	if b[0] > 1 {
+		if len(candidate) < missingBytes {
+			return 0, ballot{}, malformed("vote", "%d bytes", len(b))
+		}
+		last := candidate[len(candidate)-missingBytes:]
+		candidate = candidate[:len(candidate)-missingBytes]
+		missing = position{storage.Term(binary.LittleEndian.Uint64(last)), storage.Index(binary.LittleEndian.Uint64(last[8:]))}
 	}
-	if int(b[33]) != len(b)-ballotFixedBytes {
-		return ballot{}, malformed("vote", "candidate of %d bytes in a record of %d", b[33], len(b))
+	if int(b[33]) != len(candidate) {
+		return 0, ballot{}, malformed("vote", "candidate of %d bytes in a record of %d", b[33], len(b))
 	}
-	return ballot{
+	return binary.LittleEndian.Uint64(b[1:]), ballot{
 		revision:  binary.LittleEndian.Uint64(b[9:]),
 		term:      binary.LittleEndian.Uint64(b[17:]),
 		voteTerm:  binary.LittleEndian.Uint64(b[25:]),
-		candidate: string(b[34 : len(b)-4]),
+		candidate: string(candidate),
+		missing:   missing,
 	}, nil
 }
 
-// ballotBox is where copies of ballots are kept durably.
+// mergeRecords merges the two stored copies of a ballot into one record of the current version. nil is a copy that does not exist. If both
+// copies are bad, the result is bad too, which still shows that the group has voted.
+//
+// Error: *VersionError if a copy has a newer version than this program reads.
+func mergeRecords(first, second []byte) ([]byte, error) {
+	group, one, errOne := readBallot(first)
+	other, two, errTwo := readBallot(second)
+	for _, err := range []error{errOne, errTwo} {
+		if _, newer := errors.AsType[*VersionError](err); newer {
+			return nil, err
+		}
+	}
+	switch {
+	case errOne != nil && errTwo != nil:
+		if first != nil {
+			return first, nil
+		}
+		return second, nil
+	case errOne != nil:
+		return two.encode(other), nil
+	case errTwo != nil:
+		return one.encode(group), nil
+	}
+	return merge(one, two).encode(group), nil
+}
+
+// merge merges two good copies of a ballot. Normally it returns the newer
+// one, because a crash between the two writes leaves the other copy older.
+//
+// If the copies were written independently, for example after one file was restored from a backup, they may have two different votes for
+// one term. Then merge moves the group to the next term, without a vote, because a node never votes in a term below its own.
+func merge(one, two ballot) ballot {
+	older, newer := one, two
+	if one.revision > two.revision {
+		older, newer = two, one
+	}
+	follows := newer.revision > older.revision && newer.term >= older.term && newer.voteTerm >= older.voteTerm &&
+		(newer.voteTerm > older.voteTerm || newer.candidate == older.candidate || older.candidate == "")
+	if older == newer || follows {
+		return newer
+	}
+	next := ballot{revision: newer.revision + 1, voteTerm: max(older.voteTerm, newer.voteTerm), missing: newer.missing}
+	next.term = max(older.term, newer.term, next.voteTerm) + 1
+	if next.missing.below(older.missing) {
+		next.missing = older.missing
+	}
+	return next
+}
+
+// ballotBox stores ballots durably.
 type ballotBox interface {
-	// load returns the copies as stored, nil for one that does not exist.
-	load(group uint64) (first, second []byte, err error)
-	// store returns when record is durable as both copies.
+	// load returns the record of a group, or nil if there is none.
+	load(group uint64) []byte
+	// store stores a record. It returns when the record is durable.
 	store(group uint64, record []byte) error
 }
 
-// Stable is the term and vote of one group (hraft.StableStore). Reads are answered from memory,
-// and a write that changes nothing is not made: NewRaft writes the current term back at each start.
+// Stable stores the term and vote of one group (hraft.StableStore). It reads from memory, and skips writes that change nothing: NewRaft
+// writes the current term again at each start.
 //
-// Raft persists a vote with two calls, its term and then its candidate. Two durable writes would
-// leave, after a crash between them, the term of the new vote beside the candidate of an older one,
-// and the group would confirm a vote it never gave (hashicorp/raft #661). So the term is held back
-// and written together with the candidate. Nothing can have left the node in between: raft makes
-// both calls in a row on one goroutine, and answers the candidate only afterwards.
+// raft stores a vote with two calls: first its term, then its candidate. If these were two durable writes, a crash between them would leave
+// the new term beside the candidate of an older vote, and the group would confirm a vote that it never gave (hashicorp/raft #661). So
+// Stable keeps the term in memory and writes it together with the candidate. Nothing can have left the node in between: raft makes both
+// calls directly after each other on one goroutine, and answers the candidate afterwards.
 type Stable struct {
 	box   ballotBox
 	group uint64
 
 	mu       sync.Mutex
 	current  ballot
-	exists   bool   // something was ever stored
-	heldTerm uint64 // LastVoteTerm waiting for its candidate; 0: none
+	exists   bool   // whether anything was ever stored
+	heldTerm uint64 // LastVoteTerm that waits for its candidate; 0 if there is none
 }
 
 var _ hraft.StableStore = (*Stable)(nil)
 
-// openStable reads both copies and mends the one that is bad or older.
+// openStable reads the ballot of a group.
 func openStable(box ballotBox, group uint64) (*Stable, error) {
-	first, second, err := box.load(group)
-	if err != nil {
-		return nil, &StableError{Group: group, Reason: "unreadable", Cause: err}
-	}
 	s := &Stable{box: box, group: group}
-	if first == nil && second == nil {
+	record := box.load(group)
+	if record == nil {
 		return s, nil
 	}
-	one, errOne := decodeBallot(group, first)
-	two, errTwo := decodeBallot(group, second)
-	switch {
-	case errOne != nil && errTwo != nil:
-		return nil, &StableError{Group: group, Reason: "both copies are bad", Cause: errOne}
-	case errOne != nil || (errTwo == nil && two.revision > one.revision):
-		s.current = two
-	default:
-		s.current = one
+	var err error
+	if s.current, err = decodeBallot(group, record); err != nil {
+		return nil, &StableError{Group: group, Reason: "both copies are bad", Cause: err}
 	}
 	s.exists = true
-	if errOne != nil || errTwo != nil || one != two {
-		if err := box.store(group, s.current.encode(group)); err != nil {
-			return nil, &StableError{Group: group, Reason: "one copy is bad and could not be mended", Cause: errors.Join(errOne, errTwo, err)}
-		}
-	}
 	return s, nil
 }
 
-// Voted reports whether the group has ever stored a term or vote, and so has had a log.
+// Voted reports whether the group has ever stored a term or vote. If so, it has had a log.
 func (s *Stable) Voted() bool {
 	_, exists := s.state()
 	return exists
 }
 
-// Term is the highest term the group has been in; 0: none.
+// Term returns the highest term of the group so far, or 0 if there is none.
 func (s *Stable) Term() uint64 {
 	b, _ := s.state()
 	return b.term
 }
 
-// update changes the ballot durably, or leaves it as it was.
+// updateLocked stores next durably, or changes nothing if that fails.
 func (s *Stable) updateLocked(next ballot) error {
 	next.revision = s.current.revision
 	if s.exists && next == s.current {
@@ -158,7 +215,7 @@ func (s *Stable) updateLocked(next ballot) error {
 	return nil
 }
 
-// SetUint64 stores the current term; the term of a vote waits for its candidate.
+// SetUint64 stores the current term. The term of a vote is only kept until Set stores its candidate.
 func (s *Stable) SetUint64(key []byte, v uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,7 +231,7 @@ func (s *Stable) SetUint64(key []byte, v uint64) error {
 	return fmt.Errorf("raft: unknown stable key %q", key)
 }
 
-// Set stores the candidate of a vote, and its term with it.
+// Set stores the candidate of a vote together with its term.
 func (s *Stable) Set(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -196,7 +253,7 @@ func (s *Stable) Set(key, value []byte) error {
 	return nil
 }
 
-// GetUint64 returns what is durable, 0 if nothing was stored.
+// GetUint64 returns the durable value, or 0 if nothing was stored.
 func (s *Stable) GetUint64(key []byte) (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,7 +266,7 @@ func (s *Stable) GetUint64(key []byte) (uint64, error) {
 	return 0, fmt.Errorf("raft: unknown stable key %q", key)
 }
 
-// Get returns the candidate voted for, nil if there was none.
+// Get returns the candidate of the last vote, or nil if there is none.
 func (s *Stable) Get(key []byte) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -222,7 +279,7 @@ func (s *Stable) Get(key []byte) ([]byte, error) {
 	return []byte(s.current.candidate), nil
 }
 
-// advanceTerm raises the term, never lowers it.
+// advanceTerm raises the term. It never lowers it.
 func (s *Stable) advanceTerm(term uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -234,9 +291,60 @@ func (s *Stable) advanceTerm(term uint64) error {
 	return s.updateLocked(next)
 }
 
-// state tells what is durable, and whether anything is.
+// state returns the durable ballot, and whether there is one.
 func (s *Stable) state() (b ballot, exists bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current, s.exists
+}
+
+// recordEntries stores that the group holds entries, unless a vote already proves it. It stores a vote for nobody in the current term. From
+// then on, an empty log means that entries were lost.
+func (s *Stable) recordEntries() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current.voteTerm > 0 {
+		return nil
+	}
+	next := s.current
+	next.voteTerm = max(next.term, 1)
+	return s.updateLocked(next)
+}
+
+// recordMissing stores that the log reached end. Call it before the log is cut. If an even higher position is stored, that one stays.
+func (s *Stable) recordMissing(end position) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.current
+	if next.missing.below(end) {
+		next.missing = end
+	}
+	return s.updateLocked(next)
+}
+
+// clearIfRestored clears the stored position if the log reaches that far again.
+func (s *Stable) clearIfRestored(end position) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.current
+	if next.missing == (position{}) || end.below(next.missing) {
+		return nil
+	}
+	next.missing = position{}
+	return s.updateLocked(next)
+}
+
+// clearMissing clears the stored position.
+func (s *Stable) clearMissing() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.current
+	next.missing = position{}
+	return s.updateLocked(next)
+}
+
+// missing returns how far the log reached before it was cut, or zero if it lacks nothing.
+func (s *Stable) missing() position {
+	b, _ := s.state()
+	return b.missing
 }

@@ -2,74 +2,80 @@ package raft
 
 import (
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"time"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 )
 
-// Keys of the two copies in raft-boltdb's stable bucket.
+// These are the keys of the ballot in raft-boltdb's stable bucket. Only
+// files of versions 1 and 2 have the second key, with the second copy.
 var (
 	catalogFirst  = []byte("ballot.1")
 	catalogSecond = []byte("ballot.2")
 )
 
-// CatalogStable keeps term and vote of the catalog's group, in a raft-boltdb file of its own: the
-// catalog comes up even when the file of the partitions does not.
+// CatalogStable stores the term and vote of the catalog's group in two raft-boltdb files of its own. So the catalog can start even if the
+// files of the partitions are damaged.
 type CatalogStable struct {
-	bolt *raftboltdb.BoltStore
-	path string
+	files *ballotFiles
 }
 
-var _ ballotBox = (*CatalogStable)(nil)
-
-// OpenCatalogStable opens or creates the file at path, which only one process can hold open.
-func OpenCatalogStable(path string) (*CatalogStable, error) {
-	s := &CatalogStable{path: path}
-	err := openBolt(path, func() (err error) {
-		s.bolt, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second}})
-		return err
-	})
+// OpenCatalogStable opens the file at path and the second copy beside it, or creates them. It works as OpenStable does.
+func OpenCatalogStable(path string, repaired ...func(path string, damage error)) (*CatalogStable, error) {
+	files, err := openBallots(path, openCatalogFile, repaired)
 	if err != nil {
 		return nil, err
 	}
-	return s, nil
+	return &CatalogStable{files: files}, nil
 }
 
 // Group returns the term and vote of the group; see StableStore.Group.
-func (s *CatalogStable) Group(id uint64) (*Stable, error) { return openStable(s, id) }
+func (s *CatalogStable) Group(id uint64) (*Stable, error) { return openStable(oneGroup{s.files}, id) }
 
-// Close closes the file; no Stable of it may be used afterwards.
-func (s *CatalogStable) Close() error { return s.bolt.Close() }
+// Close closes the files. After that, no Stable from them may be used.
+func (s *CatalogStable) Close() error { return s.files.Close() }
 
-func (s *CatalogStable) load(uint64) (first, second []byte, err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("reading %s: %v", s.path, r)
-		}
-	}()
+// oneGroup is a ballotBox with a single ballot, which it returns for any group.
+type oneGroup struct{ files *ballotFiles }
+
+func (o oneGroup) load(uint64) []byte                  { return o.files.load(0) }
+func (o oneGroup) store(_ uint64, record []byte) error { return o.files.store(0, record) }
+
+// catalogFile is a raft-boltdb file with one ballot, which read returns as that of group 0.
+type catalogFile struct{ *raftboltdb.BoltStore }
+
+func openCatalogFile(path string) (ballotFile, error) {
+	store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second}})
+	if err != nil {
+		return nil, err
+	}
+	return catalogFile{store}, nil
+}
+
+func (f catalogFile) read() (ballots map[uint64][]byte, older bool, err error) {
 	get := func(key []byte) ([]byte, error) {
-		b, err := s.bolt.Get(key)
+		b, err := f.Get(key)
 		if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 			return nil, nil
 		}
 		return b, err
 	}
-	if first, err = get(catalogFirst); err != nil {
-		return nil, nil, err
+	first, errFirst := get(catalogFirst)
+	second, errSecond := get(catalogSecond)
+	if err := errors.Join(errFirst, errSecond); err != nil {
+		return nil, false, err
 	}
-	second, err = get(catalogSecond)
-	return first, second, err
+	if first == nil && second == nil {
+		return nil, false, nil
+	}
+	both, err := mergeRecords(first, second)
+	return map[uint64][]byte{0: both}, second != nil, err
 }
 
-// store makes two transactions, one a copy, as raft-boltdb has no other way. After a crash between
-// them the first copy is the newer one, and its revision says so.
-func (s *CatalogStable) store(_ uint64, record []byte) error {
-	if err := s.bolt.Set(catalogFirst, record); err != nil {
-		return err
+func (f catalogFile) write(ballots map[uint64][]byte) error {
+	if record := ballots[0]; record != nil {
+		return f.Set(catalogFirst, record)
 	}
-	return s.bolt.Set(catalogSecond, record)
+	return nil
 }

@@ -1,52 +1,44 @@
 package raft
 
 import (
+	"encoding/binary"
 	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync"
 	"testing"
+
+	"go.etcd.io/bbolt"
 )
 
-// A damaged file of terms and votes is refused with ErrStable, wherever it is cut or overwritten, and never by a panic.
+// If a file of terms and votes is damaged and there is no second copy, opening it
+// returns ErrStable. It must never panic, wherever the file is cut or overwritten.
 func TestDamagedStableFiles(t *testing.T) {
-	for name, open := range map[string]func(string) error{
-		"shared": func(path string) error {
-			s, err := OpenStable(path)
-			if err == nil {
-				_, err = s.Group(1)
-				err = errors.Join(err, s.Close())
+	for _, s := range stores {
+		t.Run(s.name, func(t *testing.T) {
+			open := func(path string) error {
+				store, err := s.open(path)
+				if err == nil {
+					_, err = store.Group(1)
+					err = errors.Join(err, store.Close())
+				}
+				return err
 			}
-			return err
-		},
-		"catalog": func(path string) error {
-			s, err := OpenCatalogStable(path)
-			if err == nil {
-				_, err = s.Group(0)
-				err = errors.Join(err, s.Close())
-			}
-			return err
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "good.db")
-			if err := open(path); err != nil {
-				t.Fatal(err)
-			}
+			must(t, open(path))
 			good, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			refused := 0
 			try := func(what string, b []byte) {
 				bad := filepath.Join(t.TempDir(), "bad.db")
-				if err := os.WriteFile(bad, b, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				must(t, os.WriteFile(bad, b, 0o600))
 				if err := open(bad); err != nil {
 					refused++
-					if !errors.Is(err, ErrStable) {
-						t.Errorf("%s: %v", what, err)
-					}
+					wantErr(t, fmt.Errorf("%s: %w", what, err), ErrStable)
 				}
 			}
 			for _, size := range []int{1, 100, 4096, 5000, 8192, 12288, 16384, len(good) / 2} {
@@ -54,16 +46,228 @@ func TestDamagedStableFiles(t *testing.T) {
 					try("cut", good[:size])
 				}
 			}
-			for page := 0; page+4096 <= min(len(good), 8*4096); page += 4096 {
-				b := append([]byte(nil), good...)
-				for i := range 512 {
-					b[page+i] = byte(i*37 + 1)
-				}
-				try("overwritten", b)
+			for page := range min(len(good)/4096, 8) {
+				try("overwritten", harmPage(good, page, garbage))
 			}
 			if refused == 0 {
 				t.Error("no damage was found")
 			}
 		})
 	}
+}
+
+func garbage(i int) byte { return byte(i*37 + 1) }
+func zeroes(int) byte    { return 0 }
+
+// harmPage returns a copy of a file with one page overwritten.
+func harmPage(file []byte, page int, with func(i int) byte) []byte {
+	b := slices.Clone(file)
+	for i := range b[page*4096 : (page+1)*4096] {
+		b[page*4096+i] = with(i)
+	}
+	return b
+}
+
+// votingGroups is large enough to fill several pages.
+const votingGroups = 200
+
+// vote makes all groups vote in a term.
+func vote(store openable, term uint64) error {
+	errs := make([]error, votingGroups)
+	var all sync.WaitGroup
+	for i := range errs {
+		all.Go(func() {
+			g, err := store.Group(uint64(i))
+			if err == nil {
+				err = errors.Join(g.SetUint64([]byte(keyCurrentTerm), term), g.SetUint64([]byte(keyLastVoteTerm), term), g.Set([]byte(keyLastVoteCand), []byte("1.1")))
+			}
+			errs[i] = err
+		})
+	}
+	all.Wait()
+	return errors.Join(errs...)
+}
+
+// checkVotes checks that all groups have voted in a term.
+func checkVotes(store openable, term uint64) error {
+	for i := range uint64(votingGroups) {
+		g, err := store.Group(i)
+		if err != nil {
+			return err
+		}
+		if b, _ := g.state(); b.term != term || b.voteTerm != term || b.candidate != "1.1" {
+			return fmt.Errorf("group %d: %+v, not a vote in term %d", i, b, term)
+		}
+	}
+	return nil
+}
+
+// Damage to one file loses no vote, and all groups can still vote. Later damage may affect the other file.
+func TestOneDamagedFileOfVotes(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "stable.db")
+	store, err := OpenStable(path)
+	must(t, err)
+	must(t, errors.Join(vote(store, 3), store.Close()))
+	files := [2]string{path, secondPath(path)}
+	var good [2][]byte
+	for i, name := range files {
+		good[i], err = os.ReadFile(name)
+		must(t, err)
+	}
+	try := func(what string, damaged int, b []byte) {
+		t.Helper()
+		must(t, os.WriteFile(files[1-damaged], good[1-damaged], 0o600))
+		must(t, os.Remove(files[damaged]))
+		if b != nil {
+			must(t, os.WriteFile(files[damaged], b, 0o600))
+		}
+		store, err := OpenStable(path)
+		if err != nil {
+			t.Errorf("%s of %s: %v", what, files[damaged], err)
+			return
+		}
+		err = errors.Join(checkVotes(store, 3), vote(store, 4), store.Close())
+		for _, lost := range files { // now either file is enough
+			if err != nil {
+				break
+			}
+			must(t, os.Remove(lost))
+			if store, err = OpenStable(path); err == nil {
+				err = errors.Join(checkVotes(store, 4), store.Close())
+			}
+		}
+		if err != nil {
+			t.Errorf("%s of %s: %v", what, files[damaged], err)
+		}
+	}
+	for i := range files {
+		try("loss", i, nil)
+		try("emptying", i, []byte{})
+		for _, size := range []int{1, 4096, 9000, len(good[i]) / 2, len(good[i]) - 4096} {
+			try(fmt.Sprintf("a cut at %d", size), i, good[i][:size])
+		}
+		for page := range len(good[i]) / 4096 {
+			try(fmt.Sprintf("zeros in page %d", page), i, harmPage(good[i], page, zeroes))
+			try(fmt.Sprintf("garbage in page %d", page), i, harmPage(good[i], page, garbage))
+		}
+	}
+}
+
+// If a file is damaged while the store is open, the next write notices it.
+func TestVotesAreDamagedWhileOpen(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "stable.db")
+	var repaired []string
+	store, err := OpenStable(path, func(path string, _ error) { repaired = append(repaired, path) })
+	must(t, err)
+	defer store.Close()
+	must(t, vote(store, 3))
+	for i, name := range []string{path, secondPath(path)} {
+		f, err := os.OpenFile(name, os.O_WRONLY, 0)
+		must(t, err)
+		size, err := f.Seek(0, 2)
+		must(t, err)
+		_, err = f.WriteAt(make([]byte, size-2*4096), 2*4096) // keeps only the pages that bbolt needs to find the others
+		must(t, errors.Join(err, f.Close()))
+		must(t, vote(store, uint64(4+i)))
+		must(t, checkVotes(store, uint64(4+i)))
+		if len(repaired) != i+1 || repaired[i] != name {
+			t.Fatalf("repaired files: %q", repaired)
+		}
+	}
+	must(t, store.Close())
+	again, err := OpenStable(path)
+	must(t, err)
+	must(t, errors.Join(checkVotes(again, 5), again.Close()))
+}
+
+// A file of version 1 or 2 has both copies, and there is no second file. One of the copies may be damaged.
+func TestVotesOfOlderVersions(t *testing.T) {
+	for name, harm := range map[string]func(first, second []byte){
+		"whole":              func(first, second []byte) {},
+		"a bad first copy":   func(first, second []byte) { first[20] ^= 1 },
+		"a bad second copy":  func(first, second []byte) { second[20] ^= 1 },
+		"both are bad":       func(first, second []byte) { first[20] ^= 1; second[20] ^= 1 },
+		"a newer first copy": func(first, second []byte) { copy(second, ballotOfVersion2(5, 2, "1.1")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "stable.db")
+			db, err := bbolt.Open(path, 0o600, nil)
+			must(t, err)
+			must(t, db.Update(func(tx *bbolt.Tx) error {
+				first, second := ballotOfVersion2(6, 3, "1.1"), ballotOfVersion2(6, 3, "1.1")
+				harm(first, second)
+				one, err := tx.CreateBucket(firstCopies)
+				must(t, err)
+				two, err := tx.CreateBucket(secondCopies)
+				must(t, err)
+				return errors.Join(one.Put(ballotKey(7), first), two.Put(ballotKey(7), second))
+			}))
+			must(t, db.Close())
+			for range 2 {
+				store, err := OpenStable(path, func(path string, damage error) { t.Errorf("%s is reported as damaged: %v", path, damage) })
+				must(t, err)
+				g, err := store.Group(7)
+				if name == "both are bad" {
+					wantErr(t, err, ErrStable)
+				} else {
+					must(t, err)
+					if b, _ := g.state(); b.term != 3 || b.candidate != "1.1" || b.missing != (position{2, 9}) {
+						t.Errorf("%+v", b)
+					}
+				}
+				must(t, store.Close())
+				_, err = os.Stat(secondPath(path))
+				must(t, err)
+			}
+		})
+	}
+}
+
+// ballotOfVersion2 returns a ballot of group 7 as version 2 encoded it.
+func ballotOfVersion2(revision, term uint64, candidate string) []byte {
+	b := ballot{revision: revision, term: term, voteTerm: term, candidate: candidate, missing: position{2, 9}}.encode(7)
+	b[0] = 2
+	return summed(b)
+}
+
+// A program that is older than the file must change nothing.
+func TestVotesOfANewerVersion(t *testing.T) {
+	for _, s := range stores {
+		t.Run(s.name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "stable.db")
+			store, err := s.open(path)
+			must(t, err)
+			g, err := store.Group(1)
+			must(t, err)
+			must(t, g.SetUint64([]byte(keyCurrentTerm), 5))
+			must(t, store.Close())
+			db, err := bbolt.Open(path, 0o600, nil)
+			must(t, err)
+			must(t, db.Update(func(tx *bbolt.Tx) error {
+				b := slices.Clone(tx.Bucket(s.bucket).Get(s.key))
+				b[0] = ballotVersion + 1
+				return tx.Bucket(s.bucket).Put(s.key, summed(b))
+			}))
+			must(t, db.Close())
+			before, err := os.ReadFile(secondPath(path))
+			must(t, err)
+			_, err = s.open(path)
+			if e, ok := errors.AsType[*VersionError](err); !ok || e.Version != ballotVersion+1 || errors.Is(err, ErrStable) {
+				t.Errorf("%v", err)
+			}
+			if after, err := os.ReadFile(secondPath(path)); err != nil || !slices.Equal(before, after) {
+				t.Errorf("the second copy was changed, %v", err)
+			}
+			if _, err := os.Stat(path + ".new"); !errors.Is(err, fs.ErrNotExist) {
+				t.Errorf("the file was rebuilt: %v", err)
+			}
+		})
+	}
+}
+
+// summed replaces the checksum of a record by the correct one.
+func summed(record []byte) []byte {
+	body := record[:len(record)-4]
+	return binary.LittleEndian.AppendUint32(body, crc32.Checksum(body, castagnoli))
 }

@@ -3,144 +3,133 @@ package raft
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
-	"io/fs"
-	"runtime/debug"
-	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
-	berrors "go.etcd.io/bbolt/errors"
-
-	"github.com/tidewire/tidewire/storage"
 )
 
-// The two copies stand in buckets of their own, and so on pages of their own.
+// These buckets hold the ballots, by group. Only files of versions 1 and 2 have the second bucket, with the second copies.
 var (
 	firstCopies  = []byte("ballots.1")
 	secondCopies = []byte("ballots.2")
 )
 
-// batchDelay is how long a write waits for others to share its fdatasync: of a thousand groups that
-// elect at once (10 ms together, against 964 ms one after the other).
-const batchDelay = 2 * time.Millisecond
-
-// StableStore keeps term and vote of all partition groups of a node in one bbolt file. Writes of many
-// groups share transactions. Safe for concurrent use.
+// StableStore stores term and vote of all partition groups of a node, in two
+// bbolt files. Many groups share one transaction. It is safe for concurrent use.
 type StableStore struct {
-	db *bbolt.DB
+	files *ballotFiles
 }
 
-// OpenStable opens or creates the file at path, which only one process can hold open.
-func OpenStable(path string) (*StableStore, error) {
-	var db *bbolt.DB
-	err := openBolt(path, func() (err error) {
-		db, err = bbolt.Open(path, 0o600, &bbolt.Options{
-			Timeout:      time.Second, // for the file lock; bbolt's default waits for ever
-			FreelistType: bbolt.FreelistMapType,
-		})
-		if err != nil {
-			return err
-		}
-		db.MaxBatchDelay = batchDelay
-		return db.Update(func(tx *bbolt.Tx) error {
-			if _, err := tx.CreateBucketIfNotExists(firstCopies); err != nil {
-				return err
-			}
-			_, err := tx.CreateBucketIfNotExists(secondCopies)
-			return err
-		})
-	})
+// OpenStable opens the file at path and the second copy beside it (stable.copy.db for stable.db),
+// or creates them. Only one process can have them open. If one file is damaged or missing, now or
+// later, it is rebuilt from the other one, and repaired is called with the reason.
+//
+// Errors: ErrStable if there is no good copy; errors of the file system.
+func OpenStable(path string, repaired ...func(path string, damage error)) (*StableStore, error) {
+	files, err := openBallots(path, openSharedFile, repaired)
 	if err != nil {
-		if db != nil {
-			_ = db.Close()
-		}
 		return nil, err
 	}
-	return &StableStore{db: db}, nil
+	return &StableStore{files: files}, nil
 }
 
-// openBolt runs open, in which bbolt maps a file and trusts what it finds: damage there shows as an error of
-// bbolt's, a panic or a fault, all of which mean that term and vote are not to be trusted (ErrStable).
-func openBolt(path string, open func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %s is damaged (%v): put it back from a copy", ErrStable, path, r)
-		}
-	}()
-	err = open()
-	var file *fs.PathError
-	var kernel syscall.Errno // of fdatasync, mmap or flock, which bbolt passes on as they are
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, syscall.EIO):
-		return &storage.FailedError{Op: "open " + path, Err: err}
-	case errors.As(err, &file), errors.As(err, &kernel), errors.Is(err, berrors.ErrTimeout):
-		return fmt.Errorf("raft: opening %s: %w", path, err)
-	}
-	return fmt.Errorf("%w: %s is damaged: %w: put it back from a copy", ErrStable, path, err)
-}
-
-// Group returns the term and vote of one group. A group has one Stable at a time.
+// Group returns the term and vote of one group. A group must have only one Stable at a time.
 //
-// Error: *StableError if both copies are bad. Then the group must not start: without its vote it
-// could vote twice in a term.
-func (s *StableStore) Group(id uint64) (*Stable, error) { return openStable(s, id) }
+// Error: *StableError if both copies are bad. The group must not start then, because without its vote it could vote twice in one term.
+func (s *StableStore) Group(id uint64) (*Stable, error) { return openStable(s.files, id) }
 
-// Forget removes what is stored about a group that was deleted; ids are never used again.
-func (s *StableStore) Forget(id uint64) error {
-	key := ballotKey(id)
-	return s.db.Batch(func(tx *bbolt.Tx) error {
-		if err := tx.Bucket(firstCopies).Delete(key); err != nil {
-			return err
-		}
-		return tx.Bucket(secondCopies).Delete(key)
-	})
-}
+// Forget removes the term and vote of a deleted group. Group ids are never used again.
+func (s *StableStore) Forget(id uint64) error { return s.files.store(id, nil) }
 
-// Close closes the file; no Stable of it may be used afterwards.
-func (s *StableStore) Close() error { return s.db.Close() }
+// Close closes the files. After that, no Stable from this store may be used.
+func (s *StableStore) Close() error { return s.files.Close() }
 
 func ballotKey(group uint64) []byte { return binary.BigEndian.AppendUint64(nil, group) }
 
-// load copies out what is stored. bbolt panics on pages that contradict themselves, and its file is
-// mapped, so a sector that cannot be read is a fault: both become errors of this group.
-func (s *StableStore) load(group uint64) (first, second []byte, err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("reading %s: %v", s.db.Path(), r)
-		}
-	}()
-	key := ballotKey(group)
-	err = s.db.View(func(tx *bbolt.Tx) error {
-		first = clone(tx.Bucket(firstCopies).Get(key))
-		second = clone(tx.Bucket(secondCopies).Get(key))
+// sharedFile is a bbolt file with the ballots of many groups.
+type sharedFile struct{ db *bbolt.DB }
+
+func openSharedFile(path string) (ballotFile, error) {
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{
+		Timeout:      time.Second, // for the file lock; bbolt would wait for ever by default
+		FreelistType: bbolt.FreelistMapType,
+	})
+	if err != nil {
+		return nil, err
+	}
+	isNew := false
+	err = db.View(func(tx *bbolt.Tx) error {
+		isNew = tx.Bucket(firstCopies) == nil
 		return nil
 	})
-	return first, second, err
+	if err == nil && isNew {
+		err = db.Update(func(tx *bbolt.Tx) error {
+			_, err := tx.CreateBucket(firstCopies)
+			return err
+		})
+	}
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return &sharedFile{db}, nil
 }
 
-// clone copies bytes that belong to a transaction; nil stays nil, for "not there".
-func clone(b []byte) []byte {
-	if b == nil {
+// read implements ballotFile. In a file of an older version, one good bucket is enough.
+func (f *sharedFile) read() (ballots map[uint64][]byte, older bool, err error) {
+	bucket := func(name []byte) (all map[uint64][]byte, err error) {
+		err = callBolt(f.db.Path(), func() error {
+			return f.db.View(func(tx *bbolt.Tx) error {
+				b := tx.Bucket(name)
+				if b == nil {
+					return nil
+				}
+				all = make(map[uint64][]byte)
+				return b.ForEach(func(key, record []byte) error {
+					if len(key) != 8 {
+						return malformed("vote", "key of %d bytes", len(key))
+					}
+					all[binary.BigEndian.Uint64(key)] = append([]byte{}, record...) // copied, because record belongs to the transaction
+					return nil
+				})
+			})
+		})
+		return all, err
+	}
+	first, errFirst := bucket(firstCopies)
+	second, errSecond := bucket(secondCopies)
+	switch {
+	case errSecond == nil && second == nil:
+		return first, false, errFirst
+	case errFirst != nil:
+		return second, true, errSecond
+	}
+	for group, record := range second {
+		if first[group], err = mergeRecords(first[group], record); err != nil {
+			return nil, true, err
+		}
+	}
+	return first, true, nil
+}
+
+func (f *sharedFile) write(ballots map[uint64][]byte) error {
+	if len(ballots) == 0 {
 		return nil
 	}
-	return append(make([]byte, 0, len(b)), b...)
-}
-
-// store writes both copies in one transaction, shared with other groups. Batch may run the function
-// twice; it does the same again.
-func (s *StableStore) store(group uint64, record []byte) error {
-	key := ballotKey(group)
-	return s.db.Batch(func(tx *bbolt.Tx) error {
-		if err := tx.Bucket(firstCopies).Put(key, record); err != nil {
-			return err
+	return f.db.Update(func(tx *bbolt.Tx) error {
+		b := tx.Bucket(firstCopies)
+		for group, record := range ballots {
+			var err error
+			if record == nil {
+				err = b.Delete(ballotKey(group))
+			} else {
+				err = b.Put(ballotKey(group), record)
+			}
+			if err != nil {
+				return err
+			}
 		}
-		return tx.Bucket(secondCopies).Put(key, record)
+		return nil
 	})
 }
 
-var _ ballotBox = (*StableStore)(nil)
+func (f *sharedFile) Close() error { return f.db.Close() }

@@ -11,20 +11,20 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// memoryBox is a ballotBox that remembers its writes.
+// memoryBox is a ballotBox that records its writes.
 type memoryBox struct {
-	first, second []byte
-	writes        [][]byte
-	fail          error
+	record []byte
+	writes [][]byte
+	fail   error
 }
 
-func (m *memoryBox) load(uint64) ([]byte, []byte, error) { return m.first, m.second, nil }
+func (m *memoryBox) load(uint64) []byte { return m.record }
 
 func (m *memoryBox) store(_ uint64, b []byte) error {
 	if m.fail != nil {
 		return m.fail
 	}
-	m.first, m.second = b, b
+	m.record = b
 	m.writes = append(m.writes, b)
 	return nil
 }
@@ -36,8 +36,8 @@ func openBox(t *testing.T, m *memoryBox) *Stable {
 	return s
 }
 
-// hashicorp/raft #661: a crash between the two calls that persist a vote must not leave the term of one vote
-// beside the candidate of another.
+// raft stores a vote with two calls. A crash between them must not leave the
+// term of one vote beside the candidate of another (hashicorp/raft #661).
 func TestVoteIsOneWrite(t *testing.T) {
 	box := &memoryBox{}
 	s := openBox(t, box)
@@ -49,8 +49,8 @@ func TestVoteIsOneWrite(t *testing.T) {
 	if len(box.writes) != writes {
 		t.Fatal("the term of a vote was written without its candidate")
 	}
-	// Crash here.
-	crashed := openBox(t, &memoryBox{first: box.first, second: box.second})
+	// The crash happens here.
+	crashed := openBox(t, &memoryBox{record: box.record})
 	if term, _ := crashed.GetUint64([]byte(keyLastVoteTerm)); term != 4 {
 		t.Fatalf("after a crash the vote is of term %d", term)
 	}
@@ -101,7 +101,7 @@ func TestBallotDetectsEveryFlip(t *testing.T) {
 		flipped := bytes.Clone(b)
 		flipped[i] ^= 1
 		if _, err := decodeBallot(1, flipped); err == nil {
-			t.Fatalf("a flip at byte %d went unseen", i)
+			t.Fatalf("a flip at byte %d was not noticed", i)
 		}
 	}
 	if _, err := decodeBallot(2, b); !errors.Is(err, ErrFormat) {
@@ -112,57 +112,44 @@ func TestBallotDetectsEveryFlip(t *testing.T) {
 func FuzzBallot(f *testing.F) {
 	f.Add(ballot{revision: 3, term: 9, voteTerm: 8, candidate: "2.1"}.encode(1))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if got, err := decodeBallot(1, b); err == nil && !bytes.Equal(got.encode(1), b) {
+		got, err := decodeBallot(1, b)
+		if err != nil {
+			return
+		}
+		if again := got.encode(1); b[0] == ballotVersion && !bytes.Equal(again, b) {
 			t.Fatal("a vote does not encode to the same bytes")
+		} else if same, err := decodeBallot(1, again); err != nil || same != got {
+			t.Fatalf("%+v becomes %+v, %v", got, same, err)
 		}
 	})
 }
 
-// openable is one of the two stores.
+// openable has the methods that both stores share.
 type openable interface {
 	Group(uint64) (*Stable, error)
 	Close() error
 }
 
-// stores opens either store, and damages copies in its file.
+// stores lists both stores, with the place of group 1's record in their files.
 var stores = []struct {
-	name   string
-	open   func(path string) (openable, error)
-	damage func(tx *bbolt.Tx, copies int) error
+	name        string
+	open        func(path string, repaired ...func(string, error)) (openable, error)
+	bucket, key []byte
 }{
 	{
 		"partitions",
-		func(path string) (openable, error) { return OpenStable(path) },
-		func(tx *bbolt.Tx, copies int) error {
-			for _, name := range [][]byte{firstCopies, secondCopies}[:copies] {
-				if err := flip(tx.Bucket(name), ballotKey(1)); err != nil {
-					return err
-				}
-			}
-			return nil
+		func(path string, repaired ...func(string, error)) (openable, error) {
+			return OpenStable(path, repaired...)
 		},
+		firstCopies, ballotKey(1),
 	},
 	{
 		"catalog",
-		func(path string) (openable, error) { return OpenCatalogStable(path) },
-		func(tx *bbolt.Tx, copies int) error {
-			for _, key := range [][]byte{catalogFirst, catalogSecond}[:copies] {
-				if err := flip(tx.Bucket([]byte("conf")), key); err != nil {
-					return err
-				}
-			}
-			return nil
+		func(path string, repaired ...func(string, error)) (openable, error) {
+			return OpenCatalogStable(path, repaired...)
 		},
+		boltStoreBucket, catalogFirst,
 	},
-}
-
-func flip(b *bbolt.Bucket, key []byte) error {
-	v := bytes.Clone(b.Get(key))
-	if v == nil {
-		return fmt.Errorf("no value under %q", key)
-	}
-	v[20] ^= 1
-	return b.Put(key, v)
 }
 
 func TestStableStores(t *testing.T) {
@@ -195,19 +182,24 @@ func TestStableStores(t *testing.T) {
 					t.Fatalf("reopened: %+v", b)
 				}
 			}
-			spoil := func(copies int) {
+			spoil := func(path string) {
 				t.Helper()
 				db, err := bbolt.Open(path, 0o600, nil)
 				must(t, err)
-				must(t, db.Update(func(tx *bbolt.Tx) error { return s.damage(tx, copies) }))
+				must(t, db.Update(func(tx *bbolt.Tx) error {
+					v := bytes.Clone(tx.Bucket(s.bucket).Get(s.key))
+					v[20] ^= 1
+					return tx.Bucket(s.bucket).Put(s.key, v)
+				}))
 				must(t, db.Close())
 			}
 			check()
-			spoil(1)
-			check() // from the other copy, and mended
-			spoil(1)
+			spoil(path)
+			check() // reads the other copy and repairs this one
+			spoil(secondPath(path))
 			check()
-			spoil(2)
+			spoil(path)
+			spoil(secondPath(path))
 			store, err = s.open(path)
 			must(t, err)
 			defer store.Close()
@@ -220,17 +212,39 @@ func TestStableStores(t *testing.T) {
 	}
 }
 
-// A crash between the catalog's two writes leaves the first copy newer.
-func TestCatalogStableTakesTheNewerCopy(t *testing.T) {
-	older := ballot{revision: 4, term: 4}.encode(1)
-	newer := ballot{revision: 5, term: 5, voteTerm: 5, candidate: "1.1"}.encode(1)
-	box := &memoryBox{first: newer, second: older}
-	s := openBox(t, box)
-	if b, _ := s.state(); b.term != 5 || b.candidate != "1.1" {
-		t.Fatalf("took %+v", b)
-	}
-	if !bytes.Equal(box.second, newer) {
-		t.Fatal("the older copy was not mended")
+// Merging two copies never allows a second vote in a term.
+func TestMergeOfTwoCopies(t *testing.T) {
+	for name, tc := range map[string]struct{ one, two, want ballot }{
+		"the same": {
+			ballot{revision: 4, term: 4, voteTerm: 4, candidate: "a"}, ballot{revision: 4, term: 4, voteTerm: 4, candidate: "a"},
+			ballot{revision: 4, term: 4, voteTerm: 4, candidate: "a"},
+		},
+		"a crash between the writes": {
+			ballot{revision: 5, term: 5, voteTerm: 5, candidate: "b"}, ballot{revision: 4, term: 5, voteTerm: 3, candidate: "a"},
+			ballot{revision: 5, term: 5, voteTerm: 5, candidate: "b"},
+		},
+		"the first vote": {
+			ballot{revision: 1, term: 1, voteTerm: 1}, ballot{revision: 2, term: 1, voteTerm: 1, candidate: "a"},
+			ballot{revision: 2, term: 1, voteTerm: 1, candidate: "a"},
+		},
+		"two votes of one revision": {
+			ballot{revision: 5, term: 5, voteTerm: 5, candidate: "b"}, ballot{revision: 5, term: 5, voteTerm: 5, candidate: "a"},
+			ballot{revision: 6, term: 6, voteTerm: 5},
+		},
+		"two votes of one term": {
+			ballot{revision: 9, term: 5, voteTerm: 5, candidate: "b", missing: position{3, 7}}, ballot{revision: 5, term: 5, voteTerm: 5, candidate: "a", missing: position{3, 9}},
+			ballot{revision: 10, term: 6, voteTerm: 5, missing: position{3, 9}},
+		},
+		"a newer copy of a lower term": {
+			ballot{revision: 9, term: 4, voteTerm: 4, candidate: "b"}, ballot{revision: 5, term: 7, voteTerm: 6, candidate: "a"},
+			ballot{revision: 10, term: 8, voteTerm: 6},
+		},
+	} {
+		for _, got := range []ballot{merge(tc.one, tc.two), merge(tc.two, tc.one)} {
+			if got != tc.want {
+				t.Errorf("%s: %+v, want %+v", name, got, tc.want)
+			}
+		}
 	}
 }
 
@@ -252,13 +266,14 @@ func TestStableGroupsAreApartAndForgotten(t *testing.T) {
 			t.Fatalf("group %d: %+v, %v", id, b, exists)
 		}
 	}
-	// One process at a time.
-	if _, err := OpenStable(store.db.Path()); err == nil {
+	// Only one process may open the file at a time.
+	if _, err := OpenStable(store.files.paths[0]); err == nil {
 		t.Fatal("the file was opened twice")
 	}
 }
 
-// BenchmarkElectionStorm is what a node writes when a thousand groups elect at once: each a term, then a vote.
+// BenchmarkElectionStorm writes what a node writes when a thousand groups
+// elect leaders at the same time: for each group a term, then a vote.
 func BenchmarkElectionStorm(b *testing.B) {
 	for _, groups := range []int{1, 100, 1000} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {

@@ -2,50 +2,65 @@ package raft
 
 import (
 	"encoding/binary"
+	"math"
 	"time"
 
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// The state of a partition in a snapshot. Fixed fields are little-endian, the rest are varints:
+// The state of a partition in a snapshot. Fixed fields are little-endian; the others are varints:
 //
-//	Version u8 = 2 | LogStart u64 | End u64 | Time i64 | Elapsed i64 | Expired u64 | producers u32
-//	each producer, from the one idle longest:
+//	Version u8 = 3 to 5 | LogStart u64 | End u64 | Time i64 | Elapsed i64 | Expired u64 | producers u32
+//	each producer, from the one that has been idle longest:
 //	  Id | Epoch | Next | Elapsed at its last entry (zig-zag) | ranges
 //	  each range, ascending:
-//	    Sequence, less the end of the range before | Count | Offset (zig-zag, less the end of the range before)
-//	    | Term (zig-zag, less that of the range before)
+//	    Sequence, minus the end of the previous range | Count | Offset (zig-zag, minus the end of the previous range)
+//	    | Term (zig-zag, minus that of the previous range)
+//	  checksums of its last batches, up to Next; each, ascending:
+//	    Count | CRC u32
+//	in version 5 only: the ids of records (idWindow.append), at least one
+//	in version 4: the state of the attachment, at least one byte, up to the end; in version 5 likewise, if there is one
+//
+// Version 4 is written only if the attachment has a state, and version 5 only if there are ids. So an older program can read the partition
+// until these are used.
+// Version 2 has no checksums. A batch that is sent again is then not compared with one that was published before.
 const (
-	stateVersion    = 2
+	stateVersion    = 3
+	attachedVersion = 4
+	idsVersion      = 5
 	stateFixedBytes = 1 + 8 + 8 + 8 + 8 + 8 + 4
 	minProducer     = 5 // bytes of a producer without ranges
 	minRange        = 4
+	minSum          = 5
 )
 
-// partitionState is the state machine of a partition: everything that follows from its entries, and
-// nothing else.
+// partitionState is the state machine of a partition. It depends only on the entries of the partition.
 type partitionState struct {
-	logStart storage.Offset // offsets below are given up
+	logStart storage.Offset // records below this offset are deleted
 	end      storage.Offset // after the last record applied
-	time     int64          // of the last entry with records: the next is never below
-	elapsed  int64          // ms that went by between entries, as far as a clock that may jump can tell
+	time     int64          // time of the last entry with records; later entries never have a lower time
+	elapsed  int64          // sum of the times between entries, in ms, each limited to maxGap
 	table    *producerTable
+	ids      idWindow
+	attached []byte // the state of the attachment; set only between encoding and decoding
 }
 
-// maxGap is how much time between two entries counts as elapsed: a clock that jumps by years makes no
-// producer expire, and a partition that is used less than hourly only remembers its producers longer.
+// maxGap is the longest time between two entries that counts as elapsed. So no producer expires if a clock jumps by years. A partition that
+// gets records less than once an hour remembers its producers longer.
 const maxGap = int64(time.Hour / time.Millisecond)
 
-// advance takes the broker time of an entry with records.
+// advance updates the times with that of an entry with records.
 func (s *partitionState) advance(ms int64) {
 	if s.time != 0 {
 		s.elapsed += min(max(ms-s.time, 0), maxGap)
+		s.ids.advance(max(ms-s.time, 0))
 	}
 	s.time = max(s.time, ms)
 }
 
 func (s *partitionState) encode() []byte {
-	b := make([]byte, 0, stateFixedBytes+len(s.table.producers)*32+s.table.ranges*8)
+	b := make([]byte, 0, stateFixedBytes+len(s.table.producers)*32+s.table.ranges*8+s.ids.len()*(2+wire.IDBytes)+len(s.attached))
 	b = append(b, stateVersion)
 	b = binary.LittleEndian.AppendUint64(b, uint64(s.logStart))
 	b = binary.LittleEndian.AppendUint64(b, uint64(s.end))
@@ -67,11 +82,23 @@ func (s *partitionState) encode() []byte {
 			b = binary.AppendVarint(b, int64(r.term-before.term))
 			before = r
 		}
+		b = binary.AppendUvarint(b, uint64(len(p.sums.kept())))
+		for _, s := range p.sums.kept() {
+			b = binary.AppendUvarint(b, uint64(s.count))
+			b = binary.LittleEndian.AppendUint32(b, s.sum)
+		}
 	}
-	return b
+	if len(s.attached) > 0 {
+		b[0] = attachedVersion
+	}
+	if s.ids.len() > 0 {
+		b[0] = idsVersion
+		b = s.ids.append(b)
+	}
+	return append(b, s.attached...)
 }
 
-// decodeState reads what encode wrote; it keeps nothing of b. nil is the state before the first entry.
+// decodeState decodes what encode returned. Only the field attached aliases b. If b is nil, it returns the state before the first entry.
 func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	s := &partitionState{table: newProducerTable(limits)}
 	if b == nil {
@@ -80,8 +107,8 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	if len(b) < stateFixedBytes {
 		return nil, malformed("partition state", "%d bytes", len(b))
 	}
-	if b[0] != stateVersion {
-		return nil, &VersionError{What: "partition state", Version: b[0], Reads: stateVersion}
+	if b[0] < stateVersion-1 || b[0] > idsVersion {
+		return nil, &VersionError{What: "partition state", Version: b[0], Reads: idsVersion}
 	}
 	s.logStart = storage.Offset(binary.LittleEndian.Uint64(b[1:]))
 	s.end = storage.Offset(binary.LittleEndian.Uint64(b[9:]))
@@ -95,6 +122,9 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	}
 	for range n {
 		p, err := decodeProducer(&d)
+		if err == nil && b[0] >= stateVersion {
+			err = p.decodeSums(&d)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -105,8 +135,18 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 		s.table.ranges += len(p.ranges)
 		s.table.link(p)
 	}
+	if b[0] == idsVersion {
+		if err := s.ids.decode(&d); err != nil {
+			return nil, err
+		}
+	}
+	if b[0] >= attachedVersion && len(d.b) > 0 {
+		s.attached, d.b = d.b, nil
+	} else if b[0] == attachedVersion {
+		return nil, malformed("partition state", "the state of the attachment is missing")
+	}
 	if d.bad || len(d.b) != 0 {
-		return nil, malformed("partition state", "it does not end where its producers do")
+		return nil, malformed("partition state", "there are bytes after the last producer")
 	}
 	return s, nil
 }
@@ -140,7 +180,28 @@ func decodeProducer(d *varints) (*producer, error) {
 	return p, nil
 }
 
-// varints reads varints off the front of b, minimal ones only, so that a state has one encoding.
+func (p *producer) decodeSums(d *varints) error {
+	n := d.unsigned()
+	if n > maxSums || n > uint64(len(d.b)/minSum) {
+		return malformed("partition state", "producer %d has %d checksums in %d bytes", p.id, n, len(d.b))
+	}
+	var sum uint64
+	for range n {
+		count := d.unsigned()
+		if d.bad || count == 0 || count > math.MaxUint32 || len(d.b) < 4 {
+			return malformed("partition state", "impossible checksum of producer %d", p.id)
+		}
+		p.sums = append(p.sums, batchSum{uint32(count), binary.LittleEndian.Uint32(d.b)})
+		d.b = d.b[4:]
+		sum += count
+	}
+	if sum > p.next {
+		return malformed("partition state", "producer %d ends at %d, after checksums of %d records", p.id, p.next, sum)
+	}
+	return nil
+}
+
+// varints reads varints from the front of b. It accepts only the shortest encoding of each, so that a state has exactly one encoding.
 type varints struct {
 	b   []byte
 	bad bool

@@ -1,124 +1,230 @@
 package raft
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
-// transport is one run of a group's view of the network. It has no Close: Shutdown of one group
-// would call it, and the links behind Peers are shared by all.
+// transport connects one run of raft to the network. It has no Close method, because raft would call it when one group shuts down, but all
+// groups share the connections behind Peers.
 type transport struct {
 	group *Group
 	peers Peers
 
 	consumer chan hraft.RPC
-	stop     chan struct{} // closed before Shutdown: nothing is delivered any more
-	stopOnce sync.Once
+	// ctx ends before Shutdown. Then no more requests are delivered, and calls to peers end.
+	ctx       context.Context
+	stop      context.CancelFunc
+	followers followers
+	ends      voterEnds
+	began     time.Time
 
-	booted func() // called when NewRaft has read the log and is about to start its goroutines
+	booted func() // called when NewRaft has read the log, before it starts its goroutines
 }
 
 var (
 	_ hraft.Transport   = (*transport)(nil)
-	_ hraft.WithPreVote = (*transport)(nil) // without it pre-vote is silently off
+	_ hraft.WithPreVote = (*transport)(nil) // without this interface, raft silently disables pre-vote
 )
 
 func newTransport(g *Group, booted func()) *transport {
-	return &transport{
+	t := &transport{
 		group:    g,
 		peers:    g.cfg.Peers,
 		consumer: make(chan hraft.RPC),
-		stop:     make(chan struct{}),
 		booted:   booted,
+		began:    time.Now(),
 	}
+	t.ctx, t.stop = context.WithCancel(context.Background())
+	return t
 }
 
 func (t *transport) Consumer() <-chan hraft.RPC { return t.consumer }
 
 func (t *transport) LocalAddr() hraft.ServerAddress { return hraft.ServerAddress(t.group.cfg.Server) }
 
-// EncodePeer and DecodePeer: a server's address is its id.
+// EncodePeer and DecodePeer use a server's id as its address.
 func (t *transport) EncodePeer(id hraft.ServerID, _ hraft.ServerAddress) []byte { return []byte(id) }
 func (t *transport) DecodePeer(b []byte) hraft.ServerAddress                    { return hraft.ServerAddress(b) }
 
-// SetHeartbeatHandler drops the handler. Raft's fast path runs appendEntries on the transport's
-// goroutine and sets term and state while the main goroutine is in the middle of a write or an
-// election: two leaders in a term, or two entries at one index and term (hashicorp/raft #695).
-// Heartbeats take the same channel as every other request.
+// SetHeartbeatHandler ignores the handler. With it, raft would handle heartbeats on the goroutine of the transport. They would change term
+// and state while the main goroutine is writing or running an election. That can lead to two leaders in one term, or to two entries with
+// the same index and term (hashicorp/raft #695). So heartbeats take the same channel as every other request.
 //
-// NewRaft makes this call after it scanned the log and before it starts a goroutine, which is the
-// exact end of booting: from here on GetLog answers with payload.
+// NewRaft calls this method after it has scanned the log and before it starts a goroutine, which is exactly the end of the start.
 func (t *transport) SetHeartbeatHandler(func(hraft.RPC)) { t.booted() }
 
-// deliver hands one request to raft's main goroutine and waits for the answer.
+// deliver gives one request to raft's main goroutine and waits for the answer. While that goroutine
+// waits for the disk, candidates continue to ask for votes. deliver gives up these requests after
+// ElectionTimeout, because their senders no longer wait. Otherwise they would accumulate.
 func (t *transport) deliver(request any) (any, error) {
+	ctx := t.ctx
+	switch request.(type) {
+	case *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest:
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, t.group.cfg.ElectionTimeout)
+		defer cancel()
+	}
 	answer := make(chan hraft.RPCResponse, 1)
 	select {
 	case t.consumer <- hraft.RPC{Command: request, RespChan: answer}:
-	case <-t.stop:
+	case <-ctx.Done():
+		if t.ctx.Err() == nil {
+			return nil, ErrDiskStalled
+		}
 		return nil, ErrClosed
 	}
-	// Raft answers each request it took before it looks at its shutdown channel again.
+	// Once raft has taken a request, it answers it before it checks its shutdown channel again.
 	r := <-answer
 	return r.Response, r.Error
 }
 
-func (t *transport) close() { t.stopOnce.Do(func() { close(t.stop) }) }
+// close ends all requests to and from this replica.
+func (t *transport) close() {
+	t.stop()
+	t.followers.close()
+	t.followers.pushes.Wait()
+}
 
-// call sends a request, unless the group has failed: what a group whose disk failed believes of its
-// own term and vote may differ from what is durable, so no word of it may leave the node.
-func (t *transport) call(to hraft.ServerID, request, response any, body io.Reader) error {
+// call sends a request, unless the group has failed. After a failed write, the group's term and vote in memory may differ from those on
+// disk, so the group must not send anything.
+func (t *transport) call(ctx context.Context, to hraft.ServerID, request, response any, body io.Reader) error {
 	if err := t.group.Failed(); err != nil {
 		return err
 	}
-	return t.peers.Call(t.group.cfg.ID, ServerID(to), request, response, body)
+	return t.peers.Call(ctx, t.group.cfg.ID, ServerID(to), request, response, body)
 }
 
-// AppendEntries sends entries or a heartbeat. Heartbeats come from a goroutine of their own and know
-// nothing of the disk: a leader whose disk hangs would keep its followers from electing another for
-// ever (hashicorp/raft #666), so heartbeats stop while a write takes too long.
+// callBriefly sends a request whose answer is useless after the time of an election.
+func (t *transport) callBriefly(to hraft.ServerID, request, response any) error {
+	ctx, cancel := context.WithTimeout(t.ctx, t.group.cfg.ElectionTimeout)
+	defer cancel()
+	return t.call(ctx, to, request, response, nil)
+}
+
+// AppendEntries sends entries or a heartbeat. raft calls it from goroutines that do not notice a hung
+// disk. If a leader with a hung disk continued to send heartbeats, its followers would never elect
+// another leader (hashicorp/raft #666). So while a write takes too long, it sends only entries.
 func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
-	if isHeartbeat(req) && t.group.writeAge() > t.group.cfg.DiskStall {
+	f, ctx := t.followers.get(t.ctx, id, req.Term)
+	if f == nil {
+		return t.group.notLeader()
+	}
+	if len(req.Entries) == 0 && t.group.writeAge() > t.group.cfg.DiskStall {
 		return &PeerError{Group: t.group.cfg.ID, Server: ServerID(id), reason: ErrDiskStalled}
 	}
-	return t.call(id, req, resp, nil)
+	if isHeartbeat(req) {
+		err := t.call(ctx, id, req, resp, nil)
+		t.followers.answered(f, nil, nil, err)
+		if err == nil {
+			t.push()
+		}
+		return err
+	}
+	if err := t.load(req); err != nil {
+		return err
+	}
+	if err := t.slowDown(ctx, f, req); err != nil {
+		return err
+	}
+	t.followers.appendBegan(f)
+	err := t.call(ctx, id, req, resp, nil)
+	t.followers.answered(f, req, resp, err)
+	t.push()
+	return err
 }
 
-// isHeartbeat: raft's heartbeat goroutine sends only header, term and leader.
+// maxAppendBytes is about how much payload one request carries, but at least one entry. For a follower that lags far behind, each group
+// needs that much memory on both nodes.
+const maxAppendBytes = 1 << 20
+
+// load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed maxAppendBytes. raft counts only the
+// remaining ones, and sends the others next. A new log start stays in the same request as the records before it, because a replica with a
+// full disk accepts records only in such a request.
+func (t *transport) load(req *hraft.AppendEntriesRequest) error {
+	bytes := 0
+	for i, l := range req.Entries {
+		var err error
+		if l.Type == hraft.LogCommand && l.Data == nil {
+			l.Data, err = t.payload(l)
+		}
+		if bytes += len(l.Data); err == nil && (i == 0 || bytes <= maxAppendBytes || len(l.Data) <= logStartBytes) {
+			continue
+		}
+		if i == 0 {
+			return err
+		}
+		clear(req.Entries[i:])
+		req.Entries = req.Entries[:i]
+		return nil
+	}
+	return nil
+}
+
+// payload reads the payload of one entry. If this replica no longer leads, the log may already have a different entry at that index.
+func (t *transport) payload(l *hraft.Log) ([]byte, error) {
+	e, err := t.group.logs.entry(storage.Index(l.Index))
+	if err == nil && (uint64(e.Term) != l.Term || e.Payload == nil) {
+		err = fmt.Errorf("%w: entry %d of term %d", storage.ErrNotFound, l.Index, l.Term)
+	}
+	return e.Payload, err
+}
+
+// isHeartbeat reports whether req is a heartbeat: raft's heartbeat goroutine sets only header, term and leader.
 func isHeartbeat(req *hraft.AppendEntriesRequest) bool {
 	return len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0
 }
 
-// AppendEntriesPipeline asks Peers for a pipeline; a failed group gets none.
-func (t *transport) AppendEntriesPipeline(id hraft.ServerID, _ hraft.ServerAddress) (hraft.AppendPipeline, error) {
-	if t.group.Failed() != nil {
-		return nil, hraft.ErrPipelineReplicationNotSupported
+// AppendEntriesPipeline returns an error, so raft does not use pipelines. With a pipeline,
+// a sender can wait for ever for a decoder that has ended (hashicorp/raft #612).
+func (t *transport) AppendEntriesPipeline(hraft.ServerID, hraft.ServerAddress) (hraft.AppendPipeline, error) {
+	return nil, hraft.ErrPipelineReplicationNotSupported
+}
+
+// mayCampaign returns an error while this replica lacks entries that it has
+// acknowledged. It must not ask for votes then, because it would also vote for itself.
+func (t *transport) mayCampaign() error {
+	if t.mayLack(endOf(t.group.cfg.Log)) {
+		return fmt.Errorf("%w: group %d must first get back the entries that it lost", ErrRefused, t.group.cfg.ID)
 	}
-	return t.peers.Pipeline(t.group.cfg.ID, ServerID(id))
+	return nil
 }
 
 func (t *transport) RequestVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestVoteRequest, resp *hraft.RequestVoteResponse) error {
-	return t.call(id, req, resp, nil)
+	if err := t.mayCampaign(); err != nil {
+		return err
+	}
+	return t.callBriefly(id, req, resp)
 }
 
 func (t *transport) RequestPreVote(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse) error {
-	return t.call(id, req, resp, nil)
+	err := t.callBriefly(id, req, resp) // sent even if the answer must not count, because it tells the others where this log ends
+	return cmp.Or(t.mayCampaign(), err)
 }
 
 func (t *transport) TimeoutNow(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.TimeoutNowRequest, resp *hraft.TimeoutNowResponse) error {
-	return t.call(id, req, resp, nil)
+	return t.callBriefly(id, req, resp)
 }
 
-// InstallSnapshot sends the log-start snapshot, a few KB; entries follow as ordinary appends.
+// InstallSnapshot sends the log-start snapshot, which has a few KB. The entries follow as ordinary appends. If older records are settled,
+// the follower first fetches those that it lacks. That may take long, so the call ends with the leadership.
 func (t *transport) InstallSnapshot(id hraft.ServerID, _ hraft.ServerAddress, req *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, body io.Reader) error {
-	return t.call(id, req, resp, body)
+	f, ctx := t.followers.get(t.ctx, id, req.Term)
+	if f == nil {
+		return t.group.notLeader()
+	}
+	return t.call(ctx, id, t.group.sendSnapshot(req), resp, body)
 }
 
-// timeoutNow makes this server a candidate at once, as a leader handing over to it would. A lone voter
-// needs no one's consent, and its own timers would let it wait 2-4 s at every start.
+// timeoutNow makes this server start an election at once, as it does when a leader transfers leadership to it. Without it, a server that is
+// the only voter would wait 2-4 s at every start.
 func (t *transport) timeoutNow() error {
 	_, err := t.deliver(&hraft.TimeoutNowRequest{RPCHeader: hraft.RPCHeader{
 		ProtocolVersion: hraft.ProtocolVersionMax,
@@ -128,5 +234,5 @@ func (t *transport) timeoutNow() error {
 	return err
 }
 
-// defaultDiskStall is how long a write may run before heartbeats stop.
+// defaultDiskStall is how long a write may run before this node stops sending heartbeats.
 const defaultDiskStall = 5 * time.Second

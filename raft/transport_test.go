@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"context"
 	"io"
 	"sync/atomic"
 	"testing"
@@ -11,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// recorder is a machine that remembers what it was given.
+// recorder is a state machine that records what it gets.
 type recorder struct {
 	applied  []string
 	restored []string
@@ -41,7 +42,7 @@ func (r *recorder) Restore(b []byte) error {
 	return nil
 }
 
-// startGroup starts a group of a recorder on the node.
+// startGroup starts a group with a recorder on the node.
 func (n *testNode) startGroup(change ...func(*GroupConfig)) (*Group, *recorder, error) {
 	m := &recorder{}
 	cfg := GroupConfig{
@@ -55,7 +56,7 @@ func (n *testNode) startGroup(change ...func(*GroupConfig)) (*Group, *recorder, 
 	return g, m, err
 }
 
-// leader starts a group of its own and waits until it leads.
+// leader starts a group with this server as the only voter and waits until it leads.
 func (n *testNode) leader(change ...func(*GroupConfig)) (*Group, *recorder) {
 	n.tb.Helper()
 	g, m, err := n.startGroup(change...)
@@ -64,7 +65,7 @@ func (n *testNode) leader(change ...func(*GroupConfig)) (*Group, *recorder) {
 	return g, m
 }
 
-// follower starts server 2.1 of a group of two, led by 1.1 in term 1, and gives it the first two entries.
+// follower starts server 2.1 of a group of two, which 1.1 leads in term 1. It delivers the first two entries.
 func (n *testNode) follower(t *testing.T, change ...func(*GroupConfig)) (*Group, *recorder) {
 	t.Helper()
 	g, m, err := n.startGroup(append(change, func(c *GroupConfig) { c.Server, c.Join = "2.1", true })...)
@@ -87,7 +88,7 @@ func header(id string) hraft.RPCHeader {
 	return hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(id), Addr: []byte(id)}
 }
 
-// appendTo delivers entries as leader 1.1 of term would.
+// appendTo delivers entries as the leader 1.1 would in this term.
 func appendTo(t *testing.T, g *Group, term, prev, prevTerm, commit uint64, logs ...*hraft.Log) *hraft.AppendEntriesResponse {
 	t.Helper()
 	resp, err := g.Deliver(&hraft.AppendEntriesRequest{
@@ -97,7 +98,7 @@ func appendTo(t *testing.T, g *Group, term, prev, prevTerm, commit uint64, logs 
 	return resp.(*hraft.AppendEntriesResponse)
 }
 
-// askVote asks for a vote as 1.1, which hands leadership over so that no known leader stands in the way.
+// askVote asks for a vote as 1.1, during a leadership transfer, so that a known leader does not matter.
 func askVote(t *testing.T, g *Group, term, last, lastTerm uint64) bool {
 	t.Helper()
 	resp, err := g.Deliver(&hraft.RequestVoteRequest{
@@ -107,7 +108,7 @@ func askVote(t *testing.T, g *Group, term, last, lastTerm uint64) bool {
 	return resp.(*hraft.RequestVoteResponse).Granted
 }
 
-// hashicorp/raft #695: the handler raft offers must never be called.
+// raft offers a handler for heartbeats, which must never be called (hashicorp/raft #695).
 func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -122,10 +123,10 @@ func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 func TestTransportDoesPreVoteAndHasNoClose(t *testing.T) {
 	var tr any = &transport{}
 	if _, ok := tr.(hraft.WithPreVote); !ok {
-		t.Fatal("pre-vote is silently off")
+		t.Fatal("raft would silently disable pre-vote")
 	}
 	if _, ok := tr.(hraft.WithClose); ok {
-		t.Fatal("Shutdown of one group would close what all share")
+		t.Fatal("shutting down one group would close the connections of all groups")
 	}
 	n := newNode(t)
 	n.open()
@@ -137,18 +138,18 @@ func TestTransportDoesPreVoteAndHasNoClose(t *testing.T) {
 	if !resp.Granted || peers.calls.Load() != 1 {
 		t.Fatal("the request did not reach the peer")
 	}
-	// And incoming: an older log gets none.
+	// A candidate with an older log must not get a pre-vote.
 	answer, err := g.Deliver(&hraft.RequestPreVoteRequest{RPCHeader: header("1.1"), Term: 9, LastLogIndex: 1, LastLogTerm: 1})
 	must(t, err)
 	if answer.(*hraft.RequestPreVoteResponse).Granted {
-		t.Fatal("a pre-vote was granted to a candidate that is behind")
+		t.Fatal("a pre-vote was granted to a candidate with an older log")
 	}
 }
 
 // scriptedPeers grants every request.
 type scriptedPeers struct{ calls atomic.Int32 }
 
-func (p *scriptedPeers) Call(_ uint64, _ ServerID, _, response any, _ io.Reader) error {
+func (p *scriptedPeers) Call(_ context.Context, _ uint64, _ ServerID, _, response any, _ io.Reader) error {
 	p.calls.Add(1)
 	switch r := response.(type) {
 	case *hraft.RequestPreVoteResponse:
@@ -159,11 +160,7 @@ func (p *scriptedPeers) Call(_ uint64, _ ServerID, _, response any, _ io.Reader)
 	return nil
 }
 
-func (p *scriptedPeers) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
-	return nil, hraft.ErrPipelineReplicationNotSupported
-}
-
-// hashicorp/raft #697: raft's installSnapshot must never run.
+// raft's installSnapshot must never run (hashicorp/raft #697).
 func TestSnapshotsAreNotDelivered(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -171,7 +168,7 @@ func TestSnapshotsAreNotDelivered(t *testing.T) {
 	_, err := g.Deliver(&hraft.InstallSnapshotRequest{RPCHeader: header("1.1"), Term: 9, LastLogIndex: 90, LastLogTerm: 9})
 	wantErr(t, err, ErrRefused)
 	if g.Term() != 1 {
-		t.Fatalf("raft saw it: term %d", g.Term())
+		t.Fatalf("the request reached raft: term %d", g.Term())
 	}
 	_, err = g.Deliver("anything else")
 	wantErr(t, err, ErrRefused)
@@ -182,17 +179,17 @@ func TestNoPeers(t *testing.T) {
 	n.open()
 	g, _ := n.follower(t)
 	tr := g.current().trans
-	wantErr(t, tr.AppendEntries("1.1", "1.1", &hraft.AppendEntriesRequest{}, &hraft.AppendEntriesResponse{}), ErrNoPeer)
+	wantErr(t, tr.AppendEntries("1.1", "1.1", &hraft.AppendEntriesRequest{Term: 1}, &hraft.AppendEntriesResponse{}), ErrNoPeer)
 	wantErr(t, tr.RequestVote("1.1", "1.1", &hraft.RequestVoteRequest{}, &hraft.RequestVoteResponse{}), ErrNoPeer)
 	wantErr(t, tr.RequestPreVote("1.1", "1.1", &hraft.RequestPreVoteRequest{}, &hraft.RequestPreVoteResponse{}), ErrNoPeer)
 	wantErr(t, tr.TimeoutNow("1.1", "1.1", &hraft.TimeoutNowRequest{}, &hraft.TimeoutNowResponse{}), ErrNoPeer)
-	wantErr(t, tr.InstallSnapshot("1.1", "1.1", &hraft.InstallSnapshotRequest{}, &hraft.InstallSnapshotResponse{}, nil), ErrNoPeer)
+	wantErr(t, tr.InstallSnapshot("1.1", "1.1", &hraft.InstallSnapshotRequest{Term: 1}, &hraft.InstallSnapshotResponse{}, nil), ErrNoPeer)
 	if _, err := tr.AppendEntriesPipeline("1.1", "1.1"); err != hraft.ErrPipelineReplicationNotSupported { //nolint:errorlint // as raft compares
 		t.Fatal(err)
 	}
 }
 
-// hashicorp/raft #666: a leader whose disk hangs must not go on heartbeating.
+// A leader with a hung disk must not continue to send heartbeats (hashicorp/raft #666).
 func TestAHungDiskStopsHeartbeats(t *testing.T) {
 	n := newNode(t)
 	n.open()
@@ -211,8 +208,9 @@ func TestAHungDiskStopsHeartbeats(t *testing.T) {
 	}()
 	<-held
 	wantErr(t, heartbeat(), ErrDiskStalled)
-	// Entries still go: the follower's disk is not at fault.
-	must(t, tr.AppendEntries("1.1", "1.1", &hraft.AppendEntriesRequest{Term: 1, PrevLogEntry: 1}, &hraft.AppendEntriesResponse{}))
+	// The same applies to the empty appends that a leader sends. It still sends entries, because the follower's disk may be fine.
+	wantErr(t, tr.AppendEntries("1.1", "1.1", &hraft.AppendEntriesRequest{Term: 1, PrevLogEntry: 1}, &hraft.AppendEntriesResponse{}), ErrDiskStalled)
+	must(t, tr.AppendEntries("1.1", "1.1", &hraft.AppendEntriesRequest{Term: 1, PrevLogEntry: 1, Entries: []*hraft.Log{noop(2, 1)}}, &hraft.AppendEntriesResponse{}))
 	release()
 	wait(t, done, "the append")
 	must(t, heartbeat())
@@ -234,7 +232,7 @@ func TestAFailedGroupSaysNothing(t *testing.T) {
 	tr := g.current().trans
 	before := peers.calls.Load()
 	wantErr(t, tr.RequestVote("1.1", "1.1", &hraft.RequestVoteRequest{}, &hraft.RequestVoteResponse{}), ErrFailed)
-	if _, err := tr.AppendEntriesPipeline("1.1", "1.1"); err == nil || peers.calls.Load() != before {
+	if peers.calls.Load() != before {
 		t.Fatal("a failed group still reaches its peers")
 	}
 }

@@ -9,26 +9,25 @@ import (
 )
 
 const (
-	// minGrowth and maxGrowth bound how many zeros a segment without a spare file is extended by at a time: an idle
-	// partition costs little disk, a busy one few changes of file length (each of which makes a sync slower). A
-	// write of minGrowth or more (less in small segments) gains nothing from zeros ahead of it: it would only write everything
-	// twice.
+	// minGrowth and maxGrowth bound how many zeros the log writes at a time to extend a segment that did not come from a spare file. So an
+	// idle partition uses little disk, and a busy one rarely changes the file's length, which makes a sync slower. A write of minGrowth or
+	// more (less in small segments) gains nothing from zeros written ahead of it: they would only write everything twice.
 	minGrowth = 64 << 10
 	maxGrowth = 1 << 20
 
-	// busyTime is how fast a quarter of a segment must fill for the log to ask the pool for a spare.
+	// busyTime is the time in which a quarter of a segment must fill for the log to ask the pool for a spare.
 	busyTime = 15 * time.Second
 )
 
-// Append writes entries, which continue the log, and returns when they are durable: one pwritev and one fdatasync, or
-// one each per segment touched. It sets Base in them. commit is the highest index known to be committed; it is kept as
-// a hint for the next start.
+// Append writes entries, which must continue the log, and returns when they are durable. It sets Base in
+// them. It needs one pwritev and one fdatasync for each segment that it writes to, usually one of each.
+// commit is the highest index known to be committed. The log stores it as a hint for the next start.
 //
-// The hot tail keeps the payloads: they must never be changed, nor reused, afterwards. Readers see the entries when
-// Append returns, or a moment before.
+// The log keeps the payloads in memory, so the caller must never change or
+// reuse them. Readers see the entries when Append returns, or a moment earlier.
 //
-// Errors: ErrSequence and ErrTooLarge, with nothing written; ErrClosed. Any other error is a *FailedError: the log
-// takes no more writes. Some of the entries may then be on disk, but none were acknowledged.
+// Errors: ErrSequence and ErrTooLarge, with nothing written; ErrClosed. Any other error is a *FailedError, and the log takes no more
+// writes. Some of the entries may then be on disk, but none were acknowledged.
 func (l *Log) Append(entries []Entry, commit Index) error {
 	if len(entries) == 0 {
 		return nil
@@ -40,7 +39,7 @@ func (l *Log) Append(entries []Entry, commit Index) error {
 	if err := l.checkSequence(entries); err != nil {
 		return err
 	}
-	l.writing.Store(sinceEpoch()) // timed, without a closure to allocate
+	l.writing.Store(sinceEpoch()) // for WriteAge; calling l.timed would allocate a closure
 	defer l.writing.Store(0)
 	for len(entries) > 0 {
 		s, err := l.makeRoom(frameSize(len(entries[0].Payload)))
@@ -56,7 +55,7 @@ func (l *Log) Append(entries []Entry, commit Index) error {
 	return nil
 }
 
-// checkSequence makes sure that entries continue the log and assigns their offsets.
+// checkSequence checks that entries continue the log, and assigns their offsets.
 func (l *Log) checkSequence(entries []Entry) error {
 	l.mu.RLock()
 	at := l.tail
@@ -77,7 +76,7 @@ func (l *Log) checkSequence(entries []Entry) error {
 	return nil
 }
 
-// appendTo writes as many entries as fit into the active segment s, at least one, and returns how many.
+// appendTo writes as many entries as fit into the active segment s, at least one, and returns how many it wrote.
 func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	l.mu.RLock()
 	at, room := l.tail, maxItems-l.index.n
@@ -115,15 +114,15 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	return n, nil
 }
 
-// encode fills l.vector with the frames of entries, to be written at at, and returns the state after them. Headers and
-// padding lie in l.headers; payloads are written from where they are.
+// encode fills l.vector with the frames of entries, to be written at position at, and returns the state after them. l.headers holds the
+// headers and the padding. Payloads are written from where they are.
 func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	if need := len(entries) * (frameBytes + frameAlign); cap(l.headers) < need {
 		l.headers = make([]byte, 0, 2*need)
 	}
 	l.headers, l.vector = l.headers[:0], l.vector[:0]
 	synced := uint32(at.position)
-	from := 0 // where the header bytes not yet in the vector begin: a frame's padding goes with the next header
+	from := 0 // start of the header bytes that are not in the vector yet; a frame's padding is written together with the next header
 	for i := range entries {
 		e := &entries[i]
 		f := frame{
@@ -146,7 +145,7 @@ func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	return at
 }
 
-// publish lets readers see entries, which are durable.
+// publish makes entries, which are durable, visible to readers.
 func (l *Log) publish(entries []Entry, at, end mark, commit Index) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -161,10 +160,10 @@ func (l *Log) publish(entries []Entry, at, end mark, commit Index) {
 	l.commit = min(max(l.commit, commit), end.index)
 }
 
-// grow makes sure that there are zeros behind what is about to be written to [from, end). It goes first, and always to
-// whole blocks: a file whose length is odd was cut by somebody else.
+// grow makes sure that zeros follow the bytes that are about to be written to [from, end). It writes them first, and always up to the end
+// of a block, so a file with any other length was cut by somebody else.
 func (l *Log) grow(s *segment, from, end int64) error {
-	target := s.clear(end)
+	target := s.zeroedTo(end)
 	if target <= s.ready {
 		return nil
 	}
@@ -177,7 +176,7 @@ func (l *Log) grow(s *segment, from, end int64) error {
 	return l.zero(s, target)
 }
 
-// zero writes zeros from where what is ready of s ends up to end.
+// zero writes zeros from s.ready up to end.
 func (l *Log) zero(s *segment, end int64) error {
 	if l.cfg.Observer != nil && end > s.ready {
 		l.cfg.Observer.Grew(end - s.ready)
@@ -191,20 +190,20 @@ func (l *Log) zero(s *segment, end int64) error {
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 
-// askForSpare asks the pool for the file of the next segment when this one fills quickly, and with writes that are
-// small enough to gain by it.
+// askForSpare asks the pool to prepare the file of the next segment, if this
+// segment fills quickly and with writes small enough to benefit from a spare.
 func (l *Log) askForSpare(s *segment, position int64) {
 	if l.cfg.Pool == nil || s.spareAsked || position < s.meta.capacity/4 {
 		return
 	}
 	s.spareAsked = true
 	if time.Since(s.began) < busyTime && !s.large(position/s.writes) {
-		fills := int64(l.index.n)*s.meta.capacity < maxItems*position // before it has too many entries
+		fills := int64(l.index.n)*s.meta.capacity < maxItems*position // whether the segment will fill before it has too many entries
 		l.cfg.Pool.want(l.nextCapacity(s.meta.capacity, fills))
 	}
 }
 
-// makeRoom returns an active segment in which an entry of size bytes fits: the one there is, or a new one.
+// makeRoom returns an active segment that has room for an entry of size bytes. It begins a new segment if needed.
 func (l *Log) makeRoom(size int64) (*segment, error) {
 	l.mu.RLock()
 	s, at, n := l.activeLocked(), l.tail, l.index.n
@@ -215,7 +214,7 @@ func (l *Log) makeRoom(size int64) (*segment, error) {
 	return l.roll(size)
 }
 
-// Roll seals the active segment, if it holds anything, so that retention may take it. The next Append begins another.
+// Roll seals the active segment, unless it is empty, so that retention can delete it. The next Append begins a new one.
 func (l *Log) Roll() error {
 	if err := l.beginWrite(); err != nil {
 		return err
@@ -237,7 +236,7 @@ func (l *Log) Roll() error {
 	})
 }
 
-// roll seals the active segment, if any, and begins one in which size bytes fit. Sealing and beginning are one commit.
+// roll seals the active segment, if there is one, and begins a segment with room for size bytes. One commit does both.
 func (l *Log) roll(size int64) (*segment, error) {
 	l.mu.RLock()
 	old, at, entries := l.activeLocked(), l.tail, l.index.n
@@ -247,7 +246,7 @@ func (l *Log) roll(size int64) (*segment, error) {
 		last := &l.manifest.segments[n-1]
 		used, full := last.end.position, true
 		if !last.sealed {
-			used, full = at.position, entries < maxItems // what ends for its many entries would fill no larger one
+			used, full = at.position, entries < maxItems // a segment that ended because it has too many entries would not fill a larger one
 		}
 		next.capacity = l.nextCapacity(last.capacity, full && used > last.capacity/2)
 	} else {
@@ -284,7 +283,7 @@ func (l *Log) roll(size int64) (*segment, error) {
 	return s, nil
 }
 
-// nextCapacity is what follows a segment of the given capacity: twice as much, once it was filled.
+// nextCapacity returns the capacity of the segment that follows one of the given capacity: twice as much, if that one was filled.
 func (l *Log) nextCapacity(capacity int64, filled bool) int64 {
 	switch {
 	case capacity == 0:
@@ -295,9 +294,9 @@ func (l *Log) nextCapacity(capacity int64, filled bool) int64 {
 	return min(capacity, l.cfg.SegmentBytes)
 }
 
-// seal makes s, which the manifest has sealed at the end of the log, read-only in memory too, and writes its index.
+// seal makes s read-only in memory too, after the manifest has sealed it at the end of the log, and writes its index.
 func (l *Log) seal(s *segment) {
-	items := l.index.sparse() // only writers change the index, so there is no need for mu yet
+	items := l.index.sparse() // only writers change the index, so reading it needs no lock yet
 	l.mu.Lock()
 	s.meta.sealed, s.meta.end, s.meta.maxTime = true, l.tail, l.index.maxTime
 	l.index = newDense(l.tail.index + 1)
@@ -305,13 +304,13 @@ func (l *Log) seal(s *segment) {
 	l.seals++
 	l.mu.Unlock()
 	s.writeIndex(encodeIndex(s.id.id, s.seed, items))
-	s.release() // the writer's hold
+	s.release() // the writer's own reference
 }
 
-// createSegment makes the file of a new segment, durably, from one of the pool if that has any. The writer holds it.
+// createSegment durably creates the file of a new segment, from a file of the pool if it has one. The writer holds the segment.
 func (l *Log) createSegment(meta segmentMeta) (*segment, error) {
 	s := l.newSegment(meta)
-	got := nothing
+	got := noFile
 	if l.cfg.Pool != nil {
 		var err error
 		if got, err = l.cfg.Pool.take(meta.capacity, s.name()); err != nil {
@@ -319,11 +318,12 @@ func (l *Log) createSegment(meta segmentMeta) (*segment, error) {
 		}
 	}
 	switch got {
-	case aSpare:
+	case spareFile:
 		s.ready = meta.capacity
 	case usedFile:
 		s.meta.reused = true
-	case nothing:
+		s.oldBytes.Store(true)
+	case noFile:
 		f, err := l.fs.Create(s.name())
 		if err != nil {
 			return nil, err
@@ -342,7 +342,7 @@ func (l *Log) createSegment(meta segmentMeta) (*segment, error) {
 	return s, nil
 }
 
-// writeHeader writes the header of a new segment, so that it and the file's name survive a crash.
+// writeHeader writes the header of a new segment durably, and makes the file's name durable too.
 func (l *Log) writeHeader(s *segment) error {
 	if err := l.grow(s, 0, headerBytes); err != nil {
 		return err
@@ -358,17 +358,19 @@ func (l *Log) writeHeader(s *segment) error {
 	return l.fs.SyncDir(l.dir)
 }
 
-// newSegment returns the segment that meta describes, not yet open.
+// newSegment returns the segment that meta describes, with its file not open yet.
 func (l *Log) newSegment(meta segmentMeta) *segment {
 	id := identity{cluster: l.cfg.Cluster, partition: l.cfg.Partition, id: meta.id, salt: meta.salt}
-	return &segment{
+	s := &segment{
 		fs: l.fs, dir: l.dir, id: id, seed: id.seed(), meta: meta, began: time.Now(),
-		recycle: func(name string) { giveAway(l.fs, l.cfg.Pool, name) },
+		recycle: func(name string) { recycleFile(l.fs, l.cfg.Pool, name); l.leaving.Add(-1) },
 	}
+	s.oldBytes.Store(meta.reused)
+	return s
 }
 
 func newSalt() uint64 {
 	var b [8]byte
-	rand.Read(b[:]) // never fails: crypto/rand ends the program instead
+	rand.Read(b[:]) // never fails: if there is no randomness, crypto/rand ends the program
 	return binary.LittleEndian.Uint64(b[:])
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Benchmarks on the real file system below b.TempDir(). Every Append is durable when it returns: compare figures with
-// the fdatasync of the same disk, which BenchmarkSync shows.
+// These benchmarks run on the real file system below b.TempDir(). Every Append is durable when it returns, so compare the figures with
+// BenchmarkSync, which shows the fdatasync of the same disk.
 
 func benchLog(b *testing.B, change func(*storage.Config)) (*storage.Log, storage.Config, func()) {
 	b.Helper()
@@ -43,8 +43,8 @@ func sizeName(n int) string {
 	return fmt.Sprintf("%dKiB", n>>10)
 }
 
-// trimming keeps the disk from filling: it keeps the last 256 MiB and a snapshot at their beginning.
-func trimming(b *testing.B, l *storage.Log) {
+// trimOld keeps the disk from filling. It trims the log to its last 256 MiB and saves a snapshot at the end.
+func trimOld(b *testing.B, l *storage.Log) {
 	at := l.Bounds()
 	if err := l.SaveSnapshot(storage.Snapshot{Index: at.Last, Term: 1, Offset: at.End}); err != nil {
 		b.Fatal(err)
@@ -74,14 +74,14 @@ func BenchmarkAppend(b *testing.B) {
 				}
 				if n := l.Bounds().Segments; n > rolled {
 					rolled = n
-					trimming(b, l)
+					trimOld(b, l)
 				}
 			}
 		})
 	}
 }
 
-// BenchmarkSync is the floor of BenchmarkAppend: one write of as many bytes into a zero-filled file, and its fdatasync.
+// BenchmarkSync is the lower limit of BenchmarkAppend: it writes as many bytes into a zero-filled file and calls fdatasync.
 func BenchmarkSync(b *testing.B) {
 	for _, size := range []int{1 << 10, 16 << 10, 256 << 10} {
 		b.Run("size="+sizeName(size), func(b *testing.B) {
@@ -133,7 +133,7 @@ func fill(b *testing.B, l *storage.Log, size int, bytes int64) {
 	}
 }
 
-// BenchmarkRecovery opens a log after a kill: with an active segment of 64 MiB, full or (66 MiB) nearly empty.
+// BenchmarkRecovery opens a log after a kill. The active segment has 64 MiB and is full, or nearly empty (66 MiB).
 func BenchmarkRecovery(b *testing.B) {
 	for _, tc := range []struct {
 		size  int
@@ -145,7 +145,7 @@ func BenchmarkRecovery(b *testing.B) {
 			fill(b, l, tc.size, tc.bytes)
 			b.ReportAllocs()
 			for b.Loop() {
-				again, err := storage.Open(cfg) // the first one writes no more
+				again, err := storage.Open(cfg) // the first log writes no more
 				if err != nil {
 					b.Fatal(err)
 				}
@@ -158,7 +158,7 @@ func BenchmarkRecovery(b *testing.B) {
 	}
 }
 
-// BenchmarkRead reads a log from the start, as a consumer does: from memory, and from files in the page cache.
+// BenchmarkRead reads a log from the start, as a consumer does, from memory or from files in the page cache.
 func BenchmarkRead(b *testing.B) {
 	for _, size := range []int{1 << 10, 16 << 10, 256 << 10} {
 		for _, hot := range []bool{true, false} {
@@ -194,7 +194,7 @@ func BenchmarkRead(b *testing.B) {
 	}
 }
 
-// BenchmarkEntry reads single entries in order, as a leader does for a follower that is behind.
+// BenchmarkEntry reads single entries in order, as a leader does for a follower that lags.
 func BenchmarkEntry(b *testing.B) {
 	for _, size := range []int{1 << 10, 64 << 10} {
 		b.Run("from=files/size="+sizeName(size), func(b *testing.B) {

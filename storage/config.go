@@ -7,52 +7,56 @@ import (
 	"time"
 )
 
-// Config sets one log's place and limits. A zero field means its default.
+// Config sets the location and the limits of one log. A zero field means its default.
 type Config struct {
-	// FS is the file system that holds the log, rooted at the node's data directory. Default: the operating
-	// system's, rooted at Dir itself.
+	// FS is the file system that holds the log. Its root is the node's data directory.
+	// Default: the operating system's file system, with Dir itself as the root.
 	FS FS
 
-	// Dir is the directory of this log below FS's root, made of ids, never of names users chose ("partitions/17").
+	// Dir is the directory of this log below the root of FS. It is made of ids ("partitions/17"), never of names that users choose.
 	Dir string
 
-	// Cluster and Partition are in every file. Files with others are refused (ErrForeign).
+	// Cluster and Partition are written into every file. The log refuses files with other values (ErrForeign).
 	Cluster   [16]byte
 	Partition uint64
 
-	// SegmentBytes is the size of the largest segment. Default 64 MiB; from 4 KiB to just under 4 GiB, as positions
-	// are u32; rounded up to a multiple of 4 KiB. Segments start at 1 MiB (or SegmentBytes, if less) and double as they fill;
-	// each ends after 65,536 entries. Large ones make retention coarse and recovery long (it scans the active segment);
-	// small ones cost a manifest write each.
+	// SegmentBytes is the size of the largest segment. Default 64 MiB. It may be from 4 KiB to just under 4 GiB, because positions are u32.
+	// The log rounds it up to a multiple of 4 KiB. The first segment has 1 MiB (or SegmentBytes, if that is less), and each full segment is
+	// followed by one of twice its size. A segment also ends after 65,536 entries.
+	//
+	// Large segments make retention coarse and recovery slow, because recovery
+	// scans the active segment. Each small segment costs a write of the manifest.
 	SegmentBytes int64
 
-	// HotBytes bounds the newest entries kept in memory. Default 4 MiB; negative keeps none.
+	// HotBytes limits how many bytes of the newest entries the log keeps in memory. Default 4 MiB. A negative value keeps none.
 	HotBytes int64
 
-	// Memory is the node-wide budget for hot tails. Default: no budget but HotBytes.
+	// Memory is the node-wide budget for the newest entries that logs keep in memory. Default: only HotBytes limits them.
 	Memory *Memory
 
-	// Pool keeps recycled and spare segment files for all logs of a node. It must use the same FS. Default: files
-	// are created as needed and deleted, which on a discard mount stalls every sync beside it.
+	// Pool keeps recycled and spare segment files for all logs of a node. It must use the same
+	// FS. Default: the log creates files as it needs them and deletes them after use. On a file
+	// system mounted with discard, each deletion stalls all syncs that run at the same time.
 	Pool *Pool
 
 	// Syncs limits how many syncs run at once on a node. Default: no limit.
 	Syncs *SyncLimit
 
-	// Observer is told of writes, for measuring. Default: nobody.
+	// Observer receives measurements of writes. Default: none.
 	Observer Observer
 
-	// OnRoll is called by the writer after it sealed a segment. It must not block nor write to the log.
+	// OnRoll is called after each sealing of a segment, by the goroutine that writes. It must not block or write to the log.
 	OnRoll func()
 }
 
-// Observer is told what a log does. It runs on the writer, which every acknowledgement waits for: it must not block.
+// Observer receives measurements of a log. The goroutine that writes calls it, and
+// every acknowledgement waits for that goroutine, so the methods must not block.
 type Observer interface {
-	// Appended is called after each write of entries that became durable. bytes is what was written, frames included;
-	// sync how long the fdatasync took, the wait for its turn (Config.Syncs) included.
+	// Appended is called after each write of entries, when they are durable. bytes is the size of the written frames. sync is the time that
+	// the fdatasync took, with the time it waited for its turn (Config.Syncs).
 	Appended(entries int, bytes int64, sync time.Duration)
-	// Grew is called before so many bytes are zeroed for what comes, the entries at hand mostly among them: so much more of
-	// the file system is taken at most.
+	// Grew is called before the log extends a file by writing that many zeros, mostly for the entries that it is about to write. The file
+	// system loses at most that many bytes of free space.
 	Grew(bytes int64)
 }
 
@@ -87,7 +91,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("storage: Config.SegmentBytes is %d, not in [%d, %d]", c.SegmentBytes, minSegmentBytes, maxSegmentBytes))
 	}
 	if c.Pool != nil && c.FS != nil && c.Pool.fs != c.FS {
-		errs = append(errs, errors.New("storage: Config.Pool is on another FS: files could not be renamed into it"))
+		errs = append(errs, errors.New("storage: Config.Pool uses another FS than Config.FS, so files cannot be moved into it"))
 	}
 	if c.Pool != nil && c.FS == nil {
 		errs = append(errs, errors.New("storage: Config.Pool needs Config.FS"))
@@ -95,7 +99,7 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// join is path.Join for two clean names: it allocates once.
+// join does what path.Join does, for two clean names, with a single allocation.
 func join(dir, name string) string {
 	if dir == "." {
 		return name
@@ -103,7 +107,7 @@ func join(dir, name string) string {
 	return dir + "/" + name
 }
 
-// parents returns the directories that must be synced, outermost first, for dir to survive a crash.
+// parents returns the directories above dir, outermost first. All of them must be synced for dir to survive a crash.
 func parents(dir string) []string {
 	var out []string
 	for d := dir; d != "." && d != "/"; {

@@ -13,28 +13,28 @@ import (
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
-// victim is a small log to be damaged: files as a stop left them, and what they hold.
-type victim struct {
+// sampleLog is a small log that a test damages: its files as a stop left them, and the entries that they hold.
+type sampleLog struct {
 	files   map[string][]byte
 	cfg     storage.Config
 	want    model
 	extents []storage.Extent
-	clean   bool          // stopped in good order
-	reused  bool          // in files that another log had before
+	clean   bool          // closed before the files were copied
+	reused  bool          // written into recycled files of another log
 	last    storage.Index // first entry of the last append
 }
 
-func newVictim(t *testing.T, clean, reused bool) *victim {
+func newSampleLog(t *testing.T, clean, reused bool) *sampleLog {
 	t.Helper()
 	fsys := crashfs.New()
-	s := &story{fs: fsys, rng: rand.New(rand.NewPCG(5, 6)), size: 1}
+	s := &scenario{fs: fsys, rng: rand.New(rand.NewPCG(5, 6)), size: 1}
 	s.cfg = storage.Config{FS: fsys, Dir: "p/1", Partition: 1, SegmentBytes: 4 << 10, HotBytes: -1}
 	if reused {
 		s.size = 8
 		s.cfg.SegmentBytes *= 8
 		s.cfg.Pool = recycledPool(t, s.cfg)
 	}
-	v := &victim{clean: clean, reused: reused, files: map[string][]byte{}}
+	v := &sampleLog{clean: clean, reused: reused, files: map[string][]byte{}}
 	ops := []func() error{s.open}
 	for i := range 14 {
 		ops = append(ops, func() error { v.last = s.acked.last() + 1; return s.append(1+i%3, 500, storage.Term(1+i/5)) })
@@ -64,7 +64,7 @@ func newVictim(t *testing.T, clean, reused bool) *victim {
 	return v
 }
 
-// recycledPool is a pool with the files of a log like that of cfg.
+// recycledPool returns a pool that holds the recycled files of another log, with the settings of cfg.
 func recycledPool(t *testing.T, cfg storage.Config) *storage.Pool {
 	t.Helper()
 	pool, err := storage.NewIdlePool(cfg.FS, "pool", 8*cfg.SegmentBytes)
@@ -77,7 +77,7 @@ func recycledPool(t *testing.T, cfg storage.Config) *storage.Pool {
 		t.Fatal(err)
 	}
 	put(t, l, 40, int(cfg.SegmentBytes)/8)
-	if err := l.Remove(); err != nil {
+	if err := errors.Join(l.Roll(), l.SaveSnapshot(storage.Snapshot{Index: 40, Term: 1, Offset: 40}), l.Trim(40), l.Remove()); err != nil {
 		t.Fatal(err)
 	}
 	if pool.Used() < 4 {
@@ -86,7 +86,8 @@ func recycledPool(t *testing.T, cfg storage.Config) *storage.Pool {
 	return pool
 }
 
-// damage is one case: name's bytes are now data (nil: the file is gone), which differ in [from, to).
+// damage is one change to a file. The file now contains data, which differs
+// from the original in [from, to). If data is nil, the file is deleted.
 type damage struct {
 	what     string
 	name     string
@@ -94,8 +95,8 @@ type damage struct {
 	from, to int64
 }
 
-// check opens the log with the damage done and says what is wrong with what it gives.
-func (v *victim) check(d damage) error {
+// check applies the damage and opens the log. It returns an error if the log returns anything wrong.
+func (v *sampleLog) check(d damage) error {
 	fsys := crashfs.New()
 	if err := fsys.MkdirAll(v.cfg.Dir); err != nil {
 		return err
@@ -107,7 +108,7 @@ func (v *victim) check(d damage) error {
 			fsys.WriteFile(name, d.data)
 		}
 	}
-	hit, mayVanish := v.hit(d)
+	hit, mayVanish := v.damaged(d)
 	cfg := v.cfg
 	cfg.FS = fsys
 	l, err := storage.Open(cfg)
@@ -127,12 +128,12 @@ func (v *victim) check(d damage) error {
 	if err := v.checkKept(fsys, d, end); err != nil {
 		return err
 	}
-	return v.checkGoesOn(fsys, cfg, l)
+	return v.checkUsable(fsys, cfg, l)
 }
 
-// hit returns the entries whose frames the damage touches, and the first entry that recovery may take for a torn tail:
-// one that was never followed by a synced write that says so.
-func (v *victim) hit(d damage) (hit map[storage.Index]bool, mayVanish storage.Index) {
+// damaged returns the entries whose frames the damage touches. It also returns the first entry that recovery may treat as part of a torn
+// tail, because no later synced write proves that it was durable.
+func (v *sampleLog) damaged(d damage) (hit map[storage.Index]bool, mayVanish storage.Index) {
 	hit = map[storage.Index]bool{}
 	mayVanish = v.want.last() + 1
 	for n := len(v.extents) - 1; n >= 0; n-- {
@@ -151,8 +152,9 @@ func (v *victim) hit(d damage) (hit map[storage.Index]bool, mayVanish storage.In
 	return hit, mayVanish
 }
 
-// checkRefusal: only an unreadable manifest, or a missing active segment, may make Open refuse; it must change nothing.
-func (v *victim) checkRefusal(fsys *crashfs.FS, d damage, err error) error {
+// checkRefusal checks an error of Open. Only an unreadable manifest or a
+// missing active segment may cause one, and Open must then change nothing.
+func (v *sampleLog) checkRefusal(fsys *crashfs.FS, d damage, err error) error {
 	if _, typed := errors.AsType[*storage.CorruptError](err); !typed && !errors.Is(err, storage.ErrNoManifest) {
 		return fmt.Errorf("open: %w", err)
 	}
@@ -171,8 +173,8 @@ func (v *victim) checkRefusal(fsys *crashfs.FS, d damage, err error) error {
 	return nil
 }
 
-// checkEntries asks for each entry and returns the offset where the log ends now.
-func (v *victim) checkEntries(l *storage.Log, d damage, hit map[storage.Index]bool, mayVanish storage.Index) (storage.Offset, error) {
+// checkEntries reads every entry and returns the offset where the log ends now.
+func (v *sampleLog) checkEntries(l *storage.Log, d damage, hit map[storage.Index]bool, mayVanish storage.Index) (storage.Offset, error) {
 	last := l.Bounds().Last
 	if last != v.want.last() && last+1 < mayVanish {
 		return 0, fmt.Errorf("the log ends at %d; only entries from %d on may be cut", last, mayVanish)
@@ -184,8 +186,8 @@ func (v *victim) checkEntries(l *storage.Log, d damage, hit map[storage.Index]bo
 			return 0, fmt.Errorf("entry %d is returned with other contents", w.Index)
 		case err == nil:
 		case w.Index > last && errors.Is(err, storage.ErrNotFound):
-			if !l.Recovered().CutNonZero && !v.vanishes(d, w.Index) {
-				return 0, fmt.Errorf("entry %d was cut without a word", w.Index)
+			if !l.Recovered().CutNonZero && !v.leavesNoTrace(d, w.Index) {
+				return 0, fmt.Errorf("entry %d was cut, but the report does not say so", w.Index)
 			}
 		case !hit[w.Index]:
 			return 0, fmt.Errorf("entry %d, which is not damaged: %w", w.Index, err)
@@ -198,9 +200,10 @@ func (v *victim) checkEntries(l *storage.Log, d damage, hit map[storage.Index]bo
 	return l.Bounds().End, nil
 }
 
-// vanishes excuses silence: the damage left no byte of entry i nor after it, as if it had never been written. In a
-// reused file, where bytes further on may be older, no byte right behind the entry before, and no entry after it.
-func (v *victim) vanishes(d damage, i storage.Index) bool {
+// leavesNoTrace reports whether the damage left no byte of entry i or after it, as if the entry had never been written. Recovery cannot
+// report that. In a recycled file, bytes far after the end may be older, so there it looks only at the bytes directly after the previous
+// entry, and i must be the last entry.
+func (v *sampleLog) leavesNoTrace(d damage, i storage.Index) bool {
 	for _, e := range v.extents {
 		if e.Index == i {
 			rest := d.data[min(int64(len(d.data)), e.Start):]
@@ -213,8 +216,8 @@ func (v *victim) vanishes(d damage, i storage.Index) bool {
 	return false
 }
 
-// checkReader reads from the start, past the damage.
-func (v *victim) checkReader(l *storage.Log, hit map[storage.Index]bool, end storage.Offset) error {
+// checkReader reads from the start and seeks past the damage.
+func (v *sampleLog) checkReader(l *storage.Log, hit map[storage.Index]bool, end storage.Offset) error {
 	r := l.Reader(0)
 	defer r.Close()
 	got := map[storage.Index]bool{}
@@ -233,24 +236,24 @@ func (v *victim) checkReader(l *storage.Log, hit map[storage.Index]bool, end sto
 			continue
 		}
 		if err != nil || len(es) == 0 {
-			return fmt.Errorf("reader at %d gives %d entries, %w", r.Position(), len(es), err)
+			return fmt.Errorf("reader at %d returns %d entries, %w", r.Position(), len(es), err)
 		}
 		for _, e := range es {
 			if !sameEntry(e, v.want.at(e.Index)) {
-				return fmt.Errorf("reader gives entry %d with other contents", e.Index)
+				return fmt.Errorf("reader returns entry %d with other contents", e.Index)
 			}
 			got[e.Index] = true
 		}
 	}
 	for _, w := range v.want.entries {
 		if w.Records > 0 && w.Base < end && !got[w.Index] && !hit[w.Index] {
-			return fmt.Errorf("reader passes over entry %d", w.Index)
+			return fmt.Errorf("reader skips entry %d", w.Index)
 		}
 	}
 	return nil
 }
 
-func (v *victim) checkSnapshots(l *storage.Log, d damage) error {
+func (v *sampleLog) checkSnapshots(l *storage.Log, d damage) error {
 	for _, w := range v.want.snapshots {
 		s, err := l.LoadSnapshot(w.Index)
 		if err == nil && (s.Index != w.Index || s.Offset != w.Offset || s.Term != w.Term || !bytes.Equal(s.Data, w.Data)) {
@@ -263,8 +266,8 @@ func (v *victim) checkSnapshots(l *storage.Log, d damage) error {
 	return nil
 }
 
-// checkKept: opening and reading deletes nothing. What lies in the log is on disk as it was found.
-func (v *victim) checkKept(fsys *crashfs.FS, d damage, end storage.Offset) error {
+// checkKept checks that opening and reading deleted nothing, and that the entries of the log are on disk as they were found.
+func (v *sampleLog) checkKept(fsys *crashfs.FS, d damage, end storage.Offset) error {
 	for _, e := range v.extents {
 		found := v.files[e.File]
 		if e.File == d.name {
@@ -286,8 +289,8 @@ func (v *victim) checkKept(fsys *crashfs.FS, d damage, end storage.Offset) error
 	return nil
 }
 
-// checkGoesOn appends, reopens, and finds it.
-func (v *victim) checkGoesOn(fsys *crashfs.FS, cfg storage.Config, l *storage.Log) error {
+// checkUsable appends an entry, reopens the log and reads the entry.
+func (v *sampleLog) checkUsable(fsys *crashfs.FS, cfg storage.Config, l *storage.Log) error {
 	b := l.Bounds()
 	e := storage.Entry{Index: b.Last + 1, Term: b.LastTerm, Records: 3, Payload: []byte("after the damage")}
 	if err := l.Append([]storage.Entry{e}, 0); err != nil {
@@ -310,9 +313,9 @@ func (v *victim) checkGoesOn(fsys *crashfs.FS, cfg storage.Config, l *storage.Lo
 func TestCorruption(t *testing.T) {
 	for i := range 4 {
 		clean, reused, stride := i%2 == 0, i >= 2, raceStride
-		v := newVictim(t, clean, reused)
+		v := newSampleLog(t, clean, reused)
 		if reused {
-			stride *= 23 // there is more of it
+			stride *= 23 // there are more bytes to damage
 		}
 		for name, data := range v.files {
 			t.Run(fmt.Sprintf("clean=%v/reused=%v/%s", clean, reused, strings.TrimPrefix(name, "p/1/")), func(t *testing.T) {
@@ -329,7 +332,7 @@ func TestCorruption(t *testing.T) {
 				for i := 0; i < len(data); i += stride {
 					for _, mask := range []byte{0x01, 0x80, 0xff} {
 						if mask != 0x01 && (i%5 != 0 || !clean) {
-							continue // two of three patterns on every fifth byte
+							continue // the other two patterns on every fifth byte
 						}
 						d := damage{fmt.Sprintf("flip %02x of byte %d", mask, i), name, bytes.Clone(data), int64(i), int64(i) + 1}
 						d.data[i] ^= mask
@@ -352,9 +355,9 @@ func TestCorruption(t *testing.T) {
 	}
 }
 
-// A log that is only looked at must not fail on files that are none of its own.
+// Open must ignore files that do not belong to the log.
 func TestStrangeFilesStay(t *testing.T) {
-	v := newVictim(t, true, false)
+	v := newSampleLog(t, true, false)
 	fsys := crashfs.New()
 	if err := fsys.MkdirAll(v.cfg.Dir); err != nil {
 		t.Fatal(err)
@@ -374,7 +377,7 @@ func TestStrangeFilesStay(t *testing.T) {
 		t.Error(err)
 	}
 	if fsys.ReadFile("p/1/lost+found.txt") == nil {
-		t.Error("a strange file was deleted")
+		t.Error("a file that does not belong to the log was deleted")
 	}
 	if _, err := fsys.Size("p/1/manifest"); errors.Is(err, fs.ErrNotExist) {
 		t.Error("no manifest")

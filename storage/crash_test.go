@@ -10,49 +10,50 @@ import (
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
-// The crash test runs one story against a file system in memory, stops it at every single step (write, sync, create,
-// rename, remove, ...), and for several choices of what of the unsynced survives opens what is left. The log must then
-// be as after the last operation that returned, or as after the one that was under way (of an append also a part of it),
-// in every byte; it must take appends, and they must survive the next crash.
+// The crash test runs one scenario on a file system in memory and stops it at every single step (write, sync, create, rename, remove, ...).
+// It then opens the log several times, each time with a different part of the unsynced changes on disk. The log must be exactly as after
+// the last operation that returned, or as after the operation that was running (for an append, also a part of it). It must also take
+// appends, and they must survive the next crash.
 
-// story is a run of operations on one log, and the states that a crash may leave.
-type story struct {
-	fs   *crashfs.FS
-	cfg  storage.Config
-	pool *storage.Pool
-	log  *storage.Log
-	rng  *rand.Rand
-	size int // of entries and segments, times what steps says
+// scenario is a sequence of operations on one log, and the states that a crash may leave.
+type scenario struct {
+	fs      *crashfs.FS
+	cfg     storage.Config
+	pool    *storage.Pool
+	log     *storage.Log
+	rng     *rand.Rand
+	size    int  // multiplies the sizes of entries and segments
+	settles bool // run settledSteps
 
 	acked   model   // after the last operation that returned
-	allowed []model // what may be found besides acked
+	allowed []model // states that are allowed in addition to acked
 }
 
 var errViolation = errors.New("violation")
 
-// pooling is where a story's segments come from.
+// pooling says where a scenario gets its segment files from.
 type pooling int
 
 const (
 	noPool   pooling = iota
-	prepared         // zeroed, where the pool has had the time
-	recycled         // with old bytes in them
+	prepared         // spare files, if the pool had time to prepare them
+	recycled         // recycled files that hold old bytes
 )
 
-func newStory(fsys *crashfs.FS, from pooling) *story {
-	s := &story{fs: fsys, rng: rand.New(rand.NewPCG(1, 2)), size: 1}
+func newScenario(fsys *crashfs.FS, from pooling) *scenario {
+	s := &scenario{fs: fsys, rng: rand.New(rand.NewPCG(1, 2)), size: 1}
 	s.cfg = storage.Config{FS: fsys, Dir: "partitions/7", Cluster: [16]byte{1, 2, 3}, Partition: 7, SegmentBytes: 8 << 10, HotBytes: 2 << 10}
 	if from != noPool {
-		s.cfg.Pool = &storage.Pool{} // replaced in open; says that there is to be one
+		s.cfg.Pool = &storage.Pool{} // replaced in open; a non-nil pool makes open create one
 	}
 	if from == recycled {
-		s.size = 8 // so that writes are large, and leave much of a file as it was
+		s.size = 8 // so that writes are large and leave most of a recycled file unchanged
 		s.cfg.SegmentBytes *= 8
 	}
 	return s
 }
 
-func (s *story) open() error {
+func (s *scenario) open() error {
 	s.cfg.FS = s.fs
 	if s.cfg.Pool != nil {
 		pool, err := storage.NewIdlePool(s.fs, "pool", 8*s.cfg.SegmentBytes)
@@ -66,8 +67,8 @@ func (s *story) open() error {
 	return err
 }
 
-// do runs one operation, which takes the log from the acknowledged state to next, perhaps through others.
-func (s *story) do(next model, through []model, op func() error) error {
+// do runs one operation. It changes the log from the acknowledged state to next, perhaps through the states in through.
+func (s *scenario) do(next model, through []model, op func() error) error {
 	s.allowed = append(through, next)
 	if err := op(); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (s *story) do(next model, through []model, op func() error) error {
 	return nil
 }
 
-func (s *story) append(n, size int, term storage.Term) error {
+func (s *scenario) append(n, size int, term storage.Term) error {
 	var entries []storage.Entry
 	var through []model
 	for range n {
@@ -86,36 +87,83 @@ func (s *story) append(n, size int, term storage.Term) error {
 	return s.do(s.acked.append(entries), through, func() error { return s.log.Append(entries, s.acked.last()) })
 }
 
-// snapshotAt makes up the snapshot after entry i.
-func (s *story) snapshotAt(i storage.Index) storage.Snapshot {
+// snapshotAt returns a snapshot after entry i, with random data.
+func (s *scenario) snapshotAt(i storage.Index) storage.Snapshot {
 	return storage.Snapshot{Index: i, Term: s.acked.termOf(i), Offset: s.acked.endOf(i), Data: fmt.Appendf(nil, "state at %d: %x", i, s.rng.Uint64())}
 }
 
-func (s *story) save(i storage.Index) error {
+func (s *scenario) save(i storage.Index) error {
 	snap := s.snapshotAt(i)
 	return s.do(s.acked.save(snap), nil, func() error { return s.log.SaveSnapshot(snap) })
 }
 
-func (s *story) trim(to storage.Offset) error {
+func (s *scenario) trim(to storage.Offset) error {
 	return s.do(s.acked.trim(to), nil, func() error { return s.log.Trim(to) })
 }
 
-func (s *story) truncate(from storage.Index) error {
+func (s *scenario) truncate(from storage.Index) error {
 	return s.do(s.acked.truncate(from), nil, func() error { return s.log.TruncateSuffix(from) })
 }
 
-func (s *story) reset(snap storage.Snapshot) error {
+func (s *scenario) reset(snap storage.Snapshot) error {
 	return s.do(s.acked.reset(snap), nil, func() error { return s.log.Reset(snap) })
 }
 
-func (s *story) reopen() error {
+func (s *scenario) settle(i storage.Index) error {
+	return s.do(s.acked.settle(i), nil, func() error { return s.log.Settle(i) })
+}
+
+func (s *scenario) rewrite(segments []storage.SettledSegment) error {
+	if len(segments) == 0 {
+		return errors.New("there is no settled segment")
+	}
+	return s.do(s.acked.rewrite(segments), nil, func() error {
+		return s.log.Rewrite(segments, storage.Rewriting{Entry: func(e storage.Entry, keep func(storage.Entry) error) error {
+			for _, part := range left(e) {
+				if err := keep(part); err != nil {
+					return err
+				}
+			}
+			return nil
+		}})
+	})
+}
+
+// importRecords brings the log up to a peer's snapshot. The peer has the same entries up to after.
+func (s *scenario) importRecords(after storage.Index) error {
+	cut := s.acked.truncate(after + 1)
+	peer := cut
+	var entries []storage.Entry
+	for n := range 7 {
+		entries = append(entries, makeEntry(s.rng, after+storage.Index(n)+1, cut.lastTerm()+2, 1500*max(s.size, 1)))
+	}
+	peer = peer.append(entries)
+	peer = peer.save(storage.Snapshot{Index: after + 7, Term: peer.lastTerm(), Offset: peer.end(), Data: []byte("a peer's state")}).settle(after + 7)
+	return s.do(peer, []model{cut}, func() error {
+		im, err := s.log.Import(after, 0)
+		if err != nil {
+			return err
+		}
+		for _, e := range peer.settled {
+			if e.Records == 0 || e.Base < im.From() {
+				continue
+			}
+			if err := im.Add(e); err != nil {
+				return err
+			}
+		}
+		return im.Commit(peer.snapshots[0])
+	})
+}
+
+func (s *scenario) reopen() error {
 	if err := s.do(s.acked, nil, s.log.Close); err != nil {
 		return err
 	}
 	return s.open()
 }
 
-func (s *story) work() error {
+func (s *scenario) work() error {
 	if s.pool != nil && s.size == 1 {
 		s.pool.Want(8 << 10)
 		s.pool.Work()
@@ -123,8 +171,8 @@ func (s *story) work() error {
 	return nil
 }
 
-// steps is the story: every operation, and the transitions between them that matter.
-func (s *story) steps() []func() error {
+// steps returns the operations of the scenario, in an order that covers the important transitions.
+func (s *scenario) steps() []func() error {
 	return []func() error{
 		s.open,
 		func() error { return s.append(1, 100, 1) },
@@ -140,10 +188,10 @@ func (s *story) steps() []func() error {
 		func() error { return s.truncate(s.acked.last() - 4) }, // across segments
 		func() error { return s.append(5, 1500, 4) },
 		func() error { return s.save(s.acked.last() - 2) },
-		func() error { return s.save(s.acked.last() - 2) }, // replaces the one before
+		func() error { return s.save(s.acked.last() - 2) }, // replaces the previous snapshot
 		s.reopen,
 		func() error { return s.append(3, 2500, 4) },
-		func() error { return s.trim(s.acked.snapshots[1].Offset + 1) }, // recycles
+		func() error { return s.trim(s.acked.snapshots[1].Offset + 1) }, // recycles segments
 		s.work,
 		func() error { return s.append(4, 3000, 5) }, // into recycled files
 		func() error { return s.do(s.acked, nil, s.log.Roll) },
@@ -158,15 +206,44 @@ func (s *story) steps() []func() error {
 		func() error { return s.append(4, 2500, 8) },
 		s.reopen,
 		func() error { return s.append(2, 500, 8) },
-		func() error { return s.truncate(s.acked.head.Index + 1) }, // everything
+		func() error { return s.truncate(s.acked.head.Index + 1) }, // removes every entry
 		func() error { return s.append(2, 500, 9) },
 		func() error { return s.do(s.acked, nil, s.log.Close) },
 	}
 }
 
-// run runs the story until it ends (true) or the file system stops.
-func (s *story) run() (ended bool, err error) {
-	for i, step := range s.steps() {
+// settledSteps returns a scenario of a log with settled records.
+func (s *scenario) settledSteps() []func() error {
+	return []func() error{
+		s.open,
+		func() error { return s.append(8, 2500, 1) },
+		func() error { return s.save(s.acked.last()) },
+		func() error { return s.append(5, 2500, 1) },
+		func() error { return s.settle(s.acked.last()) },
+		func() error { return s.rewrite(s.log.Settled()[:1]) },
+		func() error { return s.append(6, 2500, 2) },
+		func() error { return s.save(s.acked.last() - 1) },
+		func() error { return s.settle(s.acked.last()) },
+		func() error { return s.rewrite(s.log.Settled()) },
+		s.reopen,
+		func() error { return s.append(6, 900, 2) },
+		func() error { return s.importRecords(s.acked.last() - 2) },
+		func() error { return s.append(4, 2500, 9) },
+		func() error { return s.trim(s.acked.head.Offset / 2) },
+		func() error { return s.rewrite(s.log.Settled()) },
+		func() error { return s.truncate(s.acked.head.Index + 1) },
+		func() error { return s.append(2, 500, 9) },
+		func() error { return s.do(s.acked, nil, s.log.Close) },
+	}
+}
+
+// run runs the scenario until it ends (ended is true) or the file system stops.
+func (s *scenario) run() (ended bool, err error) {
+	steps := s.steps()
+	if s.settles {
+		steps = s.settledSteps()
+	}
+	for i, step := range steps {
 		if err := step(); err != nil {
 			if errors.Is(err, crashfs.ErrStopped) {
 				return false, nil
@@ -177,15 +254,15 @@ func (s *story) run() (ended bool, err error) {
 	return true, nil
 }
 
-// check opens the log in image and compares it with what may be there; it returns the state it found. It then goes on:
-// appends, loses everything that is not certain, and looks again.
-func (s *story) check(image *crashfs.FS) (model, error) {
-	after := &story{fs: image, cfg: s.cfg, size: s.size, rng: rand.New(rand.NewPCG(3, 4))}
+// check opens the log in image, compares it with the allowed states and returns the one it found. Then it appends, discards everything that
+// is not durable, and compares again.
+func (s *scenario) check(image *crashfs.FS) (model, error) {
+	after := &scenario{fs: image, cfg: s.cfg, size: s.size, rng: rand.New(rand.NewPCG(3, 4))}
 	if err := after.open(); err != nil {
 		return model{}, fmt.Errorf("%w: open: %v", errViolation, err)
 	}
 	if d := after.log.Recovered().Damaged; len(d) > 0 {
-		return model{}, fmt.Errorf("%w: a crash was taken for damage: %v", errViolation, d[0])
+		return model{}, fmt.Errorf("%w: recovery reports a crash as damage: %v", errViolation, d[0])
 	}
 	state, err := s.match(after.log)
 	if err != nil {
@@ -201,7 +278,7 @@ func (s *story) check(image *crashfs.FS) (model, error) {
 			return model{}, fmt.Errorf("%w: append after recovery: %v", errViolation, err)
 		}
 	}
-	again := &story{fs: image.Image(0), cfg: s.cfg, acked: after.acked}
+	again := &scenario{fs: image.Image(0), cfg: s.cfg, acked: after.acked}
 	if err := again.open(); err != nil {
 		return model{}, fmt.Errorf("%w: second open: %v", errViolation, err)
 	}
@@ -211,8 +288,8 @@ func (s *story) check(image *crashfs.FS) (model, error) {
 	return state, nil
 }
 
-// match returns the one of the states that l may be in that it is in.
-func (s *story) match(l *storage.Log) (model, error) {
+// match returns the allowed state that l is in.
+func (s *scenario) match(l *storage.Log) (model, error) {
 	first := compare(l, s.acked)
 	if first == nil {
 		return s.acked, nil
@@ -222,15 +299,19 @@ func (s *story) match(l *storage.Log) (model, error) {
 			return m, nil
 		}
 	}
-	return model{}, fmt.Errorf("%w: %v (and none of %d other states)", errViolation, first, len(s.allowed))
+	return model{}, fmt.Errorf("%w: %v (nor is the log in one of %d other allowed states)", errViolation, first, len(s.allowed))
 }
 
-// crash runs the story up to step stop and checks what is left, for each seed. ended says that the story was over before.
+// crash runs the scenario up to step stop and checks the result for each seed. ended is true if the scenario ended before that step.
 func crash(prepare func(*crashfs.FS), from pooling, stop int, seeds uint64, report func(error)) (ended bool) {
 	fsys := crashfs.New()
 	prepare(fsys)
 	fsys.StopAt = stop
-	s := newStory(fsys, from)
+	return newScenario(fsys, from).crash(stop, seeds, report)
+}
+
+func (s *scenario) crash(stop int, seeds uint64, report func(error)) (ended bool) {
+	fsys := s.fs
 	ended, err := s.run()
 	if err != nil {
 		report(fmt.Errorf("stop at step %d: %w", stop, err))
@@ -241,19 +322,19 @@ func crash(prepare func(*crashfs.FS), from pooling, stop int, seeds uint64, repo
 		if _, err := s.check(image.Image(0)); err != nil {
 			report(fmt.Errorf("stop at step %d, seed %d: %w", stop, seed, err))
 		}
-		if seed > 1 { // crash during recovery too
+		if seed > 1 { // also crash during recovery
 			image.StopAt = 1 + int(seed)*7%11
-			twice := &story{fs: image, cfg: s.cfg}
+			twice := &scenario{fs: image, cfg: s.cfg}
 			_ = twice.open()
 			if _, err := s.check(image.Image(seed + 100)); err != nil {
 				report(fmt.Errorf("stop at step %d, seed %d, then at %d of recovery: %w", stop, seed, image.StopAt, err))
 			}
 		}
 	}
-	// The process dies, the next one finds everything, and only then the power goes: what the second process was told
-	// must hold.
+	// Now the process dies, the next process finds all written data, and only
+	// then the power fails. What the second process has read must still be there.
 	fsys.Revive()
-	survivor := &story{fs: fsys, cfg: s.cfg}
+	survivor := &scenario{fs: fsys, cfg: s.cfg}
 	if err := survivor.open(); err != nil {
 		report(fmt.Errorf("stop at step %d: open after a kill: %w", stop, err))
 		return ended
@@ -263,9 +344,9 @@ func crash(prepare func(*crashfs.FS), from pooling, stop int, seeds uint64, repo
 		report(fmt.Errorf("stop at step %d, kill: %w", stop, err))
 		return ended
 	}
-	told := &story{cfg: s.cfg, acked: state}
+	restarted := &scenario{cfg: s.cfg, acked: state}
 	for seed := range uint64(3) {
-		if _, err := told.check(fsys.Image(seed)); err != nil {
+		if _, err := restarted.check(fsys.Image(seed)); err != nil {
 			report(fmt.Errorf("stop at step %d, kill, then power cut with seed %d: %w", stop, seed, err))
 		}
 	}
@@ -287,14 +368,39 @@ func TestCrash(t *testing.T) {
 			for ; !crash(func(*crashfs.FS) {}, from, stop, 8, report); stop += raceStride {
 			}
 			if stop < 100 {
-				t.Errorf("the story had only %d steps", stop)
+				t.Errorf("the scenario had only %d steps", stop)
 			}
 			t.Logf("%d steps", stop)
 		})
 	}
 }
 
-// TestCrashFindsMissingSyncs proves that TestCrash can fail: with Sync or SyncDir removed it must.
+func TestCrashSettled(t *testing.T) {
+	for name, from := range map[string]pooling{"no pool": noPool, "recycled segments": recycled} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			failures := 0
+			report := func(err error) {
+				t.Error(err)
+				if failures++; failures == 10 {
+					t.FailNow()
+				}
+			}
+			for stop := 1; ; stop += raceStride {
+				fsys := crashfs.New()
+				fsys.StopAt = stop
+				s := newScenario(fsys, from)
+				s.settles = true
+				if s.crash(stop, 8, report) {
+					t.Logf("%d steps", stop)
+					return
+				}
+			}
+		})
+	}
+}
+
+// TestCrashFindsMissingSyncs proves that TestCrash can fail: it must fail if Sync or SyncDir does nothing.
 func TestCrashFindsMissingSyncs(t *testing.T) {
 	for name, lie := range map[string]func(*crashfs.FS){
 		"sync":    func(f *crashfs.FS) { f.SyncLies = true },
@@ -314,11 +420,11 @@ func TestCrashFindsMissingSyncs(t *testing.T) {
 	}
 }
 
-// TestCrashRemove stops a removal at every step: the log is then there as it was, or removed, or gone; never in between.
+// TestCrashRemove stops Remove at every step. The log must then be unchanged, removed, or gone, but nothing in between.
 func TestCrashRemove(t *testing.T) {
 	for stop := 1; ; stop++ {
 		fsys := crashfs.New()
-		s := newStory(fsys, prepared)
+		s := newScenario(fsys, prepared)
 		for _, op := range []func() error{s.open, func() error { return s.append(4, 3000, 1) }, func() error { return s.save(2) }} {
 			if err := op(); err != nil {
 				t.Fatal(err)
@@ -327,7 +433,7 @@ func TestCrashRemove(t *testing.T) {
 		fsys.StopAt = fsys.Steps() + stop
 		removed := s.log.Remove()
 		for seed := range uint64(12) {
-			again := &story{fs: fsys.Image(seed), cfg: s.cfg}
+			again := &scenario{fs: fsys.Image(seed), cfg: s.cfg}
 			err := again.open()
 			switch {
 			case errors.Is(err, storage.ErrRemoved):

@@ -5,7 +5,7 @@ import (
 	"sort"
 )
 
-// item is what the log remembers of an entry in the active segment.
+// item describes an entry in the active segment.
 type item struct {
 	base     Offset
 	time     int64
@@ -14,19 +14,20 @@ type item struct {
 	length   uint32
 	records  uint32
 	kind     uint8
-	damaged  bool // the entry is in a quarantined range; base is the range's first offset, the rest is unknown
+	damaged  bool // the entry is in a quarantined range; base is the first offset of the range, the other fields are unknown
 }
 
 const (
 	denseChunk = 1024
-	// firstChunk is what the first has room for in the beginning: most logs of a node with many have few entries.
+	// firstChunk is the initial size of the first chunk. It is small because, on a node with many logs, most have few entries.
 	firstChunk = 8
-	// maxItems is how many entries a segment takes, however small: all logs of a node have this index in memory, of 2.6 MB at most.
+	// maxItems is the largest number of entries in a segment, however small they
+	// are. Every log keeps this index in memory; at this size it takes 2.6 MB.
 	maxItems = 1 << 16
 )
 
-// dense is the index of the active segment, an item for every entry. It grows by chunks, so adding copies nothing of what
-// is there once the first is full. Guarded by Log.mu.
+// dense is the index of the active segment. It has an item for every entry. It grows in chunks, so adding an item copies no items once the
+// first chunk is full. Log.mu guards it.
 type dense struct {
 	first   Index
 	n       int
@@ -69,14 +70,14 @@ func (d *dense) cut(n int) {
 	}
 }
 
-// clone returns a copy to cut: it shares the items, which never change once added.
+// clone returns a copy that the caller may cut. It shares the items, which never change.
 func (d *dense) clone() dense {
 	c := *d
 	c.chunks = append([][]item(nil), d.chunks...)
 	return c
 }
 
-// entry returns the item of index, or nil.
+// entry returns the item of the entry at index, or nil.
 func (d *dense) entry(index Index) *item {
 	if index < d.first || index-d.first >= Index(d.n) {
 		return nil
@@ -84,14 +85,14 @@ func (d *dense) entry(index Index) *item {
 	return d.at(int(index - d.first))
 }
 
-// find returns the index of the entry that holds offset, given that one does: the last to begin at or before it.
-// Entries without records begin where the next one does, so the last is the one that holds it.
+// find returns the index of the entry that holds offset. The caller has checked that there is one. It is the last entry that begins at or
+// before offset, because an entry without records begins at the same offset as the next one.
 func (d *dense) find(offset Offset) Index {
 	i := sort.Search(d.n, func(i int) bool { return d.at(i).base > offset })
 	return d.first + Index(i) - 1
 }
 
-// sparse returns the items of the sparse index for what is in d.
+// sparse returns the sparse index of the entries in d.
 func (d *dense) sparse() []sparseItem {
 	var b sparseBuilder
 	for i := range d.n {

@@ -2,5 +2,5 @@
 
 package storage
 
-// Durable tells whether this build really syncs: this one does not, see durable.go.
+// Durable is false: this build does not sync data to disk. See durable.go.
 const Durable = false

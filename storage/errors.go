@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// What a caller decides on. Match with errors.Is; where numbers help, a typed error below unwraps to one of these.
+// Errors that a caller may want to handle. Match them with errors.Is. The typed errors below unwrap to one of these and carry details.
 var (
 	ErrClosed     = errors.New("storage: log is closed")
 	ErrFailed     = errors.New("storage: log stopped after a failed write")
@@ -22,13 +22,12 @@ var (
 	ErrPinned     = errors.New("storage: a snapshot rests on these entries")
 )
 
-// CorruptError names damaged bytes and, exactly, the entries and offsets that lie in them.
-// It unwraps to ErrCorrupt.
+// CorruptError names the damaged bytes, and exactly the entries and offsets that they hold. It unwraps to ErrCorrupt.
 //
-// A reader goes on by seeking to End. Start == End means that no records were hit.
+// To continue after the damage, a reader seeks to End. If Start == End, no records are damaged.
 type CorruptError struct {
-	Path       string // file, below the root of the FS
-	Position   int64  // first damaged byte of the file
+	Path       string // path of the file below the root of the FS
+	Position   int64  // first damaged byte in the file
 	FirstIndex Index  // entries [FirstIndex, EndIndex) are unreadable
 	EndIndex   Index
 	Start      Offset // offsets [Start, End) are unreadable
@@ -43,13 +42,13 @@ func (e *CorruptError) Error() string {
 
 func (e *CorruptError) Unwrap() error { return ErrCorrupt }
 
-// FailedError is what every write returns after one has failed. It unwraps to ErrFailed and to the cause.
+// FailedError is returned by every write after one write has failed. It unwraps to ErrFailed and to the cause.
 //
-// Nothing is ever retried: after a failed fsync the kernel marks the pages clean, so a second fsync reports
-// success for data that is gone (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020).
-// Only reopening the log, which reads back what the disk holds, tells what survived.
+// The log never retries a failed write. After a failed fsync the kernel marks the pages clean, so a second fsync would report success for
+// data that is lost (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020). Only reopening the log, which reads
+// what the disk holds, shows what survived.
 type FailedError struct {
-	Op  string // what failed first
+	Op  string // the operation that failed first
 	Err error
 }
 
@@ -59,21 +58,21 @@ func (e *FailedError) Error() string {
 
 func (e *FailedError) Unwrap() []error { return []error{ErrFailed, e.Err} }
 
-// UnreadableError is a start that failed as the disk cannot read all of an active segment: what was acknowledged last may stand in
-// what it does not read, and nobody cuts that off, or takes for damaged what may be read the next time. Nothing was changed. It
-// unwraps to what the kernel said.
+// UnreadableError means that the log cannot be opened, because the disk fails to read part of the active segment. The unreadable part may
+// hold the entries that were acknowledged last. So Open neither cuts it off nor treats it as damage: the next attempt may be able to read
+// it. Open changed nothing. The error unwraps to that of the kernel.
 type UnreadableError struct {
 	Path string
 	Err  error
 }
 
 func (e *UnreadableError) Error() string {
-	return fmt.Sprintf("storage: %s, which was written last, cannot be read: %v", e.Path, e.Err)
+	return fmt.Sprintf("storage: the active segment %s cannot be read: %v", e.Path, e.Err)
 }
 
 func (e *UnreadableError) Unwrap() error { return e.Err }
 
-// ForeignError says whose data was found. It unwraps to ErrForeign.
+// ForeignError means that a file belongs to another cluster or partition. It unwraps to ErrForeign.
 type ForeignError struct {
 	Path            string
 	Cluster         [16]byte
@@ -90,14 +89,15 @@ func (e *ForeignError) Error() string {
 
 func (e *ForeignError) Unwrap() error { return ErrForeign }
 
-// VersionError says which format version was found. It unwraps to ErrVersion.
+// VersionError means that a file has a newer format than this program reads. It unwraps to ErrVersion.
 type VersionError struct {
 	Path    string
 	Version uint32
+	Reads   uint32 // the highest version that this program reads
 }
 
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("storage: %s has format version %d; this program reads up to %d", e.Path, e.Version, formatVersion)
+	return fmt.Sprintf("storage: %s has format version %d; this program reads up to %d", e.Path, e.Version, e.Reads)
 }
 
 func (e *VersionError) Unwrap() error { return ErrVersion }

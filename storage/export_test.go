@@ -1,13 +1,13 @@
 package storage
 
-// What the tests outside the package see of the inside.
+// This file gives the tests outside the package access to its internals.
 
-// NewIdlePool is NewPool without its goroutine: Work does what that would do, when the test says so.
+// NewIdlePool does what NewPool does, but starts no goroutine. The test calls Work to do the pool's work.
 func NewIdlePool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 	return newPool(fsys, dir, maxBytes)
 }
 
-// Work does all the pool's outstanding work.
+// Work does all the outstanding work of the pool.
 func (p *Pool) Work() {
 	for p.step() {
 	}
@@ -16,20 +16,21 @@ func (p *Pool) Work() {
 // Want asks for a spare.
 func (p *Pool) Want(size int64) { p.want(size) }
 
-// Spares returns how many spares there are, and Used how many recycled files.
+// Spares returns the number of spare files.
 func (p *Pool) Spares() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.spares)
 }
 
+// Used returns the number of recycled files.
 func (p *Pool) Used() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.used)
 }
 
-// Extent is where an entry lies.
+// Extent says where an entry lies.
 type Extent struct {
 	File       string
 	Start, End int64
@@ -37,7 +38,7 @@ type Extent struct {
 	Active     bool // in the active segment
 }
 
-// Layout returns where each of the entries lies, which are those of l from the first one in a file on.
+// Layout returns the extents of all entries in l's segment files. payload returns the payload size of an entry.
 func (l *Log) Layout(payload func(Index) int) []Extent {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -53,7 +54,7 @@ func (l *Log) Layout(payload func(Index) int) []Extent {
 	return out
 }
 
-// Kept is how many bytes of what was read the reader keeps in memory, or others because of it.
+// Kept returns how many bytes the reader keeps in memory, including payloads that only its references keep there.
 func (r *Reader) Kept() int {
 	n := cap(r.window) + cap(r.scan.window)
 	for _, e := range r.entries[:cap(r.entries)] {

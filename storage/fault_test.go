@@ -14,10 +14,9 @@ import (
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
-// TestFaults refuses every single write, sync, create, rename and directory sync of the story, once each. The log must
-// then refuse all further writes without trying them, though the disk is well again; and what had been acknowledged
-// must be there after reopening, even if the power goes: what was written before a failed sync is lost, whatever later
-// syncs say.
+// TestFaults lets every single write, sync, create, rename and directory sync of the scenario fail, one in each run. The log must then
+// refuse all further writes without trying them, even though the disk works again. After reopening, every acknowledged entry must be there,
+// even after a power cut. What was written before a failed sync is lost, whatever later syncs report.
 func TestFaults(t *testing.T) {
 	for fault, from := range map[error]pooling{syscall.EIO: recycled, syscall.ENOSPC: noPool} {
 		t.Run(fault.Error(), func(t *testing.T) {
@@ -33,10 +32,10 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// failOnce runs the story with step number at failing.
+// failOnce runs the scenario and lets step number at fail.
 func failOnce(fault error, from pooling, at int) (over bool, err error) {
 	fsys := crashfs.New()
-	s := newStory(fsys, from)
+	s := newScenario(fsys, from)
 	count, hit := 0, ""
 	fsys.Fault = func(op crashfs.Op, name string) error {
 		if count++; count == at {
@@ -53,7 +52,7 @@ func failOnce(fault error, from pooling, at int) (over bool, err error) {
 		if !errors.Is(err, fault) {
 			return false, fmt.Errorf("operation %d: %w", i, err)
 		}
-		if err := s.checkPoisoned(&count); err != nil {
+		if err := s.checkRefusesWrites(&count); err != nil {
 			return false, fmt.Errorf("%s failed: %w", hit, err)
 		}
 		break
@@ -66,8 +65,8 @@ func failOnce(fault error, from pooling, at int) (over bool, err error) {
 			return false, fmt.Errorf("%s failed, power cut with seed %d: %w", hit, seed, err)
 		}
 	}
-	// The process restarts on the same page cache, which believes that what it could not write is written.
-	restarted := &story{fs: fsys, cfg: s.cfg}
+	// The process restarts with the same page cache, which treats the bytes that it failed to write as written.
+	restarted := &scenario{fs: fsys, cfg: s.cfg}
 	if err := restarted.open(); err != nil {
 		return false, fmt.Errorf("%s failed, restart: %w", hit, err)
 	}
@@ -75,15 +74,15 @@ func failOnce(fault error, from pooling, at int) (over bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("%s failed, restart: %w", hit, err)
 	}
-	told := &story{cfg: s.cfg, acked: state}
-	if _, err := told.check(fsys.Image(0)); err != nil {
+	survivor := &scenario{cfg: s.cfg, acked: state}
+	if _, err := survivor.check(fsys.Image(0)); err != nil {
 		return false, fmt.Errorf("%s failed, restart, power cut: %w", hit, err)
 	}
 	return false, nil
 }
 
-// checkPoisoned tries every kind of write: none may reach the file system. Reading goes on.
-func (s *story) checkPoisoned(count *int) error {
+// checkRefusesWrites tries every kind of write. None may reach the file system. Reads must still work.
+func (s *scenario) checkRefusesWrites(count *int) error {
 	if s.log == nil { // Open itself failed
 		return nil
 	}
@@ -100,7 +99,7 @@ func (s *story) checkPoisoned(count *int) error {
 		err := write()
 		failed, typed := errors.AsType[*storage.FailedError](err)
 		if !typed || failed.Op == "" || !errors.Is(err, storage.ErrFailed) {
-			if errors.Is(err, storage.ErrClosed) { // it was Close that failed
+			if errors.Is(err, storage.ErrClosed) { // Close was the call that failed
 				continue
 			}
 			return fmt.Errorf("%s after the failure: %v", name, err)
@@ -115,10 +114,11 @@ func (s *story) checkPoisoned(count *int) error {
 	return nil
 }
 
-// A page cache that lies after a failed sync is why recovery writes unproven frames again. This is that case by itself.
+// After a failed sync the page cache is wrong about what is on disk. So
+// recovery writes unproven frames again. This test covers only that case.
 func TestFailedSyncThenRestartThenPowerCut(t *testing.T) {
 	fsys := crashfs.New()
-	s := newStory(fsys, noPool)
+	s := newScenario(fsys, noPool)
 	if err := s.open(); err != nil {
 		t.Fatal(err)
 	}
@@ -136,27 +136,27 @@ func TestFailedSyncThenRestartThenPowerCut(t *testing.T) {
 		t.Fatal(err)
 	}
 	fsys.Fault = nil
-	again := &story{fs: fsys, cfg: s.cfg}
+	again := &scenario{fs: fsys, cfg: s.cfg}
 	if err := again.open(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := again.log.Entry(3); err != nil {
-		t.Fatalf("the page cache does not keep what it was given: %v", err)
+		t.Fatalf("the page cache lost an entry that was written: %v", err)
 	}
-	after := &story{fs: fsys.Image(0), cfg: s.cfg}
+	after := &scenario{fs: fsys.Image(0), cfg: s.cfg}
 	if err := after.open(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := after.log.Entry(3); err != nil {
-		t.Errorf("an entry that recovery had promised: %v", err)
+		t.Errorf("recovery returned the entry, and then it was lost: %v", err)
 	}
 }
 
-// The zeros behind the frames of a recycled file come with the write of those, and are lost with it: recovery writes them again
-// too. Otherwise old bytes stood there after a power cut, and looked like a loss.
+// In a recycled file, the zeros after the frames are written together with them, and a failed sync loses both. So recovery writes the zeros
+// again too. Otherwise old bytes would be there after a power cut and look like a lost entry.
 func TestFailedSyncInARecycledFile(t *testing.T) {
 	fsys := crashfs.New()
-	s := newStory(fsys, recycled)
+	s := newScenario(fsys, recycled)
 	if err := fsys.MkdirAll("pool"); err != nil {
 		t.Fatal(err)
 	}
@@ -178,15 +178,15 @@ func TestFailedSyncInARecycledFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	fsys.Fault = nil
-	again := &story{fs: fsys, cfg: s.cfg}
+	again := &scenario{fs: fsys, cfg: s.cfg}
 	if err := again.open(); err != nil {
 		t.Fatal(err)
 	}
 	cut := fsys.Image(0)
 	if !slices.ContainsFunc(cut.Files(), func(name string) bool { return bytes.Contains(cut.ReadFile(name), old[:4096]) }) {
-		t.Fatal("no file has old bytes: nothing is tested")
+		t.Fatal("no file has old bytes, so this tests nothing")
 	}
-	after := &story{fs: cut, cfg: s.cfg}
+	after := &scenario{fs: cut, cfg: s.cfg}
 	if err := after.open(); err != nil {
 		t.Fatal(err)
 	}
@@ -195,9 +195,9 @@ func TestFailedSyncInARecycledFile(t *testing.T) {
 	}
 }
 
-// TestReadErrors: a block that the disk cannot read is damage of the entries in it, and of nothing else.
+// TestReadErrors: if the disk cannot read a block, only the entries in that block are damaged.
 func TestReadErrors(t *testing.T) {
-	v := newVictim(t, true, false)
+	v := newSampleLog(t, true, false)
 	fsys := crashfs.New()
 	if err := fsys.MkdirAll(v.cfg.Dir); err != nil {
 		t.Fatal(err)
@@ -221,7 +221,7 @@ func TestReadErrors(t *testing.T) {
 	}
 	for _, e := range v.extents {
 		got, err := l.Entry(e.Index)
-		near := e.File == bad.File // everything in the segment's one block
+		near := e.File == bad.File // the segment has a single block
 		switch {
 		case err == nil && !sameEntry(got, v.want.at(e.Index)):
 			t.Errorf("entry %d is returned with other contents", e.Index)
@@ -233,8 +233,8 @@ func TestReadErrors(t *testing.T) {
 	}
 }
 
-// What the disk cannot read of the active segment when the log is opened is not cut off, nor taken for damaged: it is there the next
-// time, perhaps.
+// If the disk cannot read part of the active segment, Open neither cuts
+// it off nor treats it as damage, because the next attempt may succeed.
 func TestUnreadableAtOpen(t *testing.T) {
 	const block = 4 << 10
 	l, fsys := openMem(t, func(c *storage.Config) { c.SegmentBytes = 256 << 10 })
@@ -269,7 +269,7 @@ func TestUnreadableAtOpen(t *testing.T) {
 	}
 }
 
-// An index that cannot be written or read costs time, never data.
+// If an index cannot be written or read, that costs time, but no data.
 func TestIndexIsDerived(t *testing.T) {
 	fsys := crashfs.New()
 	fsys.Fault = func(op crashfs.Op, name string) error {
@@ -278,7 +278,7 @@ func TestIndexIsDerived(t *testing.T) {
 		}
 		return nil
 	}
-	s := newStory(fsys, noPool)
+	s := newScenario(fsys, noPool)
 	s.rng = rand.New(rand.NewPCG(8, 8))
 	s.cfg.HotBytes = -1
 	if err := s.open(); err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The bytes of every file, written out: whoever changes one changes the format, and must say so.
+// These tests contain the bytes of every file format. If one fails, the format has changed, which needs a new version.
 
 func unhex(t *testing.T, s string) []byte {
 	t.Helper()
@@ -165,7 +165,7 @@ func TestGoldenSnapshot(t *testing.T) {
 	}
 }
 
-// A version we cannot read is its own error; a flipped bit in the version field is damage.
+// A version that this program cannot read has its own error. A flipped bit in the version field is damage.
 func TestVersionIsNotDamage(t *testing.T) {
 	m := encodeManifest(&manifest{nextFile: 1})
 	flipped := bytes.Clone(m)
@@ -174,17 +174,17 @@ func TestVersionIsNotDamage(t *testing.T) {
 		t.Errorf("flipped version: %v", err)
 	}
 	newer := bytes.Clone(m)
-	newer[8] = 2
+	newer[8] = settledVersion + 1
 	le32(newer[12:], envelopeCRC(newer))
 	_, err := decodeManifest(newer, "m")
-	if v, ok := errors.AsType[*VersionError](err); !ok || v.Version != 2 || !errors.Is(err, ErrVersion) {
+	if v, ok := errors.AsType[*VersionError](err); !ok || v.Version != settledVersion+1 || !errors.Is(err, ErrVersion) {
 		t.Errorf("newer version: %v", err)
 	}
 }
 
 func le32(b []byte, v uint32) { b[0], b[1], b[2], b[3] = byte(v), byte(v>>8), byte(v>>16), byte(v>>24) }
 
-// Zeros are what a file holds behind its end: they must decode as nothing.
+// A file holds zeros after its end, so zeros must not decode as anything.
 func TestZerosAreNothing(t *testing.T) {
 	b := make([]byte, 4096)
 	if _, reason := decodeFrame(b, 0); reason == "" {
@@ -206,7 +206,7 @@ func TestZerosAreNothing(t *testing.T) {
 
 func TestManifestRules(t *testing.T) {
 	ok := func() manifest {
-		return manifest{nextFile: 9, head: mark{index: 4, offset: 40}, segments: []segmentMeta{
+		return manifest{nextFile: 9, start: 40, head: mark{index: 4, offset: 40}, segments: []segmentMeta{
 			{id: 1, capacity: 4096, first: 3, base: 30, sealed: true, end: mark{position: 640, index: 6, offset: 60}},
 			{id: 2, capacity: 4096, first: 7, base: 60, end: mark{position: 64, index: 6, offset: 60}},
 		}, snapshots: []SnapshotInfo{{Index: 4, file: 3}, {Index: 6, file: 5}}}
@@ -219,6 +219,7 @@ func TestManifestRules(t *testing.T) {
 		"a gap between segments":               func(m *manifest) { m.segments[1].first++ },
 		"offsets that do not follow":           func(m *manifest) { m.segments[1].base++ },
 		"a gap after the head":                 func(m *manifest) { m.head.index = 1 },
+		"a hole in the settled records":        func(m *manifest) { m.start = 20 },
 		"an active segment in the middle":      func(m *manifest) { m.segments[0].sealed = false },
 		"a file number from the future":        func(m *manifest) { m.segments[1].id = 9 },
 		"a snapshot from the future":           func(m *manifest) { m.snapshots[1].file = 9 },

@@ -2,57 +2,57 @@ package storage
 
 import "io"
 
-// FS is what a log asks of a file system. Tests replace it to lose, tear or refuse writes.
+// FS is the part of a file system that a log uses. Tests replace it to lose, tear or refuse writes.
 //
-// Names are slash-separated paths below the root of the FS; "." is the root itself. What is said here about crashes
-// is all that the log relies on.
+// Names are slash-separated paths below the root of the FS; "." is the root
+// itself. The log relies only on the crash behaviour that is described here.
 type FS interface {
-	// Create makes an empty file and opens it for reading and writing. It fails if name exists.
-	// The name survives a crash only after SyncDir, the bytes only after Sync.
+	// Create makes an empty file and opens it for reading and writing. It fails if name exists. The name survives a crash only after
+	// SyncDir, the bytes only after Sync.
 	Create(name string) (File, error)
 
-	// Open opens a file for reading and writing. A missing file is fs.ErrNotExist.
+	// Open opens a file for reading and writing. If the file is missing, it returns fs.ErrNotExist.
 	Open(name string) (File, error)
 
-	// Rename replaces new, also across directories. After a crash the file has the old name or the new one, never
-	// both and never neither; it is the new one for certain only after SyncDir of the new directory.
+	// Rename renames a file, also to another directory, and replaces new if that exists. After a crash the file has either the old name or
+	// the new one, never both or neither. It certainly has the new name only after SyncDir of the new directory.
 	Rename(old, new string) error
 
 	// Remove deletes a file or an empty directory.
 	Remove(name string) error
 
-	// List returns the names in dir, sorted. A missing directory is fs.ErrNotExist.
+	// List returns the names in dir, sorted. If the directory is missing, it returns fs.ErrNotExist.
 	List(dir string) ([]string, error)
 
-	// Size returns the length of a file in bytes. A missing file is fs.ErrNotExist.
+	// Size returns the length of a file in bytes. If the file is missing, it returns fs.ErrNotExist.
 	Size(name string) (int64, error)
 
-	// MkdirAll makes dir and its parents; each survives a crash only after SyncDir of its own parent.
+	// MkdirAll makes dir and its parents. Each of them survives a crash only after SyncDir of its own parent.
 	MkdirAll(dir string) error
 
-	// SyncDir makes every Create, Rename and Remove in dir that came before it survive a crash.
+	// SyncDir makes every earlier Create, Rename and Remove in dir survive a crash.
 	SyncDir(dir string) error
 
-	// Space returns the bytes free for this process and the total size of the file system.
+	// Space returns how many bytes this process may still use, and the total size of the file system.
 	Space() (free, total int64, err error)
 
 	// Close releases the root. Open files stay usable.
 	Close() error
 }
 
-// File is an open file. Reading and writing different ranges at the same time is safe.
+// File is an open file. It is safe to read and write different ranges at the same time.
 type File interface {
 	io.ReaderAt
 	io.WriterAt
 
-	// WriteVAt writes the buffers one after the other from position pos, as pwritev does. It does not keep them.
+	// WriteVAt writes the buffers one after the other, starting at position pos, as pwritev does. It does not keep the buffers.
 	WriteVAt(buffers [][]byte, pos int64) (int, error)
 
-	// Sync makes all bytes written so far, and the length, survive a crash (fdatasync). After an error nothing is
-	// known about any byte written since the last success.
+	// Sync makes all bytes written so far, and the length of the file, survive a crash (fdatasync). After an error, every byte written
+	// since the last successful Sync may be lost.
 	Sync() error
 
-	// Truncate cuts or extends (with zeros) the file.
+	// Truncate shortens the file, or extends it with zeros.
 	Truncate(size int64) error
 
 	// Size returns the length in bytes.
@@ -66,8 +66,8 @@ type File interface {
 
 // Mapping is a file mapped into memory.
 //
-// A page that cannot be read (a bad disk, a file truncated by someone else) faults: read Bytes only on a goroutine that
-// may block, under debug.SetPanicOnFault(true) with a recover, and never after Unmap.
+// Reading a page faults if the disk cannot read it, or if the file has been truncated. So read Bytes only on a goroutine that may block,
+// under debug.SetPanicOnFault(true) and with a recover. Never read them after Unmap.
 type Mapping interface {
 	Bytes() []byte
 	Unmap() error

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// mapFile reads the file where gommap does not build.
+// mapFile reads the whole file into memory, because gommap does not build on this system.
 func mapFile(f *os.File) (Mapping, error) {
 	b, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<40))
 	if err != nil {

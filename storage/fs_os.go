@@ -16,10 +16,10 @@ const (
 	dirPerm  = 0o750
 )
 
-// OSFS returns the operating system's file system below dir, which is created if missing.
+// OSFS returns the operating system's file system below dir. It creates dir if that is missing.
 //
-// All access goes through os.Root: no name, however made, reaches outside dir. In a build with the tag
-// tidewire_nosync, Sync and SyncDir do nothing (see Durable).
+// All access goes through os.Root, so no name can reach a file outside dir. In a
+// build with the tag tidewire_nosync, Sync and SyncDir do nothing (see Durable).
 func OSFS(dir string) (FS, error) {
 	if err := makeRoot(dir); err != nil {
 		return nil, fmt.Errorf("storage: data directory: %w", err)
@@ -28,15 +28,26 @@ func OSFS(dir string) (FS, error) {
 	if err != nil {
 		return nil, fmt.Errorf("storage: data directory: %w", err)
 	}
-	return &osFS{root: root}, nil
+	return &osFS{root: root, mode: os.O_RDWR}, nil
 }
 
-// makeRoot creates dir, with those above it that are missing, and syncs what names it: also if it is there and empty, as a process
-// that died may have made it and not synced.
+// ReadFS returns the operating system's file system below dir, for Inspect. It opens files without the right to write, and does not create
+// dir.
+func ReadFS(dir string) (FS, error) {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	return inspectFS{&osFS{root: root, mode: os.O_RDONLY}}, nil
+}
+
+// makeRoot creates dir and its missing parents, and syncs the directories that contain them. It also syncs the parent of a dir that exists
+// but is empty, because an earlier process may have created dir and died before it synced the parent.
 func makeRoot(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		if names, err := os.ReadDir(dir); err == nil && len(names) == 0 {
-			if err := syncParent(dir); errors.Is(err, syscall.EIO) { // where that cannot be opened or synced at all, somebody else made it
+			// Ignore other errors: if the node may not open or sync the parent, somebody else created dir.
+			if err := syncParent(dir); errors.Is(err, syscall.EIO) {
 				return err
 			}
 		}
@@ -63,8 +74,11 @@ func syncParent(dir string) error {
 	return syncDir(p)
 }
 
-// osFS is FS on the operating system.
-type osFS struct{ root *os.Root }
+// osFS implements FS on the operating system.
+type osFS struct {
+	root *os.Root
+	mode int // how Open opens files: os.O_RDWR or os.O_RDONLY
+}
 
 func (o *osFS) Create(name string) (File, error) {
 	f, err := o.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, filePerm)
@@ -75,7 +89,7 @@ func (o *osFS) Create(name string) (File, error) {
 }
 
 func (o *osFS) Open(name string) (File, error) {
-	f, err := o.root.OpenFile(name, os.O_RDWR, 0)
+	f, err := o.root.OpenFile(name, o.mode, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +148,7 @@ func (o *osFS) Space() (free, total int64, err error) {
 	return space(d)
 }
 
-// osFile is File on the operating system. WriteVAt and the real Sync are in fs_os_linux.go and fs_os_other.go.
+// osFile implements File on the operating system. WriteVAt and datasync are in fs_os_linux.go and fs_os_other.go.
 type osFile struct {
 	f  *os.File
 	fd int // f's descriptor, valid until Close
@@ -174,7 +188,7 @@ func (o *osFile) Map() (Mapping, error) {
 	return mapFile(o.f)
 }
 
-// heapMapping serves Map from memory where there is nothing to map.
+// heapMapping is a Mapping in memory, for files that cannot be mapped.
 type heapMapping struct {
 	mu sync.Mutex
 	b  []byte

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -8,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxVector is IOV_MAX: the kernel refuses longer vectors.
+// maxVector is IOV_MAX. The kernel refuses longer vectors.
 const maxVector = 1024
 
-// WriteVAt writes with pwritev, in several calls if there are more than maxVector buffers or the kernel stops short.
+// WriteVAt writes with pwritev. It needs several calls if there are more than maxVector buffers, or if the kernel writes only a part.
 func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	total := 0
 	for len(buffers) > 0 {
@@ -32,7 +33,7 @@ func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 			buffers = buffers[len(part):]
 			continue
 		}
-		// A short write: on a disk file this means that space or a limit ran out, which the next call reports.
+		// A short write to a file on disk means that the space or a limit is exhausted. The next call returns the error.
 		rest, err := o.writeRest(part, n, pos)
 		total, pos = total+rest, pos+int64(rest)
 		if err != nil {
@@ -43,7 +44,7 @@ func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	return total, nil
 }
 
-// writeRest writes what a short pwritev left of part, of which the first done bytes are written.
+// writeRest writes the rest of part after a short pwritev, which wrote the first done bytes.
 func (o *osFile) writeRest(part [][]byte, done int, pos int64) (int, error) {
 	total := 0
 	for _, b := range part {
@@ -66,7 +67,7 @@ func (o *osFile) writeRest(part [][]byte, done int, pos int64) (int, error) {
 func (o *osFile) datasync() error {
 	for {
 		err := unix.Fdatasync(o.fd)
-		if err == unix.EINTR { // nothing was reported lost: the call never ran
+		if err == unix.EINTR { // the call was interrupted before it ran, so no error was lost
 			continue
 		}
 		return os.NewSyscallError("fdatasync", err)
@@ -78,5 +79,13 @@ func space(d *os.File) (free, total int64, err error) {
 	if err := unix.Fstatfs(int(d.Fd()), &st); err != nil {
 		return 0, 0, fmt.Errorf("statfs: %w", err)
 	}
-	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize, nil
+	free, total = blockBytes(&st)
+	return free, total, nil
+}
+
+// blockBytes returns the free space and the total size in bytes. The kernel counts blocks in units of Frsize. Bsize is the best size for a
+// read or write, and on virtiofs it is 256 times as large.
+func blockBytes(st *unix.Statfs_t) (free, total int64) {
+	size := int64(cmp.Or(st.Frsize, st.Bsize))
+	return int64(st.Bavail) * size, int64(st.Blocks) * size
 }

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// WriteVAt writes the buffers one by one: these systems are for development, not for production.
+// WriteVAt writes the buffers one by one. That is slower, but these systems are for development, not for production.
 func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	total := 0
 	for _, b := range buffers {
@@ -20,8 +20,8 @@ func (o *osFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	return total, nil
 }
 
-// datasync is os.File.Sync, which on darwin flushes the drive's own cache too.
+// datasync calls os.File.Sync, which on darwin also flushes the drive's own cache.
 func (o *osFile) datasync() error { return o.f.Sync() }
 
-// space does not know: it reports a file system without limit.
+// space reports a file system without limit, because this system is not asked.
 func space(*os.File) (free, total int64, err error) { return math.MaxInt64, math.MaxInt64, nil }

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// Each decoder must not panic, must not allocate more than its input warrants, and must accept only what its encoder
-// writes.
+// No decoder may panic or allocate much more than the size of its input. Each may accept only bytes that its encoder writes.
 
 func FuzzFrame(f *testing.F) {
 	const seed = 0x12345678
@@ -37,7 +36,7 @@ func FuzzFrame(f *testing.F) {
 	})
 }
 
-// FuzzScan puts arbitrary bytes behind a good segment and walks it: it must end, and return nothing but the entries.
+// FuzzScan scans a good segment followed by arbitrary bytes. The scan must end and return only the real entries.
 func FuzzScan(f *testing.F) {
 	const seed = 0x12345678
 	var good []byte
@@ -99,8 +98,10 @@ func FuzzManifest(f *testing.F) {
 	f.Add(encodeManifest(&manifest{nextFile: 1}))
 	f.Add(encodeManifest(&manifest{nextFile: 9, clean: true, segments: []segmentMeta{{id: 1, capacity: 4096, first: 1,
 		end: mark{position: 64}, maxTime: math.MinInt64}}, snapshots: []SnapshotInfo{{Index: 1, file: 2}}}))
+	f.Add(encodeManifest(&manifest{nextFile: 5, head: mark{index: 3, offset: 9}, segments: []segmentMeta{{id: 1, capacity: 4096, first: 1, sealed: true,
+		thin: true, end: mark{position: 64, index: 3, offset: 9}, maxTime: math.MinInt64}}, snapshots: []SnapshotInfo{{Index: 3, file: 2}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		fix(b) // so that the fuzzer gets past the checksum
+		fix(b) // so that the fuzzer passes the checksum
 		m, err := decodeManifest(b, "")
 		if err != nil {
 			return
@@ -145,11 +146,13 @@ func FuzzIndex(f *testing.F) {
 	})
 }
 
-// fix gives b version 1 and the right checksum.
+// fix sets version 1, unless it is that of settled records, and the correct checksum in b.
 func fix(b []byte) {
 	if len(b) < envelopeBytes {
 		return
 	}
-	le32(b[8:], formatVersion)
+	if b[8] != settledVersion || b[9]|b[10]|b[11] != 0 {
+		le32(b[8:], formatVersion)
+	}
 	le32(b[12:], envelopeCRC(b))
 }

@@ -3,19 +3,19 @@ package storage
 import "sort"
 
 const (
-	// hotOverhead is what an entry in the hot tail costs beside its payload.
+	// hotOverhead is the memory that an entry in the hot tail needs in addition to its payload, in bytes.
 	hotOverhead = 96
-	// leastRing is how many entries there is room for where there are any.
+	// leastRing is the smallest size of a ring that holds entries.
 	leastRing = 16
 )
 
-// hotTail keeps the newest entries of a log in memory: a ring, contiguous in index, that ends with the log's last entry
-// or is empty. The payloads are the very slices given to Append. Guarded by Log.mu.
+// hotTail keeps the newest entries of a log in memory. The ring holds entries with consecutive indexes, up to the log's last entry, or
+// none. The payloads are the slices that the caller gave to Append. Log.mu guards it.
 type hotTail struct {
 	limit  int64 // bytes
 	memory *Memory
 	ring   []Entry // its length is a power of two
-	head   int     // position of the oldest
+	head   int     // position of the oldest entry
 	n      int
 	bytes  int64
 }
@@ -25,7 +25,7 @@ func hotCost(e *Entry) int64 { return int64(cap(e.Payload)) + hotOverhead }
 // at returns the i-th oldest entry.
 func (h *hotTail) at(i int) *Entry { return &h.ring[(h.head+i)&(len(h.ring)-1)] }
 
-// push adds the log's next entry and then drops the oldest ones that are too many.
+// push adds the log's next entry, and then drops the oldest entries until the limits are met.
 func (h *hotTail) push(e *Entry) {
 	if h.limit < 0 {
 		return
@@ -39,7 +39,7 @@ func (h *hotTail) push(e *Entry) {
 	for h.n > 0 && (h.bytes > h.limit || h.memory.over()) {
 		h.drop()
 	}
-	if h.n == 0 && len(h.ring) > leastRing { // others have the memory: what is left here is not counted
+	if h.n == 0 && len(h.ring) > leastRing { // other logs use the budget; the ring itself is not counted, so free it
 		h.ring, h.head = nil, 0
 	}
 }
@@ -52,7 +52,7 @@ func (h *hotTail) grow() {
 	h.ring, h.head = ring, 0
 }
 
-// drop forgets the oldest entry.
+// drop removes the oldest entry.
 func (h *hotTail) drop() {
 	e := h.at(0)
 	h.account(-hotCost(e))
@@ -61,7 +61,7 @@ func (h *hotTail) drop() {
 	h.n--
 }
 
-// truncate forgets the entries from index on.
+// truncate removes the entries from index on.
 func (h *hotTail) truncate(index Index) {
 	for h.n > 0 && h.at(h.n-1).Index >= index {
 		e := h.at(h.n - 1)
@@ -71,7 +71,7 @@ func (h *hotTail) truncate(index Index) {
 	}
 }
 
-// trim forgets the entries below index.
+// trim removes the entries below index.
 func (h *hotTail) trim(index Index) {
 	for h.n > 0 && h.at(0).Index < index {
 		h.drop()
@@ -96,8 +96,8 @@ func (h *hotTail) entry(index Index) *Entry {
 	return h.at(int(index - h.at(0).Index))
 }
 
-// find returns the position in the ring of the first entry that ends after offset. ok tells that nothing older than the
-// tail holds the offset.
+// find returns the position in the ring of the first entry that ends after offset.
+// ok is false if an older entry, which is not in memory, may hold the offset.
 func (h *hotTail) find(offset Offset) (i int, ok bool) {
 	if h.n == 0 || h.at(0).Base > offset {
 		return 0, false

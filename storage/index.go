@@ -14,7 +14,7 @@ const (
 	indexHead = 48
 	indexItem = 32
 
-	// indexBlock is how many bytes of a segment share an item.
+	// indexBlock is the number of bytes of a segment that share one item.
 	indexBlock = 4 << 10
 )
 
@@ -23,7 +23,7 @@ var (
 	_ = [1]struct{}{}[indexItem-(8+8+8+4+4)]
 )
 
-// sparseItem is an item of a sparse index: a frame, and what came before it.
+// sparseItem is an item of a sparse index: the first frame of a block, and the greatest time before it.
 type sparseItem struct {
 	index    Index
 	offset   Offset
@@ -31,7 +31,7 @@ type sparseItem struct {
 	position int64
 }
 
-// sparseBuilder makes the items of a segment from its frames, given in order.
+// sparseBuilder builds the items of a segment. Its frames must be added in order.
 type sparseBuilder struct {
 	items   []sparseItem
 	block   int64
@@ -69,12 +69,12 @@ func encodeIndex(id uint64, seed uint32, items []sparseItem) []byte {
 	return b
 }
 
-// errBadIndex says that an index file, or an item of it, cannot be used. It never leaves the package: the index is
-// rebuilt.
+// errBadIndex means that an index file, or an item in it, cannot be used. The
+// log then rebuilds the index, so no caller outside the package sees this error.
 var errBadIndex = errors.New("storage: bad index")
 
-// sparse reads an index, mapped or in memory. Each item carries its own checksum, so that loading an index does not page
-// it in; any item whose checksum is right is a correct place to start reading the segment from.
+// sparse reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not read all its pages. An
+// item with a correct checksum is always a correct place to start reading the segment from.
 type sparse struct {
 	seed  uint32
 	items []byte
@@ -82,7 +82,7 @@ type sparse struct {
 	unmap func() error
 }
 
-// openIndex checks the header of an index file of segment id, mapped or in memory.
+// openIndex checks the header of the index of segment id. b is mapped or in memory.
 func openIndex(b []byte, id uint64, seed uint32) (*sparse, error) {
 	index := &sparse{seed: seed}
 	err := guarded(func() {
@@ -109,7 +109,7 @@ func (s *sparse) close() error {
 	return s.unmap()
 }
 
-// item decodes item i. It panics with errBadIndex: call it in guarded.
+// item decodes item i. It panics with errBadIndex if the item is bad, so call it only in guarded.
 func (s *sparse) item(i int) sparseItem {
 	p := s.items[i*indexItem : (i+1)*indexItem]
 	le := binary.LittleEndian
@@ -120,8 +120,8 @@ func (s *sparse) item(i int) sparseItem {
 		position: int64(le.Uint32(p[24:]))}
 }
 
-// find returns the last item for which before holds, given that it holds for a prefix of the items. ok is false if it
-// holds for none. A bad item, or a page that cannot be read, is errBadIndex.
+// find returns the last item for which before returns true. before must be true for some number of items from the first on, and false for
+// the rest. ok is false if it is true for none. If an item is bad or a page cannot be read, find returns errBadIndex.
 func (s *sparse) find(before func(sparseItem) bool) (it sparseItem, ok bool, err error) {
 	err = guarded(func() {
 		if i := sort.Search(s.n, func(i int) bool { return !before(s.item(i)) }); i > 0 {
@@ -131,9 +131,9 @@ func (s *sparse) find(before func(sparseItem) bool) (it sparseItem, ok bool, err
 	return it, ok, err
 }
 
-// guarded runs read, which reads mapped memory, and returns errBadIndex if it panics with that or faults: a page that
-// the disk cannot give, or that someone truncated away, is a SIGBUS, which ends the process unless the goroutine asked
-// for a panic instead.
+// guarded runs read, which reads mapped memory. It returns errBadIndex if read panics with that error,
+// or if a page fault fails because the disk cannot read the page or the file has been truncated. Such
+// a fault is a SIGBUS, which ends the process unless the goroutine asked for a panic instead.
 func guarded(read func()) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

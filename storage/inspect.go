@@ -5,12 +5,12 @@ import (
 	"fmt"
 )
 
-// ErrReadOnly is what writes to a log opened by Inspect return.
+// ErrReadOnly is returned by writes to a log that Inspect opened.
 var ErrReadOnly = errors.New("storage: log is opened for inspection only")
 
-// Inspect opens the log in dir to be looked at, whoever it belongs to, and changes nothing: no tail is cut, no file
-// cleared away, no index written. What recovery would do is in Recovered; the log ends where it would end. No process
-// may be writing to it.
+// Inspect opens the log in dir for reading only, whichever cluster and partition it belongs to. It changes nothing on disk: it cuts no
+// tail, removes no file and writes no index. Recovered returns what recovery would do, and the log ends where it would end after recovery.
+// No process may write to the log meanwhile.
 func Inspect(fsys FS, dir string) (*Log, error) {
 	m, err := readManifest(fsys, dir)
 	if err != nil {
@@ -33,7 +33,7 @@ func Inspect(fsys FS, dir string) (*Log, error) {
 	return l, nil
 }
 
-// inspectFS lets writes come to nothing. Recovery may then do as it always does: what it would cut is cut in memory.
+// inspectFS discards writes to files and refuses other changes. So recovery can run as usual, and what it would cut is cut only in memory.
 type inspectFS struct{ FS }
 
 func (i inspectFS) Create(name string) (File, error) {
@@ -71,8 +71,8 @@ func (i inspectFile) WriteVAt(buffers [][]byte, _ int64) (int, error) {
 // Identity returns the cluster and partition that the log belongs to.
 func (l *Log) Identity() (cluster [16]byte, partition uint64) { return l.cfg.Cluster, l.cfg.Partition }
 
-// Verify reads all of the log, segments and snapshots, and returns every damaged range, oldest first. It may run beside
-// everything else; what is trimmed or cut meanwhile is passed over.
+// Verify reads the whole log, segments and snapshots, and returns every damaged range, oldest first. It may run at the same time as any
+// other method. It skips segments and snapshots that are removed meanwhile.
 func (l *Log) Verify() ([]*CorruptError, error) {
 	l.mu.RLock()
 	if l.closed {
@@ -104,7 +104,7 @@ func (l *Log) Verify() ([]*CorruptError, error) {
 	return damage, nil
 }
 
-// verifySegment scans the segment at p and adds its gaps to damage.
+// verifySegment scans the segment at p and adds its damaged ranges to damage.
 func (l *Log) verifySegment(p *place, damage *[]*CorruptError) error {
 	l.mu.RLock()
 	if l.closed {
@@ -114,5 +114,5 @@ func (l *Log) verifySegment(p *place, damage *[]*CorruptError) error {
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()
-	return l.gaps(p.segment, p.end, func(c *CorruptError) { *damage = append(*damage, c) })
+	return l.gaps(p.segment, p.end, nil, func(c *CorruptError) { *damage = append(*damage, c) })
 }

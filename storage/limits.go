@@ -2,9 +2,9 @@ package storage
 
 import "sync/atomic"
 
-// Memory is a node-wide budget for the hot tails of its logs. It refuses nobody: a log that appends while the node is
-// over budget drops its own oldest entries until the node is within it again or the log holds none. Those that do not append
-// keep theirs until they are told to Cool.
+// Memory is a node-wide budget for the newest entries that logs keep in memory. It never refuses an append. Instead, a log that appends
+// while the node is over budget drops its own oldest entries from memory, until the node is within the budget or the log has none left
+// there. A log that does not append keeps its entries in memory until Cool drops them.
 type Memory struct {
 	limit atomic.Int64
 	used  atomic.Int64
@@ -17,13 +17,13 @@ func NewMemory(limit int64) *Memory {
 	return m
 }
 
-// SetLimit changes the limit. Logs come back within a lower one as they append.
+// SetLimit changes the limit. If it is lower, the logs free memory as they append.
 func (m *Memory) SetLimit(limit int64) { m.limit.Store(limit) }
 
-// Limit is the budget, in bytes.
+// Limit returns the budget in bytes.
 func (m *Memory) Limit() int64 { return m.limit.Load() }
 
-// Used is the number of bytes all hot tails hold.
+// Used returns how many bytes the logs hold in memory.
 func (m *Memory) Used() int64 {
 	if m == nil {
 		return 0
@@ -39,20 +39,20 @@ func (m *Memory) add(n int64) {
 
 func (m *Memory) over() bool { return m != nil && m.used.Load() > m.limit.Load() }
 
-// crowded reports whether more than half of the budget is in use.
-func (m *Memory) crowded() bool { return m != nil && m.used.Load() > m.limit.Load()/2 }
+// halfUsed reports whether more than half of the budget is in use.
+func (m *Memory) halfUsed() bool { return m != nil && m.used.Load() > m.limit.Load()/2 }
 
-// SyncLimit bounds how many syncs run at once on a node. Without it a hundred busy partitions make a hundred blocked
-// threads, and the slowest sync gets slower with each.
+// SyncLimit limits how many syncs run at the same time on a node. Without it, a hundred busy partitions would block a hundred threads, and
+// each additional sync would make the slowest one slower.
 type SyncLimit struct {
 	slots chan struct{}
-	most  atomic.Int64 // slots that were taken when a sync began
+	most  atomic.Int64 // the most slots in use at the start of a sync, since the last call of Most
 }
 
-// NewSyncLimit returns a limit of n syncs, at least one.
+// NewSyncLimit returns a limit of n syncs, but at least one.
 func NewSyncLimit(n int) *SyncLimit { return &SyncLimit{slots: make(chan struct{}, max(n, 1))} }
 
-// sync runs f.Sync when there is a slot.
+// sync waits for a free slot and runs f.Sync.
 func (s *SyncLimit) sync(f File) error {
 	if s == nil {
 		return f.Sync()
@@ -66,5 +66,5 @@ func (s *SyncLimit) sync(f File) error {
 	}
 }
 
-// Most is how many syncs ran at once, at most, since it was last called.
+// Most returns the largest number of syncs that ran at the same time since the last call.
 func (s *SyncLimit) Most() int { return max(int(s.most.Swap(0)), len(s.slots)) }

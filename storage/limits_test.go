@@ -39,7 +39,7 @@ func put(t *testing.T, l *storage.Log, n, size int) {
 
 func TestRetentionPoint(t *testing.T) {
 	l, _ := openMem(t, nil)
-	put(t, l, 12, 900) // four to a segment: [0,4) [4,8) sealed, [8,12) active
+	put(t, l, 12, 900) // four entries in each segment: [0,4) and [4,8) are sealed, [8,12) is active
 	full := l.Bounds().Bytes
 	for _, tc := range []struct {
 		bytes   int64
@@ -75,7 +75,7 @@ func TestRetentionPoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := l.Trim(13); !errors.Is(err, storage.ErrOutOfRange) {
-		t.Errorf("trim behind the end: %v", err)
+		t.Errorf("trim after the end: %v", err)
 	}
 }
 
@@ -85,27 +85,27 @@ func TestMemoryBudget(t *testing.T) {
 	a, _ := openMem(t, with)
 	b, _ := openMem(t, with)
 	put(t, a, 5, 1000)
-	put(t, b, 8, 1000) // over: b drops its own oldest
+	put(t, b, 8, 1000) // over budget: b drops its own oldest entries
 	if used := memory.Used(); used > 10_000 || used < 9_000 {
 		t.Errorf("%d bytes are used", used)
 	}
 	if _, err := a.Reader(0).NextHot(5, 1); err != nil {
-		t.Errorf("the log that was not appending: %v", err)
+		t.Errorf("the log that does not append: %v", err)
 	}
 	if _, err := b.Reader(0).NextHot(8, 1); !errors.Is(err, storage.ErrCold) {
-		t.Errorf("the oldest of the log that was: %v", err)
+		t.Errorf("the oldest entry of the log that appends: %v", err)
 	}
 	if es, err := b.Reader(7).NextHot(8, 1); err != nil || len(es) != 1 {
-		t.Errorf("its newest: %v", err)
+		t.Errorf("the newest entry of the log that appends: %v", err)
 	}
 	a.Close()
 	b.Close()
 	if used := memory.Used(); used != 0 {
-		t.Errorf("%d bytes are used by nobody", used)
+		t.Errorf("%d bytes are in use after both logs were closed", used)
 	}
 }
 
-// Logs that take nothing any more leave the budget to the others, once it is short.
+// A log that takes no more entries gives up its share of the budget when other logs need it.
 func TestIdleLogsCool(t *testing.T) {
 	memory := storage.NewMemory(10_000)
 	with := func(c *storage.Config) { c.Memory = memory }
@@ -116,28 +116,28 @@ func TestIdleLogsCool(t *testing.T) {
 		return err == nil && len(es) == 1
 	}
 	put(t, idle, 4, 1000)
-	for range 3 { // there is room for all
+	for range 3 { // the budget has room for all entries
 		idle.Cool()
 	}
 	if !hot(idle, 0) {
-		t.Error("a hot tail was let go of though the memory is there")
+		t.Error("the log dropped entries although the budget has room")
 	}
 	put(t, idle, 5, 1000)
 	put(t, busy, 2, 1000)
 	if hot(busy, 0) {
 		t.Error("the budget is not used up")
 	}
-	idle.Cool() // has taken entries since the last time
+	idle.Cool() // the log has taken entries since the last call
 	if !hot(idle, 8) {
-		t.Error("a log that was in use was told to cool")
+		t.Error("a log that is in use dropped its entries")
 	}
 	idle.Cool()
 	if hot(idle, 8) {
-		t.Error("an idle log keeps what others need")
+		t.Error("an idle log keeps memory that others need")
 	}
 	put(t, busy, 5, 1000)
 	if !hot(busy, 3) {
-		t.Error("the log in use has not got the memory")
+		t.Error("the log in use did not get the memory")
 	}
 }
 
@@ -169,7 +169,7 @@ func TestPoolRecyclesAndPrepares(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	put(t, l, 48, 900) // more than half a segment, at once: a busy log
+	put(t, l, 48, 900) // more than half a segment at once, as a busy log writes
 	pool.Work()
 	if pool.Spares() != 1 {
 		t.Fatalf("%d spares", pool.Spares())
@@ -232,7 +232,7 @@ func TestPoolStopsInTheMiddle(t *testing.T) {
 	}
 }
 
-// WriteAge sees a sync that hangs, also one that only waits for a slot.
+// WriteAge shows a sync that hangs, even if it only waits for a slot.
 func TestWriteAge(t *testing.T) {
 	syncs := storage.NewSyncLimit(1)
 	l, fsys := openMem(t, func(c *storage.Config) { c.Syncs = syncs })
@@ -254,7 +254,7 @@ func TestWriteAge(t *testing.T) {
 	for l.WriteAge() < time.Microsecond {
 	}
 	if b := l.Bounds(); b.Last != 1 {
-		t.Errorf("an entry is seen before it is durable: %+v", b)
+		t.Errorf("an entry is visible before it is durable: %+v", b)
 	}
 	close(goOn)
 	if err := <-done; err != nil {
@@ -305,7 +305,7 @@ func TestAppendRefusals(t *testing.T) {
 	if err := l.Append(nil, 0); err != nil {
 		t.Error(err)
 	}
-	put(t, l, 1, 10) // none of it stopped the log
+	put(t, l, 1, 10) // none of the errors stopped the log
 	if _, err := l.Entry(4); !errors.Is(err, storage.ErrNotFound) {
 		t.Error(err)
 	}
@@ -333,7 +333,7 @@ func TestSnapshotReplacesOneOfItsOffset(t *testing.T) {
 	if err := l.Trim(7); err != nil {
 		t.Fatal(err)
 	}
-	save(storage.Snapshot{Index: 8, Offset: 7}, 7, 8) // the state that the first entry held follows stays
+	save(storage.Snapshot{Index: 8, Offset: 7}, 7, 8) // the log-start snapshot stays
 	save(storage.Snapshot{Index: 9, Offset: 7}, 7, 9)
 }
 
@@ -372,11 +372,11 @@ func TestOnRoll(t *testing.T) {
 	}
 }
 
-// However small entries are, a segment has an end: its index is in memory.
+// A segment ends after a limited number of entries, however small they are, because its index is in memory.
 func TestSegmentsEndAfterManyEntries(t *testing.T) {
 	const most, large, small = 1 << 16, 30, 1<<16 + 2000
 	l, _ := openMem(t, func(c *storage.Config) { c.SegmentBytes = 64 << 20 })
-	put(t, l, large, 512<<10) // until segments are as large as many small entries want
+	put(t, l, large, 512<<10) // until segments are large enough for that many small entries
 	batch := make([]storage.Entry, 1000)
 	for l.Bounds().Last < large+small {
 		for i := range batch {
@@ -398,11 +398,11 @@ func TestSegmentsEndAfterManyEntries(t *testing.T) {
 		fullest = max(fullest, entries[e.File])
 	}
 	if fullest != most {
-		t.Errorf("the segment of the most entries has %d, want %d", fullest, most)
+		t.Errorf("the segment with the most entries has %d, want %d", fullest, most)
 	}
 }
 
-// What an entry in the hot tail holds is counted, not what it says.
+// The budget counts the memory that an entry holds (the capacity of its payload), not the length of the payload.
 func TestHotTailCountsWhatItHolds(t *testing.T) {
 	memory := storage.NewMemory(100_000)
 	l, _ := openMem(t, func(c *storage.Config) { c.Memory, c.SegmentBytes = memory, 1<<20 })
@@ -411,7 +411,7 @@ func TestHotTailCountsWhatItHolds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if used := memory.Used(); used < 5000 {
-		t.Errorf("%d bytes are counted of an entry that holds 5,000", used)
+		t.Errorf("%d bytes are counted for an entry that holds 5,000", used)
 	}
 }
 
@@ -442,7 +442,7 @@ func ExampleLog_Reader() {
 	// 3 <nil>
 }
 
-// A log that writes much at a time takes what the pool has as it is, and asks for nothing.
+// A log with large writes uses recycled files as they are and does not ask for spares.
 func TestLargeWritesReuse(t *testing.T) {
 	fsys := crashfs.New()
 	pool, err := storage.NewIdlePool(fsys, "pool", 1<<20)
@@ -468,7 +468,7 @@ func TestLargeWritesReuse(t *testing.T) {
 	recycled := pool.Used()
 	put(t, l, 6, 20<<10)
 	if pool.Used() != recycled-2 {
-		t.Errorf("of %d recycled files %d are left, two segments on", recycled, pool.Used())
+		t.Errorf("after two more segments, %[2]d of %[1]d recycled files are left", recycled, pool.Used())
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -478,26 +478,26 @@ func TestLargeWritesReuse(t *testing.T) {
 	}
 }
 
-// A reader that rests keeps no memory of what it read: there may be tens of thousands.
+// After Leave, a reader keeps no memory of what it read, because there may be tens of thousands of idle readers.
 func TestIdleReaderKeepsNothing(t *testing.T) {
 	l, _ := openMem(t, func(c *storage.Config) { c.HotBytes, c.SegmentBytes = 5000, 1<<20 })
 	put(t, l, 200, 900)
 	r := l.Reader(0)
 	defer r.Close()
 	if _, err := r.Next(200, 100_000); err != nil || r.Kept() < 100_000 {
-		t.Fatalf("%v; it keeps %d bytes, and should hold a window of the file", err, r.Kept())
+		t.Fatalf("%v; the reader keeps %d bytes, but should hold a window of the file", err, r.Kept())
 	}
 	if r.Leave(); r.Kept() > 0 || r.Holds() {
-		t.Errorf("at rest it keeps %d bytes", r.Kept())
+		t.Errorf("after Leave the reader keeps %d bytes", r.Kept())
 	}
 	if _, err := r.Next(200, 100_000); err != nil || r.Kept() < 100_000 {
-		t.Fatalf("%v; it keeps %d bytes", err, r.Kept())
+		t.Fatalf("%v; the reader keeps %d bytes", err, r.Kept())
 	}
 	r.Seek(198)
 	if _, err := r.Next(200, 100_000); err != nil || r.Position() != 200 {
 		t.Fatalf("%v, at %d", err, r.Position())
 	}
 	if r.Leave(); r.Kept() > 0 {
-		t.Errorf("at rest it keeps %d bytes", r.Kept())
+		t.Errorf("after Leave the reader keeps %d bytes", r.Kept())
 	}
 }

@@ -6,44 +6,44 @@ import (
 	"time"
 )
 
-// Offset is the number of a record in its partition, from 0, without gaps.
+// Offset is the number of a record in its partition. It counts from 0, without gaps.
 type Offset uint64
 
-// Index is a Raft index, from 1. It also counts entries without records.
+// Index is a Raft index. It counts from 1 and also counts entries without records.
 type Index uint64
 
 // Term is a Raft term.
 type Term uint64
 
-// Entry is one Raft entry as the log keeps it.
+// Entry is one Raft entry as the log stores it.
 type Entry struct {
 	Index   Index
 	Term    Term
-	Type    uint8  // opaque to storage
+	Type    uint8  // not interpreted by storage
 	Records uint32 // records in Payload; 0 for control, configuration and void entries
 	Base    Offset // offset of the first record; assigned by Append: Base(i) = Base(i-1) + Records(i-1)
-	Time    int64  // broker time, Unix milliseconds; 0 for none
+	Time    int64  // the node's time, Unix milliseconds; 0 for none
 	Payload []byte
 }
 
-// Log is one partition's log.
+// Log is the log of one partition.
 //
-// One goroutine at a time writes (Append, Roll, TruncateSuffix, Trim, SaveSnapshot, Reset): they wait for each other.
-// Any number may read at the same time; readers never wait for a write or a sync, only for changes in memory.
+// The methods that write (Append, Roll, TruncateSuffix, Trim, SaveSnapshot, Reset) run one at a time and wait for each other. Any number of
+// goroutines may read at the same time. Readers never wait for a write or a sync, only for changes in memory.
 type Log struct {
 	cfg    Config
 	fs     FS
 	dir    string
 	ownsFS bool
 
-	// writeMu serialises the writers and guards the fields up to mu. Taken before mu.
+	// writeMu lets one writer run at a time, and guards the fields up to mu. A writer takes it before mu.
 	writeMu  sync.Mutex
-	manifest manifest // as it is on disk, but for what every write advances: see commitManifest
-	failed   *FailedError
-	headers  []byte   // scratch for frame headers
-	vector   [][]byte // scratch for pwritev
+	manifest manifest     // as on disk, except for the fields that every write advances: see commitManifest
+	failed   *FailedError // the first failed write
+	headers  []byte       // scratch for frame headers
+	vector   [][]byte     // scratch for pwritev
 
-	// mu guards what readers see. It is held for changes in memory only, never over a system call.
+	// mu guards the state that readers see. It is held only for changes in memory, never during a system call.
 	mu         sync.RWMutex
 	closed     bool
 	segments   []*segment // oldest first; the last is the active one if it is not sealed
@@ -55,41 +55,43 @@ type Log struct {
 	start      Offset
 	commit     Index
 	hot        hotTail
-	cooled     Index // where tail stood when Cool was last called
+	cooled     Index // tail.index at the last call of Cool
 	snapshots  []SnapshotInfo
-	generation uint64 // counts suffix truncations and resets: a reader's place in a file is void then
+	generation uint64 // counts suffix truncations and resets; each makes the readers' positions in files invalid
 
-	idle    atomic.Pointer[segment] // a sealed segment kept open for the next cold Entry
+	idle    atomic.Pointer[segment] // a sealed segment that stays open for the next read from disk
 	reading sync.WaitGroup          // reads in progress outside mu
-	writing atomic.Int64            // when the write in progress began, in nanoseconds since epoch; 0 for none
+	leaving atomic.Int32            // see Leaving
+	writing atomic.Int64            // when the write in progress began, in nanoseconds since epoch; 0 if there is none
 	report  Report
 }
 
-// epoch is where the monotonic clock readings of writing count from.
+// epoch is the time from which writing counts, by the monotonic clock.
 var epoch = time.Now()
 
 func sinceEpoch() int64 { return max(int64(time.Since(epoch)), 1) }
 
-// Bounds says what a log holds.
+// Bounds describes the contents of a log.
 type Bounds struct {
-	First      Index // lowest entry held: the one after the log-start snapshot once the log has been trimmed
+	First      Index // lowest entry held; once the log has been trimmed, the entry after the log-start snapshot
 	Last       Index // First-1 if the log holds no entry
-	LastTerm   Term  // term of Last, also if Last is only known from a snapshot
+	LastTerm   Term  // term of Last, even if only a snapshot still has it
 	Start      Offset
+	Settled    Offset // the records of [Start, Settled) can be read by offset, but not by index; Start if there are none
 	End        Offset // after the last record
-	Bytes      int64  // in segments, counted as written
+	Bytes      int64  // size of the segments, counting only what was written
 	Segments   int
 	Seals      uint64 // how many segments were sealed since the log was opened
-	CommitHint Index  // highest index known to be committed; after a restart, as the frames remember it
+	CommitHint Index  // highest index known to be committed; after a restart, the highest that the frames recorded
 }
 
-// Bounds returns what the log holds now.
+// Bounds returns the current bounds of the log.
 func (l *Log) Bounds() Bounds {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	b := Bounds{
 		First: l.head.index + 1, Last: l.tail.index, LastTerm: l.tail.term,
-		Start: l.start, End: l.tail.offset, Segments: len(l.segments), Seals: l.seals, CommitHint: l.commit,
+		Start: l.start, Settled: max(l.start, l.head.offset), End: l.tail.offset, Segments: len(l.segments), Seals: l.seals, CommitHint: l.commit,
 	}
 	b.Bytes = l.sealed
 	if l.activeLocked() != nil {
@@ -98,18 +100,18 @@ func (l *Log) Bounds() Bounds {
 	return b
 }
 
-// Cool lets go of the hot tail of a log that has taken nothing since it was last called, when half of what the hot tails of the node
-// may hold is in use: the memory is for logs that are.
+// Cool frees the log's newest entries from memory, if the log has taken no entries since the last call and the logs of the node use more
+// than half of their memory budget. Active logs then have more of it.
 func (l *Log) Cool() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.tail.index == l.cooled && l.hot.memory.crowded() {
+	if l.tail.index == l.cooled && l.hot.memory.halfUsed() {
 		l.hot.clear()
 	}
 	l.cooled = l.tail.index
 }
 
-// countSealedLocked counts l.sealed anew after the segments changed.
+// countSealedLocked recomputes l.sealed after the list of segments changed.
 func (l *Log) countSealedLocked() {
 	l.sealed = 0
 	for _, s := range l.segments {
@@ -119,7 +121,7 @@ func (l *Log) countSealedLocked() {
 	}
 }
 
-// endLocked returns where s ends.
+// endLocked returns the end of s.
 func (l *Log) endLocked(s *segment) mark {
 	if s.meta.sealed {
 		return s.meta.end
@@ -127,7 +129,7 @@ func (l *Log) endLocked(s *segment) mark {
 	return l.tail
 }
 
-// activeLocked returns the segment being written, or nil if the next write begins one.
+// activeLocked returns the segment that is being written, or nil if the next write will begin one.
 func (l *Log) activeLocked() *segment {
 	if n := len(l.segments); n > 0 && !l.segments[n-1].meta.sealed {
 		return l.segments[n-1]
@@ -135,11 +137,11 @@ func (l *Log) activeLocked() *segment {
 	return nil
 }
 
-// Recovered tells what Open found.
+// Recovered returns what Open found.
 func (l *Log) Recovered() Report { return l.report }
 
-// WriteAge tells for how long the write or sync in progress has been running, waiting for a SyncLimit included; 0 if
-// there is none. A leader whose disk hangs must stop its heartbeats (hashicorp/raft #666).
+// WriteAge returns how long the current write or sync has been running, with its wait for a SyncLimit; 0 if there is none. A leader whose
+// disk hangs must stop its heartbeats (hashicorp/raft #666).
 func (l *Log) WriteAge() time.Duration {
 	began := l.writing.Load()
 	if began == 0 {
@@ -148,14 +150,14 @@ func (l *Log) WriteAge() time.Duration {
 	return time.Since(epoch) - time.Duration(began)
 }
 
-// timed runs a write and lets WriteAge see it.
+// timed runs write and lets WriteAge measure it.
 func (l *Log) timed(write func() error) error {
 	l.writing.Store(sinceEpoch())
 	defer l.writing.Store(0)
 	return write()
 }
 
-// beginWrite takes the write lock, unless the log takes no more writes.
+// beginWrite takes the write lock. If the log takes no more writes, it returns the error instead.
 func (l *Log) beginWrite() error {
 	l.writeMu.Lock()
 	if err := l.writable(); err != nil {
@@ -178,14 +180,14 @@ func (l *Log) writable() error {
 	return nil
 }
 
-// fail stops the log for good. See FailedError.
+// fail stops all further writes. See FailedError.
 func (l *Log) fail(op string, err error) error {
 	l.failed = &FailedError{Op: op, Err: err}
 	return l.failed
 }
 
-// commitManifest puts the log's state in force as change leaves it. The mark of the active segment moves to the end of
-// the log: everything written is synced by now.
+// commitManifest writes the log's state to disk, with the changes that change makes (change may be nil). Everything written is synced by
+// now, so it records the end of the log as the synced end of the active segment.
 func (l *Log) commitManifest(change func(*manifest)) error {
 	m := l.manifest.clone()
 	l.mu.RLock()
@@ -205,14 +207,14 @@ func (l *Log) commitManifest(change func(*manifest)) error {
 	return nil
 }
 
-// Close ends the log in good order: the manifest records the exact end, so that any later damage is told from a torn
-// tail. It waits for the write and the reads in progress; readers get ErrClosed afterwards.
+// Close closes the log. It records the exact end in the manifest, so that the next Open can tell later damage from a torn tail. It waits
+// for the write and the reads in progress. Later reads return ErrClosed.
 //
-// After a failed write it records nothing and returns the *FailedError.
+// After a failed write, Close records nothing and returns the *FailedError.
 func (l *Log) Close() error {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	if !l.shutReads() {
+	if !l.stopReads() {
 		return nil
 	}
 	defer l.closeFS()
@@ -226,12 +228,13 @@ func (l *Log) Close() error {
 	return err
 }
 
-// Remove closes the log and gives its files away: segments to the pool, the rest is deleted. It cannot be undone; a crash
-// in the middle is finished by the next Open, which then returns ErrRemoved.
+// Remove closes the log and deletes its files. This cannot be undone. It deletes instead of recycling,
+// because a recycled file keeps its bytes. Pool.Erase destroys the files that retention recycled
+// earlier. If the node crashes during Remove, the next Open finishes it and returns ErrRemoved.
 func (l *Log) Remove() error {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	if !l.shutReads() {
+	if !l.stopReads() {
 		return ErrClosed
 	}
 	segments := l.segments
@@ -245,20 +248,17 @@ func (l *Log) Remove() error {
 			m.removed, m.segments, m.snapshots = true, nil, nil
 			m.head, m.start = mark{index: l.tail.index, term: l.tail.term, offset: l.tail.offset}, l.tail.offset
 		})
+		l.release(segments)
 		if err != nil {
-			l.release(segments)
 			return err
 		}
-		for _, s := range segments {
-			s.drop()
-		}
-		l.release(segments)
-		return purge(l.fs, l.dir, l.cfg.Pool)
+		return purge(l.fs, l.dir)
 	})
 }
 
-// shutReads refuses new reads and waits for those in progress. It returns false if the log was closed before.
-func (l *Log) shutReads() bool {
+// stopReads refuses new reads and waits for those in progress. It returns false if the log was closed before.
+func (l *Log) stopReads() bool {
+	l.cfg.Pool.unregister(l)
 	l.mu.Lock()
 	closed := l.closed
 	l.closed = true
@@ -268,11 +268,11 @@ func (l *Log) shutReads() bool {
 	return !closed
 }
 
-// release closes the files.
+// release closes the files of segments.
 func (l *Log) release(segments []*segment) {
 	l.idle.Store(nil)
 	for _, s := range segments {
-		s.shut()
+		s.forceClose()
 	}
 }
 
@@ -282,9 +282,9 @@ func (l *Log) closeFS() {
 	}
 }
 
-// giveAway recycles the segment file called name, or deletes it if there is no pool. What fails leaves a file behind that
-// the manifest does not list; the next Open sees to it.
-func giveAway(fsys FS, pool *Pool, name string) {
+// recycleFile gives the segment file called name to the pool, or deletes it if there is no pool. If that fails, a file remains that the
+// manifest does not list. The next Open removes it.
+func recycleFile(fsys FS, pool *Pool, name string) {
 	if pool == nil || pool.put(name) != nil {
 		_ = fsys.Remove(name)
 	}

@@ -7,13 +7,13 @@ import (
 	"sort"
 )
 
-// Entry returns the entry at index i: from the hot tail, whose payload must not be changed, or read and verified, on
-// memory of its own. It stays valid for ever.
+// Entry returns the entry at index i. It returns an entry from memory if the log still has it there; the caller must not change its
+// payload. Else it reads and verifies the entry from disk into new memory. The payload stays valid for ever.
 //
-// Errors: ErrNotFound outside [First, Last]; *CorruptError if it lies in a damaged range; ErrClosed.
+// Errors: ErrNotFound outside [First, Last]; *CorruptError if the entry lies in a damaged range; ErrClosed.
 func (l *Log) Entry(i Index) (Entry, error) { return l.entry(i, true) }
 
-// Header returns the entry at index i without its payload. For the active segment it is known in memory.
+// Header returns the entry at index i without its payload. It reads no file for entries of the active segment.
 func (l *Log) Header(i Index) (Entry, error) { return l.entry(i, false) }
 
 func (l *Log) entry(i Index, payload bool) (Entry, error) {
@@ -51,7 +51,7 @@ func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
 	return l.readEntry(p, i, payload)
 }
 
-// checkEntryLocked is why entry i cannot be read: ErrClosed, or ErrNotFound if the log does not hold it.
+// checkEntryLocked returns nil if entry i can be read, ErrClosed, or ErrNotFound if the log does not hold it.
 func (l *Log) checkEntryLocked(i Index) error {
 	if l.closed {
 		return ErrClosed
@@ -62,16 +62,16 @@ func (l *Log) checkEntryLocked(i Index) error {
 	return nil
 }
 
-// place is where to begin looking for an entry in a segment.
+// place says where to start looking for an entry.
 type place struct {
 	segment *segment
-	end     mark  // of the segment
-	sealed  bool  // the segment has a sparse index; else from is as near as can be
-	from    mark  // the entry, or the last readable one before it
-	item    *item // active segment: the entry itself, unless it is damaged
+	end     mark  // end of the segment
+	sealed  bool  // the segment has a sparse index, which finds a better start than from
+	from    mark  // the position of the entry, or of the last readable entry before it
+	item    *item // the entry itself, if it lies in the active segment and is not damaged
 }
 
-// placeLocked returns where to find entry i, which lies in s.
+// placeLocked returns where to look for entry i, which lies in s.
 func (l *Log) placeLocked(s *segment, i Index) place {
 	p := place{segment: s, end: l.endLocked(s), sealed: s.meta.sealed, from: s.beginning()}
 	if p.sealed {
@@ -89,8 +89,8 @@ func (l *Log) placeLocked(s *segment, i Index) place {
 	return p
 }
 
-// scan returns a scanner at p.from, or for a sealed segment at the last indexed frame for which before holds. The
-// caller holds the segment.
+// scan returns a scanner at p.from. For a sealed segment the scanner starts at the
+// last indexed frame for which before returns true. The caller holds the segment.
 func (p *place) scan(before func(sparseItem) bool) (scanner, error) {
 	if p.sealed {
 		return p.segment.locate(p.end, before)
@@ -106,7 +106,7 @@ func (l *Log) readEntry(p place, i Index, payload bool) (Entry, error) {
 	if err := s.hold(); err != nil {
 		return Entry{}, l.openError(s, p.end, err)
 	}
-	defer l.rest(s)
+	defer l.releaseLater(s)
 	scan, err := p.scan(func(it sparseItem) bool { return it.index <= i })
 	if err != nil {
 		return Entry{}, err
@@ -119,7 +119,7 @@ func (l *Log) readEntry(p place, i Index, payload bool) (Entry, error) {
 		f, b, g, err := scan.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			panic(fmt.Sprintf("storage: %s ends at entry %d, so it holds entry %d", s.name(), p.end.index, i))
+			panic(fmt.Sprintf("storage: %s ends at entry %d, but the scan did not find entry %d", s.name(), p.end.index, i))
 		case err != nil:
 			return Entry{}, err
 		case g != nil && g.to.index >= i:
@@ -131,17 +131,16 @@ func (l *Log) readEntry(p place, i Index, payload bool) (Entry, error) {
 			return f.entry(nil), nil
 		}
 		if cap(scan.window) > 2*len(b) {
-			b = append([]byte(nil), b...) // do not keep the whole window alive
+			b = append([]byte(nil), b...) // so that the entry does not keep the whole window in memory
 		}
 		return f.entry(b), nil
 	}
 }
 
-// Scan calls each with every entry of [from, to], in order, also with those that hold no records. It reads through one
-// window: a payload is valid until each returns, and must not be changed. An error of each ends it and is returned.
+// Scan calls each for every entry of [from, to], in order, including entries without records. A payload is valid only until each returns,
+// because Scan reads through one window, and each must not change it. If each returns an error, Scan stops and returns that error.
 //
-// Errors: ErrNotFound if an entry is not in the log; *CorruptError where one cannot be read; ErrClosed; and what reading
-// the disk gives.
+// Errors: ErrNotFound if an entry is not in the log; *CorruptError if an entry is damaged; ErrClosed; and errors from reading the disk.
 func (l *Log) Scan(from, to Index, each func(Entry) error) error {
 	var window []byte
 	for from <= to {
@@ -156,14 +155,14 @@ func (l *Log) Scan(from, to Index, each func(Entry) error) error {
 		var err error
 		from, window, err = l.scanPlace(p, from, to, window, each)
 		l.reading.Done()
-		if err != nil && !errors.Is(err, errGone) { // gone: it was dropped or sealed in this moment
+		if err != nil && !errors.Is(err, errGone) { // errGone: the segment was dropped at this moment, so look again
 			return err
 		}
 	}
 	return nil
 }
 
-// scanPlace is Scan within one segment; next is the first entry behind it, or behind to.
+// scanPlace is Scan within one segment. It returns the next entry to read, and the window to use again.
 func (l *Log) scanPlace(p place, from, to Index, window []byte, each func(Entry) error) (next Index, kept []byte, err error) {
 	if err := p.segment.hold(); err != nil {
 		return from, window, l.openError(p.segment, p.end, err)
@@ -178,7 +177,7 @@ func (l *Log) scanPlace(p place, from, to Index, window []byte, each func(Entry)
 		f, payload, g, err := scan.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			panic(fmt.Sprintf("storage: %s ends at entry %d, so it holds entry %d", p.segment.name(), p.end.index, from))
+			panic(fmt.Sprintf("storage: %s ends at entry %d, but the scan did not find entry %d", p.segment.name(), p.end.index, from))
 		case err != nil:
 			return from, scan.window, err
 		case g != nil && g.to.index >= from:
@@ -194,8 +193,8 @@ func (l *Log) scanPlace(p place, from, to Index, window []byte, each func(Entry)
 	return from, scan.window, nil
 }
 
-// rest gives back a hold on s, but keeps s open until another segment rests: cold entries are mostly read in order.
-func (l *Log) rest(s *segment) {
+// releaseLater releases s only when another segment takes its place, so that s stays open: entries on disk are mostly read in order.
+func (l *Log) releaseLater(s *segment) {
 	if old := l.idle.Swap(s); old != nil {
 		old.release()
 	}
@@ -204,7 +203,7 @@ func (l *Log) rest(s *segment) {
 	}
 }
 
-// openError says what a failure to open segment s means: a file that is missing is damage to all it held.
+// openError returns what a failure to open segment s means. If the file is missing, all its entries are damaged.
 func (l *Log) openError(s *segment, end mark, err error) error {
 	if !isMissing(err) {
 		return err
@@ -212,7 +211,7 @@ func (l *Log) openError(s *segment, end mark, err error) error {
 	return l.corrupt(s, &gap{from: s.beginning(), to: end, reason: "the file is missing"})
 }
 
-// corrupt describes the gap g in segment s.
+// corrupt describes the gap g in segment s as an error.
 func (l *Log) corrupt(s *segment, g *gap) *CorruptError {
 	return &CorruptError{
 		Path: s.name(), Position: g.from.position, FirstIndex: g.from.index + 1, EndIndex: g.to.index + 1,
@@ -220,14 +219,14 @@ func (l *Log) corrupt(s *segment, g *gap) *CorruptError {
 	}
 }
 
-// segmentOf returns the segment that holds entry i, given that one does.
+// segmentOf returns the segment that holds entry i. The caller has checked that there is one.
 func (l *Log) segmentOf(i Index) *segment {
 	n := sort.Search(len(l.segments), func(n int) bool { return l.segments[n].meta.first > i })
 	return l.segments[n-1]
 }
 
-// segmentAt returns the segment that holds the record at offset, given that one does: the last to begin at or before
-// it, since segments without records begin where the next one does.
+// segmentAt returns the segment that holds the record at offset. The caller has checked that there is one. It is the last segment that
+// begins at or before offset, because a segment without records begins at the same offset as the next one.
 func (l *Log) segmentAt(offset Offset) *segment {
 	n := sort.Search(len(l.segments), func(n int) bool { return l.segments[n].meta.base > offset })
 	return l.segments[n-1]
@@ -235,7 +234,7 @@ func (l *Log) segmentAt(offset Offset) *segment {
 
 // FindOffset returns the index of the entry that holds the record at offset.
 //
-// Errors: ErrOutOfRange outside [Start, End); *CorruptError if it lies in a damaged range; ErrClosed.
+// Errors: ErrOutOfRange outside [Start, End); *CorruptError if the record lies in a damaged range; ErrClosed.
 func (l *Log) FindOffset(offset Offset) (Index, error) {
 	for {
 		i, err := l.findOffset(offset)
@@ -245,15 +244,81 @@ func (l *Log) FindOffset(offset Offset) (Index, error) {
 	}
 }
 
-func (l *Log) findOffset(offset Offset) (Index, error) {
-	l.mu.RLock()
+// checkOffsetLocked returns nil if the log holds the record at offset.
+func (l *Log) checkOffsetLocked(offset Offset) error {
 	if l.closed {
-		l.mu.RUnlock()
-		return 0, ErrClosed
+		return ErrClosed
 	}
 	if start, end := l.start, l.tail.offset; offset < start || offset >= end {
+		return fmt.Errorf("%w: offset %d, the log holds [%d, %d)", ErrOutOfRange, offset, start, end)
+	}
+	return nil
+}
+
+// EntryAt calls read with the entry that holds the record at offset. If that record was removed (see Rewrite), the entry is the next one in
+// the segment, which may have no records. The payload is valid only until read returns. EntryAt is the fastest way to read a single record,
+// because a Reader reads ahead.
+//
+// Errors: those of FindOffset, and that of read.
+func (l *Log) EntryAt(offset Offset, read func(Entry) error) error {
+	for {
+		err := l.entryAt(offset, read)
+		if !errors.Is(err, errGone) {
+			return err
+		}
+	}
+}
+
+func (l *Log) entryAt(offset Offset, read func(Entry) error) error {
+	l.mu.RLock()
+	if err := l.checkOffsetLocked(offset); err != nil {
 		l.mu.RUnlock()
-		return 0, fmt.Errorf("%w: offset %d, the log holds [%d, %d)", ErrOutOfRange, offset, start, end)
+		return err
+	}
+	if i, ok := l.hot.find(offset); ok {
+		found := *l.hot.at(i)
+		l.mu.RUnlock()
+		return read(found)
+	}
+	p := l.placeOfLocked(offset)
+	l.reading.Add(1)
+	l.mu.RUnlock()
+	defer l.reading.Done()
+
+	s := p.segment
+	if err := s.hold(); err != nil {
+		return l.openError(s, p.end, err)
+	}
+	defer l.releaseLater(s)
+	scan, err := p.scan(func(it sparseItem) bool { return it.offset <= offset })
+	window := windowPool.Get().(*[]byte)
+	scan.chunk, scan.window = indexBlock+frameBytes, (*window)[:0]
+	defer func() {
+		if *window = scan.window; cap(*window) <= maxIdleWindow {
+			windowPool.Put(window)
+		}
+	}()
+	for err == nil {
+		var f frame
+		var b []byte
+		var g *gap
+		f, b, g, err = scan.next()
+		switch {
+		case err != nil:
+		case g != nil && g.to.offset > offset:
+			return l.corrupt(s, g)
+		case g == nil && f.end() > offset:
+			return read(f.entry(b))
+		}
+	}
+	return err
+}
+
+func (l *Log) findOffset(offset Offset) (Index, error) {
+	l.mu.RLock()
+	if err := l.checkOffsetLocked(offset); err != nil {
+		l.mu.RUnlock()
+		return 0, err
 	}
 	if i, ok := l.hot.find(offset); ok {
 		found := l.hot.at(i).Index
@@ -273,7 +338,7 @@ func (l *Log) findOffset(offset Offset) (Index, error) {
 	if err := s.hold(); err != nil {
 		return 0, l.openError(s, p.end, err)
 	}
-	defer l.rest(s)
+	defer l.releaseLater(s)
 	scan, err := p.scan(func(it sparseItem) bool { return it.offset <= offset })
 	for err == nil {
 		var f frame
@@ -290,7 +355,7 @@ func (l *Log) findOffset(offset Offset) (Index, error) {
 	return 0, err
 }
 
-// placeOfLocked returns where to find the record at offset, which lies in [l.start, l.tail.offset).
+// placeOfLocked returns where to look for the record at offset, which must lie in [l.start, l.tail.offset).
 func (l *Log) placeOfLocked(offset Offset) place {
 	s := l.segmentAt(offset)
 	if s.meta.sealed {
@@ -299,12 +364,13 @@ func (l *Log) placeOfLocked(offset Offset) place {
 	return l.placeLocked(s, l.index.find(offset))
 }
 
-// FindTime returns the first offset at or after the log start whose entry's Time is ms or later; End if there is none.
+// FindTime returns the offset of the first record, at or after the log start,
+// whose entry has a Time of ms or later. If there is none, it returns End.
 //
-// Only entries with records count, and damaged ones are passed over. Times may go backwards from one entry to the next
-// (a new leader's clock): the answer is the first match in log order, so that a reader that begins there misses nothing
-// at or after ms, but may also see older records among it. The indexes keep the running maximum of the times, which
-// grows with the offset and first reaches ms at that very entry.
+// It ignores entries without records and damaged entries. Times may go backwards from one entry to the next,
+// because a new leader's clock may be behind. FindTime returns the first match in log order. A reader that begins
+// there misses no record from ms or later, but it may also see older records. The indexes keep the running
+// maximum of the times. It never decreases, and it first reaches ms at the entry that FindTime looks for.
 func (l *Log) FindTime(ms int64) (Offset, error) {
 	for {
 		o, err := l.findTime(ms)
@@ -344,7 +410,7 @@ func (l *Log) findTime(ms int64) (Offset, error) {
 	return end, nil
 }
 
-// findActiveTime is findTime for the active segment.
+// findActiveTime does the same as findTime, for the active segment.
 func (l *Log) findActiveTime(ms int64) (Offset, bool) {
 	if l.index.maxTime < ms {
 		return 0, false
@@ -357,7 +423,7 @@ func (l *Log) findActiveTime(ms int64) (Offset, bool) {
 	return 0, false
 }
 
-// findTimeIn is findTime for a sealed segment.
+// findTimeIn does the same as findTime, for a sealed segment.
 func (l *Log) findTimeIn(p *place, ms int64, start Offset) (Offset, bool, error) {
 	s := p.segment
 	if err := s.hold(); err != nil {
@@ -366,7 +432,7 @@ func (l *Log) findTimeIn(p *place, ms int64, start Offset) (Offset, bool, error)
 		}
 		return 0, false, err
 	}
-	defer l.rest(s)
+	defer l.releaseLater(s)
 	scan, err := p.scan(func(it sparseItem) bool { return it.earlier < ms })
 	if err != nil {
 		return 0, false, err

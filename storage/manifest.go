@@ -13,50 +13,51 @@ import (
 const (
 	manifestName     = "manifest"
 	manifestTemp     = "manifest.tmp"
-	manifestHead     = 136 // bytes before the segments
-	manifestSegment  = 96  // bytes of a segment
-	manifestSnapshot = 48  // bytes of a snapshot
+	manifestHead     = 136 // bytes before the first segment
+	manifestSegment  = 96  // bytes for each segment
+	manifestSnapshot = 48  // bytes for each snapshot
 
-	// maxManifestBytes is what a reader agrees to load: seven million segments, each with a snapshot.
+	// maxManifestBytes limits how much a reader loads. It is enough for seven million segments, each with a snapshot.
 	maxManifestBytes = 1 << 30
 )
 
-// manifest is what a log consists of. The file is replaced as a whole (temporary file, sync, rename, sync of the
-// directory), so at every moment exactly one manifest is in force: what it lists is the log, all else is not.
+// manifest lists everything that a log consists of. The log replaces the file as a whole (temporary file, sync, rename, sync of the
+// directory), so exactly one manifest is in force at any moment. Files that it does not list are not part of the log.
 type manifest struct {
 	cluster   [16]byte
 	partition uint64
-	nextFile  uint64 // number of the next file; no number is used twice
-	start     Offset // log start: nothing below is served
-	head      mark   // the entry before the first one held: index, term and end offset; its position is unused
+	nextFile  uint64 // number of the next file; the log never uses a number twice
+	start     Offset // log start: reads below it are refused
+	head      mark   // the entry before the first one in the log: index, term and end offset; its position is unused
 	commit    Index  // highest index known to be committed
-	clean     bool   // the log was closed after this was written, with nothing in between
-	removed   bool   // the log was removed: whatever is left of it may go
+	clean     bool   // the log was closed with this manifest, and nothing was written after it
+	removed   bool   // the log was removed; the files that are left may be deleted
 	segments  []segmentMeta
 	snapshots []SnapshotInfo
 }
 
-// mark is a known place in a segment: the end of an entry.
+// mark is the state at the end of an entry in a segment.
 type mark struct {
 	position int64 // where the next frame begins
 	index    Index // of the last entry before it; 0 if there is none
 	term     Term
 	offset   Offset // after the last record before it
-	crc      uint32 // of the last frame before it; the seed at a segment's beginning
+	crc      uint32 // of the last frame before it; at the beginning of a segment, the seed
 }
 
-// segmentMeta is a segment as the manifest lists it.
+// segmentMeta describes a segment in the manifest.
 type segmentMeta struct {
 	id       uint64
 	salt     uint64
-	capacity int64  // where it is rolled
+	capacity int64  // size at which the log seals it and begins the next
 	first    Index  // index of its first entry
 	base     Offset // offset of its first record
 	before   Term   // term of the entry before its first
-	sealed   bool   // no longer written; only the last segment may be unsealed
-	reused   bool   // the file is a recycled one: behind the zeros at its end stand old bytes
-	end      mark   // sealed: its exact end. Active: an end that was synced; what follows is found by recovery
-	maxTime  int64  // greatest Time of an entry with records; MinInt64 if there is none. Active: not used
+	sealed   bool   // the log no longer writes to it; only the last segment may be unsealed
+	reused   bool   // the file is recycled: old bytes may follow the zeros at its end
+	thin     bool   // a compacted segment: indexes and offsets may be missing
+	end      mark   // exact end if sealed; for the active segment, an end that was synced, from which recovery looks for more
+	maxTime  int64  // greatest Time of an entry with records, MinInt64 if there is none; not used for the active segment
 }
 
 const (
@@ -64,6 +65,7 @@ const (
 	flagRemoved = 1 << 1
 	flagSealed  = 1 << 0
 	flagReused  = 1 << 1
+	flagThin    = 1 << 2
 )
 
 // encodeManifest returns the bytes of the manifest file:
@@ -77,16 +79,16 @@ const (
 //	| Segments | Snapshots | Zero      | Segment …       | Snapshot …      |
 //	+----------+-----------+-----------+-----------------+-----------------+
 //
-// All fields are u64 but Cluster (16 bytes) and Flags (u32; 1 clean, 2 removed). A segment is
+// All fields are u64, except Cluster (16 bytes) and Flags (u32; 1 clean, 2 removed). A segment is
 //
 //	ID, Salt, Capacity, First index, Base, End position, End index, End term, End offset, Max time (i64): u64 each,
-//	End CRC u32, Flags u32 (1 sealed, 2 reused), Term before First u64
+//	End CRC u32, Flags u32 (1 sealed, 2 reused, 4 compacted), Term before First u64
 //
 // and a snapshot
 //
 //	File number, Index, Term, Offset, Data bytes: u64 each, CRC of the snapshot file u32, Zero u32
 //
-// The envelope's CRC covers the file; zero fields must be zero; the length must be exact.
+// The envelope's CRC covers the whole file. Fields called Zero must be zero. The length must be exact.
 func encodeManifest(m *manifest) []byte {
 	le := binary.LittleEndian
 	b := make([]byte, envelopeBytes, manifestHead+len(m.segments)*manifestSegment+len(m.snapshots)*manifestSnapshot)
@@ -107,7 +109,7 @@ func encodeManifest(m *manifest) []byte {
 			b = le.AppendUint64(b, v)
 		}
 		b = le.AppendUint32(b, s.end.crc)
-		b = le.AppendUint32(b, flag(s.sealed, flagSealed)|flag(s.reused, flagReused))
+		b = le.AppendUint32(b, flag(s.sealed, flagSealed)|flag(s.reused, flagReused)|flag(s.thin, flagThin))
 		b = le.AppendUint64(b, uint64(s.before))
 	}
 	for i := range m.snapshots {
@@ -118,7 +120,7 @@ func encodeManifest(m *manifest) []byte {
 		b = le.AppendUint32(b, s.crc)
 		b = le.AppendUint32(b, 0)
 	}
-	sealEnvelope(b, magicManifest)
+	sealVersion(b, magicManifest, m.version())
 	return b
 }
 
@@ -129,7 +131,7 @@ func flag(set bool, bit uint32) uint32 {
 	return 0
 }
 
-// decodeManifest is the reverse of encodeManifest and accepts nothing that encodeManifest would not write.
+// decodeManifest is the reverse of encodeManifest. It accepts only bytes that encodeManifest would write.
 func decodeManifest(b []byte, path string) (manifest, error) {
 	if err := openEnvelope(b, magicManifest, path); err != nil {
 		return manifest{}, err
@@ -147,6 +149,7 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 	flags := le.Uint32(b[88:])
 	m.clean, m.removed = flags&flagClean != 0, flags&flagRemoved != 0
 	segments, snapshots := le.Uint64(b[96:]), le.Uint64(b[104:])
+	version := le.Uint32(b[8:])
 	rest := uint64(len(b) - manifestHead)
 	switch {
 	case flags&^(flagClean|flagRemoved) != 0, !zero(b[92:96]), !zero(b[112:manifestHead]):
@@ -173,7 +176,19 @@ func decodeManifest(b []byte, path string) (manifest, error) {
 		}
 		b = b[manifestSnapshot:]
 	}
+	if version != m.version() {
+		return manifest{}, fmt.Errorf("version is %d, but the contents need %d", version, m.version())
+	}
 	return m, m.check()
+}
+
+// version returns the version of the manifest's format. It is settledVersion if the log has settled records. A program that does not know
+// them would delete them.
+func (m *manifest) version() uint32 {
+	if m.head.offset > m.start || slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.thin }) {
+		return settledVersion
+	}
+	return formatVersion
 }
 
 func (s *segmentMeta) decode(b []byte) error {
@@ -184,8 +199,8 @@ func (s *segmentMeta) decode(b []byte) error {
 		offset: Offset(le.Uint64(b[64:])), crc: le.Uint32(b[80:])}
 	s.maxTime, s.before = int64(le.Uint64(b[72:])), Term(le.Uint64(b[88:]))
 	flags := le.Uint32(b[84:])
-	s.sealed, s.reused = flags&flagSealed != 0, flags&flagReused != 0
-	if flags&^(flagSealed|flagReused) != 0 {
+	s.sealed, s.reused, s.thin = flags&flagSealed != 0, flags&flagReused != 0, flags&flagThin != 0
+	if flags&^(flagSealed|flagReused|flagThin) != 0 || s.thin && !s.sealed {
 		return errors.New("unknown flags")
 	}
 	if s.capacity < headerBytes || s.capacity > maxSegmentBytes || s.capacity%indexBlock != 0 || s.end.position < headerBytes ||
@@ -195,7 +210,7 @@ func (s *segmentMeta) decode(b []byte) error {
 	return nil
 }
 
-// check proves what the rest of the package relies on: segments follow one another without a gap, from the head on.
+// check verifies what the rest of the package relies on: the segments follow one another without a gap, beginning at the head.
 func (m *manifest) check() error {
 	at := m.head
 	for i := range m.segments {
@@ -205,14 +220,19 @@ func (m *manifest) check() error {
 			return fmt.Errorf("segment file %d is not below %d", s.id, m.nextFile)
 		case s.first == 0 || s.end.index+1 < s.first || s.end.offset < s.base:
 			return fmt.Errorf("segment file %d holds [%d, %d]", s.id, s.first, s.end.index)
-		case i == 0 && (s.first > at.index+1 || s.base > at.offset):
-			return fmt.Errorf("segment file %d begins at entry %d, the log after %d", s.id, s.first, at.index)
+		case i == 0 && (s.first > at.index+1 || s.base > min(at.offset, m.start)):
+			return fmt.Errorf("segment file %d begins at entry %d and offset %d, the log after %d and at %d", s.id, s.first, s.base, at.index, m.start)
 		case i > 0 && (s.first != at.index+1 || s.base != at.offset):
 			return fmt.Errorf("segment file %d begins at entry %d, not %d", s.id, s.first, at.index+1)
 		case !s.sealed && i != len(m.segments)-1:
 			return fmt.Errorf("segment file %d is not sealed", s.id)
+		case s.thin && s.end.index > m.head.index:
+			return fmt.Errorf("segment file %d is compacted, but not settled", s.id)
 		}
 		at = s.end
+	}
+	if len(m.segments) == 0 && m.head.offset > m.start {
+		return fmt.Errorf("there is no segment for the offsets [%d, %d)", m.start, m.head.offset)
 	}
 	for i := range m.snapshots {
 		s := &m.snapshots[i]
@@ -223,14 +243,15 @@ func (m *manifest) check() error {
 	return nil
 }
 
-// clone returns a copy whose slices may be changed.
+// clone returns a copy whose slices the caller may change.
 func (m *manifest) clone() manifest {
 	c := *m
 	c.segments, c.snapshots = slices.Clone(m.segments), slices.Clone(m.snapshots)
 	return c
 }
 
-// writeManifest puts m in force. When it returns nil, m survives a crash; on an error either manifest may be in force.
+// writeManifest makes m the current manifest. When it returns nil, m survives
+// a crash. After an error, a crash may leave either the old manifest or m.
 func writeManifest(fsys FS, dir string, m *manifest) error {
 	if err := m.check(); err != nil {
 		panic(fmt.Sprintf("storage: manifest of partition %d breaks its own rules: %v", m.partition, err))
@@ -247,7 +268,7 @@ func writeManifest(fsys FS, dir string, m *manifest) error {
 	return nil
 }
 
-// readManifest reads the manifest in dir. A missing one is fs.ErrNotExist, an unreadable one *CorruptError.
+// readManifest reads the manifest in dir. If it is missing, it returns fs.ErrNotExist; if it is unreadable, *CorruptError.
 func readManifest(fsys FS, dir string) (manifest, error) {
 	name := join(dir, manifestName)
 	b, err := readFile(fsys, name, maxManifestBytes)
@@ -264,7 +285,7 @@ func readManifest(fsys FS, dir string) (manifest, error) {
 	return m, nil
 }
 
-// writeFile makes a new file with contents b and syncs it.
+// writeFile creates a file with the contents b and syncs it.
 func writeFile(fsys FS, name string, b []byte) error {
 	f, err := fsys.Create(name)
 	if err != nil {
@@ -276,7 +297,7 @@ func writeFile(fsys FS, name string, b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// readFile reads a whole file of at most limit bytes.
+// readFile reads a whole file, which may have at most limit bytes.
 func readFile(fsys FS, name string, limit int64) ([]byte, error) {
 	f, err := fsys.Open(name)
 	if err != nil {

@@ -10,11 +10,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// model is what a log must hold: the plain slice that the real one is compared with. It is a value: operations return
-// the model after them.
+// model describes what a log must hold. It is a simple implementation on slices, with which the tests compare the real log. It is a value:
+// each operation returns a new model.
 type model struct {
 	head      storage.Snapshot // the entry before the first; no data
 	start     storage.Offset
+	settled   []storage.Entry // up to head; what is left of them can be read by offset
 	entries   []storage.Entry // after head
 	snapshots []storage.Snapshot
 }
@@ -82,6 +83,14 @@ func (m model) save(s storage.Snapshot) model {
 	return m
 }
 
+// pinned returns the index of the newest snapshot.
+func (m model) pinned() storage.Index {
+	if n := len(m.snapshots); n > 0 {
+		return m.snapshots[n-1].Index
+	}
+	return 0
+}
+
 func (m model) trim(to storage.Offset) model {
 	m.start = max(m.start, to)
 	keep := -1
@@ -101,6 +110,57 @@ func (m model) trim(to storage.Offset) model {
 	return m
 }
 
+// readable returns everything that can be read by offset.
+func (m model) readable() []storage.Entry { return append(slices.Clone(m.settled), m.entries...) }
+
+// settle settles the entries up to the newest snapshot at or below i.
+func (m model) settle(i storage.Index) model {
+	for n, s := range m.snapshots {
+		if s.Index > i || s.Index <= m.head.Index {
+			continue
+		}
+		count := s.Index - m.head.Index
+		m.settled = append(slices.Clone(m.settled), m.entries[:count]...)
+		m.entries = slices.Clone(m.entries[count:])
+		m.head = storage.Snapshot{Index: s.Index, Term: s.Term, Offset: s.Offset}
+		return model{head: m.head, start: m.start, settled: m.settled, entries: m.entries, snapshots: slices.Clone(m.snapshots[n:])}.settle(i)
+	}
+	return m
+}
+
+// left is the rule by which the tests rewrite entries. Of some it keeps nothing, and of some two parts.
+func left(e storage.Entry) []storage.Entry {
+	half := len(e.Payload) / 2
+	switch {
+	case len(e.Payload)%3 == 0:
+		return nil
+	case len(e.Payload)%3 == 1 || e.Records < 3:
+		return []storage.Entry{e}
+	}
+	a, b := e, e
+	a.Records, a.Payload = 1, e.Payload[:half]
+	b.Base, b.Records, b.Payload = e.Base+2, e.Records-2, e.Payload[half:]
+	return []storage.Entry{a, b}
+}
+
+// rewrite applies the rule to the records of the segments.
+func (m model) rewrite(segments []storage.SettledSegment) model {
+	from, to := segments[0].Base, segments[len(segments)-1].End
+	var settled []storage.Entry
+	for _, e := range m.settled {
+		if e.Records == 0 {
+			continue
+		}
+		if e.Base >= from && e.Base < to {
+			settled = append(settled, left(e)...)
+		} else {
+			settled = append(settled, e)
+		}
+	}
+	m.settled = settled
+	return m
+}
+
 func (m model) reset(s storage.Snapshot) model {
 	return model{head: storage.Snapshot{Index: s.Index, Term: s.Term, Offset: s.Offset}, start: s.Offset,
 		snapshots: []storage.Snapshot{s}}
@@ -110,7 +170,7 @@ func (m model) String() string {
 	return fmt.Sprintf("entries (%d, %d], offsets [%d, %d), %d snapshots", m.head.Index, m.last(), m.start, m.end(), len(m.snapshots))
 }
 
-// entry makes up an entry whose bytes say which one it is, so that one in the wrong place is noticed.
+// makeEntry returns an entry with random contents, so that the tests notice an entry in the wrong place.
 func makeEntry(rng *rand.Rand, index storage.Index, term storage.Term, size int) storage.Entry {
 	e := storage.Entry{Index: index, Term: term, Type: uint8(rng.IntN(4)), Time: 1_700_000_000_000 + int64(index)*10 + int64(rng.IntN(100)) - 50}
 	if rng.IntN(4) > 0 {
@@ -128,7 +188,7 @@ func sameEntry(a, b storage.Entry) bool {
 		a.Time == b.Time && bytes.Equal(a.Payload, b.Payload)
 }
 
-// compare says how l differs from m, in everything that can be asked of a log.
+// compare returns an error if l differs from m in anything that a log can return.
 func compare(l *storage.Log, m model) error {
 	b := l.Bounds()
 	if b.First != m.head.Index+1 || b.Last != m.last() || b.LastTerm != m.lastTerm() || b.Start != m.start || b.End != m.end() {
@@ -166,7 +226,7 @@ func compare(l *storage.Log, m model) error {
 func compareReader(l *storage.Log, m model, from storage.Offset) error {
 	r := l.Reader(from)
 	defer r.Close()
-	for _, w := range m.entries {
+	for _, w := range m.readable() {
 		if w.Records == 0 || w.Base+storage.Offset(w.Records) <= from {
 			continue
 		}
@@ -175,13 +235,13 @@ func compareReader(l *storage.Log, m model, from storage.Offset) error {
 			return err
 		}
 		if len(es) != 1 || !sameEntry(es[0], w) {
-			return fmt.Errorf("reader gives %d entries, not entry %d at offset %d", len(es), w.Index, w.Base)
+			return fmt.Errorf("reader returns %d entries, want only entry %d at offset %d", len(es), w.Index, w.Base)
 		}
 	}
 	if es, err := r.Next(m.end()+1, 1); err != nil || len(es) != 0 {
-		return fmt.Errorf("reader gives %d entries at the end, %v", len(es), err)
+		return fmt.Errorf("reader returns %d entries at the end, %v", len(es), err)
 	}
-	for _, w := range m.entries {
+	for _, w := range m.readable() {
 		for o := max(w.Base, m.start); o < w.Base+storage.Offset(w.Records); o += max(1, storage.Offset(w.Records)/2) {
 			if i, err := l.FindOffset(o); err != nil || i != w.Index {
 				return fmt.Errorf("offset %d is in entry %d, want %d: %v", o, i, w.Index, err)
@@ -191,12 +251,13 @@ func compareReader(l *storage.Log, m model, from storage.Offset) error {
 	return compareTimes(l, m)
 }
 
-// compareTimes looks up the time of every seventh entry, and times around.
+// compareTimes looks up the time of every seventh entry, and the times just before and after it.
 func compareTimes(l *storage.Log, m model) error {
-	for n := 0; n < len(m.entries); n += 7 {
-		ms := m.entries[n].Time + int64(n%3) - 1
+	all := m.readable()
+	for n := 0; n < len(all); n += 7 {
+		ms := all[n].Time + int64(n%3) - 1
 		want := m.end()
-		for _, e := range m.entries {
+		for _, e := range all {
 			if e.Records > 0 && e.Time >= ms && e.Base+storage.Offset(e.Records) > m.start {
 				want = max(e.Base, m.start)
 				break

@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// tally is an Observer that counts.
-type tally struct {
+// countingObserver counts what the log reports.
+type countingObserver struct {
 	entries, writes int
 	bytes, grew     int64
 	negative        bool
 }
 
-func (c *tally) Appended(entries int, bytes int64, sync time.Duration) {
+func (c *countingObserver) Appended(entries int, bytes int64, sync time.Duration) {
 	c.entries += entries
 	c.writes++
 	c.bytes += bytes
 	c.negative = c.negative || sync < 0
 }
 
-func (c *tally) Grew(bytes int64) { c.grew += bytes }
+func (c *countingObserver) Grew(bytes int64) { c.grew += bytes }
 
-// An observer is told of what became durable, in as many writes as there were, and of nothing that was refused.
+// The observer is called once for each durable write, with the entries of that write. It hears nothing of refused entries.
 func TestObserver(t *testing.T) {
 	dir := t.TempDir()
 	base, err := OSFS(dir)
@@ -31,7 +31,7 @@ func TestObserver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer base.Close()
-	c := new(tally)
+	c := new(countingObserver)
 	l, err := Open(Config{FS: base, Dir: "1", Partition: 1, SegmentBytes: 8 << 10, Observer: c})
 	if err != nil {
 		t.Fatal(err)
@@ -45,14 +45,14 @@ func TestObserver(t *testing.T) {
 		t.Errorf("%d entries in %d writes, want 2 in 1", c.entries, c.writes)
 	}
 	if err := l.Append([]Entry{{Index: 9, Term: 1, Payload: big}}, 0); err == nil {
-		t.Fatal("a gap was taken")
+		t.Fatal("an entry after a gap was accepted")
 	}
 	if err := l.Append([]Entry{{Index: 3, Term: 1, Payload: big}, {Index: 4, Term: 1, Payload: big}}, 0); err != nil {
-		t.Fatal(err) // the segment is full: these begin the next
+		t.Fatal(err) // the segment is full, so these entries begin the next one
 	}
 	b := l.Bounds()
 	if want := b.Bytes - int64(b.Segments)*headerBytes; c.entries != 4 || c.bytes != want || c.negative {
-		t.Errorf("%d entries and %d bytes, want 4 and %d, what the log holds", c.entries, c.bytes, want)
+		t.Errorf("%d entries and %d bytes, want 4 and %d, as in the log", c.entries, c.bytes, want)
 	}
 	size := int64(0)
 	files, err := filepath.Glob(filepath.Join(dir, "1", "*.seg"))
@@ -67,6 +67,6 @@ func TestObserver(t *testing.T) {
 		size += info.Size()
 	}
 	if c.grew == 0 || c.grew > size {
-		t.Errorf("said to grow by %d bytes, the files have %d", c.grew, size)
+		t.Errorf("the log reports %d more bytes, but the files have only %d", c.grew, size)
 	}
 }

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// checkOrphans looks at the files that m does not list. A segment with a number m does not know yet can only be one that
-// was made and never committed, so it holds no frame; if it does, m is an old copy, and clearing the file away would
-// destroy data.
+// checkOrphans checks the files that m does not list. If a segment has a number that m has not assigned yet, the log created it and crashed
+// before the commit, so it holds no frame. If it does hold a frame, m is an old copy of the manifest, and removing the file would destroy
+// data. checkOrphans then returns an error.
 //
-// Numbers that orphans have are not used again, even though m does not know them.
+// It also makes sure that the numbers of these files are not used again.
 func (l *Log) checkOrphans(m *manifest, names []string) error {
 	next := m.nextFile
 	for _, n := range names {
 		var id uint64
-		if _, err := fmt.Sscanf(n, "%d.", &id); err != nil || !ours(n) || id < next {
+		if _, err := fmt.Sscanf(n, "%d.", &id); err != nil || !isLogFile(n) || id < next {
 			continue
 		}
 		m.nextFile = max(m.nextFile, id+1)
@@ -29,14 +29,14 @@ func (l *Log) checkOrphans(m *manifest, names []string) error {
 		}
 		if holds {
 			return &CorruptError{Path: join(l.dir, manifestName), FirstIndex: m.head.index + 1, EndIndex: m.head.index + 1,
-				Start: m.start, End: m.start, Reason: "it is older than " + n}
+				Start: m.start, End: m.start, Reason: "the manifest is older than " + n}
 		}
 	}
 	return nil
 }
 
-// holdsFrame reports whether the segment file n begins with a header of this log and this number, and a good frame. (A
-// recycled file may still have the header of another segment.)
+// holdsFrame reports whether the segment file n begins with a header of this log and this number, followed by a good frame. The header of a
+// recycled file may still be that of another segment.
 func (l *Log) holdsFrame(n string, number uint64) (bool, error) {
 	f, err := l.fs.Open(join(l.dir, n))
 	if err != nil {
@@ -63,28 +63,28 @@ func (l *Log) holdsFrame(n string, number uint64) (bool, error) {
 	return reason == "" && err == nil, err
 }
 
-// clearOrphans clears away the files of names that the manifest does not list: what a crash left before or after a
-// commit. Files that are none of ours stay.
-func (l *Log) clearOrphans(names []string) {
+// removeOrphans removes the log's files that the manifest does not list. A crash
+// before or after a commit leaves such files. Other files in the directory stay.
+func (l *Log) removeOrphans(names []string) {
 	listed := map[string]bool{manifestName: true}
 	for i := range l.manifest.segments {
 		id := l.manifest.segments[i].id
-		listed[segmentName(".", id)], listed[indexName(".", id)] = true, true
+		listed[segmentName(".", id)], listed[indexName(".", id)], listed[hintName(".", id)] = true, true, true
 	}
 	for i := range l.manifest.snapshots {
 		listed[snapshotName(".", l.manifest.snapshots[i].file)] = true
 	}
 	for _, n := range names {
-		if !listed[n] && ours(n) {
-			clearAway(l.fs, l.dir, n, l.cfg.Pool)
+		if !listed[n] && isLogFile(n) {
+			removeOrphan(l.fs, l.dir, n, l.cfg.Pool)
 			l.report.Orphans++
 		}
 	}
 }
 
-// ours reports whether n looks like a file of a log.
-func ours(n string) bool {
-	for _, suffix := range []string{".seg", ".idx", ".snap", tempSuffix} {
+// isLogFile reports whether n looks like a file of a log.
+func isLogFile(n string) bool {
+	for _, suffix := range []string{".seg", ".idx", ".hint", ".snap", tempSuffix} {
 		if strings.HasSuffix(n, suffix) {
 			return true
 		}
@@ -92,39 +92,36 @@ func ours(n string) bool {
 	return false
 }
 
-// clearAway recycles a segment and deletes anything else. What fails is found again by the next Open.
-func clearAway(fsys FS, dir, n string, pool *Pool) {
+// removeOrphan recycles a segment file and deletes any other file. If that fails, the next Open finds the file again.
+func removeOrphan(fsys FS, dir, n string, pool *Pool) {
 	if strings.HasSuffix(n, ".seg") {
-		giveAway(fsys, pool, join(dir, n))
+		recycleFile(fsys, pool, join(dir, n))
 		return
 	}
 	_ = fsys.Remove(join(dir, n))
 }
 
-// purge removes a log whose manifest says that it was removed. The manifest goes last, when nothing can come back that
-// would be data without a manifest.
-func purge(fsys FS, dir string, pool *Pool) error {
+// purge deletes the files of a log whose manifest says that it was removed. It deletes the manifest last, after the other deletions are
+// durable. Otherwise a crash could bring back data without a manifest.
+func purge(fsys FS, dir string) error {
 	names, err := fsys.List(dir)
 	if err != nil {
 		return fmt.Errorf("storage: remove %s: %w", dir, err)
 	}
 	for _, n := range names {
-		if ours(n) {
-			clearAway(fsys, dir, n, pool)
+		if !isLogFile(n) {
+			continue
 		}
-	}
-	synced := []string{dir}
-	if pool != nil {
-		synced = append(synced, pool.dir)
-	}
-	for _, d := range synced {
-		if err := fsys.SyncDir(d); err != nil {
+		if err := fsys.Remove(join(dir, n)); err != nil && !isMissing(err) {
 			return fmt.Errorf("storage: remove %s: %w", dir, err)
 		}
+	}
+	if err := fsys.SyncDir(dir); err != nil {
+		return fmt.Errorf("storage: remove %s: %w", dir, err)
 	}
 	if err := fsys.Remove(join(dir, manifestName)); err != nil {
 		return fmt.Errorf("storage: remove %s: %w", dir, err)
 	}
-	_ = fsys.Remove(dir) // not if it holds something else, or is the root
+	_ = fsys.Remove(dir) // fails if dir holds other files or is the root
 	return nil
 }

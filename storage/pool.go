@@ -12,17 +12,17 @@ const (
 	defaultPoolBytes = 1 << 30
 	maxPoolFiles     = 4096
 
-	// zeroStep is how much is zero-filled between two syncs, so that other files' syncs never wait for much.
+	// zeroStep is how many bytes are filled with zeros between two syncs, so that syncs of other files never wait long.
 	zeroStep = 1 << 20
-	// zeroWrite is how much one write does of it. A page cache keeps pieces as large as the writes that made them, and a
-	// small write goes through all blocks of its piece. (A write and its fdatasync, in two runs, of what they take in pieces of
-	// 1 MiB: of 304 B 0.63 and 0.90, of 12 KB 1.01 and 0.87, of 1 MiB 1.12 and 1.00.)
+	// zeroWrite is the size of one write of zeros. The page cache keeps pieces as large as the writes that made them, and a small write
+	// later goes through all blocks of its piece. Measured: the time of a write and its fdatasync, relative to pieces of 1 MiB, in two
+	// runs: 0.63 and 0.90 for 304 B, 1.01 and 0.87 for 12 KB, 1.12 and 1.00 for 1 MiB.
 	zeroWrite = 64 << 10
 )
 
 var zeros [zeroWrite]byte
 
-// writeZeros overwrites [pos, end) with zeros.
+// writeZeros fills [pos, end) with zeros.
 func writeZeros(file File, pos, end int64) error {
 	for ; pos < end; pos += zeroWrite {
 		if _, err := file.WriteAt(zeros[:min(zeroWrite, end-pos)], pos); err != nil {
@@ -32,27 +32,33 @@ func writeZeros(file File, pos, end int64) error {
 	return nil
 }
 
-// Pool keeps segment files that no log uses, for all logs of a node: recycled ones, still full of old bytes, and
-// spares, filled with zeros and ready.
+// Pool keeps segment files that no log uses, for all logs of a node. It has recycled files, which still hold old bytes, and spare files,
+// which are filled with zeros and ready for use.
 //
-// Files are renamed in and out, never deleted on anybody's way: on a discard mount an unlink stalls every sync beside
-// it (p99.9 0.9 → 11.5 ms). One goroutine makes spares, from recycled files if there are any, and deletes what is too
-// much. A log that writes much at a time takes recycled files as they are and clears what stands right behind its end
-// with each write.
+// Logs move files into and out of the pool by renaming them and never delete a file themselves: on a file system mounted with discard, a
+// deletion stalls all syncs that run at the same time (p99.9 rises from 0.9 to 11.5 ms). One goroutine prepares spares, from recycled files
+// if there are any, and deletes files that exceed the limit. If there is no spare, a log takes a recycled file as it is. With each write it
+// then clears the bytes directly after the new end.
 type Pool struct {
 	fs  FS
 	dir string
 	max int64
 
-	mu     sync.Mutex // guards what follows
+	working sync.Mutex   // held while files are deleted or filled with zeros; taken before all other locks
+	moving  sync.RWMutex // read-locked while a file is renamed into or out of the pool; taken before mu
+
+	mu     sync.Mutex // guards the fields below
 	next   uint64     // number of the next file name
 	bytes  int64      // of all files in the pool
 	used   []poolFile // recycled, oldest first
 	spares []poolFile
-	excess []poolFile // to be deleted
-	wanted []int64    // sizes of spares asked for
+	excess []poolFile // files to be deleted
+	wanted []int64    // sizes of the spares that logs asked for
 	closed bool
 	space  Space // may be nil
+
+	logs    map[*Log]struct{} // the logs that are open with this pool
+	erasing bool              // Erase is running: logs can neither take recycled files nor add any
 
 	wake chan struct{}
 	done chan struct{}
@@ -63,7 +69,7 @@ type poolFile struct {
 	size int64
 }
 
-// NewPool returns the pool in dir, with what an earlier process left there. maxBytes 0 means 1 GiB.
+// NewPool returns the pool in dir, with the files that an earlier process left there. maxBytes limits their total size; 0 means 1 GiB.
 func NewPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 	p, err := newPool(fsys, dir, maxBytes)
 	if err != nil {
@@ -74,9 +80,9 @@ func NewPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 	return p, nil
 }
 
-// newPool is NewPool without the goroutine.
+// newPool does what NewPool does, but starts no goroutine.
 func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
-	p := &Pool{fs: fsys, dir: dir, max: cmp.Or(maxBytes, defaultPoolBytes), wake: make(chan struct{}, 1)}
+	p := &Pool{fs: fsys, dir: dir, max: cmp.Or(maxBytes, defaultPoolBytes), wake: make(chan struct{}, 1), logs: make(map[*Log]struct{})}
 	if err := makeDir(fsys, dir); err != nil {
 		return nil, fmt.Errorf("storage: pool: %w", err)
 	}
@@ -87,7 +93,7 @@ func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 	for _, n := range names {
 		var number uint64
 		if _, err := fmt.Sscanf(n, "%d.free", &number); err != nil {
-			continue // not ours
+			continue // not a file of the pool
 		}
 		name := join(dir, n)
 		size, err := fsys.Size(name)
@@ -101,14 +107,14 @@ func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 	return p, nil
 }
 
-// Bytes is the size of all files in the pool.
+// Bytes returns the total size of the files in the pool.
 func (p *Pool) Bytes() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.bytes
 }
 
-// Close stops the pool's goroutine and waits for it. The files stay.
+// Close stops the pool's goroutine and waits for it. The files stay on disk.
 func (p *Pool) Close() error {
 	p.mu.Lock()
 	closed := p.closed
@@ -123,7 +129,7 @@ func (p *Pool) Close() error {
 	return nil
 }
 
-// keep adds a recycled file, or marks it for deletion if there are too many.
+// keep adds a recycled file to the pool, or marks it for deletion if the pool is full.
 func (p *Pool) keep(f poolFile) {
 	if p.bytes+f.size > p.max || len(p.used)+len(p.spares) >= maxPoolFiles || f.size == 0 {
 		p.excess = append(p.excess, f)
@@ -133,13 +139,38 @@ func (p *Pool) keep(f poolFile) {
 	p.used = append(p.used, f)
 }
 
-// put takes over the file called name.
+// register adds l to the logs that Erase covers, until unregister is called. It does nothing if the log has no pool.
+func (p *Pool) register(l *Log) {
+	if p != nil {
+		p.mu.Lock()
+		p.logs[l] = struct{}{}
+		p.mu.Unlock()
+	}
+}
+
+func (p *Pool) unregister(l *Log) {
+	if p != nil {
+		p.mu.Lock()
+		delete(p.logs, l)
+		p.mu.Unlock()
+	}
+}
+
+var errErasing = errors.New("storage: recycled files are being erased")
+
+// put moves the file called name into the pool.
 func (p *Pool) put(name string) error {
+	p.moving.RLock()
+	defer p.moving.RUnlock()
 	size, err := p.fs.Size(name)
 	if err != nil {
 		return err
 	}
 	p.mu.Lock()
+	if p.erasing {
+		p.mu.Unlock()
+		return errErasing
+	}
 	f := poolFile{p.newNameLocked(), size}
 	p.mu.Unlock()
 	if err := p.fs.Rename(name, f.name); err != nil {
@@ -152,19 +183,22 @@ func (p *Pool) put(name string) error {
 	return nil
 }
 
-// taken is what take found.
+// taken says what kind of file take returned.
 type taken int
 
 const (
-	nothing  taken = iota
-	aSpare         // full of zeros
-	usedFile       // as its log left it
+	noFile    taken = iota
+	spareFile       // filled with zeros
+	usedFile        // still holds the bytes of its last owner
 )
 
-// take renames a spare of exactly size bytes to name; if there is none, the largest recycled file that is not larger.
+// take renames a file of the pool to name: a spare of exactly size bytes
+// or, if there is none, the largest recycled file of at most size bytes.
 func (p *Pool) take(size int64, name string) (taken, error) {
+	p.moving.RLock()
+	defer p.moving.RUnlock()
 	p.mu.Lock()
-	got, from := aSpare, &p.spares
+	got, from := spareFile, &p.spares
 	i := slices.IndexFunc(p.spares, func(f poolFile) bool { return f.size == size })
 	if i < 0 {
 		got, from = usedFile, &p.used
@@ -172,7 +206,7 @@ func (p *Pool) take(size int64, name string) (taken, error) {
 	}
 	if i < 0 {
 		p.mu.Unlock()
-		return nothing, nil
+		return noFile, nil
 	}
 	f := (*from)[i]
 	*from = slices.Delete(*from, i, i+1)
@@ -181,7 +215,7 @@ func (p *Pool) take(size int64, name string) (taken, error) {
 	return got, p.fs.Rename(f.name, name)
 }
 
-// largestUsedLocked is the position of the largest recycled file that is not larger than size; -1 if there is none.
+// largestUsedLocked returns the position in p.used of the largest recycled file of at most size bytes, or -1 if there is none.
 func (p *Pool) largestUsedLocked(size int64) int {
 	best := -1
 	for i, u := range p.used {
@@ -192,22 +226,22 @@ func (p *Pool) largestUsedLocked(size int64) int {
 	return best
 }
 
-// Space looks after the free space of the file system that a pool is on.
+// Space manages the free space of the file system that holds a pool.
 type Space interface {
-	// Reserve reports whether bytes may be taken for a spare. Release takes back what it allowed, once they are
-	// taken, or will not be.
+	// Reserve reports whether the pool may use that many bytes for a spare. The pool calls
+	// Release with the same number when it has used the bytes, or will not use them.
 	Reserve(bytes int64) bool
 	Release(bytes int64)
 }
 
-// SetSpace has the pool ask before it makes a spare that needs more of the file system.
+// SetSpace makes the pool ask s before it uses more space for a spare.
 func (p *Pool) SetSpace(s Space) {
 	p.mu.Lock()
 	p.space = s
 	p.mu.Unlock()
 }
 
-// Shrink deletes every file of the pool, in the background: the disk is short of space.
+// Shrink deletes all files of the pool in the background. Call it if the disk runs out of space.
 func (p *Pool) Shrink() {
 	p.mu.Lock()
 	for _, files := range [][]poolFile{p.used, p.spares} {
@@ -216,12 +250,12 @@ func (p *Pool) Shrink() {
 		}
 		p.excess = append(p.excess, files...)
 	}
-	p.used, p.spares, p.wanted = nil, nil, nil // a spare that is being made stays counted
+	p.used, p.spares, p.wanted = nil, nil, nil // a spare that is being prepared still counts
 	p.mu.Unlock()
 	p.signal()
 }
 
-// want asks for a spare of size bytes. The pool makes it when it gets to it, if it may.
+// want asks for a spare of size bytes. The pool prepares it in the background, if the limits allow it.
 func (p *Pool) want(size int64) {
 	p.mu.Lock()
 	if len(p.wanted) < maxPoolFiles {
@@ -257,8 +291,10 @@ func (p *Pool) run() {
 	}
 }
 
-// step does one piece of work, if there is any: deletes a file or makes a spare.
+// step does one piece of work and returns true, if there is any: it deletes a file or prepares a spare.
 func (p *Pool) step() bool {
+	p.working.Lock()
+	defer p.working.Unlock()
 	p.mu.Lock()
 	switch {
 	case p.closed:
@@ -268,7 +304,7 @@ func (p *Pool) step() bool {
 		f := p.excess[0]
 		p.excess = p.excess[1:]
 		p.mu.Unlock()
-		_ = p.fs.Remove(f.name) // what stays is found again at the next start
+		_ = p.fs.Remove(f.name) // if this fails, the next start finds the file again
 		return true
 	case len(p.wanted) > 0:
 		size := p.wanted[0]
@@ -284,15 +320,15 @@ func (p *Pool) step() bool {
 	return false
 }
 
-// rawLocked takes the file to make a spare of size bytes from, counted as size: the largest recycled one that is not
-// larger, else a name for a new one. ok is false if the pool would get too large.
+// rawLocked returns the file to make a spare of size bytes from: the largest recycled file of at most that size or, if there is none, a new
+// file. It counts the file with its new size. ok is false if the pool would become too large.
 func (p *Pool) rawLocked(size int64) (f poolFile, ok bool) {
 	best := p.largestUsedLocked(size)
 	if best >= 0 {
 		f = p.used[best]
 		p.used = slices.Delete(p.used, best, best+1)
 	}
-	for p.bytes-f.size+size > p.max && len(p.used) > 0 { // many small files, of removed logs: they make room
+	for p.bytes-f.size+size > p.max && len(p.used) > 0 { // make room: removed logs may have left many small files
 		p.excess = append(p.excess, p.used[0])
 		p.bytes -= p.used[0].size
 		p.used = slices.Delete(p.used, 0, 1)
@@ -310,8 +346,8 @@ func (p *Pool) rawLocked(size int64) (f poolFile, ok bool) {
 	return f, true
 }
 
-// makeSpare zeroes f, extends it to size and adds it to the spares. On any failure the file is given up: nothing is
-// known about bytes whose sync failed.
+// makeSpare fills f with zeros up to size and adds it to the spares. If anything fails, it marks the file for deletion, because after a
+// failed sync the contents of the file are unknown.
 func (p *Pool) makeSpare(f poolFile, size int64) {
 	err := p.zero(f, size)
 	p.mu.Lock()
@@ -358,10 +394,10 @@ func (p *Pool) zero(f poolFile, size int64) error {
 	return errors.Join(err, file.Close())
 }
 
-var errNoSpare = errors.New("storage: no room for a spare")
+var errNoSpare = errors.New("storage: not enough space for a spare file")
 
-// makeDir creates dir so that it survives a crash. It syncs the parents even if dir is there: a process that died may have
-// made it and not synced.
+// makeDir creates dir so that it survives a crash. It syncs the parents even if dir
+// exists, because an earlier process may have created dir and died before it synced them.
 func makeDir(fsys FS, dir string) error {
 	if err := fsys.MkdirAll(dir); err != nil {
 		return err

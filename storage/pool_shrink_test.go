@@ -2,7 +2,7 @@ package storage
 
 import "testing"
 
-// A spare that is being made while the pool is emptied is counted neither twice nor below nothing.
+// If the pool is emptied while a spare is being prepared, it still counts that spare exactly once.
 func TestShrinkWhileASpareIsMade(t *testing.T) {
 	const size = 4 << 10
 	for name, refuse := range map[string]bool{"made": false, "refused": true} {
@@ -16,19 +16,19 @@ func TestShrinkWhileASpareIsMade(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer p.Close()
-			space := &holding{asked: make(chan struct{}), answer: make(chan bool), made: make(chan struct{})}
+			space := &controlledSpace{asked: make(chan struct{}), answer: make(chan bool), made: make(chan struct{})}
 			p.SetSpace(space)
 			p.want(size)
 			<-space.asked
 			p.Shrink()
 			if got := p.Bytes(); got != size {
-				t.Errorf("%d bytes while one of %d is made", got, size)
+				t.Errorf("%d bytes while a spare of %d bytes is being prepared", got, size)
 			}
 			space.answer <- !refuse
 			if !refuse {
-				<-space.made // Close gives up what is not
+				<-space.made // Close deletes a spare that is not finished
 			}
-			if err := p.Close(); err != nil { // waits for it
+			if err := p.Close(); err != nil { // waits until the pool's goroutine has ended
 				t.Fatal(err)
 			}
 			want := int64(size)
@@ -42,12 +42,12 @@ func TestShrinkWhileASpareIsMade(t *testing.T) {
 	}
 }
 
-// holding is a Space that answers when it is told to.
-type holding struct {
+// controlledSpace is a Space that waits for the test to answer.
+type controlledSpace struct {
 	asked  chan struct{}
 	answer chan bool
 	made   chan struct{}
 }
 
-func (h *holding) Reserve(int64) bool { h.asked <- struct{}{}; return <-h.answer }
-func (h *holding) Release(int64)      { h.made <- struct{}{} }
+func (h *controlledSpace) Reserve(int64) bool { h.asked <- struct{}{}; return <-h.answer }
+func (h *controlledSpace) Release(int64)      { h.made <- struct{}{} }

@@ -12,15 +12,15 @@ import (
 	"github.com/tidewire/tidewire/storage/crashfs"
 )
 
-// machine drives a log and the model side by side, with operations that rapid draws.
+// machine applies the operations that rapid draws to a log and to the model.
 type machine struct {
-	story
+	scenario
 	reader *storage.Reader
-	at     storage.Offset // where reader is in the model
+	at     storage.Offset // position of reader in the model
 }
 
 func newMachine(t *rapid.T) *machine {
-	m := &machine{story: *newStory(crashfs.New(), rapid.SampledFrom([]pooling{noPool, prepared, recycled}).Draw(t, "pool"))}
+	m := &machine{scenario: *newScenario(crashfs.New(), rapid.SampledFrom([]pooling{noPool, prepared, recycled}).Draw(t, "pool"))}
 	m.rng = rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 	m.cfg.HotBytes = rapid.SampledFrom([]int64{-1, 500, 1 << 20}).Draw(t, "hot")
 	m.cfg.SegmentBytes = int64(m.size) * rapid.SampledFrom([]int64{4 << 10, 16 << 10}).Draw(t, "segment")
@@ -98,6 +98,34 @@ func (m *machine) Reset(t *rapid.T) {
 	m.must(t, m.reset(storage.Snapshot{Index: m.acked.last() + 5, Term: m.acked.lastTerm() + 1, Offset: m.acked.end() + 50, Data: []byte("x")}))
 }
 
+func (m *machine) Settle(t *rapid.T) {
+	m.must(t, m.settle(m.indexFrom(t, m.acked.head.Index)))
+}
+
+func (m *machine) Rewrite(t *rapid.T) {
+	all := m.log.Settled()
+	if len(all) == 0 {
+		return
+	}
+	from := rapid.IntRange(0, len(all)-1).Draw(t, "from")
+	m.must(t, m.rewrite(all[from:rapid.IntRange(from+1, len(all)).Draw(t, "to")]))
+}
+
+func (m *machine) Import(t *rapid.T) {
+	if rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
+		return
+	}
+	after := m.indexFrom(t, max(m.acked.head.Index, m.acked.pinned()))
+	if m.acked.endOf(after) < m.acked.start {
+		return
+	}
+	m.must(t, m.importRecords(after))
+	if m.at > m.acked.end() {
+		m.at = m.acked.end()
+		m.reader.Seek(m.at)
+	}
+}
+
 func (m *machine) Roll(t *rapid.T) { m.must(t, m.log.Roll()) }
 
 func (m *machine) Work(t *rapid.T) { m.must(t, m.work()) }
@@ -118,7 +146,7 @@ func (m *machine) PowerCut(t *rapid.T) {
 	m.reader = m.log.Reader(m.at)
 }
 
-// Follow reads on from where the last Follow stopped.
+// Follow continues to read where the last Follow stopped.
 func (m *machine) Follow(t *rapid.T) {
 	if m.at < m.acked.start {
 		if _, err := m.reader.Next(m.acked.end(), 1); !errors.Is(err, storage.ErrOutOfRange) {
@@ -140,9 +168,9 @@ func (m *machine) Follow(t *rapid.T) {
 	m.must(t, err)
 	size := 0
 	for _, e := range es {
-		w, ok := m.holding(m.at)
+		w, ok := m.next(m.at)
 		if !ok || !sameEntry(e, w) || w.Base >= limit {
-			t.Fatalf("reader at %d gives entry %d, want %d", m.at, e.Index, w.Index)
+			t.Fatalf("reader at %d returns entry %d, want %d", m.at, e.Index, w.Index)
 		}
 		size += len(e.Payload)
 		m.at = w.Base + storage.Offset(w.Records)
@@ -151,24 +179,27 @@ func (m *machine) Follow(t *rapid.T) {
 		t.Fatalf("%d bytes, asked for %d", size, bytes)
 	}
 	if len(es) == 0 && m.at < min(limit, m.acked.end()) {
-		t.Fatalf("reader at %d gives nothing, the log ends at %d", m.at, m.acked.end())
+		if w, ok := m.next(m.at); ok && w.Base < limit {
+			t.Fatalf("reader at %d returns nothing, but there is an entry at %d", m.at, w.Base)
+		}
+		m.at = min(limit, m.acked.end()) // past records that are gone
 	}
 	if m.reader.Position() != m.at {
 		t.Fatalf("reader is at %d, not %d", m.reader.Position(), m.at)
 	}
 }
 
-// holding returns the model's entry that holds the record at o.
-func (m *machine) holding(o storage.Offset) (storage.Entry, bool) {
-	for _, e := range m.acked.entries {
-		if e.Base <= o && o < e.Base+storage.Offset(e.Records) {
+// next returns the entry of the model that holds the record at offset o, or the first one after it.
+func (m *machine) next(o storage.Offset) (storage.Entry, bool) {
+	for _, e := range m.acked.readable() {
+		if e.Records > 0 && o < e.Base+storage.Offset(e.Records) {
 			return e, true
 		}
 	}
 	return storage.Entry{}, false
 }
 
-// Check runs after every operation.
+// Check compares the log with the model. rapid calls it after every operation.
 func (m *machine) Check(t *rapid.T) {
 	m.must(t, compare(m.log, m.acked))
 	if d, err := m.log.Verify(); err != nil || len(d) > 0 {

@@ -2,5 +2,5 @@
 
 package storage_test
 
-// raceStride is 1: every step, every byte. See race_on_test.go.
+// raceStride is 1, so these tests run every step. See race_on_test.go.
 const raceStride = 1

@@ -2,6 +2,6 @@
 
 package storage_test
 
-// raceStride thins out the long single-threaded tests: the race detector makes them ten times slower and has nothing to
-// find in them.
+// raceStride makes the long single-threaded tests skip steps. The race
+// detector makes them ten times slower and cannot find anything in them.
 const raceStride = 12

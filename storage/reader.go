@@ -7,36 +7,47 @@ import (
 	"sync"
 )
 
-// Reader reads the entries that hold records, in order, and follows the tail. The segment it is in is neither closed nor
-// recycled under it, so close a Reader that is no longer needed. Not safe for concurrent use.
+// Reader reads the entries that hold records, in order, and follows the end of the log as it grows. While it is in a segment, that
+// segment's file is neither closed nor recycled, so close a Reader that you no longer need. It is not safe for concurrent use.
 type Reader struct {
 	log      *Log
 	position Offset
-	entries  []Entry // what the last call returned
+	entries  []Entry // the result of the last call
 
-	// Where position lies in a file; no segment: not known. The reader holds the segment.
+	// The place of position in a file; nil if it is not known. The reader holds this segment.
 	segment    *segment
 	scan       scanner
 	generation uint64
-	window     []byte // kept for the next segment's scanner
+	window     []byte // a buffer for the scanner of the next segment
+
+	// Older has the records before the log start. Set it before the first read. Default: there are none.
+	Older Older
 }
 
-// maxIdleWindow is the largest read buffer a Reader keeps.
+// Older has records that the log has deleted after they were stored elsewhere.
+type Older interface {
+	// Has reports whether there are records from an offset on. It never blocks.
+	Has(Offset) bool
+	// Read does what Reader.Next does, from a position that it returns as it is afterwards. The entries stay valid. It may block for long.
+	Read(from, limit Offset, maxBytes int) (entries []Entry, next Offset, err error)
+}
+
+// maxIdleWindow is the largest buffer that a Reader keeps when it leaves a segment, in bytes.
 const maxIdleWindow = 2 << 20
 
-// maxIdleEntries is how many entries a Reader that has left keeps room for.
+// maxIdleEntries is how many entries a Reader keeps room for after Leave.
 const maxIdleEntries = 16
 
-// windows are those of readers that have left: a new one each time would be garbage faster than it is collected.
-var windows = sync.Pool{New: func() any { return new([]byte) }}
+// windowPool holds buffers of readers that have left. Otherwise each would be new, and garbage would pile up faster than it is collected.
+var windowPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// Reader returns a reader at from, which need not exist yet.
+// Reader returns a reader that starts at from. That record need not exist yet.
 func (l *Log) Reader(from Offset) *Reader { return &Reader{log: l, position: from} }
 
-// Position is the offset of the next record to be read.
+// Position returns the offset of the next record to be read.
 func (r *Reader) Position() Offset { return r.position }
 
-// Seek moves to an offset, which need not exist yet.
+// Seek moves to an offset. That record need not exist yet.
 func (r *Reader) Seek(to Offset) {
 	if to != r.position {
 		r.position = to
@@ -44,27 +55,27 @@ func (r *Reader) Seek(to Offset) {
 	}
 }
 
-// Close gives back what the reader holds. What the last call returned is not valid any more.
+// Close releases everything that the reader holds. The result of the last call is then no longer valid.
 func (r *Reader) Close() { r.Leave() }
 
-// Holds reports whether the reader holds a segment. Its file then stays, whatever retention does.
+// Holds reports whether the reader holds a segment. The file of a held segment stays, even if retention drops the segment.
 func (r *Reader) Holds() bool { return r.segment != nil }
 
-// Leave gives the segment and what memory matters back and keeps the position: for a reader that will not be used for a while.
-// What the last call returned is not valid any more. It may touch the disk, as Seek and Close may, if Holds.
+// Leave releases the segment and most of the reader's memory, but keeps the position. Call it if the reader will not be used for a while.
+// The result of the last call is then no longer valid. If Holds returns true, Leave may access the disk. So may Seek and Close.
 func (r *Reader) Leave() {
 	r.leave()
 	if w := r.window; w != nil {
-		windows.Put(&w)
+		windowPool.Put(&w)
 		r.window = nil
 	}
 	if r.entries = r.entries[:cap(r.entries)]; len(r.entries) > maxIdleEntries {
 		r.entries = nil
 	}
-	clear(r.entries) // they keep payloads in memory that the hot tail may have let go of
+	clear(r.entries) // they refer to payloads that the log may have freed from its memory
 }
 
-// leave forgets the place in a file, and keeps the window for the next.
+// leave forgets the place in the file, but keeps the buffer for the next segment.
 func (r *Reader) leave() {
 	if r.segment == nil {
 		return
@@ -78,14 +89,17 @@ func (r *Reader) leave() {
 	s.release()
 }
 
-// NextHot is Next from memory alone: it touches neither disk nor mapped memory and never waits, so an event loop may
-// call it. ErrCold if the position is not in the hot tail. The payloads are never to be changed and stay valid for ever;
-// the slice of entries until the next call.
+// NextHot does what Next does, but only from memory. It never waits and reads neither disk nor mapped memory, so an event loop may call it.
+// If the position is not in memory, it returns ErrCold. The caller must never change the payloads. They stay valid for ever, but the slice
+// of entries only until the next call.
 func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 	l := r.log
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if more, err := r.checkLocked(limit); !more {
+		if r.isOlder(err) {
+			return nil, ErrCold
+		}
 		return nil, err
 	}
 	if !r.hotLocked(limit, maxBytes) {
@@ -94,15 +108,16 @@ func (r *Reader) NextHot(limit Offset, maxBytes int) ([]Entry, error) {
 	return r.entries, nil
 }
 
-// Next returns the entries that hold records of [Position, limit), in order, and moves past them. It returns at least
-// one if there is any, and otherwise at most maxBytes of payload; it may return less than there is. nil, nil: there is
-// nothing below limit yet. The first entry may begin before Position. Entries without records are passed over.
+// Next returns entries that hold records of [Position, limit), in order, and moves past them. If there is such an entry, it returns at
+// least one. It returns at most maxBytes of payload, unless the first entry alone is larger, and may return fewer entries than there are.
+// If there is nothing below limit yet, it returns nil, nil. The first entry may begin before Position. Next skips entries without records,
+// and offsets that Rewrite removed, so Position may rise without a result.
 //
-// Entries and payloads are valid until the next call and must not be changed: they alias the hot tail or the reader's
-// buffer.
+// Entries and payloads are valid until the next call. The caller must not
+// change them: they are in the log's memory or in the reader's buffer.
 //
-// Errors: ErrOutOfRange below the log start; *CorruptError if Position lies in a damaged range (Seek to its End to go
-// on); ErrClosed; and what reading the disk gives.
+// Errors: ErrOutOfRange if Position is below the log start; *CorruptError if it lies in a damaged range (to continue, Seek to its End);
+// ErrClosed; and errors from reading the disk.
 func (r *Reader) Next(limit Offset, maxBytes int) ([]Entry, error) {
 	for {
 		entries, err := r.next(limit, maxBytes)
@@ -113,7 +128,7 @@ func (r *Reader) Next(limit Offset, maxBytes int) ([]Entry, error) {
 	}
 }
 
-// checkLocked reports whether there is anything to read, and the error if there cannot be.
+// checkLocked reports whether there is anything to read. It returns an error if reading at the position is impossible.
 func (r *Reader) checkLocked(limit Offset) (bool, error) {
 	l := r.log
 	r.entries = r.entries[:0]
@@ -126,7 +141,21 @@ func (r *Reader) checkLocked(limit Offset) (bool, error) {
 	return r.position < min(limit, l.tail.offset), nil
 }
 
-// hotLocked reads from the hot tail, if it holds the position.
+// isOlder reports whether err, of checkLocked, means that Older has the position.
+func (r *Reader) isOlder(err error) bool {
+	return r.Older != nil && errors.Is(err, ErrOutOfRange) && r.Older.Has(r.position)
+}
+
+func (r *Reader) readOlder(limit Offset, maxBytes int) ([]Entry, error) {
+	entries, next, err := r.Older.Read(r.position, limit, maxBytes)
+	if err != nil {
+		return nil, err
+	}
+	r.position = next
+	return entries, nil
+}
+
+// hotLocked reads from memory. It returns false if the position is not in memory.
 func (r *Reader) hotLocked(limit Offset, maxBytes int) bool {
 	hot := &r.log.hot
 	i, ok := hot.find(r.position)
@@ -155,7 +184,10 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 	if !more {
 		l.mu.RUnlock()
 		if err != nil {
-			r.leave() // what lies below the log start is waiting to be recycled
+			r.leave() // release the segment: it lies below the log start and waits to be recycled
+		}
+		if r.isOlder(err) {
+			return r.readOlder(limit, maxBytes)
 		}
 		return nil, err
 	}
@@ -177,10 +209,10 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 	return r.readCold(limit, maxBytes)
 }
 
-// goTo makes the scanner stand at or before the position, in the segment that p names.
+// goTo puts the scanner at or before the position, in the segment that p names.
 func (r *Reader) goTo(p place, generation uint64) error {
 	if r.segment == p.segment && r.generation == generation {
-		r.scan.end, r.scan.known = p.end.position, p.end // the active segment has grown, or was sealed
+		r.scan.end, r.scan.known = p.end.position, p.end // the active segment may have grown or been sealed
 		return nil
 	}
 	r.leave()
@@ -194,13 +226,14 @@ func (r *Reader) goTo(p place, generation uint64) error {
 	}
 	r.segment, r.scan, r.generation = p.segment, scan, generation
 	if r.window == nil {
-		r.window = *windows.Get().(*[]byte)
+		r.window = *windowPool.Get().(*[]byte)
 	}
 	r.scan.window, r.window = r.window[:0], nil
 	return nil
 }
 
-// readCold reads from the segment's file. The scanner's window must not move once there are entries in it to return.
+// readCold reads from the segment's file. Once it has found entries to
+// return, the scanner's window must not move, because they refer to it.
 func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 	size := 0
 	for len(r.entries) == 0 || r.scan.buffered() {
@@ -209,19 +242,23 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 		f, payload, g, err := r.scan.next()
 		switch {
 		case err == errNotGood:
-			return r.entries, nil // the next call looks behind it
+			return r.entries, nil // the next call searches for the good frame after it
 		case errors.Is(err, io.EOF):
 			if len(r.entries) > 0 {
 				return r.entries, nil
 			}
-			panic(fmt.Sprintf("storage: %s ends at offset %d without offset %d", r.segment.name(), r.scan.known.offset, r.position))
+			if r.scan.thin { // nothing is left of the records up to the end of the segment
+				r.position = min(r.scan.known.offset, limit)
+				return nil, errGone
+			}
+			panic(fmt.Sprintf("storage: %s ends at offset %d, but the scan did not find offset %d", r.segment.name(), r.scan.known.offset, r.position))
 		case err != nil:
 			r.leave()
 			return nil, err
 		case g != nil && g.to.offset <= r.position:
-			continue // nothing of it is asked for
+			continue // the gap lies before the position
 		case g != nil && len(r.entries) > 0:
-			r.scan.moveTo(before, chained) // the next call reports it
+			r.scan.moveTo(before, chained) // the next call reports the gap
 			return r.entries, nil
 		case g != nil:
 			err := r.log.corrupt(r.segment, g)
@@ -233,6 +270,9 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 		size += len(payload)
 		if f.base >= limit || len(r.entries) > 0 && size > maxBytes {
 			r.scan.moveTo(before, chained)
+			if len(r.entries) == 0 {
+				r.position = limit // nothing is left of the records below it
+			}
 			return r.entries, nil
 		}
 		r.entries = append(r.entries, f.entry(payload))

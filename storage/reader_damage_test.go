@@ -9,14 +9,14 @@ import (
 	"testing"
 )
 
-// Entries that a call returns alias the reader's window: looking for the frame behind a damaged one must not
-// change them. The log is larger than the window, and each read asks for more than lies before the damage.
+// The entries that a call returns refer to the reader's window. Searching for the good frame after a damaged one must not change them. Here
+// the log is larger than the window, and each read asks for more entries than there are before the damage.
 func TestReaderKeepsEntriesBeforeDamage(t *testing.T) {
 	dir := t.TempDir()
 	payload := func(i int) []byte {
 		return bytes.Repeat(fmt.Appendf(nil, "%07d ", i), 3<<10/8)
 	}
-	const entries = 900 // 1 MiB, then a segment of 2 MiB, of which a window shows half
+	const entries = 900 // one segment of 1 MiB, then one of 2 MiB, which is twice the window
 	l, err := Open(Config{Dir: dir, HotBytes: -1})
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestReaderKeepsEntriesBeforeDamage(t *testing.T) {
 		if begin < 0 {
 			t.Fatal("entry", damaged, "is not in the second segment")
 		}
-		for _, at := range []int{begin - frameBytes, begin + 100} { // its length; its payload
+		for _, at := range []int{begin - frameBytes, begin + 100} { // damages the length, then the payload
 			b := bytes.Clone(whole)
 			b[at] ^= 0x40
 			if err := os.WriteFile(names[1], b, 0o640); err != nil {
@@ -53,7 +53,7 @@ func TestReaderKeepsEntriesBeforeDamage(t *testing.T) {
 	}
 }
 
-// checkAroundDamage reads the log cold and whole: every entry but the damaged one, and that one as damage.
+// checkAroundDamage reads the whole log from disk. It expects every entry except the damaged one, and an error for that one.
 func checkAroundDamage(t *testing.T, dir string, entries, damaged int, payload func(int) []byte) {
 	t.Helper()
 	l, err := Open(Config{Dir: dir, HotBytes: -1})
@@ -63,12 +63,12 @@ func checkAroundDamage(t *testing.T, dir string, entries, damaged int, payload f
 	defer l.Close()
 	r := l.Reader(0)
 	defer r.Close()
-	next, told := 0, false
+	next, reported := 0, false
 	for next < entries {
 		got, err := r.Next(Offset(entries), 1<<20)
 		var corrupt *CorruptError
 		if errors.As(err, &corrupt) && int(corrupt.Start) == damaged && int(corrupt.End) == damaged+1 && next == damaged {
-			told, next = true, damaged+1
+			reported, next = true, damaged+1
 			r.Seek(corrupt.End)
 			continue
 		}
@@ -82,7 +82,7 @@ func checkAroundDamage(t *testing.T, dir string, entries, damaged int, payload f
 			next++
 		}
 	}
-	if !told {
-		t.Errorf("entry %d: the damage was not told", damaged)
+	if !reported {
+		t.Errorf("entry %d: the damage was not reported", damaged)
 	}
 }

@@ -9,18 +9,20 @@ import (
 	"time"
 )
 
-// Report is what Open found and did.
+// Report describes what Open found and did.
 type Report struct {
 	Created bool // there was no log
-	Clean   bool // the log had been closed in good order, and ends exactly there
+	Clean   bool // the log had been closed properly, and it ends exactly there
 
-	ScannedBytes int64 // of the active segment
+	ScannedBytes int64 // bytes scanned in the active segment
 	ScanTime     time.Duration
 
-	// A torn tail was cut at these places: no frame there proved that it had ever been synced. CutBytes counts up to
-	// the last byte that was not zero. CutNonZero says that there was one, or that the file had a length that no
-	// write of ours leaves: an acknowledged entry may have been damaged, if it was the very last write. A replica
-	// that is told so must not vote until it knows from the others that it lost nothing.
+	// The next fields describe a torn tail that Open cut off. No frame in it proved that it had ever been synced. CutBytes is the number of
+	// bytes up to the last one that was not zero.
+	//
+	// CutNonZero is true if there was such a byte, or if the file had a length that the log never
+	// leaves. An acknowledged entry may then be lost, if it belonged to the very last write. So
+	// such a replica must not vote until the other replicas have shown that it lost nothing.
 	CutBytes    int64
 	CutNonZero  bool
 	CutIndex    Index
@@ -28,23 +30,27 @@ type Report struct {
 	CutPath     string
 	CutPosition int64
 
-	// Damaged are ranges that were once durable and cannot be read. They stay in the log: reading them is a
-	// *CorruptError. Open finds them in the active segment, and segments that are missing or too short.
+	// Damaged lists ranges that were once durable and cannot be read. They stay in the log, and reading them returns a *CorruptError. Open
+	// finds damage in the active segment, and segments that are missing or too short.
 	Damaged []*CorruptError
 
-	// Orphans counts files of this directory that the manifest did not list and that were cleared away.
+	// Orphans is how many files Open removed from the directory because the manifest did not list them.
 	Orphans int
 }
 
-// Open opens the log in cfg.Dir, or creates it if the directory is missing or empty, and recovers it.
+// Open opens the log in cfg.Dir and recovers it. If the directory is missing or empty, Open creates a log.
 //
-// Only the active segment is scanned. A torn tail is cut, durably, before Open returns; damage before what was synced
-// is quarantined; see Report.
+// Open scans only the active segment. It durably cuts off a torn tail, and quarantines damage before the synced end. See Report.
 //
-// Errors that leave everything as it is: ErrForeign, ErrVersion, ErrNoManifest (files but no manifest), *CorruptError
-// (the manifest is unreadable, the active segment is missing, or the manifest is older than the segments), *UnreadableError
-// (the active segment is), and whatever the file system returns. *FailedError: a write or sync of the recovery failed.
-// ErrRemoved: the log had been removed; what was left of it is gone now.
+// These errors leave everything unchanged:
+//   - ErrForeign, ErrVersion
+//   - ErrNoManifest: there are files but no manifest
+//   - *CorruptError: the manifest is unreadable or older than the segments, or the active segment is missing
+//   - *UnreadableError: the disk cannot read the active segment
+//   - any error of the file system
+//
+// *FailedError means that a write or sync of the recovery failed. ErrRemoved
+// means that the log had been removed; Open has deleted the rest.
 func Open(cfg Config) (*Log, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -58,7 +64,11 @@ func Open(cfg Config) (*Log, error) {
 		l.fs, l.dir, l.ownsFS = fsys, ".", true
 	}
 	l.hot = hotTail{limit: l.cfg.HotBytes, memory: l.cfg.Memory}
+	l.writeMu.Lock() // makes Pool.Erase wait
+	defer l.writeMu.Unlock()
+	l.cfg.Pool.register(l)
 	if err := l.open(); err != nil {
+		l.stopReads()
 		l.release(l.segments)
 		l.closeFS()
 		return nil, err
@@ -78,13 +88,13 @@ func (l *Log) open() error {
 		return &ForeignError{Path: join(l.dir, manifestName), Cluster: m.cluster, Partition: m.partition,
 			WantedCluster: l.cfg.Cluster, WantedPartition: l.cfg.Partition}
 	}
-	// A process that died between the rename and the sync of the directory left a manifest that a power cut may still
-	// take back. Nothing may be done on its word before it is certain.
+	// If a process died after it renamed the manifest and before it synced the directory, a power cut can still restore the old manifest.
+	// So Open syncs the directory before it acts on this manifest.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return fmt.Errorf("storage: sync %s: %w", l.dir, err)
 	}
 	if m.removed {
-		if err := purge(l.fs, l.dir, l.cfg.Pool); err != nil {
+		if err := purge(l.fs, l.dir); err != nil {
 			return err
 		}
 		return ErrRemoved
@@ -103,7 +113,7 @@ func (l *Log) open() error {
 	if err := l.checkSealed(); err != nil {
 		return err
 	}
-	l.clearOrphans(names)
+	l.removeOrphans(names)
 	return nil
 }
 
@@ -133,7 +143,7 @@ func (l *Log) create() error {
 	return nil
 }
 
-// load takes the state from m, as if nothing had been written after it.
+// load sets the state to that of m, as if nothing had been written after it.
 func (l *Log) load(m *manifest) {
 	l.manifest = *m
 	l.head, l.tail, l.start, l.commit = m.head, m.head, m.start, m.commit
@@ -144,12 +154,12 @@ func (l *Log) load(m *manifest) {
 	}
 	l.countSealedLocked()
 	l.index = newDense(l.tail.index + 1)
-	if l.tail.index < l.head.index { // the rest of a trimmed segment
+	if l.tail.index < l.head.index { // a trimmed segment remains that ends before the head
 		l.tail = l.head
 	}
 }
 
-// recoverActive finds the end of the log, behind what the manifest knows to be synced.
+// recoverActive finds the end of the log, which may lie after the synced end that the manifest records.
 func (l *Log) recoverActive() error {
 	s := l.activeLocked()
 	if s == nil {
@@ -157,7 +167,7 @@ func (l *Log) recoverActive() error {
 		return nil
 	}
 	began := time.Now()
-	if err := s.hold(); err != nil { // the writer's hold
+	if err := s.hold(); err != nil { // the writer's own reference
 		if isMissing(err) {
 			return l.corrupt(s, &gap{from: s.beginning(), to: s.meta.end, reason: "the active segment is missing"})
 		}
@@ -180,7 +190,7 @@ func (l *Log) recoverActive() error {
 	for i := range found.gaps {
 		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &found.gaps[i]))
 	}
-	if err := l.settle(s, size, found); err != nil {
+	if err := l.repairFile(s, size, found); err != nil {
 		return &FailedError{Op: "recover " + s.name(), Err: err}
 	}
 	l.report.Clean = l.manifest.clean && found.end == s.meta.end && l.report.CutBytes == 0
@@ -188,7 +198,7 @@ func (l *Log) recoverActive() error {
 	return nil
 }
 
-// checkHeader refuses a segment that is not ours. A damaged header is reported and costs nothing.
+// checkHeader returns an error if the segment belongs to another log. It only reports a damaged header, because nothing is lost with it.
 func (l *Log) checkHeader(s *segment) error {
 	var b [headerBytes]byte
 	if _, err := s.file.ReadAt(b[:], 0); err != nil && !errors.Is(err, io.EOF) {
@@ -211,25 +221,25 @@ func (l *Log) checkHeader(s *segment) error {
 	return nil
 }
 
-// found is what a scan of the active segment found.
+// found is the result of scanning the active segment.
 type found struct {
 	end    mark
 	index  dense
 	commit Index
-	proven int64 // everything before was synced
+	proven int64 // everything before this position was synced
 	gaps   []gap // damage before proven
-	used   int64 // end of what has to be cleared: the last byte that is not zero, or the last frame
+	used   int64 // end of the bytes to clear: the end of the last byte that is not zero, or of the last frame
 }
 
-// scanActive reads the whole file of s, size bytes: its frames, the gaps between them, and which of those are damage.
+// scanActive reads the whole file of s, which has size bytes. It finds the
+// frames and the gaps between them, and decides which gaps are damage.
 //
-// The manifest's mark and the Synced fields of the frames prove that everything up to some position was synced. A gap
-// that begins before is damage, and stays a part of the log. The first one that begins at or after it is the torn tail:
-// the log ends there, whatever follows. (What follows can be good frames of the same torn write: their Synced is the
-// beginning of that write, so they prove nothing about it.)
+// The manifest and the Synced fields of the frames prove that everything before some position was synced. A gap that begins before that
+// position is damage and stays part of the log. The first gap that begins at or after it is the torn tail: the log ends there, whatever
+// follows. Good frames of the same torn write may follow. They prove nothing, because their Synced is the position where that write began.
 //
-// In a file that was used before, what stands far behind the end may be of another segment. There only what is right
-// behind it is looked at, which every write clears, and good frames: those were torn.
+// In a recycled file, the bytes far after the end may belong to another segment. There, scanActive checks only the bytes directly after the
+// end, which every write clears. It also looks for good frames, which belong to a torn write.
 func scanActive(s *segment, size int64) (found, error) {
 	end := roundUp(max(size, s.meta.end.position), frameAlign)
 	scan := scanner{file: s.file, seed: s.seed, chunk: 4 * scanChunk, end: end, known: s.meta.end, at: s.beginning(), chained: true}
@@ -272,14 +282,14 @@ func scanActive(s *segment, size int64) (found, error) {
 		all.gaps = append(all.gaps, g.gap)
 	}
 	if s.meta.reused {
-		end = min(end, s.clear(all.end.position))
+		end = min(end, s.zeroedTo(all.end.position))
 	}
 	used, err := lastNonZero(&scan, all.end.position, end)
 	all.used = max(used, lastFrame)
 	return all, err
 }
 
-// lastNonZero returns the end of the last byte in [pos, end) that is not zero; pos if there is none.
+// lastNonZero returns the position after the last byte in [pos, end) that is not zero, or pos if all are zero.
 func lastNonZero(scan *scanner, pos, end int64) (int64, error) {
 	last := pos
 	for pos < end {
@@ -307,11 +317,12 @@ func lastNonZero(scan *scanner, pos, end int64) (int64, error) {
 	return last, nil
 }
 
-// settle makes the file, of size bytes, agree with what was found: zeros behind the end, everything before it synced.
-func (l *Log) settle(s *segment, size int64, f found) error {
+// repairFile makes the file, which has size bytes, match what the scan
+// found: only zeros follow the end, and everything before it is synced.
+func (l *Log) repairFile(s *segment, size int64, f found) error {
 	s.ready = size
 	if s.meta.reused {
-		s.ready = min(size, s.clear(f.end.position))
+		s.ready = min(size, s.zeroedTo(f.end.position))
 	}
 	if cut := f.used - f.end.position; cut > 0 || size%indexBlock != 0 {
 		l.report.CutBytes, l.report.CutNonZero = cut, true
@@ -320,11 +331,11 @@ func (l *Log) settle(s *segment, size int64, f found) error {
 	}
 	rewrite := f.end.position > f.proven
 	if !rewrite && f.used == f.end.position && size%indexBlock == 0 && size >= f.end.position {
-		return nil // as a clean stop leaves it
+		return nil // as after a clean stop
 	}
 	if rewrite {
-		// These frames may be in the page cache only, and if the last process died of a failed sync the cache
-		// believes them to be on disk. Writing them again makes the sync below mean something.
+		// These frames may be only in the page cache. If the last process died after a failed sync, the cache wrongly treats them as
+		// written. Writing them again makes the sync below write them to disk.
 		b := make([]byte, f.end.position-f.proven)
 		if _, err := s.file.ReadAt(b, f.proven); err != nil && !errors.Is(err, io.EOF) {
 			return &UnreadableError{Path: s.name(), Err: err}
@@ -335,7 +346,8 @@ func (l *Log) settle(s *segment, size int64, f found) error {
 	}
 	used := f.used
 	if rewrite && s.meta.reused {
-		used = max(used, s.ready) // the zeros behind these frames came with them: where they are not on disk, old bytes are
+		// The zeros after these frames were written together with them. If they did not reach the disk, old bytes are still there.
+		used = max(used, s.ready)
 	}
 	if err := writeZeros(s.file, f.end.position, used); err != nil {
 		return err
@@ -346,7 +358,7 @@ func (l *Log) settle(s *segment, size int64, f found) error {
 	return l.cfg.Syncs.sync(s.file)
 }
 
-// checkSealed finds sealed segments that are missing or too short, without reading them.
+// checkSealed finds sealed segments that are missing or too short. It reads only segments that are too short.
 func (l *Log) checkSealed() error {
 	for _, s := range l.segments {
 		if !s.meta.sealed {
@@ -359,7 +371,7 @@ func (l *Log) checkSealed() error {
 		case err != nil:
 			return fmt.Errorf("storage: size of %s: %w", s.name(), err)
 		case size < s.meta.end.position:
-			err := l.gaps(s, s.meta.end, func(c *CorruptError) { l.report.Damaged = append(l.report.Damaged, c) })
+			err := l.gaps(s, s.meta.end, nil, func(c *CorruptError) { l.report.Damaged = append(l.report.Damaged, c) })
 			if err != nil {
 				return err
 			}
@@ -368,8 +380,9 @@ func (l *Log) checkSealed() error {
 	return nil
 }
 
-// gaps scans the segment s, which ends at end, and reports what cannot be read.
-func (l *Log) gaps(s *segment, end mark, report func(*CorruptError)) error {
+// gaps scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or so it calls pause, if that is
+// not nil.
+func (l *Log) gaps(s *segment, end mark, pause func(bytes int64) error, report func(*CorruptError)) error {
 	if err := s.hold(); err != nil {
 		if damage, ok := errors.AsType[*CorruptError](l.openError(s, end, err)); ok {
 			report(damage)
@@ -379,7 +392,7 @@ func (l *Log) gaps(s *segment, end mark, report func(*CorruptError)) error {
 	}
 	defer s.release()
 	scan := s.scanner(end)
-	for {
+	for paused := int64(0); ; {
 		_, _, g, err := scan.next()
 		switch {
 		case errors.Is(err, io.EOF):
@@ -388,6 +401,12 @@ func (l *Log) gaps(s *segment, end mark, report func(*CorruptError)) error {
 			return err
 		case g != nil:
 			report(l.corrupt(s, g))
+		}
+		if read := scan.at.position - paused; pause != nil && read >= pauseBytes {
+			paused = scan.at.position
+			if err := pause(read); err != nil {
+				return err
+			}
 		}
 	}
 }

@@ -10,10 +10,9 @@ import (
 	"testing"
 )
 
-// Recovery, case by case, on the real file system. Each case builds a log, stops it, and edits the file of the active
-// segment.
+// These tests cover recovery case by case on the real file system. Each builds a log, stops it, and edits the file of the active segment.
 
-// fixture is a log of entries of one known size, each appended on its own.
+// fixture is a log whose entries all have the same known size. Each was appended by its own call.
 type fixture struct {
 	t    *testing.T
 	root string
@@ -64,14 +63,14 @@ func (f *fixture) append(indexes ...Index) {
 	}
 }
 
-// kill forgets the log as the death of the process does.
+// kill drops the log as if the process had died.
 func (f *fixture) kill() { f.log.release(f.log.segments) }
 
 func (f *fixture) path(segment uint64) string {
 	return filepath.Join(f.root, segmentName(f.cfg.Dir, segment))
 }
 
-// edit changes the first segment's bytes.
+// edit changes the bytes of the first segment.
 func (f *fixture) edit(change func([]byte) []byte) {
 	f.t.Helper()
 	b, err := os.ReadFile(f.path(1))
@@ -83,7 +82,7 @@ func (f *fixture) edit(change func([]byte) []byte) {
 	}
 }
 
-// frameOf is where entry i's frame begins.
+// frameOf returns the position of entry i's frame.
 func frameOf(i int) int { return headerBytes + 200*(i-1) }
 
 func (f *fixture) holds(first, last Index) {
@@ -102,7 +101,7 @@ func (f *fixture) holds(first, last Index) {
 func TestRecoverTornTail(t *testing.T) {
 	f := newFixture(t, 5)
 	f.kill()
-	f.edit(func(b []byte) []byte { // what a write of two frames may leave: the second whole, the first not
+	f.edit(func(b []byte) []byte { // a torn write: the frame is not complete
 		b[frameOf(5)+100] ^= 1
 		return b
 	})
@@ -125,11 +124,11 @@ func TestRecoverTornTail(t *testing.T) {
 	}
 }
 
-// In a file that another log had before, zeros stand only right behind the end. A torn write must be told from the old
-// bytes there, and what is left of it must be gone afterwards.
+// In a recycled file, zeros follow only directly after the end. Recovery must tell
+// a torn write from the old bytes, and must remove what is left of the torn write.
 func TestRecoverTornTailInReusedFile(t *testing.T) {
 	const block = 4096
-	whole := bytes.Repeat([]byte{1}, 2*block-headerBytes-frameBytes) // a frame that ends with its block
+	whole := bytes.Repeat([]byte{1}, 2*block-headerBytes-frameBytes) // the frame ends at the end of a block
 	for name, tear := range map[string]func(b []byte){
 		"nothing":                          func([]byte) {},
 		"the first frame is half written":  func(b []byte) { b[2*block+frameBytes+1] ^= 1 },
@@ -161,7 +160,7 @@ func TestRecoverTornTailInReusedFile(t *testing.T) {
 			f.kill()
 			f.edit(func(b []byte) []byte {
 				if !bytes.Contains(b, old[:block]) {
-					t.Error("no old bytes are left: nothing is tested")
+					t.Error("no old bytes are left, so this tests nothing")
 				}
 				tear(b)
 				return b
@@ -172,7 +171,7 @@ func TestRecoverTornTailInReusedFile(t *testing.T) {
 				t.Errorf("report is %+v, bounds %+v", r, b)
 			}
 			f.kill()
-			f.open() // once cut, it is gone
+			f.open() // the tail was cut the first time, so there must be nothing left to cut
 			if r := f.log.Recovered(); r.CutNonZero {
 				t.Errorf("the second time, report is %+v", r)
 			}
@@ -183,7 +182,7 @@ func TestRecoverTornTailInReusedFile(t *testing.T) {
 			f.kill()
 			f.open()
 			if r, b := f.log.Recovered(), f.log.Bounds(); r.CutNonZero || b.Last != n+1 {
-				t.Errorf("after going on, report is %+v, bounds %+v", r, b)
+				t.Errorf("after another append, report is %+v, bounds %+v", r, b)
 			}
 		})
 	}
@@ -193,7 +192,7 @@ func TestRecoverDamage(t *testing.T) {
 	f := newFixture(t, 9)
 	f.kill()
 	f.edit(func(b []byte) []byte {
-		b[frameOf(3)+5] ^= 0x40 // a length: the next frames are found all the same
+		b[frameOf(3)+5] ^= 0x40 // a length; recovery must still find the next frames
 		clear(b[frameOf(5) : frameOf(7)-8])
 		return b
 	})
@@ -234,9 +233,9 @@ func TestRecoverDamage(t *testing.T) {
 		}
 	}
 	if err := f.log.TruncateSuffix(4); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("truncating behind a damaged entry, whose term nobody knows: %v", err)
+		t.Errorf("truncating after a damaged entry, whose term is unknown: %v", err)
 	}
-	// The damage outlives sealing, and truncation behind it.
+	// The damage stays after the segment is sealed, and after a truncation further on.
 	if err := f.log.Roll(); err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +247,7 @@ func TestRecoverDamage(t *testing.T) {
 	}
 }
 
-// The manifest of a clean stop knows the exact end, so that damage to the very last frame is damage, not a torn tail.
+// After a clean stop the manifest records the exact end. So damage to the very last frame is damage, not a torn tail.
 func TestRecoverDamageAtTheEnd(t *testing.T) {
 	f := newFixture(t, 5)
 	if err := f.log.Close(); err != nil {
@@ -271,7 +270,7 @@ func TestRecoverDamageAtTheEnd(t *testing.T) {
 	}
 }
 
-// A frame that was cut away must not follow another one that has come to end where it begins.
+// After a frame was cut off, it must not become valid again when a new frame ends exactly where it begins.
 func TestStaleFrameDoesNotFollow(t *testing.T) {
 	f := newFixture(t, 2)
 	f.append(3)
@@ -284,7 +283,7 @@ func TestStaleFrameDoesNotFollow(t *testing.T) {
 	f.open()
 	f.holds(1, 1)
 	e := fixtureEntry(2)
-	e.Term = 2 // so it is another entry 2
+	e.Term = 2 // so that it is a different entry 2
 	if err := f.log.Append([]Entry{e}, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -465,7 +464,7 @@ func TestMissingSealedSegment(t *testing.T) {
 		t.Errorf("reader after the damage: %v, %v", es, err)
 	}
 	if got, err := f.log.FindTime(2); err != nil || got != 6 {
-		t.Errorf("FindTime passes over damage: %d, %v", got, err)
+		t.Errorf("FindTime does not skip the damage: %d, %v", got, err)
 	}
 }
 
@@ -533,7 +532,7 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-// The last byte that is not zero is found wherever it stands, in files of many windows and of none.
+// lastNonZero finds the last byte that is not zero at any position, in files of several windows, and in files without one.
 func TestLastNonZero(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	const size = 5 << 19

@@ -2,12 +2,11 @@ package storage
 
 import "fmt"
 
-// Trim makes to the log start: nothing below is served any more. It recycles the sealed segments that the newest
-// snapshot at or below to covers entirely, and drops the snapshots older than that one, which is from then on the
-// log-start snapshot. Without such a snapshot only the log start moves, since somebody who lacks the older entries could
-// not be helped without them.
+// Trim moves the log start to the given offset. Reads below the log start are refused. Trim looks for the newest snapshot at or below that
+// offset. That becomes the log-start snapshot: Trim drops the older snapshots, and recycles the sealed segments that it covers completely.
+// If there is no such snapshot, only the log start moves, because a replica that lacks the older entries still needs them.
 //
-// A log start below the present one changes nothing. ErrOutOfRange above the log's end.
+// An offset below the current log start changes nothing. An offset above the log's end is ErrOutOfRange.
 func (l *Log) Trim(to Offset) error {
 	if err := l.beginWrite(); err != nil {
 		return err
@@ -29,8 +28,8 @@ func (l *Log) Trim(to Offset) error {
 	return l.timed(func() error { return l.trim(to, head, snapshots, segments) })
 }
 
-// trimPlan returns what Trim(to) leaves: the entry before the first one held, and how many of the oldest snapshots and
-// segments go.
+// trimPlan returns what Trim(to) would do: the new entry before the first one in
+// the log, and how many of the oldest snapshots and segments it would remove.
 func (l *Log) trimPlan(to Offset) (head mark, snapshots, segments int) {
 	m := &l.manifest
 	head = m.head
@@ -42,10 +41,15 @@ func (l *Log) trimPlan(to Offset) (head mark, snapshots, segments int) {
 			}
 		}
 	}
-	for segments < len(m.segments) && m.segments[segments].sealed && m.segments[segments].end.index <= head.index {
+	for segments < len(m.segments) && m.segments[segments].covered(head, to) {
 		segments++
 	}
 	return head, snapshots, segments
+}
+
+// covered reports whether a log that begins after head, and whose records begin at start, does not need the segment.
+func (s *segmentMeta) covered(head mark, start Offset) bool {
+	return s.sealed && s.end.index <= head.index && s.end.offset <= start
 }
 
 func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
@@ -69,14 +73,14 @@ func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
 	return nil
 }
 
-// RetentionPoint returns the highest log start that the limits ask for, counting whole sealed segments only; the present
-// log start if they ask for none. A segment may go, oldest first, if any of these holds:
+// RetentionPoint returns the highest log start that the limits ask for, or the current log start if they ask for none. It counts only whole
+// sealed segments. A segment can be deleted, oldest first, if any of these is true:
 //
-//	maxBytes    more than 0, and what is left without the segment is at least that
-//	maxRecords  more than 0, and what is left without the segment is at least that
-//	before      more than 0, and all its records are older (Unix milliseconds)
+//	maxBytes    is more than 0, and the log without the segment still has at least that many bytes
+//	maxRecords  is more than 0, and the log without the segment still has at least that many records
+//	before      is more than 0, and all records of the segment are older than it (Unix milliseconds)
 //
-// The active segment stays: to let age reach what lies in it, Roll.
+// The active segment always stays. To apply an age limit to its records, call Roll first.
 func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Offset {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -99,8 +103,8 @@ func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Of
 	return point
 }
 
-// ActiveSince returns the time of the first entry with records in the active segment; ok is false if it has none.
-// Retention takes sealed segments only, so one that is older than what is kept wants to be rolled (Roll).
+// ActiveSince returns the time of the first entry with records in the active segment. ok is false if there is none. Retention deletes only
+// sealed segments, so call Roll if that time is older than the age limit.
 func (l *Log) ActiveSince() (ms int64, ok bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

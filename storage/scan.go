@@ -6,35 +6,36 @@ import (
 	"io"
 )
 
-// scanChunk is how much a scanner reads at a time.
+// scanChunk is how many bytes a scanner reads at a time.
 const scanChunk = 256 << 10
 
-// scanner walks the frames of a segment file in order and verifies each. It reads through a window, so the payloads it
-// returns are valid until the next call that moves it.
+// scanner walks through the frames of a segment file in order and verifies each. It reads through a window, so a payload that it returns is
+// valid until the next call that moves the window.
 //
-// A frame is good if its checksum is right *and* it is the one expected: the next index, the next offset, chained to
-// the frame before.
+// A frame is good if its checksum is right and it is also the expected frame: it has
+// the next index and the next offset, and it records the CRC of the previous frame.
 type scanner struct {
 	file  io.ReaderAt
 	seed  uint32
 	chunk int // bytes to read at a time
 	end   int64
-	known mark // the state at a known position at or before end; zero position: nothing is known
+	known mark // the exact state at some position up to end; if its position is 0, none is known
 
-	at      mark // position of the next frame, and the entry before it
+	at      mark // whether at.crc is known
 	chained bool // at.crc is known
 
 	window []byte
 	start  int64 // position of window[0]
 
-	lenient bool // unreadable blocks count as damage, not as an error
-	inUse   bool // somebody uses what the window holds: next stays before a bad frame, as looking for the one behind it overwrites the window
+	thin    bool // the segment is compacted: indexes and offsets may be missing
+	lenient bool // treat unreadable blocks as damage, not as an error
+	inUse   bool // the caller still uses bytes of the window, so next must not search for the good frame after a bad one
 }
 
-// moveTo makes the frame at m the next one. The window is kept.
+// moveTo makes the frame at m the next one. The window stays as it is.
 func (s *scanner) moveTo(m mark, chained bool) { s.at, s.chained = m, chained }
 
-// bytes returns the file's bytes [pos, pos+n), fewer at the end of the file or of the scan.
+// bytes returns the bytes [pos, pos+n) of the file, or fewer at the end of the file or of the scan.
 func (s *scanner) bytes(pos, n int64) ([]byte, error) {
 	n = min(n, s.end-pos)
 	if n <= 0 {
@@ -49,7 +50,7 @@ func (s *scanner) bytes(pos, n int64) ([]byte, error) {
 	return s.window[min(from, int64(len(s.window))):min(from+n, int64(len(s.window)))], nil
 }
 
-// fill makes the window begin at pos and hold at least n bytes, if the file has them.
+// fill makes the window begin at pos and hold at least n bytes, if the file has that many.
 func (s *scanner) fill(pos, n int64) error {
 	keep := s.window[:0]
 	if off := pos - s.start; off >= 0 && off < int64(len(s.window)) {
@@ -77,7 +78,7 @@ func (s *scanner) fill(pos, n int64) error {
 	return nil
 }
 
-// readBlocks reads b block by block and leaves zeros, which are no frame, where the disk gives nothing.
+// readBlocks reads b block by block. It leaves zeros, which never decode as a frame, for each block that the disk cannot read.
 func (s *scanner) readBlocks(b []byte, pos int64) int {
 	const block = 4 << 10
 	done := 0
@@ -105,7 +106,8 @@ func (s *scanner) buffered() bool {
 	return reason != "" || s.at.position+f.size() <= have
 }
 
-// frameAt returns the frame at pos if its checksum is right, whatever its place in the log.
+// frameAt returns the frame at pos. It checks the checksum, but not whether the
+// frame fits its place in the log. If there is no good frame, reason says why.
 func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, err error) {
 	b, err := s.bytes(pos, frameBytes)
 	if err != nil {
@@ -115,7 +117,7 @@ func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, er
 		return f, nil, reason, nil
 	}
 	if pos+f.size() > s.end {
-		return f, nil, "the frame is longer than what is left", nil
+		return f, nil, "the frame is longer than the rest of the segment", nil
 	}
 	if b, err = s.bytes(pos, f.size()); err != nil {
 		return f, nil, "", err
@@ -129,23 +131,23 @@ func (s *scanner) frameAt(pos int64) (f frame, payload []byte, reason string, er
 	return f, b[frameBytes : frameBytes+int(f.length)], "", nil
 }
 
-// expected says why f, whose checksum is right, is not the frame that follows, or "".
-func (s *scanner) expected(f *frame) string {
+// mismatch says why f, whose checksum is right, is not the expected next frame. It returns "" if it is.
+func (s *scanner) mismatch(f *frame) string {
 	switch {
-	case f.index != s.at.index+1:
-		return "the frame has another index"
-	case f.base != s.at.offset:
-		return "the frame has another offset"
+	case f.index != s.at.index+1 && !(s.thin && f.index >= s.at.index):
+		return "the frame has the wrong index"
+	case f.base != s.at.offset && !(s.thin && f.base > s.at.offset):
+		return "the frame has the wrong offset"
 	case s.chained && f.previous != s.at.crc:
-		return "the frame does not follow the one before it"
+		return "the frame does not follow the previous one"
 	case s.at.position < s.known.position && s.at.position+f.size() > s.known.position:
-		return "the frame runs over the end of another"
+		return "the frame extends past the end of a known frame"
 	}
 	return ""
 }
 
-// pass moves the scanner over f.
-func (s *scanner) pass(f *frame) {
+// advance moves the scanner past f.
+func (s *scanner) advance(f *frame) {
 	s.at = mark{position: s.at.position + f.size(), index: f.index, term: f.term, offset: f.end(), crc: f.crc}
 	s.chained = true
 }
@@ -156,11 +158,12 @@ type gap struct {
 	reason   string
 }
 
-// errNotGood is what next says of a bad frame while the window is in use.
+// errNotGood means that next found a bad frame while the caller still uses the window.
 var errNotGood = errors.New("storage: the next frame is not good")
 
-// next returns the next frame and moves over it; or, if it is not good, a gap, and moves to the frame after it. io.EOF
-// says that there is no good frame from here on, which with a known end means that the end is reached.
+// next returns the next frame and moves past it. If that frame is not good, next returns a gap
+// instead and moves to the next good frame. io.EOF means that there are no more good frames. If
+// the end of the segment is known exactly, it also means that the scanner has reached that end.
 func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 	if g := s.checkKnown(); g != nil {
 		return frame{}, nil, g, nil
@@ -173,8 +176,8 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 		return frame{}, nil, nil, err
 	}
 	if reason == "" {
-		if reason = s.expected(&f); reason == "" {
-			s.pass(&f)
+		if reason = s.mismatch(&f); reason == "" {
+			s.advance(&f)
 			return f, payload, nil, nil
 		}
 	}
@@ -185,7 +188,7 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 	return frame{}, nil, g, err
 }
 
-// checkKnown returns a gap if the frames so far do not lead to the known mark.
+// checkKnown returns a gap if the frames read so far do not lead to the known state.
 func (s *scanner) checkKnown() *gap {
 	from, left := s.at, s.known.position-s.at.position
 	short := left > 0 && left < frameBytes
@@ -197,8 +200,8 @@ func (s *scanner) checkKnown() *gap {
 	return &gap{from: from, to: s.known, reason: "entries are missing"}
 }
 
-// resynchronise finds the next good frame after a bad one and moves there. It stops at the known mark, where the state
-// is certain. io.EOF says that there is none: the scanner has not moved.
+// resynchronise finds the next good frame after a bad one and moves there. It searches no further than the known position, because the
+// state there is certain. If there is no good frame, it returns io.EOF and does not move.
 func (s *scanner) resynchronise(reason string) (*gap, error) {
 	from, stop := s.at, s.end
 	toKnown := from.position < s.known.position
@@ -219,7 +222,7 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 			return nil, err
 		}
 		f, bad := decodeFrame(b, s.seed)
-		if bad != "" || !plausible(&f, from, pos) || pos+f.size() > stop {
+		if bad != "" || !s.plausible(&f, from, pos) || pos+f.size() > stop {
 			continue
 		}
 		if toKnown && (f.index > s.known.index || f.end() > s.known.offset) {
@@ -230,7 +233,7 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 		} else if bad != "" {
 			continue
 		}
-		// The term before f is unknown; f's own is an upper bound, and what follows is checked against that.
+		// The term of the entry before f is unknown. f's own term is an upper bound, and the next frames are checked against it.
 		s.moveTo(mark{position: pos, index: f.index - 1, term: f.term, offset: f.base, crc: f.previous}, true)
 		return &gap{from: from, to: s.at, reason: reason}, nil
 	}
@@ -241,9 +244,9 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 	return nil, io.EOF
 }
 
-// candidate returns the first place on the grid, from pos on, that has the segment's tag and an index where a frame
-// header has them; -1 if there is none before stop. It is the inner loop of recovery: the zeros behind a log's end are
-// searched through it too.
+// candidate returns the first 8-byte boundary, from pos on, where the bytes look like a frame
+// header: they have the segment's tag and an index. It returns -1 if there is none before stop.
+// This is the inner loop of recovery, which also searches the zeros after the end of the log.
 func (s *scanner) candidate(pos, stop int64) (int64, error) {
 	le, tag := binary.LittleEndian, uint16(s.seed)
 	for pos+frameBytes <= stop {
@@ -266,9 +269,12 @@ func (s *scanner) candidate(pos, stop int64) (int64, error) {
 	return -1, nil
 }
 
-// plausible reports whether f can lie at pos when the state at from is known and everything between is unreadable: no
-// more entries are missing than there is room for.
-func plausible(f *frame, from mark, pos int64) bool {
+// plausible reports whether f can be at pos, if the state at from is known and everything in between is unreadable. It checks that no more
+// entries are missing than fit in between.
+func (s *scanner) plausible(f *frame, from mark, pos int64) bool {
+	if s.thin {
+		return f.index >= from.index && f.base >= from.offset && int64(f.synced) <= pos
+	}
 	room := Index(pos-from.position) / frameBytes
 	return f.index > from.index && f.index-from.index-1 <= room && f.base >= from.offset && int64(f.synced) <= pos
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Scan gives what Entry gives, across sealed segments and the active one, and ends at damage.
+// Scan returns the same entries as Entry, across sealed segments and the active one, and stops at damage.
 func TestScan(t *testing.T) {
 	dir := t.TempDir()
 	const entries = 400
@@ -47,7 +47,7 @@ func TestScan(t *testing.T) {
 			t.Errorf("[%d, %d]: up to %d: %v", from, to, next, err)
 		}
 	}
-	for range 2 { // with what is hot, and as it is found on disk
+	for range 2 { // first with entries in memory, then only from disk
 		for _, r := range [][2]Index{{1, entries}, {1, 1}, {entries, entries}, {50, 49}, {77, 301}, {350, 399}} {
 			check(r[0], r[1])
 		}

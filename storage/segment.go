@@ -4,34 +4,38 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
-// errGone says that a segment was recycled while somebody was on the way to it: look again.
+// errGone means that a segment was recycled after a reader had looked it up, or holds nothing more for the reader. The reader must look
+// again.
 var errGone = errors.New("storage: segment is gone")
 
-// segment is one segment file. What it holds (meta) is guarded by Log.mu; the open file is counted: whoever reads or
-// writes it holds it, and while anybody does it is neither closed nor recycled.
+// segment is one segment file. Log.mu guards meta. The open file is reference-counted: a goroutine holds the segment while it reads or
+// writes the file, and a held file is neither closed nor recycled.
 type segment struct {
 	fs      FS
 	dir     string
 	seed    uint32
 	id      identity
 	meta    segmentMeta
-	recycle func(name string) // gives the file away
+	recycle func(name string) // gives the file to the pool
 
-	ready      int64     // where what is ours ends in the file, the zeros behind the frames included; the writer's own
-	began      time.Time // when the writer began to fill it; the writer's own
-	writes     int64     // since began; the writer's own
-	spareAsked bool      // the pool was asked for the next one; the writer's own
+	ready      int64       // end of the part that belongs to this segment, with the zeros after the frames; used only by the writer
+	began      time.Time   // when the writer began to fill the segment; used only by the writer
+	writes     int64       // writes since began; used only by the writer
+	spareAsked bool        // whether the pool was asked for the next file; used only by the writer
+	hinted     atomic.Bool // there may be a file of hints
+	oldBytes   atomic.Bool // bytes of a previous owner, or of removed entries, may follow the end
 
-	building sync.Mutex // one goroutine rebuilds the index; taken before mu
+	building sync.Mutex // held to rebuild the index, so that only one goroutine does; taken before mu
 
-	mu      sync.Mutex // guards what follows; taken after Log.mu, never before it
+	mu      sync.Mutex // guards the fields below; taken after Log.mu, never before it
 	file    File
 	index   *sparse
 	holders int
-	dropped bool // no longer part of the log: recycle when nobody holds it
+	dropped bool // no longer part of the log: the file is recycled when nobody holds it
 	gone    bool // recycled, or the log is closed
 }
 
@@ -42,7 +46,7 @@ func indexName(dir string, id uint64) string   { return join(dir, fmt.Sprintf("%
 
 func (s *segment) name() string { return segmentName(s.dir, s.id.id) }
 
-// hold keeps the file open and in place until release.
+// hold keeps the file open and in place until release is called.
 func (s *segment) hold() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +77,7 @@ func (s *segment) release() {
 	}
 }
 
-// drop takes the segment out of the log: its file is recycled as soon as nobody holds it.
+// drop marks the segment as no longer part of the log. Its file is recycled as soon as nobody holds it.
 func (s *segment) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,8 +94,8 @@ func (s *segment) isDropped() bool {
 	return s.dropped
 }
 
-// shut closes the file under whoever still holds it. The caller made sure that nobody is reading.
-func (s *segment) shut() {
+// forceClose closes the file even if somebody still holds it. The caller has made sure that nobody is reading.
+func (s *segment) forceClose() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.gone {
@@ -104,7 +108,7 @@ func (s *segment) shut() {
 	s.gone = true
 }
 
-// closeLocked lets go of file and mapping. Nothing written is lost by it, so errors have no consequence.
+// closeLocked closes the file and the index. It ignores errors, because they cannot lose anything that was written.
 func (s *segment) closeLocked() {
 	if s.index != nil {
 		_ = s.index.close()
@@ -118,30 +122,33 @@ func (s *segment) closeLocked() {
 
 func (s *segment) recycleLocked() {
 	s.gone = true
-	_ = s.fs.Remove(indexName(s.dir, s.id.id)) // missing if it was never sealed; a leftover goes at the next start
+	_ = s.fs.Remove(indexName(s.dir, s.id.id)) // missing if the segment was never sealed; if this fails, the next Open removes the file
+	if s.hinted.Load() {
+		_ = s.fs.Remove(hintName(s.dir, s.id.id))
+	}
 	s.recycle(s.name())
 }
 
-// scanner returns a scanner over the segment's frames from the first on. end is the state where they end, known for
-// certain. The caller holds the segment.
+// scanner returns a scanner that starts at the segment's first frame. end
+// is the exact state after the last frame. The caller holds the segment.
 func (s *segment) scanner(end mark) scanner {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return scanner{
-		file: s.file, seed: s.seed, chunk: scanChunk, end: end.position, known: end, lenient: true,
+		file: s.file, seed: s.seed, chunk: scanChunk, end: end.position, known: end, lenient: true, thin: s.meta.thin,
 		at: s.beginning(), chained: true,
 	}
 }
 
-// leastGrowth is how many zeros at least are written ahead of small writes.
+// leastGrowth returns the least number of zeros that are written ahead of small writes.
 func (s *segment) leastGrowth() int64 { return min(minGrowth, s.meta.capacity/16) }
 
-// large reports whether a write of that many bytes is better off without zeros ahead of it.
+// large reports whether a write of that many bytes is faster without zeros written ahead of it.
 func (s *segment) large(bytes int64) bool { return bytes >= s.leastGrowth() }
 
-// clear is how far zeros reach at least behind frames that end at end. In a file that was not used before they reach to
-// the end of the file, wherever that is.
-func (s *segment) clear(end int64) int64 {
+// zeroedTo returns up to which position at least there must be zeros after frames that
+// end at end. In a new file the zeros reach to the end of the file, wherever that is.
+func (s *segment) zeroedTo(end int64) int64 {
 	end = roundUp(end, indexBlock)
 	if s.meta.reused {
 		end = min(end+indexBlock, max(end, s.meta.capacity))
@@ -149,22 +156,22 @@ func (s *segment) clear(end int64) int64 {
 	return end
 }
 
-// beginning is the state before the segment's first frame.
+// beginning returns the state before the segment's first frame.
 func (s *segment) beginning() mark {
 	return mark{position: headerBytes, index: s.meta.first - 1, term: s.meta.before, offset: s.meta.base, crc: s.seed}
 }
 
-// locate returns a scanner that stands at the last indexed frame for which before holds, or at the first one. The
-// caller holds the segment, which is sealed at end.
+// locate returns a scanner at the last indexed frame for which before returns true, or at the first frame if there is none. The caller
+// holds the segment, which is sealed at end.
 //
-// A bad index is rebuilt from the segment: a scan of the whole file, once.
+// If the index is bad, locate rebuilds it by scanning the whole segment once.
 func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error) {
 	scan := s.scanner(end)
 	index, err := s.loadIndex(end, nil)
 	if err != nil {
 		return scan, err
 	}
-	// An index written before the segment was cut short goes on behind its end.
+	// An index written before the segment was truncated has items beyond the segment's end.
 	inside := func(it sparseItem) bool { return it.position < end.position && before(it) }
 	it, ok, err := index.find(inside)
 	if errors.Is(err, errBadIndex) {
@@ -179,8 +186,8 @@ func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error
 	return scan, nil
 }
 
-// loadIndex returns the sealed segment's index: mapped if there is a good file, else rebuilt. bad is an index that the
-// caller found to be bad.
+// loadIndex returns the index of a sealed segment. It maps the index file if that is good, else it rebuilds the index. bad is an index that
+// the caller found to be bad, or nil.
 func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 	s.building.Lock()
 	defer s.building.Unlock()
@@ -207,14 +214,14 @@ func (s *segment) loadIndex(end mark, bad *sparse) (*sparse, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if bad != nil { // others may be reading the bad one: it is unmapped with the file
+	if bad != nil { // others may still be reading the bad index, so it is unmapped only when the file is closed
 		index.unmap = bad.unmap
 	}
 	s.index = index
 	return index, nil
 }
 
-// mapIndex returns the mapped index file, or nil if there is no good one.
+// mapIndex maps the index file. It returns nil if there is no good one.
 func (s *segment) mapIndex() *sparse {
 	f, err := s.fs.Open(indexName(s.dir, s.id.id))
 	if err != nil {
@@ -234,8 +241,8 @@ func (s *segment) mapIndex() *sparse {
 	return index
 }
 
-// writeIndex puts an index file in place. It is derived data, so it is not synced and may fail: whoever finds none, or a
-// torn one, rebuilds it.
+// writeIndex writes the index file. It does not sync the file and ignores
+// errors, because a reader that finds no index, or a torn one, rebuilds it.
 func (s *segment) writeIndex(b []byte) {
 	name := indexName(s.dir, s.id.id)
 	temp := name + tempSuffix

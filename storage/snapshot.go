@@ -9,19 +9,19 @@ import (
 const (
 	snapshotHead = 72
 
-	// MaxSnapshotBytes is the largest snapshot: they are meant to be a few KB.
+	// MaxSnapshotBytes is the size of the largest allowed snapshot. Snapshots normally have a few KB.
 	MaxSnapshotBytes = 256 << 20
 )
 
-// Snapshot is the state of the caller's machine after the entry at Index, kept beside the log.
+// Snapshot is the state of the caller's state machine after the entry at Index. It is stored beside the log.
 type Snapshot struct {
 	Index  Index
 	Term   Term
-	Offset Offset // end of the records up to and with Index
-	Data   []byte // opaque
+	Offset Offset // offset after the last record up to and including Index
+	Data   []byte // not interpreted by storage
 }
 
-// SnapshotInfo is a snapshot without its data.
+// SnapshotInfo describes a snapshot without its data.
 type SnapshotInfo struct {
 	Index  Index
 	Term   Term
@@ -41,7 +41,7 @@ func snapshotName(dir string, file uint64) string { return join(dir, fmt.Sprintf
 //	| Envelope | Cluster | Partition | Index | Term | Offset | Bytes | Data      |
 //	+----------+---------+-----------+-------+------+--------+-------+--- ... ---+
 //
-// All fields are u64 but Cluster (16 bytes). The envelope's CRC covers the file.
+// All fields are u64, except Cluster (16 bytes). The envelope's CRC covers the whole file.
 func encodeSnapshot(cluster [16]byte, partition uint64, s *Snapshot) []byte {
 	b := make([]byte, snapshotHead+len(s.Data))
 	copy(b[16:], cluster[:])
@@ -71,9 +71,12 @@ func decodeSnapshot(b []byte, path string) (cluster [16]byte, partition uint64, 
 	return cluster, le.Uint64(b[32:]), s, nil
 }
 
-// SaveSnapshot keeps s, durably when it returns. Its Index must lie in the log and not below a snapshot kept. It replaces
-// the newest one if that has the same Index, or the same Offset and is not the log-start snapshot: Trim, which goes by
-// offsets, would never choose it again, and a node that only starts and stops gathers none. Data is not kept.
+// SaveSnapshot durably stores s. The log must hold the entry at s.Index, which must not
+// be below the newest snapshot. SaveSnapshot does not keep s.Data after it returns.
+//
+// It replaces the newest snapshot if that has the same Index. It also replaces it if that has the
+// same Offset and is not the log-start snapshot: Trim chooses snapshots by offset, so it would
+// never use the older one again. So a node that only starts and stops does not collect snapshots.
 func (l *Log) SaveSnapshot(s Snapshot) error {
 	if len(s.Data) > MaxSnapshotBytes {
 		return fmt.Errorf("%w: snapshot of %d bytes", ErrTooLarge, len(s.Data))
@@ -108,13 +111,13 @@ func (l *Log) SaveSnapshot(s Snapshot) error {
 		}
 		l.setSnapshots()
 		if replaced {
-			_ = l.fs.Remove(snapshotName(l.dir, newest.file)) // unlisted: the next Open removes what stays
+			_ = l.fs.Remove(snapshotName(l.dir, newest.file)) // the manifest does not list it, so if this fails, the next Open removes it
 		}
 		return nil
 	})
 }
 
-// newestSnapshot returns the newest snapshot, or a zero one. For writers.
+// newestSnapshot returns the newest snapshot, or a zero value if there is none. Only writers may call it.
 func (l *Log) newestSnapshot() SnapshotInfo {
 	if n := len(l.manifest.snapshots); n > 0 {
 		return l.manifest.snapshots[n-1]
@@ -122,7 +125,7 @@ func (l *Log) newestSnapshot() SnapshotInfo {
 	return SnapshotInfo{}
 }
 
-// writeSnapshot writes the file of s, under the next file number, so that it survives a crash.
+// writeSnapshot durably writes the file of s, with the next file number.
 func (l *Log) writeSnapshot(s *Snapshot) (SnapshotInfo, error) {
 	b := encodeSnapshot(l.cfg.Cluster, l.cfg.Partition, s)
 	info := SnapshotInfo{Index: s.Index, Term: s.Term, Offset: s.Offset, Bytes: int64(len(s.Data)), file: l.manifest.nextFile,
@@ -136,23 +139,23 @@ func (l *Log) writeSnapshot(s *Snapshot) (SnapshotInfo, error) {
 	return info, nil
 }
 
-// setSnapshots shows readers the snapshots of the manifest.
+// setSnapshots makes the snapshots of the manifest visible to readers.
 func (l *Log) setSnapshots() {
 	l.mu.Lock()
 	l.snapshots = slices.Clone(l.manifest.snapshots)
 	l.mu.Unlock()
 }
 
-// Snapshots returns the snapshots kept, oldest first. After a trim the oldest is the log-start snapshot: the state that
-// the first entry held follows.
+// Snapshots returns the stored snapshots, oldest first. After a trim, the oldest is
+// the log-start snapshot: the state just before the first entry that the log holds.
 func (l *Log) Snapshots() []SnapshotInfo {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return slices.Clone(l.snapshots)
 }
 
-// LoadSnapshot reads the snapshot at index i. ErrNotFound if there is none; *CorruptError if the file is missing or
-// damaged, in which case an older one, or a peer's, must serve.
+// LoadSnapshot reads the snapshot at index i. It returns ErrNotFound if there is none, and *CorruptError if its file is missing or damaged.
+// The caller must then use an older snapshot, or one from a peer.
 func (l *Log) LoadSnapshot(i Index) (Snapshot, error) {
 	l.mu.RLock()
 	at := slices.IndexFunc(l.snapshots, func(s SnapshotInfo) bool { return s.Index == i })
@@ -178,7 +181,7 @@ func (l *Log) LoadSnapshot(i Index) (Snapshot, error) {
 		if l.hasSnapshot(info) {
 			return damaged("the file is missing")
 		}
-		return Snapshot{}, fmt.Errorf("%w: snapshot at %d", ErrNotFound, i) // dropped in this moment
+		return Snapshot{}, fmt.Errorf("%w: snapshot at %d", ErrNotFound, i) // the snapshot was dropped at this moment
 	}
 	if err != nil {
 		return Snapshot{}, err
@@ -188,7 +191,7 @@ func (l *Log) LoadSnapshot(i Index) (Snapshot, error) {
 	case err != nil:
 		return damaged(err.Error())
 	case binary.LittleEndian.Uint32(b[12:]) != info.crc:
-		return damaged("the file is another snapshot")
+		return damaged("the file holds another snapshot")
 	case cluster != l.cfg.Cluster || partition != l.cfg.Partition:
 		return damaged("the file belongs to another log")
 	}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The most that ran at once is told, also of those that began before.
+// Most returns the largest number of syncs that ran at once since the last call. It counts syncs that began earlier and still run.
 func TestSyncLimitTellsTheMost(t *testing.T) {
 	s := NewSyncLimit(3)
 	begun, end := make(chan struct{}), make(chan struct{})
@@ -21,28 +21,28 @@ func TestSyncLimitTellsTheMost(t *testing.T) {
 		<-begun
 	}
 	if most := s.Most(); most != 3 {
-		t.Errorf("%d at once, not 3", most)
+		t.Errorf("Most is %d, want 3", most)
 	}
 	if most := s.Most(); most != 3 {
-		t.Errorf("%d at once, not the 3 that are still there", most)
+		t.Errorf("Most is %d, but 3 syncs still run", most)
 	}
 	for range 2 {
 		end <- struct{}{}
-		<-begun // the fourth, and the fifth
+		<-begun // the fourth sync, then the fifth
 	}
 	for range 3 {
 		end <- struct{}{}
 	}
 	all.Wait()
 	if most := s.Most(); most != 3 {
-		t.Errorf("%d at once, not the 3 that were there", most)
+		t.Errorf("Most is %d, but 3 syncs ran", most)
 	}
 	if most := s.Most(); most != 0 {
-		t.Errorf("%d at once, and none is there", most)
+		t.Errorf("Most is %d, but no sync ran", most)
 	}
 }
 
-// waitingFile is a File whose Sync says that it has begun, and waits.
+// waitingFile is a File whose Sync reports that it has begun, and then waits.
 type waitingFile struct {
 	File
 	begun, end chan struct{}

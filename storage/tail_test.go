@@ -10,8 +10,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// tailLog is a log on the real file system with small segments, a pool and a small hot tail, so that a short test
-// passes through everything.
+// tailLog returns a log on the real file system. Its segments, pool and memory are small, so a short test covers all cases.
 func tailLog(t *testing.T, hot int64) (*storage.Log, storage.Config) {
 	t.Helper()
 	fsys, err := storage.OSFS(t.TempDir())
@@ -36,7 +35,7 @@ func tailLog(t *testing.T, hot int64) (*storage.Log, storage.Config) {
 	return l, cfg
 }
 
-// numbered is a payload that says which entry it is, in every byte.
+// numbered returns a payload whose every byte depends on the entry's index.
 func numbered(i storage.Index, size int) []byte {
 	b := make([]byte, size)
 	for k := range b {
@@ -54,29 +53,29 @@ func checkNumbered(e storage.Entry) error {
 	return nil
 }
 
-// pulse tells readers that the writer wrote.
-type pulse struct {
+// signal lets readers wait for the writer's next write.
+type signal struct {
 	mu   sync.Mutex
 	cond *sync.Cond
 	n    int
 	over bool
 }
 
-func newPulse() *pulse {
-	p := &pulse{}
+func newSignal() *signal {
+	p := &signal{}
 	p.cond = sync.NewCond(&p.mu)
 	return p
 }
 
-func (p *pulse) beat(last bool) {
+func (p *signal) notify(last bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.n, p.over = p.n+1, last
 	p.cond.Broadcast()
 }
 
-// wait returns after the next beat, and whether there are no more.
-func (p *pulse) wait() bool {
+// wait returns after the next write. It returns true if there will be no more.
+func (p *signal) wait() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for n := p.n; n == p.n && !p.over; {
@@ -85,8 +84,8 @@ func (p *pulse) wait() bool {
 	return p.over
 }
 
-// follow reads like a consumer: from memory if it can, else from disk; and jumps to the log start when it is passed.
-func follow(l *storage.Log, writes *pulse) error {
+// follow reads as a consumer does: from memory if possible, else from disk. If retention has passed it, it continues at the log start.
+func follow(l *storage.Log, writes *signal) error {
 	r := l.Reader(0)
 	defer r.Close()
 	for over := false; !over || r.Position() < l.Bounds().End; {
@@ -120,8 +119,8 @@ func follow(l *storage.Log, writes *pulse) error {
 	return nil
 }
 
-// lookup asks for entries here and there while the log grows and shrinks at its start.
-func lookup(l *storage.Log, rng *rand.Rand, writes *pulse) error {
+// lookup reads random entries while the log grows at its end and is trimmed at its start.
+func lookup(l *storage.Log, rng *rand.Rand, writes *signal) error {
 	for n := 1; n%10 > 0 || !writes.wait(); n++ {
 		b := l.Bounds()
 		if b.Last < b.First {
@@ -152,7 +151,7 @@ func TestReadersFollowTheTail(t *testing.T) {
 	for _, hot := range []int64{-1, 4 << 10, 1 << 20} {
 		t.Run(fmt.Sprintf("hot=%d", hot), func(t *testing.T) {
 			l, _ := tailLog(t, hot)
-			writes := newPulse()
+			writes := newSignal()
 			var readers sync.WaitGroup
 			for n := range 3 {
 				readers.Go(func() {
@@ -172,9 +171,9 @@ func TestReadersFollowTheTail(t *testing.T) {
 					t.Error(err)
 					break
 				}
-				writes.beat(false)
+				writes.notify(false)
 			}
-			writes.beat(true)
+			writes.notify(true)
 			readers.Wait()
 			if d, err := l.Verify(); err != nil || len(d) > 0 {
 				t.Errorf("verify: %v, %v", d, err)
@@ -183,7 +182,7 @@ func TestReadersFollowTheTail(t *testing.T) {
 	}
 }
 
-// write does one append, and sometimes what else a writer does.
+// write appends some entries, and sometimes saves a snapshot or trims the log.
 func write(l *storage.Log, rng *rand.Rand, step int) error {
 	b := l.Bounds()
 	var es []storage.Entry
@@ -191,7 +190,7 @@ func write(l *storage.Log, rng *rand.Rand, step int) error {
 		i := b.Last + 1 + k
 		es = append(es, storage.Entry{Index: i, Term: 1, Records: uint32(rng.IntN(4)), Time: int64(i), Payload: numbered(i, 1+rng.IntN(3000))})
 	}
-	es[0].Records = 1 // the log always ends with a record or later
+	es[0].Records = 1 // the log then always holds a record
 	if err := l.Append(es, b.Last); err != nil {
 		return err
 	}
@@ -207,7 +206,7 @@ func write(l *storage.Log, rng *rand.Rand, step int) error {
 	return nil
 }
 
-// A log may be closed while it is read: readers then get ErrClosed, and Close returns when the last is out.
+// A log may be closed while goroutines read it. The readers then get ErrClosed, and Close returns when the last read has ended.
 func TestCloseUnderReaders(t *testing.T) {
 	l, _ := tailLog(t, -1)
 	rng := rand.New(rand.NewPCG(1, 1))
@@ -262,7 +261,7 @@ func TestCloseUnderReaders(t *testing.T) {
 	}
 }
 
-// A segment that was trimmed away is recycled only when its last reader has left it.
+// A trimmed segment is recycled only after its last reader has left it.
 func TestReaderPinsSegment(t *testing.T) {
 	fsys, err := storage.OSFS(t.TempDir())
 	if err != nil {
@@ -295,7 +294,7 @@ func TestReaderPinsSegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	if pool.Used() != 2 {
-		t.Errorf("%d files were recycled; of three one is held", pool.Used())
+		t.Errorf("%d files were recycled, want 2: a reader holds the third", pool.Used())
 	}
 	if err := checkNumbered(es[0]); err != nil {
 		t.Error(err)
@@ -304,7 +303,7 @@ func TestReaderPinsSegment(t *testing.T) {
 		t.Errorf("reader below the log start: %v", err)
 	}
 	if pool.Used() != 3 {
-		t.Errorf("%d files were recycled; the reader is out", pool.Used())
+		t.Errorf("%d files were recycled, want 3: the reader has left", pool.Used())
 	}
 	r.Close()
 }

@@ -2,15 +2,17 @@ package storage
 
 import "fmt"
 
-// TruncateSuffix removes the entries from index from on, as a Raft conflict asks. If it holds nothing from there on, it
-// does nothing.
+// TruncateSuffix removes the entry at index from and all later ones. Raft does this if
+// they conflict with the leader's. If the log holds no such entries, it does nothing.
 //
-// The segment that holds from is sealed at the entry before, in one commit, and the next Append begins another: what was
-// cut lies behind a recorded end and never comes back.
+// One commit seals the segment that holds from at the entry before it, and the next Append begins a new segment. The removed entries then
+// lie after a recorded end and never come back.
 //
-// Errors: ErrOutOfRange if that would cut below the log start; ErrPinned if a snapshot rests on an entry to be cut;
-// *CorruptError if the entry before is damaged, so that the log would not know its own last term. None of these stops
-// the log.
+// None of these errors stops the log:
+//   - ErrOutOfRange: it would remove entries below the log start
+//   - ErrPinned: a snapshot includes an entry to be removed
+//   - *CorruptError: the entry before from is damaged and there is no snapshot
+//     at that entry, so the log would not know the term of its last entry
 func (l *Log) TruncateSuffix(from Index) error {
 	if err := l.beginWrite(); err != nil {
 		return err
@@ -37,7 +39,7 @@ func (l *Log) TruncateSuffix(from Index) error {
 	return l.timed(func() error { return l.cut(keep, end) })
 }
 
-// endBefore returns the state before entry from and how many segments remain whole or in part. For writers.
+// endBefore returns the state before entry from, and how many segments remain, whole or in part. Only writers may call it.
 func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 	keep = len(l.segments)
 	for keep > 0 && l.segments[keep-1].meta.first >= from {
@@ -47,7 +49,7 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 		return 0, l.head, nil
 	}
 	s := l.segments[keep-1]
-	end = l.endLocked(s) // writers may read without mu what only writers change
+	end = l.endLocked(s) // only writers change this, so they may read it without mu
 	if end.index == from-1 {
 		return keep, end, nil
 	}
@@ -63,6 +65,9 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 	for scan.at.index < from-1 {
 		_, _, g, err := scan.next()
 		if err == nil && g != nil && g.to.index >= from-1 {
+			if snap := l.newestSnapshot(); snap.Index == from-1 { // the snapshot has the term that the damage hides
+				return keep, mark{position: g.from.position, index: snap.Index, term: snap.Term, offset: snap.Offset, crc: g.from.crc}, nil
+			}
 			err = l.corrupt(s, g)
 		}
 		if err != nil {
@@ -72,10 +77,11 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 	return keep, scan.at, nil
 }
 
-// cut seals the first keep segments at end and drops the rest.
+// cut seals the log at end, in the last of the first keep segments, and drops the later segments.
 func (l *Log) cut(keep int, end mark) error {
 	active := l.activeLocked()
 	wasActive := active != nil && keep == len(l.segments)
+	leaves := keep > 0 && end.position < l.endLocked(l.segments[keep-1]).position // removed entries stay in the file, as old bytes
 	index := l.index
 	if wasActive {
 		index = l.index.clone()
@@ -87,6 +93,7 @@ func (l *Log) cut(keep int, end mark) error {
 		if keep > 0 {
 			last := &m.segments[keep-1]
 			last.sealed, last.end = true, end
+			last.reused = last.reused || leaves
 			if wasActive {
 				last.maxTime = index.maxTime
 			}
@@ -101,6 +108,10 @@ func (l *Log) cut(keep int, end mark) error {
 	if keep > 0 {
 		s := l.segments[keep-1]
 		s.meta.sealed, s.meta.end, s.meta.maxTime = true, end, l.manifest.segments[keep-1].maxTime
+		if leaves {
+			s.meta.reused = true
+			s.oldBytes.Store(true)
+		}
 	}
 	l.countSealedLocked()
 	l.seals++
@@ -112,25 +123,26 @@ func (l *Log) cut(keep int, end mark) error {
 	if wasActive {
 		active.writeIndex(encodeIndex(active.id.id, active.seed, index.sparse()))
 	}
-	if active != nil {
+	if active != nil { // the writer's own reference
 		active.release() // the writer's hold
 	}
 	l.drop(dropped)
 	return nil
 }
 
-// drop recycles segments that the manifest in force does not list.
+// drop recycles segments that the current manifest does not list.
 func (l *Log) drop(segments []*segment) {
+	l.leaving.Add(int32(len(segments)))
 	for _, s := range segments {
-		s.drop() // first: who lays s to rest meanwhile looks whether it is dropped
+		s.drop() // before the next line, because releaseLater, running at the same time, checks whether s is dropped
 		if l.idle.CompareAndSwap(s, nil) {
 			s.release()
 		}
 	}
 }
 
-// Reset makes the log empty, to begin at s.Index+1, with s as its only snapshot: the offline install of a snapshot from
-// a peer, in one commit. A log that is damaged or behind the others' log start is made whole by it.
+// Reset replaces the whole log by the snapshot s, in one commit. The log is then empty and begins at s.Index+1. The caller uses it
+// to install a snapshot from a peer. It repairs a log that is damaged, or so far behind that its peers no longer have the entries it needs.
 func (l *Log) Reset(s Snapshot) error {
 	if len(s.Data) > MaxSnapshotBytes {
 		return fmt.Errorf("%w: snapshot of %d bytes", ErrTooLarge, len(s.Data))
@@ -173,7 +185,7 @@ func (l *Log) reset(s *Snapshot) error {
 	return nil
 }
 
-// removeSnapshots deletes the files of snapshots that are no longer listed; the next Open sees to what stays.
+// removeSnapshots deletes the files of snapshots that the manifest does not list. If that fails, the next Open removes them.
 func (l *Log) removeSnapshots(snapshots []SnapshotInfo) {
 	for _, s := range snapshots {
 		_ = l.fs.Remove(snapshotName(l.dir, s.file))

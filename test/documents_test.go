@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -17,17 +18,17 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestDocuments runs the commands of README.md and of every page under docs/ as they stand there, from the
-// top: each line that begins with "$ ", in an indented block or in one fenced as console. Lines below a command
-// in a console block are what it prints: they must come in that order, and … stands for anything.
+// TestDocuments runs the commands in README.md and in every page under docs/, from the top. A command is a line that begins with "$ ", in an
+// indented block or in a block fenced as console. In a console block, the lines below a command are its output: they must appear in that order,
+// and … stands for any text.
 //
-// Each page has an empty directory of its own, where build/ is the module's and tidewire on the path.
-// Only these are treated apart:
+// Each page has an empty directory of its own, with a link to the module's build/, and tidewire on the PATH. Some commands are special:
 //
-//   - make runs in the module; make demo is given a small text, through the environment;
-//   - make test, bench and profile are looked up, not run: the first is what runs this, and has a look at the others;
-//   - tidewire dev and tidewire server run beside those that follow them, to the end of the page.
+//   - make runs in the root of the module. make demo gets a short text, through the environment.
+//   - make test, bench, summary and profile are only checked with make -n, since they take long or run this test.
+//   - tidewire dev and tidewire server run until the page ends, while the commands below them run.
 func TestDocuments(t *testing.T) {
+	t.Parallel()
 	root, err := harness.Root()
 	if err != nil {
 		t.Fatal(err)
@@ -67,13 +68,14 @@ func runPage(t *testing.T, root string, steps []step, text []byte) {
 	if err := os.WriteFile(demo, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	elsewhere := harness.Dir(t)
-	if err := os.Symlink(filepath.Join(root, "build"), filepath.Join(elsewhere, "build")); err != nil {
+	dir := harness.Dir(t)
+	if err := os.Symlink(filepath.Join(root, "build"), filepath.Join(dir, "build")); err != nil {
 		t.Fatal(err)
 	}
-	env := []string{"PATH=" + filepath.Join(root, "build") + ":" + os.Getenv("PATH"), "XDG_CONFIG_HOME=" + filepath.Join(elsewhere, "config")}
+	nodes := make(map[string]<-chan struct{}) // by data directory: closed when the last process there has ended
+	env := []string{"PATH=" + filepath.Join(root, "build") + ":" + os.Getenv("PATH"), "XDG_CONFIG_HOME=" + filepath.Join(dir, "config")}
 	for _, s := range steps {
-		run := harness.Command{Args: []string{"bash", "-euo", "pipefail", "-c", s.command}, Dir: elsewhere, Env: env, Bound: 3 * harness.Patience}
+		run := harness.Command{Args: []string{"bash", "-euo", "pipefail", "-c", s.command}, Dir: dir, Env: env, Timeout: 3 * harness.Timeout}
 		_, verb, _ := strings.Cut(s.command, "tidewire ")
 		target, isMake := strings.CutPrefix(s.command, "make ")
 		target, _, _ = strings.Cut(target, " ")
@@ -83,7 +85,18 @@ func runPage(t *testing.T, root string, steps []step, text []byte) {
 		case isMake:
 			run.Env, run.Dir = append(env, "FILE="+demo), root
 		case verb == "dev" || strings.HasPrefix(verb, "dev ") || strings.HasPrefix(verb, "server "):
-			startNode(t, elsewhere, s.command, env)
+			data := ""
+			if said := regexp.MustCompile(`--data (\S+)`).FindStringSubmatch(s.command); said != nil {
+				data = said[1]
+			}
+			if last := nodes[data]; last != nil {
+				select {
+				case <-last: // the page has stopped it, which may take a moment
+				case <-time.After(harness.Timeout):
+					t.Fatalf("$ %s\nthe node that the page has started before on this directory still runs", s.command)
+				}
+			}
+			nodes[data] = startNode(t, dir, s.command, env)
 			continue
 		}
 		began := time.Now()
@@ -93,13 +106,13 @@ func runPage(t *testing.T, root string, steps []step, text []byte) {
 	}
 }
 
-// step is one command of a page, without its prompt, and the lines that stand below it.
+// step is one command of a page, without its prompt, and the lines below it.
 type step struct {
 	command string
 	prints  []string
 }
 
-// stepsOf finds the commands of a page.
+// stepsOf returns the commands of a page.
 func stepsOf(text string) (steps []step) {
 	console, open := false, false
 	for line := range strings.Lines(text) {
@@ -123,7 +136,7 @@ func stepsOf(text string) (steps []step) {
 	return steps
 }
 
-// check demands that out has the lines that the page shows, in that order.
+// check fails the test unless out has the lines that the page shows, in that order.
 func (s *step) check(t *testing.T, out string) {
 	t.Helper()
 	lines := strings.Split(out, "\n")
@@ -132,27 +145,28 @@ func (s *step) check(t *testing.T, out string) {
 		for i := range parts {
 			parts[i] = regexp.QuoteMeta(parts[i])
 		}
-		like := regexp.MustCompile("^" + strings.Join(parts, ".*") + "$")
-		at := slices.IndexFunc(lines, func(l string) bool { return like.MatchString(strings.TrimRight(l, " \r")) })
+		pattern := regexp.MustCompile("^" + strings.Join(parts, ".*") + "$")
+		at := slices.IndexFunc(lines, func(l string) bool { return pattern.MatchString(strings.TrimRight(l, " \r")) })
 		if at < 0 {
-			t.Errorf("$ %s\ndoes not print, where the page says so:\n%s\nbut\n%s", s.command, want, out)
+			t.Errorf("$ %s\nprints\n%s\nwithout this line of the page:\n%s", s.command, out, want)
 			return
 		}
 		lines = lines[at+1:]
 	}
 }
 
-// startNode runs a page's node, at the address everybody has, until the page ends.
-func startNode(t *testing.T, dir, command string, env []string) {
+// exitRemoved is the exit code of a node that has left its cluster.
+const exitRemoved = 80
+
+// startNode runs a node of a page until the page ends, or kills or removes it. The result is closed when the process has ended. Without --listen
+// the node has the default address.
+func startNode(t *testing.T, dir, command string, env []string) <-chan struct{} {
 	t.Helper()
-	const address = "127.0.0.1:7420"
-	l, err := net.Listen("tcp", address)
-	if err != nil {
-		t.Fatalf("the page's node needs its address: stop what listens there: %v", err)
+	address := "127.0.0.1:7420"
+	if said := regexp.MustCompile(`--listen (\S+)`).FindStringSubmatch(command); said != nil {
+		address = said[1]
 	}
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	awaitFree(t, address)
 	cmd := exec.Command("bash", "-c", "exec "+command)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
 	stdout, err := cmd.StdoutPipe()
@@ -164,9 +178,9 @@ func startNode(t *testing.T, dir, command string, env []string) {
 		t.Fatal(err)
 	}
 	ready := make(chan bool, 1)
-	drained := make(chan struct{})
+	ended := make(chan struct{})
 	go func() {
-		defer close(drained)
+		defer close(ended)
 		sc := bufio.NewScanner(stdout)
 		for sc.Scan() {
 			if strings.Contains(sc.Text(), address) {
@@ -177,22 +191,46 @@ func startNode(t *testing.T, dir, command string, env []string) {
 			}
 		}
 		close(ready)
+		_ = cmd.Wait() // the result is in ProcessState
 	}()
 	t.Cleanup(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
-		stop := time.AfterFunc(harness.Patience, func() { _ = cmd.Process.Kill() })
+		var late atomic.Bool
+		stop := time.AfterFunc(harness.Timeout, func() { late.Store(true); _ = cmd.Process.Kill() })
 		defer stop.Stop()
-		<-drained
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("the page's node, after SIGTERM: %v", err)
+		<-ended
+		// If the process was killed before, the page has killed it.
+		state := cmd.ProcessState
+		if late.Load() || !state.Success() && state.ExitCode() != exitRemoved && state.String() != "signal: killed" {
+			t.Errorf("the page's node at %s, after SIGTERM: %v", address, state)
 		}
 	})
 	select {
 	case up := <-ready:
 		if !up {
-			t.Fatal("the page's node ended before it said that it is ready")
+			t.Fatal("the page's node ended before it was ready")
 		}
-	case <-time.After(harness.Patience):
-		t.Fatalf("the page's node did not say within %v that it is ready", harness.Patience)
+	case <-time.After(harness.Timeout):
+		t.Fatalf("the page's node was not ready within %v", harness.Timeout)
+	}
+	return ended
+}
+
+// awaitFree waits until no process listens on the address. A node that the page has killed may take a moment to end.
+func awaitFree(t *testing.T, address string) {
+	t.Helper()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(harness.Timeout); ; <-tick.C {
+		l, err := net.Listen("tcp", address)
+		if err == nil {
+			if err := l.Close(); err != nil {
+				t.Fatal(err)
+			}
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the page's node needs this address: stop the process that listens on it: %v", err)
+		}
 	}
 }

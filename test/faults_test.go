@@ -17,11 +17,11 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestFailedWrite lets every sync, or every write, of the log fail from a moment on at which nothing
-// is in flight. What is published after that moment must not be acknowledged, not once, and the node
-// must say so with its exit code. Trying again is no way out: the kernel marks pages clean whose
-// write failed, and the second fdatasync succeeds (Rebello et al., USENIX ATC 2020).
+// TestFailedWrite makes every fsync, or every write, of the log fail from a moment on when nothing is in flight. The node must acknowledge
+// nothing after that moment, and end with the right exit code. The node cannot simply try again: the kernel marks pages as clean although
+// their write failed, so the second fdatasync succeeds (Rebello et al., USENIX ATC 2020).
 func TestFailedWrite(t *testing.T) {
+	t.Parallel()
 	for _, fault := range []struct {
 		call, errno string
 		code        int
@@ -32,7 +32,10 @@ func TestFailedWrite(t *testing.T) {
 		{"pwritev", "ENOSPC", harness.ExitFull},
 		{"pwritev", "EROFS", harness.ExitReadOnly},
 	} {
-		t.Run(fault.call+" "+fault.errno, func(t *testing.T) { failedWrite(t, fault.call, fault.errno, fault.code) })
+		t.Run(fault.call+" "+fault.errno, func(t *testing.T) {
+			t.Parallel()
+			failedWrite(t, fault.call, fault.errno, fault.code)
+		})
 	}
 }
 
@@ -48,7 +51,7 @@ func failedWrite(t *testing.T, call, errno string, want int) {
 	faults := harness.Inject(t, s.Pid(), call, errno)
 	told := make(chan error, 100)
 	for range cap(told) {
-		err := c.PublishAsync(ctx, client.Message{Subject: "sync.after", Value: []byte("never on disk, as far as anyone knows")},
+		err := c.PublishAsync(ctx, client.Message{Subject: "sync.after", Value: []byte("not on disk")},
 			func(_ client.Ack, err error) {
 				if err == nil {
 					err = errAcked
@@ -60,16 +63,16 @@ func failedWrite(t *testing.T, call, errno string, want int) {
 		}
 	}
 	if code := s.ExitCode(); code != want {
-		t.Errorf("exit code %d after %s failed, want %d", code, call, want)
+		t.Errorf("exit code %d after a failed %s, want %d", code, call, want)
 	}
-	_ = c.Close() // ends what is unacknowledged, and waits for the callbacks
+	_ = c.Close() // calls all callbacks that are left
 	for range cap(told) {
 		if err := <-told; errors.Is(err, errAcked) {
-			t.Fatalf("a record was acknowledged after %s had failed", call)
+			t.Fatalf("a record was acknowledged after a failed %s", call)
 		}
 	}
 	if n := faults.Count(t); n == 0 {
-		t.Fatalf("the node ended, but no %s was made to fail", call)
+		t.Fatalf("the node ended, but no %s failed", call)
 	}
 
 	s.Start()
@@ -79,27 +82,28 @@ func failedWrite(t *testing.T, call, errno string, want int) {
 		t.Fatal(err)
 	}
 	if len(records.Records) == 0 || string(records.Records[0].Value) != "on disk" {
-		t.Fatal("the record acknowledged before the fault is not there")
+		t.Fatal("the record that was acknowledged before the fault is missing")
 	}
 	if _, err := c.Publish(ctx, client.Message{Subject: "sync.before", Value: []byte("again")}); err != nil {
-		t.Errorf("after the fault is gone: %v", err)
+		t.Errorf("publish after the fault: %v", err)
 	}
 }
 
 var errAcked = errors.New("acknowledged")
 
-// TestFailedSyncUnderLoad lets every fdatasync fail under load, and when the node has ended cuts the
-// power: what only looked written is gone then, so an acknowledgement that rested on it shows.
+// TestFailedSyncUnderLoad makes every fdatasync fail under load. When the node has ended, the test cuts the power of the disk, so that
+// everything that was written but not synced is lost. A wrong acknowledgement then shows as a lost record.
 func TestFailedSyncUnderLoad(t *testing.T) {
+	t.Parallel()
 	seed := harness.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 3))
 	volume := harness.NewVolume(t, 768<<20)
 	s := harness.NewServer(t, harness.Config{Dir: filepath.Join(volume.Dir(), "data")})
 	j := harness.NewJournal(seed, "failing", 3)
 	j.NewStream(t, s.Address())
-	var pumps []*harness.Pump
+	var producers []*harness.Producer
 	for _, records := range []int{1, 16} {
-		pumps = append(pumps, harness.StartPump(t, j, s.Address(), harness.PumpConfig{BatchRecords: records}))
+		producers = append(producers, harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: records}))
 	}
 	for range 3 {
 		await(t, j, s, 1+rng.Int64N(5000))
@@ -108,27 +112,31 @@ func TestFailedSyncUnderLoad(t *testing.T) {
 			t.Fatalf("exit code %d after a failed sync, want %d", code, harness.ExitFailedWrite)
 		}
 		if faults.Count(t) == 0 {
-			t.Fatal("the node ended, but no call was made to fail")
+			t.Fatal("the node ended, but no fdatasync failed")
 		}
 		cutPower(volume, s)
 		s.Start()
 		v := j.MustCheck(t, s.Address())
-		t.Logf("%d acknowledged, %d read back", v.Acked, v.Records)
+		t.Logf("%d acknowledged, %d read", v.Acked, v.Records)
 	}
 	await(t, j, s, 1)
-	for _, p := range pumps {
+	for _, p := range producers {
 		p.Finish(t)
 	}
 	j.MustCheck(t, s.Address())
 	noFailures(t, j)
 }
 
-// TestDiskFull fills the disk under load, by publishing and by another file. The node refuses publishes before
-// the disk is full and serves readers; when there is room again publishing goes on by itself, in the
-// same process, and everything acknowledged is there.
+// TestDiskFull fills the disk under load, with records and with another file. The node must refuse publishes before the disk is full, and
+// serve readers. When there is space again, the same process must accept publishes, and every acknowledged record must be there.
 func TestDiskFull(t *testing.T) {
-	t.Run("ext4", func(t *testing.T) { diskFull(t, harness.NewVolume(t, 160<<20).Dir()) })
+	t.Parallel()
+	t.Run("ext4", func(t *testing.T) {
+		t.Parallel()
+		diskFull(t, harness.NewVolume(t, 160<<20).Dir())
+	})
 	t.Run("tmpfs", func(t *testing.T) {
+		t.Parallel()
 		dir := harness.Dir(t)
 		if err := unix.Mount("tidewire", dir, "tmpfs", 0, "size=160m"); err != nil {
 			t.Fatalf("tmpfs: %v", err)
@@ -149,28 +157,20 @@ func diskFull(t *testing.T, dir string) {
 	s := harness.NewServer(t, harness.Config{Dir: filepath.Join(dir, "data")})
 	j := harness.NewJournal(seed, "full", 2)
 	j.NewStream(t, s.Address())
-	p := harness.StartPump(t, j, s.Address(), harness.PumpConfig{BatchRecords: 64})
+	p := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: 64})
 
-	const stalled = 5 * time.Second // of no acknowledgement at all: the node refuses
 	round := func(what string) {
-		var err error
-		for err == nil {
-			err = j.AwaitAcks(j.Acks()+1000, s.Exited(), stalled)
-		}
-		select {
-		case <-s.Exited():
-			t.Fatalf("%s: the node ended with %d on a disk that was filled by what it took", what, s.ExitCode())
-		default:
-		}
+		full := func() bool { return metric(t, http.DefaultClient, s.Address(), "tidewire_disk_full") == 1 }
+		poll(t, s, what+": waiting until the node refuses publishes", full)
+		j.MustCheck(t, s.Address()) // the producer goes on meanwhile: if the node accepted its records, they would fill the disk
 		acked, free := j.Acks(), free(t, dir)
-		if full := metric(t, http.DefaultClient, s.Address(), "tidewire_disk_full"); full != 1 {
-			t.Errorf("%s: tidewire_disk_full is %d while publishes are refused", what, full)
+		if !full() {
+			t.Errorf("%s: the node accepts publishes again, but the disk is still full", what)
 		}
 		if total := int64(160 << 20); free < total/40 {
-			t.Errorf("%s: %d bytes are free, and 5 %% should be kept", what, free)
+			t.Errorf("%s: only %d bytes are free, but the node should keep 5 %% free", what, free)
 		}
-		j.MustCheck(t, s.Address())
-		fill(t, ballast+"2", free/2) // somebody else goes on filling
+		fill(t, ballast+"2", free/2) // another process fills half of the rest
 		j.MustCheck(t, s.Address())
 		for _, name := range []string{ballast, ballast + "2"} {
 			if err := os.Remove(name); err != nil {
@@ -178,7 +178,7 @@ func diskFull(t *testing.T, dir string) {
 			}
 		}
 		await(t, j, s, 5_000)
-		harness.Report(t, "disk full", "%s: refused with %d bytes free after %d acknowledged records; with room again it went on by itself", what, free, acked)
+		harness.Report(t, "disk full", "%s: the node refused publishes after %[3]d acknowledged records, with %[2]d bytes free, and accepted them when there was space", what, free, acked)
 	}
 	round("once")
 	fill(t, ballast, free(t, dir)/2)
@@ -189,7 +189,8 @@ func diskFull(t *testing.T, dir string) {
 	deleteOnAFullDisk(t, s, dir, ballast)
 }
 
-// deleteOnAFullDisk has others take the last byte: streams can be deleted all the same, which gives space back.
+// deleteOnAFullDisk fills the disk almost completely with another file. The node must still be able to delete streams, since that frees
+// space.
 func deleteOnAFullDisk(t *testing.T, s *harness.Server, dir, ballast string) {
 	t.Helper()
 	ctx, c := harness.Context(t), harness.Connect(t, s.Address())
@@ -202,42 +203,42 @@ func deleteOnAFullDisk(t *testing.T, s *harness.Server, dir, ballast string) {
 		}
 	}
 	reserve := filepath.Join(dir, "data", "reserve")
-	poll(t, s, "the reserve is made", func() bool { _, err := os.Stat(reserve); return err == nil })
+	poll(t, s, "waiting for the node's reserve file", func() bool { _, err := os.Stat(reserve); return err == nil })
 	_ = os.Remove(ballast)
-	fill(t, ballast, free(t, dir)-512<<10) // the node takes some meanwhile
-	poll(t, s, "the reserve is given up", func() bool { _, err := os.Stat(reserve); return err != nil })
+	fill(t, ballast, free(t, dir)-512<<10) // the node needs some of it meanwhile
+	poll(t, s, "waiting for the node to delete its reserve file", func() bool { _, err := os.Stat(reserve); return err != nil })
 	if err := c.DeleteStream(ctx, "gone", true); err != nil {
 		t.Fatalf("deleting a stream on a full disk: %v", err)
 	}
 	f, err := c.Fetch(ctx, "kept", 0, client.FromFirst())
 	if err != nil || len(f.Records) != 1 || string(f.Records[0].Value) != "kept" {
-		t.Fatalf("reading beside it: %v, %v", f, err)
+		t.Fatalf("reading another stream: %v, %v", f, err)
 	}
 	select {
 	case <-s.Exited():
-		t.Fatalf("the node ended with %d", s.ExitCode())
+		t.Fatalf("the node ended with exit code %d", s.ExitCode())
 	default:
 	}
 }
 
-// poll looks until ok, as long as the node runs.
+// poll waits until ok returns true. The test fails if the node ends before that.
 func poll(t *testing.T, s *harness.Server, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(harness.Patience)
+	late := time.After(harness.Timeout)
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-s.Exited():
-			t.Fatalf("%s: the node ended with %d", what, s.ExitCode())
+			t.Fatalf("%s: the node ended with exit code %d", what, s.ExitCode())
 		case <-late:
-			t.Fatalf("%s: not within %v", what, harness.Patience)
+			t.Fatalf("%s: it took more than %v", what, harness.Timeout)
 		}
 	}
 }
 
-// fill makes a file of that many bytes.
+// fill creates a file of the given size.
 func fill(t *testing.T, name string, bytes int64) {
 	t.Helper()
 	b, err := os.Create(name)
@@ -256,11 +257,12 @@ func free(t *testing.T, dir string) int64 {
 	if err := unix.Statfs(dir, &st); err != nil {
 		t.Fatal(err)
 	}
-	return int64(st.Bavail) * st.Bsize
+	return int64(st.Bavail) * int64(st.Frsize)
 }
 
-// TestDiskLost takes the data directory from under a running node: it ends, by a code that says why.
+// TestDiskLost removes the data directory of a running node in several ways. The node must end with the exit code that says why.
 func TestDiskLost(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		code int
@@ -268,8 +270,8 @@ func TestDiskLost(t *testing.T) {
 	}{
 		{"removed", harness.ExitLost, func(t *testing.T, _ *harness.Volume, s *harness.Server) {
 			err := os.RemoveAll(s.Dir())
-			for deadline := time.Now().Add(harness.Patience); errors.Is(err, unix.ENOTEMPTY) && time.Now().Before(deadline); {
-				err = os.RemoveAll(s.Dir()) // the node made a file meanwhile
+			for deadline := time.Now().Add(harness.Timeout); errors.Is(err, unix.ENOTEMPTY) && time.Now().Before(deadline); {
+				err = os.RemoveAll(s.Dir()) // the node created a file meanwhile
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -284,10 +286,10 @@ func TestDiskLost(t *testing.T) {
 			if err := unix.Unmount(v.Dir(), unix.MNT_DETACH); err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(v.Mount) // for the volume's own end
+			t.Cleanup(v.Mount) // the volume unmounts itself at its end
 		}},
 		{"read-only", harness.ExitReadOnly, func(t *testing.T, v *harness.Volume, s *harness.Server) {
-			// A bind mount of its own can be read-only while files of the file system are open for writing.
+			// A bind mount can become read-only while files are open for writing.
 			if err := unix.Mount(v.Dir(), v.Dir(), "", unix.MS_BIND, ""); err != nil {
 				t.Fatal(err)
 			}
@@ -302,6 +304,7 @@ func TestDiskLost(t *testing.T) {
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
 			v := harness.NewVolume(t, 64<<20)
 			s := harness.NewServer(t, harness.Config{Dir: filepath.Join(v.Dir(), "data")})
 			tc.lose(t, v, s)

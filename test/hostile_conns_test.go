@@ -12,48 +12,29 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestHostileConnections is TestHostile with connections in place of frames: many of them, slow ones,
-// ones that say nothing, ones that speak HTTP.
+// TestHostileConnections opens many connections, slow ones, silent ones, and connections that misuse HTTP.
 func TestHostileConnections(t *testing.T) {
-	s := harness.NewServer(t, harness.Config{})
-	n := newNeighbour(t, s.Address())
-	n.phase(phaseLength)
-	before := s.Usage(t)
-	files := openFiles(t, s.Pid())
-	for _, tc := range connectionCases {
-		t.Run(tc.name, func(t *testing.T) {
-			n.besides(t, tc)
-			memoryBounded(t, s, before)
-		})
-	}
-	n.again(t)
-	peakBounded(t, s, before)
-	calm(t, s, files)
-	n.check()
+	testHostile(t, 1,
+		hostileCase{"1,000 short connections", 10, shortConnections},
+		hostileCase{"1,000 connections without HELLO", 1, silentConnections(1000, nil)},
+		hostileCase{"5,000 idle connections", 1, silentConnections(5000, helloFrame)},
+		hostileCase{"half a frame, then silence", 1, silentConnections(200, append(bytes.Clone(helloFrame), 0, 0, 16, 0, 34, 0))},
+		hostileCase{"HELLO, a byte at a time", 50, byteByByte(helloFrame)},
+		hostileCase{"HTTP, a byte at a time", 50, byteByByte([]byte("GET /version HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 100)))},
+		hostileCase{"HTTP with huge headers", 0, hugeHeaders},
+		hostileCase{"HTTP/2 rapid reset", 0, rapidReset},
+		hostileCase{"HTTP/2 flood of CONTINUATION", 0, continuationFlood},
+		hostileCase{"HTTP/2 garbage", 0, http2Garbage},
+	)
 }
 
-var connectionCases = []hostileCase{
-	{"1,000 stormy connections", 10, storm},
-	{"1,000 that never say HELLO", 1, silent(1000, nil)},
-	{"5,000 idle", 1, silent(5000, helloFrame)},
-	{"half a frame and silence", 1, silent(200, append(bytes.Clone(helloFrame), 0, 0, 16, 0, 34, 0))},
-	{"a byte at a time", 50, drip(helloFrame)},
-	{"HTTP, a byte at a time", 50, drip([]byte("GET /version HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 100)))},
-	{"HTTP with huge headers", 0, hugeHeaders},
-	{"HTTP/2 rapid reset", 0, rapidReset},
-	{"HTTP/2 flood of CONTINUATION", 0, continuations},
-	{"HTTP/2 garbage", 0, http2Garbage},
-}
-
-// storm connects, says something or nothing, and goes, a hundred times.
-func storm(e *enemies) {
+// shortConnections makes a hundred connections, one after the other. Some do the handshake, some send garbage, and some close at once.
+func shortConnections(a *attack) {
 	for i := range 100 {
-		c := e.dial()
+		c := a.dial()
 		if c == nil {
 			return
 		}
@@ -61,56 +42,56 @@ func storm(e *enemies) {
 		case 0:
 			c.send(helloFrame)
 			if f, err := c.read(); err != nil || f.Op != wire.OpWelcome {
-				c.t.Errorf("HELLO is answered by %s, %v", f.Op, err)
+				c.t.Errorf("the answer to HELLO is %s, %v", f.Op, err)
 			}
 		case 1:
 			c.send([]byte("\x00garbage"))
 		case 2:
-			c.send(helloFrame) // and gone before the answer
+			c.send(helloFrame) // and closes before the answer
 		}
 		c.close()
 	}
 }
 
-// silent opens connections that send this and nothing more, and keeps them.
-func silent(connections int, say []byte) func(*enemies) {
-	return func(e *enemies) {
+// silentConnections opens connections, sends first on each, and keeps them open.
+func silentConnections(connections int, first []byte) func(*attack) {
+	return func(a *attack) {
 		for range connections {
-			c := e.dial()
+			c := a.dial()
 			if c == nil {
 				return
 			}
-			e.keep(c.conn)
-			c.send(say)
+			a.keep(c.conn)
+			c.send(first)
 		}
-		<-e.stop
+		<-a.ctx.Done()
 	}
 }
 
-// drip sends bytes one by one until the phase is over.
-func drip(b []byte) func(*enemies) {
-	return func(e *enemies) {
-		c := e.dial()
+// byteByByte sends b with a pause after each byte.
+func byteByByte(b []byte) func(*attack) {
+	return func(a *attack) {
+		c := a.dial()
 		if c == nil {
 			return
 		}
 		defer c.close()
-		tick := time.NewTicker(20 * time.Millisecond)
-		defer tick.Stop()
+		pause := time.NewTicker(20 * time.Millisecond)
+		defer pause.Stop()
 		for i := range b {
 			c.send(b[i : i+1])
 			select {
-			case <-tick.C:
-			case <-e.stop:
+			case <-pause.C:
+			case <-a.ctx.Done():
 				return
 			}
 		}
 	}
 }
 
-// hugeHeaders sends a request whose headers are far above what is taken: it is refused before it is whole.
-func hugeHeaders(e *enemies) {
-	c := e.dial()
+// hugeHeaders sends a request with 1 MiB of headers. The node must refuse it before it is complete.
+func hugeHeaders(a *attack) {
+	c := a.dial()
 	if c == nil {
 		return
 	}
@@ -125,13 +106,13 @@ func hugeHeaders(e *enemies) {
 	}()
 	answer, err := io.ReadAll(c.conn)
 	if len(answer) > 0 && !bytes.HasPrefix(answer, []byte("HTTP/1.1 431")) {
-		c.t.Errorf("headers of 1 MiB: %.60q, %v", answer, err)
+		c.t.Errorf("the answer to headers of 1 MiB is %.60q, %v", answer, err)
 	}
 }
 
-// http2Conn opens a connection of HTTP/2 and reads what comes on it away.
-func (e *enemies) http2Conn() (c *enemy, f *http2.Framer, ended chan struct{}) {
-	if c = e.dial(); c == nil {
+// http2Conn opens an HTTP/2 connection, and discards what the node sends. ended is closed when the connection has ended.
+func (a *attack) http2Conn() (c *rawConn, f *http2.Framer, ended chan struct{}) {
+	if c = a.dial(); c == nil {
 		return nil, nil, nil
 	}
 	c.send([]byte(http2.ClientPreface))
@@ -154,9 +135,9 @@ func http2Headers(path string) []byte {
 	return b.Bytes()
 }
 
-// rapidReset opens calls and takes them back at once (CVE-2023-44487).
-func rapidReset(e *enemies) {
-	c, f, ended := e.http2Conn()
+// rapidReset opens calls and cancels each at once (CVE-2023-44487).
+func rapidReset(a *attack) {
+	c, f, ended := a.http2Conn()
 	if c == nil {
 		return
 	}
@@ -171,9 +152,9 @@ func rapidReset(e *enemies) {
 	<-ended
 }
 
-// continuations sends headers that never end (CVE-2023-45288): the node must close.
-func continuations(e *enemies) {
-	c, f, ended := e.http2Conn()
+// continuationFlood sends headers without an end (CVE-2023-45288). The node must close the connection.
+func continuationFlood(a *attack) {
+	c, f, ended := a.http2Conn()
 	if c == nil {
 		return
 	}
@@ -189,73 +170,52 @@ func continuations(e *enemies) {
 		err = f.WriteContinuation(1, false, more.Bytes())
 	}
 	if err == nil {
-		c.t.Error("the node took 64 MiB of headers")
+		c.t.Error("the node accepted 64 MiB of headers")
 		c.close()
 	}
 	<-ended
 }
 
-// http2Garbage sends the preface and then what is no HTTP/2: the node must close.
-func http2Garbage(e *enemies) {
-	c := e.dial()
+// http2Garbage sends the preface, then bytes that are not HTTP/2. The node must close the connection.
+func http2Garbage(a *attack) {
+	c := a.dial()
 	if c == nil {
 		return
 	}
 	defer c.close()
 	c.send(append([]byte(http2.ClientPreface), bytes.Repeat([]byte{0xff}, 4096)...))
-	_, _ = io.Copy(io.Discard, c.conn) // ends, or its deadline fails
+	_, _ = io.Copy(io.Discard, c.conn) // until the connection or its deadline ends
 	if _, err := c.conn.Write([]byte{0}); err != nil && os.IsTimeout(err) {
-		c.t.Error("the node does not close a connection of garbage")
+		c.t.Error("the node does not close a connection that sent garbage")
 	}
 }
 
-// wide is how many partitions the streams of these two have.
-const wide = 256
+const manyPartitions = 256
 
-var manyCursors = hostileCase{"16,384 cursors", 1, func(e *enemies) {
-	c := e.greet()
-	if c == nil {
-		return
-	}
-	defer c.close()
-	sub := func() {
-		c.send((&wire.Subscribe{Filter: "enemy", Credit: 1, Start: wire.Start{From: wire.FromNext}}).AppendTo(nil, c.next()))
-	}
-	for range 16_384 / wide {
-		sub()
-		if _, ok := c.answer(wire.OpOK); !ok {
+// TestManyCursors subscribes to all partitions of a stream, until the connection has as many cursors as it may.
+func TestManyCursors(t *testing.T) {
+	testHostile(t, manyPartitions, hostileCase{"16,384 cursors", 1, func(a *attack) {
+		c := a.connect()
+		if c == nil {
 			return
 		}
-	}
-	sub()
-	c.refused(wire.CodeLimit, false)
-	c.alive()
-}}
-
-// TestManyCursors subscribes to all partitions until a connection may read no more of them.
-func TestManyCursors(t *testing.T) {
-	s := harness.NewServer(t, harness.Config{})
-	n := newNeighbour(t, s.Address())
-	c := harness.Connect(t, s.Address())
-	if _, err := c.CreateStream(harness.Context(t), client.StreamConfig{Name: "enemy", Partitions: wide}); err != nil {
-		t.Fatal(err)
-	}
-	n.besides(t, manyCursors)
-	n.again(t)
+		defer c.close()
+		subscribe := func() {
+			c.send((&wire.Subscribe{Filter: "tests", Credit: 1, Start: wire.Start{From: wire.FromNext}}).AppendTo(nil, c.next()))
+		}
+		for range 16_384 / manyPartitions {
+			subscribe()
+			if _, ok := c.answer(wire.OpOK); !ok {
+				return
+			}
+		}
+		subscribe()
+		c.refused(wire.CodeLimit, false)
+		c.alive()
+	}})
 }
 
-var topologyUnread = hostileCase{"TOPOLOGY of 256 partitions that nobody reads", 4, unreadMetadata(1)}
-
-// TestTopologyUnread asks for a description of a wide stream, of thousands of bytes each time, and does not read it.
+// TestTopologyUnread asks for the description of a stream with many partitions, which has thousands of bytes, and reads no answer.
 func TestTopologyUnread(t *testing.T) {
-	s := harness.NewServer(t, harness.Config{})
-	n := newNeighbour(t, s.Address())
-	c := harness.Connect(t, s.Address())
-	if _, err := c.CreateStream(harness.Context(t), client.StreamConfig{Name: "enemy", Partitions: wide}); err != nil {
-		t.Fatal(err)
-	}
-	before := s.Usage(t)
-	n.besides(t, topologyUnread)
-	n.again(t)
-	peakBounded(t, s, before)
+	testHostile(t, manyPartitions, hostileCase{"unread descriptions of 256 partitions", 4, unreadMetadata(1)})
 }

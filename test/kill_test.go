@@ -9,70 +9,71 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// inFlight is how many batches must be unacknowledged when a fault strikes, at least.
-const inFlight = 64
+// minInFlight is how many batches must be in flight when the node is killed.
+const minInFlight = 64
 
-// TestKill kills a node with SIGKILL again and again under load. The clients are never made anew:
-// they find the node again, send again what was not acknowledged, and go on.
+// TestKill kills a node with SIGKILL again and again, under load. The same clients are used throughout: they must reconnect, send again
+// what was not acknowledged, and go on.
 func TestKill(t *testing.T) {
+	t.Parallel()
 	kills := harness.Count(t, "TIDEWIRE_KILLS", 20)
 	seed := harness.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := harness.NewServer(t, harness.Config{})
 	j := harness.NewJournal(seed, "kill", 3)
 	j.NewStream(t, s.Address())
-	observer := harness.StartObserver(t, j, s.Address())
-	var pumps []*harness.Pump
+	subscriber := harness.StartSubscriber(t, j, s.Address())
+	var producers []*harness.Producer
 	for i, records := range []int{1, 4, 16, 64} {
-		cfg := harness.PumpConfig{BatchRecords: records, Tap: true}
+		cfg := harness.ProducerConfig{BatchRecords: records, Tap: true}
 		if i == 3 {
 			cfg.Options = []client.Option{client.WithCompression()}
 		}
-		pumps = append(pumps, harness.StartPump(t, j, s.Address(), cfg))
+		producers = append(producers, harness.StartProducer(t, j, s.Address(), cfg))
 	}
 
-	var flying []int // batches in flight at each kill that counts
-	for strikes := 0; len(flying) < kills; strikes++ {
-		if strikes >= 3*kills {
-			t.Fatalf("of %d kills only %d met %d batches in flight", strikes, len(flying), inFlight)
+	var inFlight []int // batches in flight at each kill
+	for attempts := 0; len(inFlight) < kills; attempts++ {
+		if attempts >= 3*kills {
+			t.Fatalf("of %d kills only %d met %d batches in flight", attempts, len(inFlight), minInFlight)
 		}
-		// Mostly well into the load; now and then among the first things a node does.
+		// Usually the node has served many records. Sometimes it has only just started.
 		after := 500 + rng.Int64N(8000)
 		if rng.IntN(5) == 0 {
 			after = 1 + rng.Int64N(50)
 		}
 		await(t, j, s, after)
-		for total(pumps) < inFlight {
+		for total(producers) < minInFlight {
 			await(t, j, s, 1)
 		}
 		s.Kill()
 		n := 0
-		for _, p := range pumps {
-			m, err := p.Tap.AwaitDown(harness.Patience)
+		for _, p := range producers {
+			m, err := p.Tap.AwaitDown(harness.Timeout)
 			if err != nil {
 				t.Fatal(err)
 			}
 			n += m
 		}
-		if n >= inFlight { // else the node answered between the decision and the signal
-			flying = append(flying, n)
+		if n >= minInFlight { // otherwise the node answered before the signal, and the kill does not count
+			inFlight = append(inFlight, n)
 		}
-		if rng.IntN(3) == 0 { // and once more, while it recovers
+		if rng.IntN(3) == 0 { // kill it once more during recovery
 			s.StartUntil(rng.Int64N(60))
 			s.End()
 		}
 		s.Start()
 		if err := j.CheckLast(s.Address()); err != nil {
-			t.Fatalf("after kill %d: %v", strikes+1, err)
+			t.Fatalf("after kill %d: %v", attempts+1, err)
 		}
 	}
 
 	await(t, j, s, 1)
-	for _, p := range pumps {
+	for _, p := range producers {
 		p.Finish(t)
 	}
 	v := j.MustCheck(t, s.Address())
-	seen, err := observer.AwaitAll(s.Address())
+	seen, err := subscriber.AwaitAll(s.Address())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,27 +81,27 @@ func TestKill(t *testing.T) {
 	s.Start()
 	j.MustCheck(t, s.Address())
 	noFailures(t, j)
-	slices.Sort(flying)
-	harness.Report(t, "SIGKILL under load", "%d kills, %d to %d batches in flight (median %d), %d records acknowledged, 0 lost, %d more stored; a subscriber was given %d, each once",
-		len(flying), flying[0], flying[len(flying)-1], flying[len(flying)/2], v.Acked, v.Unacked, seen)
+	slices.Sort(inFlight)
+	harness.Report(t, "SIGKILL under load", "%d kills with %d to %d batches in flight (median %d), %d records acknowledged, 0 lost, %d others stored; a subscriber received %d, each once",
+		len(inFlight), inFlight[0], inFlight[len(inFlight)-1], inFlight[len(inFlight)/2], v.Acked, v.Unacked, seen)
 }
 
 // await waits for n more acknowledgements.
 func await(t *testing.T, j *harness.Journal, s *harness.Server, n int64) {
 	t.Helper()
-	if err := j.AwaitAcks(j.Acks()+n, s.Exited(), harness.Patience); err != nil {
+	if err := j.AwaitAcks(j.Acks()+n, s.Exited(), harness.Timeout); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func total(pumps []*harness.Pump) (n int) {
-	for _, p := range pumps {
+func total(producers []*harness.Producer) (n int) {
+	for _, p := range producers {
 		n += p.Tap.InFlight()
 	}
 	return n
 }
 
-// noFailures demands that every publish ended well.
+// noFailures fails the test if a publish has failed.
 func noFailures(t *testing.T, j *harness.Journal) {
 	t.Helper()
 	for _, err := range j.Failures() {

@@ -18,36 +18,36 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestOutOfFiles lets more than two thousand connections come to a node that may have 256 files open, and keeps
-// hundreds of them. A client that was there first publishes throughout; the node never ends, refuses
-// by a typed error, and takes connections again by itself.
+// TestOutOfFiles opens more than two thousand connections to a node that may have 256 open files, and keeps hundreds of them. The node must
+// refuse connections with a typed error, keep running, and accept connections again afterwards. Another client publishes and reads all the time.
 func TestOutOfFiles(t *testing.T) {
 	if _, err := exec.LookPath("prlimit"); err != nil {
 		t.Fatal("needs prlimit: install the package util-linux")
 	}
 	const files = 256
-	s := harness.NewServer(t, harness.Config{Under: []string{"prlimit", "--nofile=" + strconv.Itoa(files) + ":" + strconv.Itoa(files)}})
-	seed := harness.Seed(t)
-	j := harness.NewJournal(seed, "neighbour", 2)
+	s := harness.NewServer(t, harness.Config{Wrapper: []string{"prlimit", "--nofile=" + strconv.Itoa(files) + ":" + strconv.Itoa(files)}})
+	j := harness.NewJournal(harness.Seed(t), "neighbour", 2)
 	j.NewStream(t, s.Address())
-	p := harness.StartPump(t, j, s.Address(), harness.PumpConfig{})
+	p := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{})
+	subscriber := harness.StartSubscriber(t, j, s.Address())
 	c := harness.Connect(t, s.Address())
 	await(t, j, s, 1000)
+	before := newBaseline(t, s)
 
 	var mu sync.Mutex
 	var held []net.Conn
 	refused, dropped := 0, 0
-	storm := func(n int) {
-		var wg sync.WaitGroup
+	connect := func(n int) {
+		var clients sync.WaitGroup
 		for range 16 {
-			wg.Go(func() {
+			clients.Go(func() {
 				for range n / 16 {
 					c, err := net.Dial("tcp", s.Address())
 					if err != nil {
 						t.Error(err)
 						return
 					}
-					_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // who was taken hears nothing
+					_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // a node that accepts the connection sends nothing
 					e, err := readError(c)
 					mu.Lock()
 					switch {
@@ -68,43 +68,51 @@ func TestOutOfFiles(t *testing.T) {
 				}
 			})
 		}
-		wg.Wait()
+		clients.Wait()
 	}
-	for range 2 { // those held have 5 s to say who they are, so that there is always room for some
-		storm(1200)
+	for range 2 { // meanwhile the node closes held connections that send no HELLO in time, so the second round meets free files too
+		connect(1200)
 		await(t, j, s, 1000)
 	}
 	if refused == 0 {
-		t.Error("no connection was refused: the limit was never reached")
+		t.Error("no connection was refused: the node did not reach its limit of files")
 	}
 	if open := openFiles(t, s.Pid()); open > files {
 		t.Errorf("%d files are open, limit %d", open, files)
 	}
 
-	// More partitions than files: refused with a typed error, and nothing is harmed.
 	if _, err := c.CreateStream(harness.Context(t), client.StreamConfig{Name: "many", Partitions: 200}); !errors.Is(err, client.ErrLimit) {
-		t.Errorf("200 partitions with %d files: %v", files, err)
+		t.Errorf("creating 200 partitions with %d files: %v", files, err)
 	}
 
 	for _, c := range held {
 		_ = c.Close()
 	}
-	harness.Connect(t, s.Address()) // again, by itself
+	harness.Connect(t, s.Address())
 	await(t, j, s, 1000)
 	p.Finish(t)
+	before.awaitIdle(t)
+	s.Stop()
+	s.Start()
 	j.MustCheck(t, s.Address())
 	noFailures(t, j)
-	harness.Report(t, "out of files", "%d connections refused, %d dropped beside %d held, with %d files: the neighbour published on", refused, dropped, len(held), files)
+	if _, err := subscriber.AwaitAll(s.Address()); err != nil {
+		t.Error(err)
+	}
+	harness.Report(t, "out of files", "with %d files and %d connections held, %d connections were refused and %d dropped; another client published all the time",
+		files, len(held), refused, dropped)
 }
 
-// TestAcceptFails lets every accept fail for want of a descriptor: who is connected notices nothing.
+// TestAcceptFails makes every accept call fail because the system lacks descriptors or memory. Connected clients must not notice.
 func TestAcceptFails(t *testing.T) {
+	t.Parallel()
 	for _, errno := range []string{"EMFILE", "ENFILE", "ENOBUFS"} {
 		t.Run(errno, func(t *testing.T) {
+			t.Parallel()
 			s := harness.NewServer(t, harness.Config{})
 			j := harness.NewJournal(harness.Seed(t), "accept", 1)
 			j.NewStream(t, s.Address())
-			p := harness.StartPump(t, j, s.Address(), harness.PumpConfig{})
+			p := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{})
 			await(t, j, s, 100)
 			faults := harness.Inject(t, s.Pid(), "accept4", errno)
 			for range 20 {
@@ -118,22 +126,21 @@ func TestAcceptFails(t *testing.T) {
 			p.Finish(t)
 			s.Kill()
 			if faults.Count(t) == 0 {
-				t.Error("no accept was made to fail")
+				t.Error("no accept call failed")
 			}
 		})
 	}
 }
 
-// TestSmallCgroup has clients do what they can to have a node of 128 MiB killed for its memory: unfinished frames,
-// subscribers and askers that do not read, batches that inflate, a flood of publishes. It goes on serving. What they do takes
-// memory at once; more of them would only take the processors from whoever else is tested beside this.
+// TestSmallCgroup runs a node in a cgroup of 128 MiB. Hostile clients make it use as much memory as they can: with incomplete frames, unread
+// answers, compressed batches and floods of publishes. The kernel must not kill the node, and the node must serve another client all the time.
 func TestSmallCgroup(t *testing.T) {
 	const memory = 128 << 20
 	group := harness.NewMemoryGroup(t, memory)
-	s := harness.NewServer(t, harness.Config{Under: group.Under()})
+	s := harness.NewServer(t, harness.Config{Wrapper: group.Wrapper()})
 	j := harness.NewJournal(harness.Seed(t), "small", 4)
 	j.NewStream(t, s.Address())
-	p := harness.StartPump(t, j, s.Address(), harness.PumpConfig{})
+	p := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{})
 	await(t, j, s, 1000)
 
 	c := harness.Connect(t, s.Address())
@@ -150,49 +157,49 @@ func TestSmallCgroup(t *testing.T) {
 	}
 
 	stop := make(chan struct{})
-	var hostile sync.WaitGroup
-	attack := func(times int, f func(a *attacker)) {
-		for range times {
-			hostile.Go(func() {
+	var clients sync.WaitGroup
+	repeat := func(clientCount int, f func(c *hostileConn)) {
+		for range clientCount {
+			clients.Go(func() {
 				for {
 					select {
 					case <-stop:
 						return
 					default:
 					}
-					if a := attack(s.Address()); a != nil {
-						f(a)
-						_ = a.Close()
+					if c := dialHostile(s.Address()); c != nil {
+						f(c)
+						_ = c.Close()
 					}
 				}
 			})
 		}
 	}
-	big := wire.AppendPublish(nil, 1, make([]byte, wire.MaxBatch))
-	attack(24, func(a *attacker) { // most of a frame, and silence
-		a.send(big[:len(big)-100])
-		a.wait(2 * time.Second)
+	large := wire.AppendPublish(nil, 1, make([]byte, wire.MaxBatch))
+	repeat(24, func(c *hostileConn) { // an incomplete frame
+		c.send(large[:len(large)-100])
+		c.wait(2 * time.Second)
 	})
-	attack(12, func(a *attacker) { // reads nothing of what it has given credit for
-		a.send((&wire.Subscribe{Filter: ">", Start: wire.Start{From: wire.FromFirst}, Credit: 32 << 20}).AppendTo(nil, 1))
-		a.wait(2 * time.Second)
+	repeat(12, func(c *hostileConn) { // a subscriber that does not read
+		c.send((&wire.Subscribe{Filter: ">", Start: wire.Start{From: wire.FromFirst}, Credit: 32 << 20}).AppendTo(nil, 1))
+		c.wait(2 * time.Second)
 	})
-	attack(3, func(a *attacker) { // asks and asks, and reads nothing
-		var asks []byte
+	repeat(3, func(c *hostileConn) { // METADATA without reading the answers
+		var requests []byte
 		for i := range uint32(2000) {
-			asks = (&wire.Metadata{Select: wire.SelectAll}).AppendTo(asks, 1+i)
+			requests = (&wire.Metadata{Select: wire.SelectAll}).AppendTo(requests, 1+i)
 		}
 		for range 200 {
-			a.send(asks)
+			c.send(requests)
 		}
 	})
-	attack(2, func(a *attacker) { // the same with the smallest question there is
+	repeat(2, func(c *hostileConn) { // PING without reading the answers
 		var pings []byte
 		for i := range uint64(10_000) {
 			pings = wire.Ping{Data: i}.AppendTo(pings, wire.OpPing, 0)
 		}
 		for range 200 {
-			a.send(pings)
+			c.send(pings)
 		}
 	})
 	var bomb wire.Builder
@@ -202,60 +209,60 @@ func TestSmallCgroup(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := bomb.Append("bomb.b", nil, nil, nil, 1); err != nil { // mixed: opened for each reader with a filter
+	if err := bomb.Append("bomb.b", nil, nil, nil, 1); err != nil { // a second subject: the node must decompress the batch for each filter
 		t.Fatal(err)
 	}
 	zipped := wire.AppendPublish(nil, 1, bomb.Finish(0, true))
-	attack(4, func(a *attacker) {
-		a.send((&wire.Open{Stream: st.ID, MapVersion: st.MapVersion}).AppendTo(nil, 1))
+	repeat(4, func(c *hostileConn) {
+		c.send((&wire.Open{Stream: st.ID, MapVersion: st.MapVersion}).AppendTo(nil, 1))
 		for range 2000 {
-			a.send(zipped)
+			c.send(zipped)
 		}
 	})
-	attack(6, func(a *attacker) {
-		a.send((&wire.Subscribe{Filter: "bomb.b", Start: wire.Start{From: wire.FromFirst}, Credit: 32 << 20}).AppendTo(nil, 1))
-		a.wait(2 * time.Second)
+	repeat(6, func(c *hostileConn) {
+		c.send((&wire.Subscribe{Filter: "bomb.b", Start: wire.Start{From: wire.FromFirst}, Credit: 32 << 20}).AppendTo(nil, 1))
+		c.wait(2 * time.Second)
 	})
 
 	most := int64(0)
-	for range 6 { // each waits for the neighbour's acknowledgements
+	for range 6 {
 		await(t, j, s, 50)
 		most = max(most, group.Resident(t))
 	}
 	close(stop)
-	hostile.Wait()
+	clients.Wait()
 	await(t, j, s, 1000)
 	p.Finish(t)
 	j.MustCheck(t, s.Address())
 	noFailures(t, j)
-	harness.Report(t, "small cgroup", "a node of %d MiB under attack held %d MiB at most, was not killed and published on", memory>>20, most>>20)
+	harness.Report(t, "small cgroup", "a node in %d MiB used at most %d MiB while hostile clients attacked it", memory>>20, most>>20)
 }
 
-// attacker is a connection that said HELLO, and means no good.
-type attacker struct{ net.Conn }
+// hostileConn is a connection that has sent HELLO. Its errors are ignored, since the node may close it at any time.
+type hostileConn struct{ net.Conn }
 
-func attack(address string) *attacker {
-	c, err := net.Dial("tcp", address)
+// dialHostile returns nil if the node does not accept the connection.
+func dialHostile(address string) *hostileConn {
+	conn, err := net.Dial("tcp", address)
 	if err != nil {
 		return nil
 	}
-	a := &attacker{c}
-	h := wire.Hello{MinVersion: 1, MaxVersion: 1, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit, Client: "attacker"}
-	a.send(h.AppendTo([]byte(wire.Magic), 0))
-	return a
+	c := &hostileConn{conn}
+	c.send(helloFrame)
+	return c
 }
 
-// send writes what it can within a moment; a node that closes or takes no more is what this is about.
-func (a *attacker) send(b []byte) {
-	_ = a.SetWriteDeadline(time.Now().Add(time.Second))
-	_, _ = a.Write(b)
+// send writes for at most a second: the node may stop reading.
+func (c *hostileConn) send(b []byte) {
+	_ = c.SetWriteDeadline(time.Now().Add(time.Second))
+	_, _ = c.Write(b)
 }
 
-// wait reads, in silence, until the node ends the connection or that time is over; at most a few bytes.
-func (a *attacker) wait(most time.Duration) {
-	_ = a.SetReadDeadline(time.Now().Add(most))
+// wait sends nothing until the node closes the connection, or most has passed. It reads at most 1,000 bytes.
+func (c *hostileConn) wait(most time.Duration) {
+	_ = c.SetReadDeadline(time.Now().Add(most))
 	for range 10 {
-		if _, err := a.Read(make([]byte, 100)); err != nil {
+		if _, err := c.Read(make([]byte, 100)); err != nil {
 			return
 		}
 	}

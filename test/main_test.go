@@ -1,12 +1,11 @@
-// Package test runs Tidewire from end to end: real processes on real disks, killed, cut off from
-// their disk and cut off from power, and held to the promise that an acknowledged record is never
-// lost, doubled or reordered.
+// Package test runs the real binary on real disks. The tests kill nodes, break their disks and networks, and cut their power. Afterwards
+// every acknowledged record must be there, once and in order.
 //
-//	go test ./test/...                what runs anywhere
-//	go test -tags faults ./test/...   also what mounts file systems and breaks system calls: as root, on Linux
-//	go run ./test/nightly             all of it, long, with a page of figures
+//	go test ./test/...                tests that need no rights
+//	go test -tags faults ./test/...   also tests that mount file systems and make system calls fail: as root, on Linux
+//	go run ./test/nightly             all tests, for hours; writes a page of figures
 //
-// A test that finds a tool or a right missing fails and names it; none is left out silently.
+// A test that lacks a tool or a right fails, and its message says what is missing.
 package test
 
 import (
@@ -16,9 +15,4 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-func TestMain(m *testing.M) {
-	if name := os.Getenv(attackVariable); name != "" {
-		os.Exit(attackMain(name, os.Getenv(attackAddress), os.Getenv(attackOther)))
-	}
-	os.Exit(harness.Main(m))
-}
+func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }

@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// million is how many lines of text go through; the race detector makes each ten times as dear.
+// million is how many lines TestMillion uses. The race detector makes each line about ten times as expensive.
 func million(t *testing.T) int {
 	usual := 1_000_000
 	if harness.RaceDetector {
@@ -22,16 +22,15 @@ func million(t *testing.T) int {
 	return harness.Count(t, "TIDEWIRE_RECORDS", usual)
 }
 
-// longContext is for a step that moves a million records.
+// longContext returns a context for a step that handles a million records.
 func longContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 4*harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*harness.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// TestMillion publishes a million lines of real text to one partition, over segment rolls and a
-// SIGKILL in the middle, and reads them back by subscribing and, after another restart, by fetching.
-// Every line must come back byte for byte, in order, at the offset of its number.
+// TestMillion publishes a million lines of real text to one partition, and kills the node halfway. Then it reads the lines with a
+// subscription and, after another restart, with FETCH. Line i must be at offset i, byte for byte.
 func TestMillion(t *testing.T) {
 	lines := harness.Lines(t, million(t))
 	s := harness.NewServer(t, harness.Config{})
@@ -59,8 +58,7 @@ func TestMillion(t *testing.T) {
 	rate(t, "fetch after a restart", len(lines), size, began)
 }
 
-// publishLines publishes lines and waits for all acknowledgements: line i, counted from first, must
-// get offset first+i.
+// publishLines publishes lines and waits for all acknowledgements. Line i must get offset first+i.
 func publishLines(t *testing.T, c *client.Client, subject string, lines [][]byte, first int) {
 	t.Helper()
 	ctx := longContext(t)
@@ -86,17 +84,23 @@ func publishLines(t *testing.T, c *client.Client, subject string, lines [][]byte
 	}
 }
 
-// fetchLines fetches partition 0 of a stream from an offset to the end of lines.
+// fetchLines fetches partition 0 of a stream, from an offset to the end of lines. If retention has moved the log start to a later offset, it goes
+// on there.
 func fetchLines(t *testing.T, c *client.Client, stream string, lines [][]byte, from int) {
 	t.Helper()
 	ctx := longContext(t)
 	for at := from; at < len(lines); {
 		f, err := c.Fetch(ctx, stream, 0, client.FromOffset(uint64(at)))
+		var e *client.Error
+		if from > 0 && errors.Is(err, client.ErrOffsetRange) && errors.As(err, &e) && e.Value > uint64(at) {
+			at = int(e.Value)
+			continue
+		}
 		if err != nil {
 			t.Fatalf("fetch from %d: %v", at, err)
 		}
 		if len(f.Records) == 0 {
-			t.Fatalf("fetch from %d: nothing, the high watermark is %d", at, f.HighWatermark)
+			t.Fatalf("fetch from %d: no records, the high watermark is %d", at, f.HighWatermark)
 		}
 		for i := range f.Records {
 			if err := sameLine(&f.Records[i], lines, at); err != nil {
@@ -105,12 +109,12 @@ func fetchLines(t *testing.T, c *client.Client, stream string, lines [][]byte, f
 			at++
 		}
 		if f.Next != uint64(at) {
-			t.Fatalf("fetch: goes on at %d after record %d", f.Next, at-1)
+			t.Fatalf("fetch: the next offset is %d after record %d", f.Next, at-1)
 		}
 	}
 }
 
-// readLines subscribes from the first record and reads to the end of lines.
+// readLines subscribes from the first record, and reads to the end of lines.
 func readLines(t *testing.T, c *client.Client, filter string, lines [][]byte) {
 	t.Helper()
 	ctx := longContext(t)
@@ -135,7 +139,7 @@ func readLines(t *testing.T, c *client.Client, filter string, lines [][]byte) {
 
 func sameLine(rec *client.Record, lines [][]byte, n int) error {
 	if rec.Offset != uint64(n) || n >= len(lines) {
-		return fmt.Errorf("offset %d where %d of %d is next", rec.Offset, n, len(lines))
+		return fmt.Errorf("got offset %d, want %d of %d", rec.Offset, n, len(lines))
 	}
 	if !bytes.Equal(rec.Value, lines[n]) {
 		return fmt.Errorf("line %d is %q, published as %q", n, rec.Value, lines[n])
@@ -149,8 +153,8 @@ func rate(t *testing.T, what string, records, size int, began time.Time) {
 	harness.Report(t, what, "%d lines of text, %d MiB, in %.2f s: %.0f records/s", records, size>>20, took.Seconds(), float64(records)/took.Seconds())
 }
 
-// TestRetention publishes more than a stream keeps: whole segments go from the front, never more
-// than that, what stays is unharmed, and a restart does not move the log start back.
+// TestRetention publishes more than a stream keeps. Retention must delete whole segments from the beginning, and no more than the limit
+// demands. The other records must stay, and a restart must not move the log start back.
 func TestRetention(t *testing.T) {
 	lines := harness.Lines(t, million(t)/2)
 	const keep = 4 << 20
@@ -162,14 +166,6 @@ func TestRetention(t *testing.T) {
 	}
 	publishLines(t, c, "brief.go", lines, 0)
 	start := awaitLogStart(t, c, len(lines))
-	kept := 0
-	for _, l := range lines[start:] {
-		kept += len(l)
-	}
-	harness.Report(t, "retention", "of %d records the first %d are gone, %d KiB of text are kept of a stream bound to %d KiB", len(lines), start, kept>>10, keep>>10)
-	if kept < keep/2 {
-		t.Errorf("only %d bytes of text are left where %d may stay", kept, keep)
-	}
 	for _, step := range []string{"while running", "after a kill", "after a clean stop"} {
 		switch step {
 		case "after a kill":
@@ -194,14 +190,21 @@ func TestRetention(t *testing.T) {
 			t.Fatalf("%s: partition %+v, log start was %d", step, p, start)
 		}
 	}
+	kept := 0
+	for _, l := range lines[start:] {
+		kept += len(l)
+	}
+	harness.Report(t, "retention", "retention deleted the first %[2]d of %[1]d records; %[3]d KiB of text are left, the limit is %[4]d KiB", len(lines), start, kept>>10, keep>>10)
+	if kept < keep/2 {
+		t.Errorf("only %d bytes of text are left, the limit is %d", kept, keep)
+	}
 	ack, err := c.Publish(ctx, client.Message{Subject: "brief.go", Value: []byte("goes on")})
 	if err != nil || ack.Offset != uint64(len(lines)) {
 		t.Fatalf("after retention: %v, %v", ack, err)
 	}
 }
 
-// awaitLogStart waits until retention has moved the log start, by asking for records that do not
-// come: each answer tells where the log starts.
+// awaitLogStart waits until retention has moved the log start. It fetches after the last record, since each answer contains the log start.
 func awaitLogStart(t *testing.T, c *client.Client, end int) int {
 	t.Helper()
 	ctx := harness.Context(t)

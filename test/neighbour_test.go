@@ -13,165 +13,157 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// neighbourRate is how many records a second the neighbour publishes.
+// neighbourRate is how many records the neighbour publishes in a second.
 const neighbourRate = 1000
 
-// neighbour is a client that did nothing wrong. It publishes at a fixed rate while others attack,
-// and notes how long each record took, from the moment it was due to its acknowledgement: what the
-// node keeps it waiting before it can even send counts too.
+// neighbour is a well-behaved client of the node that hostile clients attack. It publishes at a fixed rate, and it reads its records with
+// a subscription.
 type neighbour struct {
-	t       *testing.T
-	journal *harness.Journal
-	writer  *harness.Writer
-	client  *client.Client
-	address string
-
-	mu        sync.Mutex
-	latencies []time.Duration
-
-	above []hostileCase // to be measured again
+	baseline
+	journal    *harness.Journal
+	writer     *harness.Writer
+	client     *client.Client
+	subscriber *harness.Subscriber
 }
 
-func newNeighbour(t *testing.T, address string) *neighbour {
+func newNeighbour(t *testing.T, s *harness.Server) *neighbour {
 	t.Helper()
-	n := &neighbour{t: t, address: address, journal: harness.NewJournal(harness.Seed(t), "neighbour", 1)}
-	n.journal.NewStream(t, address)
+	n := &neighbour{journal: harness.NewJournal(harness.Seed(t), "neighbour", 1)}
+	n.journal.NewStream(t, s.Address())
 	n.writer = n.journal.Writer()
-	n.client = harness.Connect(t, address, client.WithMaxBatchRecords(1))
+	n.client = harness.Connect(t, s.Address(), client.WithMaxBatchRecords(1))
+	n.subscriber = harness.StartSubscriber(t, n.journal, s.Address())
+	warm, cancel := context.WithTimeout(t.Context(), caseTime)
+	defer cancel()
+	n.publish(t, warm.Done()) // so that the baseline includes what the neighbour needs
+	n.baseline = newBaseline(t, s)
 	return n
 }
 
-// phase publishes for about so long, waits for every acknowledgement, and returns the p99.
-func (n *neighbour) phase(length time.Duration) time.Duration {
-	n.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience) // all of it: nobody may starve
+// publish publishes until the channel is closed, waits for all acknowledgements, and returns the 99th percentile of their latency. The latency
+// counts from the time when the record was due, so it includes the time for which the client could not send.
+func (n *neighbour) publish(t *testing.T, until <-chan struct{}) time.Duration {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*harness.Timeout)
 	defer cancel()
-	n.latencies = n.latencies[:0]
+	var mu sync.Mutex
+	var latencies []time.Duration
 	began := time.Now()
 	ticks := time.NewTicker(time.Millisecond)
 	defer ticks.Stop()
-	for i := 0; i < int(length.Seconds()*neighbourRate); i++ {
+	for i, publishing := 0, true; publishing; i++ {
 		due := began.Add(time.Duration(i) * time.Second / neighbourRate)
 		for time.Until(due) > 0 {
 			<-ticks.C
 		}
 		sequence, m := n.writer.Next()
 		err := n.client.PublishAsync(ctx, m, func(ack client.Ack, err error) {
-			took := time.Since(due)
-			n.writer.Told(sequence, ack, err)
-			n.mu.Lock()
-			n.latencies = append(n.latencies, took)
-			n.mu.Unlock()
+			n.writer.Complete(sequence, ack, err)
+			mu.Lock()
+			defer mu.Unlock()
+			latencies = append(latencies, time.Since(due))
 		})
 		if err != nil {
-			n.t.Fatalf("the neighbour's record %d was not taken: %v", sequence, err)
+			t.Fatalf("the neighbour cannot publish record %d: %v", sequence, err)
+		}
+		select {
+		case <-until:
+			publishing = false
+		default:
 		}
 	}
 	if err := n.client.Flush(ctx); err != nil {
-		n.t.Fatalf("the neighbour's records were not acknowledged: %v", err)
+		t.Fatalf("the neighbour's records were not acknowledged: %v", err)
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	slices.Sort(n.latencies)
-	return n.latencies[len(n.latencies)*99/100]
+	mu.Lock()
+	defer mu.Unlock()
+	slices.Sort(latencies)
+	return latencies[len(latencies)*99/100]
 }
 
-// check reads back all the neighbour ever published.
-func (n *neighbour) check() {
-	n.t.Helper()
-	n.journal.MustCheck(n.t, n.address)
-	noFailures(n.t, n.journal)
-}
-
-// How many times as many pairs decide where fewer are above the goal: by the disk alone the ratio of one pair varies between a third
-// and three, and the median of 45 by a fifth.
-var (
-	firstRounds = []int{1, 5}
-	againRounds = []int{1, 5, 17}
-)
-
-func median(of []float64) float64 {
-	slices.Sort(of)
-	return of[len(of)/2]
-}
-
-// neighbourGoal is what the median of the ratios may be at most; 0: it is only reported.
-func neighbourGoal(t *testing.T) (most float64) {
+// check reads everything that the neighbour has published from the node, and compares it with the acknowledgements and the subscription.
+func (n *neighbour) check(t *testing.T) {
 	t.Helper()
-	if s := os.Getenv(goalVariable); s != "" {
-		if _, err := fmt.Sscan(s, &most); err != nil || most <= 0 {
-			t.Fatalf("%s=%q is no number above 0", goalVariable, s)
+	n.journal.MustCheck(t, n.server.Address())
+	noFailures(t, n.journal)
+	if _, err := n.subscriber.AwaitAll(n.server.Address()); err != nil {
+		t.Errorf("the neighbour's subscription: %v", err)
+	}
+}
+
+// baseline is what a node uses before hostile clients connect.
+type baseline struct {
+	server *harness.Server
+	memory int64 // resident bytes
+	files  int   // open descriptors
+}
+
+func newBaseline(t *testing.T, s *harness.Server) baseline {
+	t.Helper()
+	return baseline{s, s.Usage(t).Resident, openFiles(t, s.Pid())}
+}
+
+// keptMemory is how many bytes above the baseline a node may keep after a case: its queues up to their limits, and memory that the garbage
+// collector has not returned. During a case the node may use twice as much.
+const keptMemory = 768 << 20
+
+// awaitMemory waits until the node has returned the memory that a case took.
+func (b *baseline) awaitMemory(t *testing.T) {
+	t.Helper()
+	again := time.NewTicker(100 * time.Millisecond)
+	defer again.Stop()
+	for deadline := time.Now().Add(harness.Timeout); ; <-again.C {
+		now := b.server.Usage(t).Resident
+		if now <= b.memory+keptMemory {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Errorf("%v after the case the node uses %d MiB of memory; before all cases it used %d MiB", harness.Timeout, now>>20, b.memory>>20)
+			return
 		}
 	}
-	return most
 }
 
-// goalVariable is the environment's name for what the median of the ratios may be at most.
-const goalVariable = "TIDEWIRE_NEIGHBOUR_GOAL"
-
-// phaseLength is how long the neighbour is watched at a time.
-const phaseLength = 500 * time.Millisecond
-
-// besides measures the neighbour's p99 beside an attack. Above the goal again measures it in another way, after all others. Both
-// figures are reported.
-func (n *neighbour) besides(t *testing.T, tc hostileCase) {
+// checkPeak reports the most memory that the node has used, and checks it.
+func (b *baseline) checkPeak(t *testing.T) {
 	t.Helper()
-	if m, goal := n.measure(t, tc, ""), neighbourGoal(t); goal > 0 && m > goal {
-		t.Logf("above %.2f: it will be measured again", goal)
-		n.above = append(n.above, tc)
+	peak := b.server.Usage(t).Peak
+	harness.Report(t, "memory of the node", "at most %d MiB, %d MiB before the hostile clients", peak>>20, b.memory>>20)
+	if peak > b.memory+2*keptMemory {
+		t.Errorf("the node used %d MiB of memory; before the hostile clients it used %d MiB", peak>>20, b.memory>>20)
 	}
 }
 
-// again measures what was above the goal against the same attack on another node of this machine. All of them share two cores
-// here, whose other tenants come and go: where a neighbour of another node is disturbed as much, it is the machine that is too small for
-// three, and no lack of the node's, which then passes.
-func (n *neighbour) again(t *testing.T) {
-	if len(n.above) == 0 {
-		return
-	}
-	other := harness.NewServer(t, harness.Config{})
-	for _, tc := range n.above {
-		t.Run("again "+tc.name, func(t *testing.T) {
-			if m, goal := n.measure(t, tc, other.Address()), neighbourGoal(t); m > goal {
-				t.Errorf("the neighbour's p99 is %.2f times what it is while another node is attacked, goal %.2f", m, goal)
-			}
-		})
-	}
-}
-
-// measure has an attack take turns with quiet, or with the same attack on another node, in pairs, and reports the median of the
-// ratios of the neighbour's p99. The nightly run makes more pairs.
-func (n *neighbour) measure(t *testing.T, tc hostileCase, other string) float64 {
+// awaitIdle waits until the node has closed the descriptors of the hostile clients and uses almost no CPU.
+func (b *baseline) awaitIdle(t *testing.T) {
 	t.Helper()
-	n.t = t
-	beside, rounds := "quiet", firstRounds
-	if other != "" {
-		beside, rounds = "another node attacked", againRounds
-	}
-	a := startAttackers(t, tc.name, n.address, other)
-	defer a.end()
-	var ratios []float64
-	var quiets []time.Duration
-	goal := neighbourGoal(t)
-	pairs := harness.Count(t, "TIDEWIRE_PAIRS", 1)
-	for _, times := range rounds {
-		for len(ratios) < times*pairs {
-			a.behave()
-			quiet := n.phase(phaseLength)
-			a.rest()
-			a.attack()
-			attacked := n.phase(phaseLength)
-			a.rest()
-			ratios = append(ratios, float64(attacked)/float64(quiet))
-			quiets = append(quiets, quiet)
+	const newSegments = 16 // that the node may have opened for records published since
+	again := time.NewTicker(500 * time.Millisecond)
+	defer again.Stop()
+	last, at := b.server.Usage(t).CPU, time.Now()
+	for deadline := time.Now().Add(harness.Timeout); ; {
+		<-again.C
+		used, now := b.server.Usage(t).CPU, time.Now()
+		busy := float64(used-last) / float64(now.Sub(at))
+		last, at = used, now
+		open := openFiles(t, b.server.Pid())
+		if open <= b.files+newSegments && busy < 0.2 {
+			return
 		}
-		if goal == 0 || median(ratios) <= goal {
-			break
+		if now.After(deadline) {
+			t.Errorf("%v after the hostile clients left, the node has %d open files (%d before they came) and uses %.0f %% of a core",
+				harness.Timeout, open, b.files, 100*busy)
+			return
 		}
 	}
-	slices.Sort(quiets)
-	harness.Report(t, "neighbour's p99 attacked / "+beside+": "+tc.name, "%.2f (median of %d pairs, half of them %.2f to %.2f; %s %s)",
-		median(ratios), len(ratios), ratios[len(ratios)/4], ratios[len(ratios)*3/4], beside, quiets[len(quiets)/2].Round(10*time.Microsecond))
-	n.check()
-	return median(ratios)
+}
+
+// openFiles counts the open descriptors of a process.
+func openFiles(t *testing.T, pid int) int {
+	t.Helper()
+	all, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return len(all)
 }

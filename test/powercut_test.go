@@ -6,61 +6,60 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestPowerCut cuts the power of a node's disk again and again under load, several times for each
-// file system, and reads everything back after each cut.
+// TestPowerCut cuts the power of a node's disk again and again, under load. After each cut it reads everything back. A file system has
+// several cuts.
 func TestPowerCut(t *testing.T) {
+	t.Parallel()
 	cuts := harness.Count(t, "TIDEWIRE_POWER_CUTS", 50)
 	const perImage = 5
 	seed := harness.Seed(t)
-	rng := rand.New(rand.NewPCG(seed, 2))
-	var acked, retired int
-	began := time.Now()
-	for done := 0; done < cuts && !t.Failed(); done += perImage {
-		t.Run(fmt.Sprintf("from cut %d", done+1), func(t *testing.T) {
-			a, r := cutImage(t, rng, min(perImage, cuts-done))
-			acked, retired = acked+a, retired+r
-		})
+	var acked, deleted atomic.Int64
+	t.Run("cuts", func(t *testing.T) {
+		for done := 0; done < cuts; done += perImage {
+			t.Run(fmt.Sprintf("from cut %d", done+1), func(t *testing.T) {
+				t.Parallel()
+				a, d := cutImage(t, rand.New(rand.NewPCG(seed, 1<<32+uint64(done))), min(perImage, cuts-done))
+				acked.Add(int64(a))
+				deleted.Add(int64(d))
+			})
+		}
+	})
+	if !t.Failed() {
+		harness.Report(t, "power cuts under load", "%d cuts, %d records acknowledged, 0 lost (retention deleted %d)", cuts, acked.Load(), deleted.Load())
 	}
-	if t.Failed() {
-		return
-	}
-	took := time.Since(began)
-	harness.Report(t, "power cuts under load", "%d cuts, %d records acknowledged, 0 lost (%d given up by retention); %.2f s a cut",
-		cuts, acked, retired, took.Seconds()/float64(cuts))
 }
 
-// cutImage cuts the power of one file system n times, under a stream that keeps everything and one
-// that keeps little: its segments are recycled, and old frames in a recycled file must never pass
-// for new ones.
-func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, retired int) {
+// cutImage cuts the power of one file system n times. One stream keeps everything. The other keeps little, so the node reuses its segment
+// files: frames that an earlier segment left in such a file must never count as new ones.
+func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, deleted int) {
 	volume := harness.NewVolume(t, 1<<30)
 	s := harness.NewServer(t, harness.Config{Dir: filepath.Join(volume.Dir(), "data")})
 	long := harness.NewJournal(rng.Uint64(), "power", 3)
 	brief := harness.NewJournal(rng.Uint64(), "brief", 2)
 	brief.MaxBytes = 256 << 10
 	journals := []*harness.Journal{long, brief}
-	var pumps []*harness.Pump
+	var producers []*harness.Producer
 	for _, j := range journals {
 		j.NewStream(t, s.Address())
 		for _, records := range []int{1, 64} {
-			pumps = append(pumps, harness.StartPump(t, j, s.Address(), harness.PumpConfig{BatchRecords: records, InFlight: 256 << 10}))
+			producers = append(producers, harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: records, InFlight: 256 << 10}))
 		}
 	}
-	var streams []string // made by themselves, and acknowledged
+	var streams []string // created right before a cut
 	for i := range n {
-		await(t, long, s, rng.Int64N(1<<rng.Uint64N(14))) // from right at the start to after thousands
+		await(t, long, s, rng.Int64N(1<<rng.Uint64N(14))) // up to 8,191, but often only a few
 		if rng.IntN(3) == 0 {
 			streams = append(streams, makeStream(t, s, i))
 		}
 		cutPower(volume, s)
-		if rng.IntN(3) == 0 { // and once more, while it recovers
+		if rng.IntN(3) == 0 { // cut the power once more during recovery
 			s.StartUntil(rng.Int64N(60))
 			cutPower(volume, s)
 		}
@@ -73,24 +72,24 @@ func cutImage(t *testing.T, rng *rand.Rand, n int) (acked, retired int) {
 			if err != nil {
 				t.Fatalf("after cut %d of this file system: %v", i+1, err)
 			}
-			t.Logf("cut %d, %s: %d acknowledged, %d read back, %d given up", i+1, j.Stream, v.Acked, v.Records, v.Retired)
+			t.Logf("cut %d, %s: %d acknowledged, %d read, %d deleted by retention", i+1, j.Stream, v.Acked, v.Records, v.Deleted)
 		}
 		haveStreams(t, s, streams)
 	}
-	for _, p := range pumps {
+	for _, p := range producers {
 		p.Finish(t)
 	}
 	for _, j := range journals {
 		v := j.MustCheck(t, s.Address())
 		noFailures(t, j)
-		acked, retired = acked+v.Acked, retired+v.Retired
+		acked, deleted = acked+v.Acked, deleted+v.Deleted
 	}
 	s.Stop()
 	volume.Unmount()
-	return acked, retired
+	return acked, deleted
 }
 
-// makeStream makes a stream right before a cut: once that is acknowledged, it is there for good.
+// makeStream creates a stream. After its acknowledgement the stream must survive every power cut.
 func makeStream(t *testing.T, s *harness.Server, i int) string {
 	t.Helper()
 	name := fmt.Sprintf("cut-%d", i)
@@ -107,13 +106,13 @@ func haveStreams(t *testing.T, s *harness.Server, names []string) {
 	c := harness.Connect(t, s.Address())
 	for _, name := range names {
 		if _, err := c.Stream(harness.Context(t), name); err != nil {
-			t.Fatalf("a stream that was made is gone: %v", err)
+			t.Fatalf("a created stream is missing: %v", err)
 		}
 	}
 	_ = c.Close()
 }
 
-// cutPower cuts the power, for the node and its disk at one moment, and gives power again.
+// cutPower cuts the power of the node and its disk at the same moment, and mounts the disk again.
 func cutPower(volume *harness.Volume, s *harness.Server) {
 	s.Freeze()
 	volume.Cut()
@@ -122,38 +121,39 @@ func cutPower(volume *harness.Volume, s *harness.Server) {
 	volume.Mount()
 }
 
-// TestPowerCutSelfCheck runs a node that never syncs through the same: unless that loses
-// acknowledged records, and the check says so, TestPowerCut proves nothing.
+// TestPowerCutSelfCheck cuts the power of a node that never calls fsync. The check must find that acknowledged records are lost. Otherwise
+// TestPowerCut proves nothing.
 func TestPowerCutSelfCheck(t *testing.T) {
+	t.Parallel()
 	seed := harness.Seed(t)
 	for attempt := range 5 {
 		volume := harness.NewVolume(t, 1<<30)
 		s := harness.NewServer(t, harness.Config{Variant: harness.NoSync, Dir: filepath.Join(volume.Dir(), "data")})
 		j := harness.NewJournal(seed+uint64(attempt), "power", 3)
 		j.NewStream(t, s.Address())
-		volume.Sync() // so that the node and its stream survive, and what is lost is records
-		p := harness.StartPump(t, j, s.Address(), harness.PumpConfig{BatchRecords: 16})
+		volume.Sync() // so that the node and its stream survive, and only records are lost
+		p := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: 16})
 		await(t, j, s, 5000)
 		s.Freeze()
 		volume.Cut()
-		p.Abandon() // it would wait for ever: what it was promised is gone
+		p.Abort() // it would wait forever, because its acknowledged records are lost
 		s.End()
 		volume.Unmount()
 		volume.Mount()
 		if err := s.TryStart(); err != nil {
-			t.Logf("without syncs the node did not even start: %v", err)
-			continue // loss of all, but not what this test is to see
+			t.Logf("without fsync the node did not start: %v", err)
+			continue // everything is lost, but the check has not found it
 		}
 		v, err := j.Check(s.Address())
 		if err != nil {
-			t.Logf("without syncs: %v", err)
+			t.Logf("without fsync: %v", err)
 			continue
 		}
 		if v.Lost > 0 && v.Err() != nil {
-			harness.Report(t, "power cut without syncs", "the check found %d of %d acknowledged records lost", v.Lost, v.Acked)
+			harness.Report(t, "power cut without fsync", "the check found %d of %d acknowledged records lost", v.Lost, v.Acked)
 			return
 		}
-		t.Logf("cut %d: nothing lost of %d", attempt+1, v.Acked)
+		t.Logf("cut %d: none of %d acknowledged records is lost", attempt+1, v.Acked)
 	}
-	t.Fatal("five power cuts of a node that never syncs, and no acknowledged record was found lost: the test cannot fail")
+	t.Fatal("a node that never calls fsync lost no acknowledged record in five power cuts: TestPowerCut cannot fail")
 }

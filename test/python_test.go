@@ -12,9 +12,8 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestPythonExamples runs the producer and the consumer that were written in Python from
-// docs/protocol.md alone, against a real node and the Go client on the other side: two
-// implementations that share no line must agree.
+// TestPythonExamples runs the Python producer and consumer against a real node and the Go client. They were written from docs/protocol.md
+// alone and share no code with the Go client, so the two must agree.
 func TestPythonExamples(t *testing.T) {
 	harness.Command{Args: []string{"python3", "-m", "unittest", "discover", "-s", "docs/examples/python", "-p", "test_*.py"}}.Run(t)
 	s := harness.NewServer(t, harness.Config{})
@@ -32,55 +31,55 @@ func TestPythonExamples(t *testing.T) {
 		for _, l := range lines {
 			text.Write(append(l, '\n'))
 		}
-		out := harness.Python(t, "tidewire_producer.py", text.String(), append(at, "--subject", "snake.text")...)
+		out := harness.Python(t, "tidewire_producer.py", text.String(), append(at, "--subject", "python.text")...)
 		if want := fmt.Sprintf("published %d records, last offset %d, durable on 1 of 1", len(lines), len(lines)-1); !strings.Contains(out, want) {
-			t.Errorf("the producer said %q, not %q", out, want)
+			t.Errorf("the producer printed %q, want %q", out, want)
 		}
-		fetchLines(t, c, "snake", lines, 0)
-		readLines(t, c, "snake.*", lines)
+		fetchLines(t, c, "python", lines, 0)
+		readLines(t, c, "python.*", lines)
 	})
 
 	t.Run("from Go to Python", func(t *testing.T) {
-		if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "gopher", Partitions: 3}); err != nil {
+		if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "golang", Partitions: 3}); err != nil {
 			t.Fatal(err)
 		}
-		all := newShelf()
+		all := newAckedRecords()
 		for i, l := range lines {
-			// Mixed batches, keys, headers of all kinds: what the consumer must get past.
-			if err := all.publish(ctx, c, fmt.Sprintf("gopher.%d", i%3), fmt.Sprint("k", i%10), string(l)); err != nil {
+			// The consumer must also read mixed batches and keys.
+			if err := all.publish(ctx, c, fmt.Sprintf("golang.%d", i%3), fmt.Sprint("k", i%10), string(l)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if err := c.Flush(ctx); err != nil {
 			t.Fatal(err)
 		}
-		want, total := all.matching(t, "gopher.>")
-		out := harness.Python(t, "tidewire_consumer.py", "", append(at, "--filter", "gopher.>", "--from", "first", "--count", fmt.Sprint(total), "--long")...)
+		want, total := all.matching(t, "golang.>")
+		out := harness.Python(t, "tidewire_consumer.py", "", append(at, "--filter", "golang.>", "--from", "first", "--count", fmt.Sprint(total), "--long")...)
 		for line := range strings.Lines(out) {
 			// partition offset subject key value
 			f := strings.SplitN(strings.TrimSuffix(line, "\n"), " ", 5)
-			var p place
-			var r stored
+			var p partitionID
+			var r storedRecord
 			if _, err := fmt.Sscan(f[0], &p.partition); err != nil || len(f) != 5 {
-				t.Fatalf("the consumer said %q", line)
+				t.Fatalf("the consumer printed %q", line)
 			}
 			if _, err := fmt.Sscan(f[1], &r.offset); err != nil {
-				t.Fatalf("the consumer said %q", line)
+				t.Fatalf("the consumer printed %q", line)
 			}
-			p.stream, r.subject, r.value = "gopher", f[2], f[4]
+			p.stream, r.subject, r.value = "golang", f[2], f[4]
 			if len(want[p]) == 0 || want[p][0] != r {
-				t.Fatalf("partition %d: the consumer gave %v, next is %v", p.partition, r, want[p][:min(1, len(want[p]))])
+				t.Fatalf("partition %d: the consumer printed %v, want %v", p.partition, r, want[p][:min(1, len(want[p]))])
 			}
 			want[p] = want[p][1:]
 			total--
 		}
 		if total != 0 {
-			t.Errorf("%d records were not given", total)
+			t.Errorf("the consumer did not print %d records", total)
 		}
 	})
 
-	t.Run("over a kill", func(t *testing.T) {
-		// The producer is fed by a pipe; the node is killed when the first half is being published.
+	t.Run("with a kill", func(t *testing.T) {
+		// The node is killed while the producer publishes the first half of its input.
 		cmd := exec.CommandContext(ctx, "python3", append(append([]string{"../docs/examples/python/tidewire_producer.py"}, at...), "--subject", "killed.text")...)
 		in, err := cmd.StdinPipe()
 		if err != nil {

@@ -16,14 +16,13 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestRestart kills a node that holds 2 GiB and starts it again, with the page cache warm and cold:
-// how long until the first record is read, and until the first is acknowledged? Both count from
-// the start of the process.
+// TestRestart kills a node that has 2 GiB of records, and starts it again, with a warm and with a cold page cache. It measures the time
+// from the start of the process to the first record read, and to the first acknowledgement.
 func TestRestart(t *testing.T) {
 	const (
 		size  = 1 << 10
 		total = 2 << 30
-		bound = 5 * time.Second // the aim is a tenth of it; a machine may be slow
+		limit = 5 * time.Second // ten times the goal, for slow machines
 	)
 	seed := harness.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 6))
@@ -72,8 +71,8 @@ func TestRestart(t *testing.T) {
 		ack := time.Since(began)
 		harness.Report(t, fmt.Sprintf("restart with 2 GiB after SIGKILL, %s", cache), "ready after %d ms, first read after %d ms, first ack after %d ms",
 			ready.Milliseconds(), read.Milliseconds(), ack.Milliseconds())
-		if ack > bound {
-			t.Errorf("%s: %v to the first acknowledgement, more than %v", cache, ack, bound)
+		if ack > limit {
+			t.Errorf("page cache %s: the first acknowledgement took %v, the limit is %v", cache, ack, limit)
 		}
 	}
 }
@@ -83,11 +82,11 @@ func dropCaches(t *testing.T) {
 	t.Helper()
 	unix.Sync()
 	if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0); err != nil {
-		t.Fatalf("a cold start needs root: %v", err)
+		t.Fatalf("the test needs root to empty the page cache: %v", err)
 	}
 }
 
-// TestIdle measures what a node with some streams and connections uses when nothing happens.
+// TestIdle measures the CPU and memory of a node with some streams and connections that does nothing.
 func TestIdle(t *testing.T) {
 	s := harness.NewServer(t, harness.Config{})
 	ctx := harness.Context(t)
@@ -100,7 +99,7 @@ func TestIdle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const span = 30 * time.Second // here time itself is what is measured
+	const span = 30 * time.Second // the CPU time is measured over this time
 	before := s.Usage(t)
 	<-time.After(span)
 	after := s.Usage(t)

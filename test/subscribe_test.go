@@ -14,61 +14,63 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// place is one partition.
-type place struct {
+// partitionID names a partition.
+type partitionID struct {
 	stream    string
 	partition uint32
 }
 
-// stored is one acknowledged record as a subscriber must see it.
-type stored struct {
+// storedRecord is an acknowledged record, as a subscriber must receive it.
+type storedRecord struct {
 	offset  uint64
 	subject string
 	value   string
 }
 
-// shelf is what was acknowledged, by partition; the order is that of the offsets.
-type shelf struct {
+// ackedRecords has all acknowledged records, by partition and offset.
+type ackedRecords struct {
 	mu      sync.Mutex
-	records map[place]map[uint64]stored
+	records map[partitionID]map[uint64]storedRecord
 	err     error
 }
 
-func newShelf() *shelf { return &shelf{records: make(map[place]map[uint64]stored)} }
+func newAckedRecords() *ackedRecords {
+	return &ackedRecords{records: make(map[partitionID]map[uint64]storedRecord)}
+}
 
-func (s *shelf) publish(ctx context.Context, c *client.Client, subject, key, value string) error {
+func (s *ackedRecords) publish(ctx context.Context, c *client.Client, subject, key, value string) error {
 	return c.PublishAsync(ctx, client.Message{Subject: subject, Key: []byte(key), Value: []byte(value)}, func(ack client.Ack, err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		p := place{ack.Stream, ack.Partition}
+		p := partitionID{ack.Stream, ack.Partition}
 		switch _, taken := s.records[p][ack.Offset]; {
 		case err != nil:
 			s.err = err
 		case taken:
 			s.err = fmt.Errorf("two records were acknowledged as %v", ack)
 		case s.records[p] == nil:
-			s.records[p] = make(map[uint64]stored)
+			s.records[p] = make(map[uint64]storedRecord)
 			fallthrough
 		default:
-			s.records[p][ack.Offset] = stored{ack.Offset, subject, value}
+			s.records[p][ack.Offset] = storedRecord{ack.Offset, subject, value}
 		}
 	})
 }
 
-// matching is what a subscription to filter must be given of each partition, in order.
-func (s *shelf) matching(t *testing.T, filter string) (by map[place][]stored, total int) {
+// matching returns the records that a subscription with this filter must receive, by partition and in order.
+func (s *ackedRecords) matching(t *testing.T, filter string) (by map[partitionID][]storedRecord, total int) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err != nil {
 		t.Fatal(s.err)
 	}
-	by = make(map[place][]stored)
+	by = make(map[partitionID][]storedRecord)
 	for p, records := range s.records {
 		for offset := range uint64(len(records)) {
 			r, ok := records[offset]
 			if !ok {
-				t.Fatalf("%v: no record was acknowledged at offset %d of %d", p, offset, len(records))
+				t.Fatalf("%v: no record was acknowledged at offset %d, although %d were acknowledged", p, offset, len(records))
 			}
 			if matches(filter, r.subject) {
 				by[p] = append(by[p], r)
@@ -79,7 +81,7 @@ func (s *shelf) matching(t *testing.T, filter string) (by map[place][]stored, to
 	return by, total
 }
 
-// matches is the rule of docs/protocol.md written a second time: * is one token, > one or more.
+// matches implements the rule of docs/protocol.md again, without the code of the broker: * matches one token, > matches one or more.
 func matches(filter, subject string) bool {
 	f, s := strings.Split(filter, "."), strings.Split(subject, ".")
 	for i, token := range f {
@@ -93,9 +95,8 @@ func matches(filter, subject string) bool {
 	return len(f) == len(s)
 }
 
-// TestFilters subscribes with many filters, and publishes to several streams and partitions, with
-// batches that mix subjects, while new streams appear. Each subscription must be given exactly what
-// its filter matches, in the order of each partition.
+// TestFilters subscribes with many filters. Meanwhile clients publish to several streams and partitions, in batches with mixed subjects,
+// and new streams appear. Each subscription must receive exactly the records that match its filter, in the order of each partition.
 func TestFilters(t *testing.T) {
 	seed := harness.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 4))
@@ -112,7 +113,7 @@ func TestFilters(t *testing.T) {
 	}
 	subjects := []string{"orders", "orders.new", "orders.paid", "orders.eu.new", "orders.eu.paid.late",
 		"audit.orders.log", "audit.users.log", "trail.a", "trail.a.b.c",
-		"late", "late.new", "later.eu.new"} // these streams appear with their first record
+		"late", "late.new", "later.eu.new"} // the node creates these streams with their first record
 	filters := []string{">", "*", "*.new", "orders", "orders.>", "orders.*", "orders.*.new", "*.eu.>", "*.*.*.*",
 		"audit.*.log", "trail.>", "late.>", "orders.eu.paid.late", "nothing.here"}
 
@@ -124,7 +125,7 @@ func TestFilters(t *testing.T) {
 		}
 	}
 	const records = 30_000
-	all := newShelf()
+	all := newAckedRecords()
 	for i := range records {
 		subject := subjects[rng.IntN(min(len(subjects), 5+i*len(subjects)/(records/2)))]
 		key := ""
@@ -141,7 +142,7 @@ func TestFilters(t *testing.T) {
 	for i, f := range filters {
 		expect(t, subs[i], f, all)
 	}
-	// And once more from the first record, all of it old now, on a node that was killed.
+	// Read everything again from the first record, now that the node was killed and has nothing in memory.
 	s.Kill()
 	s.Start()
 	for _, f := range filters {
@@ -153,9 +154,8 @@ func TestFilters(t *testing.T) {
 	}
 }
 
-// expect iterates until the subscription has given as many records as its filter matches, and
-// compares them, partition by partition.
-func expect(t *testing.T, sub *client.Subscription, filter string, all *shelf) {
+// expect reads until the subscription has received as many records as its filter matches. It compares them, partition by partition.
+func expect(t *testing.T, sub *client.Subscription, filter string, all *ackedRecords) {
 	t.Helper()
 	want, total := all.matching(t, filter)
 	got := 0
@@ -166,7 +166,7 @@ func expect(t *testing.T, sub *client.Subscription, filter string, all *shelf) {
 		}
 		for rec, err := range sub.All(ctx) {
 			if err == nil {
-				t.Fatalf("%s: given %s, which it does not match", filter, rec.Subject)
+				t.Fatalf("%s: received %s, which does not match", filter, rec.Subject)
 			}
 		}
 		return
@@ -175,10 +175,10 @@ func expect(t *testing.T, sub *client.Subscription, filter string, all *shelf) {
 		if err != nil {
 			t.Fatalf("%s, after %d of %d records: %v", filter, got, total, err)
 		}
-		p := place{rec.Stream, rec.Partition}
-		r := stored{rec.Offset, rec.Subject, string(rec.Value)}
+		p := partitionID{rec.Stream, rec.Partition}
+		r := storedRecord{rec.Offset, rec.Subject, string(rec.Value)}
 		if len(want[p]) == 0 || want[p][0] != r {
-			t.Fatalf("%s, %v: given %v, next is %v", filter, p, r, want[p][:min(1, len(want[p]))])
+			t.Fatalf("%s, %v: received %v, want %v", filter, p, r, want[p][:min(1, len(want[p]))])
 		}
 		want[p] = want[p][1:]
 		if got++; got == total {
@@ -190,9 +190,10 @@ func expect(t *testing.T, sub *client.Subscription, filter string, all *shelf) {
 	}
 }
 
-// TestResume leaves a subscription and goes on from its positions in another client, over and
-// over, with kills of the node in between: every record once, in order.
+// TestResume ends a subscription and goes on from its positions with another client, again and again. Sometimes the node is killed in
+// between. Each record must arrive once and in order.
 func TestResume(t *testing.T) {
+	t.Parallel()
 	seed := harness.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 5))
 	s := harness.NewServer(t, harness.Config{})
@@ -201,7 +202,7 @@ func TestResume(t *testing.T) {
 	if _, err := c.CreateStream(ctx, client.StreamConfig{Name: "resume", Partitions: 3}); err != nil {
 		t.Fatal(err)
 	}
-	all := newShelf()
+	all := newAckedRecords()
 	const records = 5000
 	for i := range records {
 		if err := all.publish(ctx, c, "resume."+fmt.Sprint(i%7), "", fmt.Sprint(i)); err != nil {
@@ -213,8 +214,8 @@ func TestResume(t *testing.T) {
 	}
 	want, total := all.matching(t, "resume.>")
 	var positions []client.Position
-	for sittings := 0; total > 0; sittings++ {
-		if sittings%4 == 3 {
+	for sessionCount := 0; total > 0; sessionCount++ {
+		if sessionCount%4 == 3 {
 			s.Kill()
 			s.Start()
 		}
@@ -223,18 +224,18 @@ func TestResume(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sitting := min(total, 1+rng.IntN(400))
+		left := min(total, 1+rng.IntN(400))
 		for rec, err := range sub.All(ctx) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := place{rec.Stream, rec.Partition}
-			if r := (stored{rec.Offset, rec.Subject, string(rec.Value)}); len(want[p]) == 0 || want[p][0] != r {
-				t.Fatalf("sitting %d, %v: given %v, next is %v", sittings, p, r, want[p][:min(1, len(want[p]))])
+			p := partitionID{rec.Stream, rec.Partition}
+			if r := (storedRecord{rec.Offset, rec.Subject, string(rec.Value)}); len(want[p]) == 0 || want[p][0] != r {
+				t.Fatalf("session %d, %v: received %v, want %v", sessionCount, p, r, want[p][:min(1, len(want[p]))])
 			}
 			want[p] = want[p][1:]
 			total--
-			if sitting--; sitting == 0 {
+			if left--; left == 0 {
 				break
 			}
 		}
@@ -245,9 +246,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// TestSlowReaders has three subscribers beside one another: one that reads, one that does not ask
-// for more, and one that asks for much and does not read its socket. The first must not notice, and the
-// node must not hold for the others more than it said it would.
+// TestSlowReaders has three subscribers: one reads, one asks for little and does not read it, and one asks for much and does not read its
+// socket. The first must receive every record meanwhile, and the node must keep only a bounded amount of memory for the others.
 func TestSlowReaders(t *testing.T) {
 	seed := harness.Seed(t)
 	s := harness.NewServer(t, harness.Config{})
@@ -267,32 +267,32 @@ func TestSlowReaders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	observer := harness.StartObserver(t, j, s.Address())
-	pump := harness.StartPump(t, j, s.Address(), harness.PumpConfig{BatchRecords: 100})
+	subscriber := harness.StartSubscriber(t, j, s.Address())
+	producer := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: 100})
 
-	records := int64(300_000) // well over credit and windows
+	records := int64(300_000) // more than the credit and the window allow
 	if harness.RaceDetector {
 		records = 150_000
 	}
 	began := time.Now()
 	await(t, j, s, records)
-	pump.Finish(t)
-	if _, err := observer.AwaitAll(s.Address()); err != nil {
+	producer.Finish(t)
+	if _, err := subscriber.AwaitAll(s.Address()); err != nil {
 		t.Fatalf("the fast reader: %v", err)
 	}
 	took := time.Since(began)
-	seen, _ := observer.Seen()
+	seen, _ := subscriber.Seen()
 	memory := s.Usage(t)
 	harness.Report(t, "a fast reader beside slow ones", "%d records in %.2f s (%.0f/s); node at most %d MiB", seen, took.Seconds(), float64(seen)/took.Seconds(), memory.Peak>>20)
 	if bound := int64(1 << 30); memory.Peak > bound {
-		t.Errorf("the node took %d MiB of memory, more than %d", memory.Peak>>20, bound>>20)
+		t.Errorf("the node used %d MiB of memory, the limit is %d", memory.Peak>>20, bound>>20)
 	}
 
-	// Now the others read, and have missed nothing.
+	// Now the other subscribers read. They must not miss a record.
 	if _, err := stuck.Drain(credit); err != nil {
 		t.Errorf("the reader that did not read its socket: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*harness.Timeout)
 	defer cancel()
 	next := make(map[uint32]uint64)
 	n := 0
@@ -301,7 +301,7 @@ func TestSlowReaders(t *testing.T) {
 			t.Fatalf("the slow reader, after %d records: %v", n, err)
 		}
 		if rec.Offset != next[rec.Partition] {
-			t.Fatalf("the slow reader: partition %d, offset %d where %d is next", rec.Partition, rec.Offset, next[rec.Partition])
+			t.Fatalf("the slow reader: partition %d: got offset %d, want %d", rec.Partition, rec.Offset, next[rec.Partition])
 		}
 		next[rec.Partition]++
 		if n++; n == seen {

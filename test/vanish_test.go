@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,28 +17,29 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
-	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// TestVanishedClients cuts the cable between a node and some of its clients, one that reads, one that says nothing, one in the
-// middle of a frame: no packet of theirs arrives any more, and no kernel says so. The node lets go of all of them long
-// before TCP, or the idle timeout, would, and says which rule it was; a client beside the node publishes throughout, and each
-// of its records is acknowledged. When the cable is mended, the reader goes on where it was and misses nothing.
+// TestVanishedClients cuts the connection between a node and some of its clients: a subscriber, a silent client, and one that has sent half
+// a frame. No packet arrives any more, and no kernel reports that. The node must close all these connections long before TCP or the idle
+// timeout would, and count the subscriber as vanished. Meanwhile another client publishes, and each of its records must be acknowledged.
+// When the network works again, the subscriber must go on where it was, and miss nothing.
 func TestVanishedClients(t *testing.T) {
-	network := harness.NewNetwork(t)
-	s := harness.NewServer(t, harness.Config{Address: network.Address(), Under: network.Under(), Flags: []string{"--insecure"}})
-	near := harness.Connect(t, s.Address(), client.WithDialer(network.Near))
+	t.Parallel()
+	network := harness.NewNetwork(t, 2)
+	const near, far = 0, 1
+	s := harness.NewServer(t, harness.Config{Address: network.Address(near), Wrapper: network.Wrapper(near), Flags: []string{"--insecure"}})
+	neighbour := harness.Connect(t, s.Address(), client.WithDialer(network.Dial(near)))
 	ctx := harness.Context(t)
-	if _, err := near.CreateStream(ctx, client.StreamConfig{Name: "gone"}); err != nil {
+	if _, err := neighbour.CreateStream(ctx, client.StreamConfig{Name: "gone"}); err != nil {
 		t.Fatal(err)
 	}
 
-	// The neighbour publishes, one record a millisecond or so, until it is told to stop.
+	// The neighbour publishes a record about every millisecond, until stop is closed.
 	stop, published := make(chan struct{}), make(chan int, 1)
-	settle := sync.OnceValue(func() int { close(stop); return <-published })
-	publishing, giveUp := context.WithCancel(context.Background())
-	defer func() { giveUp(); settle() }()
+	stopPublishing := sync.OnceValue(func() int { close(stop); return <-published })
+	publishing, cancelPublishing := context.WithCancel(context.Background())
+	defer func() { cancelPublishing(); stopPublishing() }()
 	go func() {
 		tick := time.NewTicker(time.Millisecond)
 		defer tick.Stop()
@@ -48,7 +50,7 @@ func TestVanishedClients(t *testing.T) {
 				return
 			case <-tick.C:
 			}
-			if _, err := near.Publish(publishing, client.Message{Subject: "gone", Value: strconv.AppendInt(nil, int64(i), 10)}); err != nil {
+			if _, err := neighbour.Publish(publishing, client.Message{Subject: "gone", Value: strconv.AppendInt(nil, int64(i), 10)}); err != nil {
 				t.Errorf("the neighbour's record %d: %v", i, err)
 				published <- i
 				return
@@ -56,16 +58,16 @@ func TestVanishedClients(t *testing.T) {
 		}
 	}()
 
-	far := harness.Connect(t, s.Address(), client.WithDialer(network.Far))
-	sub, err := far.Subscribe(ctx, "gone", client.FromFirst())
+	reader := harness.Connect(t, s.Address(), client.WithDialer(network.Dial(far)))
+	sub, err := reader.Subscribe(ctx, "gone", client.FromFirst())
 	if err != nil {
 		t.Fatal(err)
 	}
 	var mu sync.Mutex
 	seen := 0
 	read := make(chan error, 1)
-	reading, enough := context.WithCancel(context.Background())
-	defer enough()
+	reading, stopReading := context.WithCancel(context.Background())
+	defer stopReading()
 	go func() {
 		defer close(read)
 		for rec, err := range sub.All(reading) {
@@ -83,25 +85,24 @@ func TestVanishedClients(t *testing.T) {
 			mu.Unlock()
 		}
 	}()
-	hello := (&wire.Hello{MinVersion: 1, MaxVersion: 1, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit, Client: "test"}).AppendTo([]byte(wire.Magic), 0)
-	for _, rest := range [][]byte{nil, {100, 0, 0, 0}} { // silence; the length of a frame that never comes
-		c, err := network.Far(ctx, s.Address())
+	for _, rest := range [][]byte{nil, {100, 0, 0, 0}} { // nothing more; the length of a frame that never arrives
+		c, err := network.Dial(far)(ctx, s.Address())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if _, err := c.Write(append(hello, rest...)); err != nil {
+		if _, err := c.Write(slices.Concat(helloFrame, rest)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := c.Read(make([]byte, 4<<10)); err != nil { // WELCOME
 			t.Fatal(err)
 		}
 	}
-	count := func(what string, from func() int, reached func(int) bool) {
+	await := func(what string, from func() int, reached func(int) bool) {
 		t.Helper()
 		again := time.NewTicker(20 * time.Millisecond)
 		defer again.Stop()
-		for deadline := time.Now().Add(harness.Patience); ; <-again.C {
+		for deadline := time.Now().Add(harness.Timeout); ; <-again.C {
 			n := from()
 			if reached(n) {
 				return
@@ -112,27 +113,29 @@ func TestVanishedClients(t *testing.T) {
 		}
 	}
 	records := func() int { mu.Lock(); defer mu.Unlock(); return seen }
-	metrics := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, // or it is a session too
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return network.Near(ctx, address) }}}
+	metrics := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, // an open connection would count as a session
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return network.Dial(near)(ctx, address)
+		}}}
 	sessions := func() int { return metric(t, metrics, s.Address(), "tidewire_sessions") }
-	count("records before the cut", records, func(n int) bool { return n > 100 })
+	await("waiting for records before the cut", records, func(n int) bool { return n > 100 })
 	if n := sessions(); n != 4 {
 		t.Fatalf("%d sessions before the cut, want 4", n)
 	}
 
-	network.Cut()
+	network.Cut(near, far)
 	began := time.Now()
-	count("sessions after the cut", sessions, func(n int) bool { return n == 1 })
-	t.Logf("all that had vanished were let go after %s", time.Since(began).Round(100*time.Millisecond))
+	await("waiting for the end of the cut sessions", sessions, func(n int) bool { return n == 1 })
+	t.Logf("the node closed the cut connections within %s", time.Since(began).Round(100*time.Millisecond))
 	if n := metric(t, metrics, s.Address(), `tidewire_dropped_connections_total{reason="vanished"}`); n < 1 {
-		t.Errorf("%d connections counted as vanished: the reader's is missing", n)
+		t.Errorf("%d connections counted as vanished, want at least the subscriber's", n)
 	}
 
-	network.Mend()
-	count("sessions after the mend", sessions, func(n int) bool { return n == 2 })
-	all := settle()
-	count(fmt.Sprintf("records read of %d", all), records, func(n int) bool { return n >= all })
-	enough()
+	network.Heal()
+	await("waiting for the subscriber to connect again", sessions, func(n int) bool { return n == 2 })
+	all := stopPublishing()
+	await(fmt.Sprintf("waiting for all %d records", all), records, func(n int) bool { return n >= all })
+	stopReading()
 	for err := range read {
 		t.Error(err)
 	}
@@ -141,7 +144,7 @@ func TestVanishedClients(t *testing.T) {
 	}
 }
 
-// metric is one of a node's, or 0 if it is not there.
+// metric returns the value of one of the node's metrics, or 0 if the node does not have it.
 func metric(t *testing.T, c *http.Client, address, name string) int {
 	t.Helper()
 	resp, err := c.Get("http://" + address + "/metrics")

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Case is a row of the table: one load on several systems.
+// Case is one load that several systems run. It becomes a row of the table.
 type Case struct {
 	Name    string
 	Spec    Spec
@@ -13,24 +13,24 @@ type Case struct {
 	Entries []Entry
 	Goals   []Goal
 
-	Fill    uint64 // records, published before
-	Restart bool   // the server is killed, and the time is to its first answers
-	Loads   int    // one after the other on the same server, in place of rounds on fresh ones
+	Fill    uint64 // number of records to publish before the measurement
+	Restart bool   // kill the server, and measure the time until its first answers
+	Loads   int    // number of loads on one server, one after the other, instead of rounds on fresh servers
 
-	Extra bool // it is none of r1
+	Extra bool // the case is in extraCases
 
-	Variants []Variant // of the load, each a row, all measured in turn; none: the case is one row
-	Then     []Case    // rows measured next on the same servers, with what these hold; their Entries are of the same systems
+	Variants []Variant // variants of the load. Each is a row, and all are measured in turn. Without variants the case is one row
+	Then     []Case    // cases to measure next on the same servers, with the same data. Their Entries have the same systems
 }
 
-// Variant is a row of a Case that has several.
+// Variant is one row of a Case that has several.
 type Variant struct {
 	Name  string
 	Vary  func(*Spec)
 	Goals []Goal
 }
 
-// rows are the case and what is measured then, or its variants as cases that have none.
+// rows returns the case and the cases in Then, or one case for each variant.
 func (c *Case) rows() []*Case {
 	if len(c.Variants) == 0 {
 		rows := []*Case{c}
@@ -50,39 +50,40 @@ func (c *Case) rows() []*Case {
 	return rows
 }
 
-// cold reports whether a row of the case begins with an empty page cache.
+// cold reports whether a row of the case starts with an empty page cache.
 func (c *Case) cold() bool {
 	return slices.ContainsFunc(c.rows(), func(row *Case) bool { return row.Spec.Cold })
 }
 
-// weighsDisk reports whether a row of the case is of what the disk has written.
-func (c *Case) weighsDisk() bool {
+// measuresDisk reports whether a row of the case measures what the disk has written.
+func (c *Case) measuresDisk() bool {
 	return slices.ContainsFunc(c.rows(), func(row *Case) bool { return row.Metric.Name == device.Name })
 }
 
-// Entry is a system in a Case, with what it is known to do.
+// Entry is a system in a Case, and its known performance.
 type Entry struct {
 	System string
-	Client string  // of the system; "" if it has one
-	Known  float64 // of the metric, from measurements on other machines; 0: nothing is
+	Client string  // which client of the system; "" if it has only one
+	Known  float64 // value of the metric in measurements on other machines; 0 if there is none
 }
 
-// Goal is what the case is to show: the metric of tidewire over that of a peer, over its own in another variant, or alone.
+// Goal is a target for Tidewire. It compares the metric with that of a peer or of another variant, or it is a limit for the metric
+// itself.
 type Goal struct {
-	Than    string  `json:"than,omitempty"`    // system, of several clients the best
-	Beside  string  `json:"beside,omitempty"`  // variant of the same case: over what tidewire reaches there
-	Reach   float64 `json:"reach"`             // at least, or at most if less is better
-	Stretch float64 `json:"stretch,omitempty"` // what would be better still; 0: nothing is said
+	Than    string  `json:"than,omitempty"`    // compare with this system, and its best client
+	Beside  string  `json:"beside,omitempty"`  // compare with Tidewire in this variant of the case
+	Reach   float64 `json:"reach"`             // the lowest allowed value, or the highest if less is better
+	Stretch float64 `json:"stretch,omitempty"` // an even better value to aim for; 0 if there is none
 
-	Of   *Metric `json:"-"`              // another figure than the row's
-	Flat bool    `json:"flat,omitempty"` // Of must not grow over the loads of the case: that of the last over that of the second, at most Reach
+	Of   *Metric `json:"-"`              // use this metric instead of that of the row
+	Flat bool    `json:"flat,omitempty"` // Of must not grow: its value in the last load, divided by that in the second, is at most Reach
 }
 
-// Metric says which figure of a Run counts.
+// Metric selects one value of a Run.
 type Metric struct {
 	Name string
 	Unit string
-	Less bool // is better
+	Less bool // a lower value is better
 	Of   func(*Run) float64
 }
 
@@ -93,6 +94,7 @@ var (
 	p99        = Metric{"p99", "us", true, func(r *Run) float64 { return micro(r.Result.Latency.P99) }}
 	device     = Metric{"written to the disk", "bytes/byte", true, func(r *Run) float64 { return r.Device }}
 	busy       = Metric{"CPU", "% of a core", true, func(r *Run) float64 { return 100 * r.Busy }}
+	busiest    = Metric{"CPU of the busiest node", "% of a core", true, func(r *Run) float64 { return 100 * r.Busiest }}
 	anonymous  = Metric{"memory", "MB", true, func(r *Run) float64 { return float64(r.Anonymous) / 1e6 }}
 	stored     = Metric{"disk", "MB", true, func(r *Run) float64 { return float64(r.Stored) / 1e6 }}
 	kept       = Metric{"what the log holds", "MB", false, func(r *Run) float64 { return float64(r.Kept) / 1e6 }}
@@ -101,7 +103,7 @@ var (
 )
 
 const (
-	inFlight = 20_000 // calls, where batches are made
+	inFlight = 20_000 // calls in flight, in cases with batches
 	perBatch = 500
 )
 
@@ -109,8 +111,8 @@ func publishing(connections, calls, batch, size int) Spec {
 	return Spec{Kind: publish, Connections: connections, InFlight: calls, Batch: batch, Size: size}
 }
 
-// r1 are the rows of one node.
-var r1 = []Case{
+// oneNodeCases are the cases for one node.
+var oneNodeCases = []Case{
 	{Name: "1 in flight, p50", Spec: publishing(1, 1, 1, 128), Metric: median,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw", Known: 99}, {System: "jetstream-always", Client: "raw", Known: 384}, {System: "redis-always", Known: 215}},
 		Goals:   []Goal{{Than: "redis-always", Reach: 1.3, Stretch: 1.15}}},
@@ -154,5 +156,5 @@ var r1 = []Case{
 		Goals:   []Goal{{Reach: 0.6, Stretch: 0.4}}},
 }
 
-// length is how long loads run: on a fresh server before anything else, before what is measured, and measured.
+// length says how long loads run: to warm up a fresh server, before each measurement, and during it.
 type length struct{ warming, warmup, measured time.Duration }

@@ -19,53 +19,56 @@ const (
 	publish   = "publish"
 	replay    = "replay"
 	roundTrip = "round trip"
+	get       = "get" // the newest record of a key, which is its subject
 	idle      = "idle"
 )
 
-// Spec is a load: of one connection or many, on one stream.
+// Spec describes a load on one stream, from one or more connections.
 type Spec struct {
 	Kind        string        `json:"kind"`
-	Client      string        `json:"client,omitempty"` // which of a system's clients
+	Client      string        `json:"client,omitempty"` // which client of the system
 	Connections int           `json:"connections,omitempty"`
-	InFlight    int           `json:"in_flight,omitempty"` // calls without an answer, a connection
-	Batch       int           `json:"batch,omitempty"`     // most records a batch
-	Size        int           `json:"size,omitempty"`      // bytes of a value
+	InFlight    int           `json:"in_flight,omitempty"` // most calls without an answer, on each connection
+	Batch       int           `json:"batch,omitempty"`     // most records in a batch
+	Size        int           `json:"size,omitempty"`      // bytes in each value
 	Partitions  int           `json:"partitions,omitempty"`
-	Streams     int           `json:"streams,omitempty"`   // of these, all but one stay empty
-	MaxBytes    uint64        `json:"max_bytes,omitempty"` // that a partition keeps; 0: all
-	Subjects    int           `json:"subjects,omitempty"`  // records take turns on them; a replay reads one. 0: there is one
-	Redundant   bool          `json:"redundant,omitempty"` // values compress to a quarter; else not at all
+	Replicas    int           `json:"replicas,omitempty"`  // of each stream, on as many nodes; 0 means one node
+	Streams     int           `json:"streams,omitempty"`   // number of streams; all but one stay empty
+	MaxBytes    uint64        `json:"max_bytes,omitempty"` // most bytes that a partition keeps; 0: no limit
+	Subjects    int           `json:"subjects,omitempty"`  // records take turns on so many subjects, and a replay reads one of them; 0 means one subject
+	Redundant   bool          `json:"redundant,omitempty"` // values compress to a quarter; otherwise they do not compress
 	Compress    bool          `json:"compress,omitempty"`
-	Readers     int           `json:"readers,omitempty"`   // replay beside the load
-	ReadRate    float64       `json:"read_rate,omitempty"` // bytes a second, each
-	Rate        float64       `json:"rate,omitempty"`      // records a second; 0: flat out
+	Readers     int           `json:"readers,omitempty"`   // consumers that replay the stream during the load
+	ReadRate    float64       `json:"read_rate,omitempty"` // bytes a second for each reader
+	Rate        float64       `json:"rate,omitempty"`      // records a second; 0: no limit
 	Records     uint64        `json:"records,omitempty"`
 	Warmup      time.Duration `json:"warmup_ns,omitempty"`
 	Duration    time.Duration `json:"duration_ns,omitempty"`
-	Cold        bool          `json:"cold,omitempty"` // the page cache is emptied before
+	Cold        bool          `json:"cold,omitempty"`  // empty the page cache first
+	Keyed       bool          `json:"keyed,omitempty"` // Tidewire's records have their subject as their key, for get
 }
 
-// selected is how many records a replay finds.
+// selected returns how many records a replay must find.
 func (s *Spec) selected() uint64 {
 	if s.Subjects < 2 {
 		return s.Records
 	}
 	n := uint64(s.Subjects)
-	return (s.Records + n - 1 - one) / n
+	return (s.Records + n - 1 - replayedSubject) / n
 }
 
-// one is the number of the subject that a replay reads, of several.
-const one = 0
+// replayedSubject is the number of the subject that a replay reads, if there are several.
+const replayedSubject = 0
 
-// filter is what a replay reads.
+// filter returns the filter of a replay.
 func (s *Spec) filter() string {
 	if s.Subjects < 2 {
 		return subject
 	}
-	return fmt.Sprintf("%s.%d", subject, one)
+	return fmt.Sprintf("%s.%d", subject, replayedSubject)
 }
 
-// captured is what the stream takes.
+// captured returns the filter that the stream captures.
 func (s *Spec) captured() string {
 	if s.Subjects < 2 {
 		return subject
@@ -73,32 +76,34 @@ func (s *Spec) captured() string {
 	return subject + ".>"
 }
 
-// job is what a process of its own does, so that no load runs in the heap of another.
+// job describes the work of a separate process. Each load runs in its own process, so that it does not share a heap with another.
 type job struct {
 	System  string `json:"system"`
 	Address string `json:"address"`
-	Pid     int    `json:"pid"`               // of the server
-	Dir     string `json:"dir"`               // of its data
+	Pids    []int  `json:"pids"`              // processes of the server
+	Dir     string `json:"dir"`               // data directory of the server
 	Profile string `json:"profile,omitempty"` // directory for profiles of this process
 	Spec    Spec   `json:"spec"`
 }
 
-// Run is what came of a Spec once. Costs are over the whole load, its warm-up too, and all records of it.
+// Run is the result of running a Spec once. Costs cover the whole load and all its records, including the warm-up. Costs of the
+// server cover all its nodes.
 type Run struct {
 	Result    *bench.Result `json:"result"`
-	ServerCPU float64       `json:"server_cpu_us_per_record"` // user and system
+	ServerCPU float64       `json:"server_cpu_us_per_record"` // user and system time
 	ClientCPU float64       `json:"client_cpu_us_per_record"`
 	Resident  int64         `json:"server_resident_bytes"` // at the end
 	Anonymous int64         `json:"server_anonymous_bytes"`
-	Busy      float64       `json:"server_cores"`                            // it used, on average
-	Read      float64       `json:"read_bytes_per_second,omitempty"`         // by each of those beside the load
-	Stored    int64         `json:"stored_bytes"`                            // on the disk at the end
-	Kept      int64         `json:"kept_bytes,omitempty"`                    // of these, in the segments of Tidewire's partitions
-	Device    float64       `json:"device_bytes_per_payload_byte,omitempty"` // 0: cannot be told
+	Busy      float64       `json:"server_cores"`                            // cores that the server used on average
+	Busiest   float64       `json:"busiest_node_cores"`                      // cores that the busiest node used
+	Read      float64       `json:"read_bytes_per_second,omitempty"`         // by each consumer that ran during the load
+	Stored    int64         `json:"stored_bytes"`                            // bytes on the disk at the end
+	Kept      int64         `json:"kept_bytes,omitempty"`                    // part of Stored in the segments of Tidewire's partitions
+	Device    float64       `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
 	Allocs    float64       `json:"client_allocations_per_batch"`
 }
 
-// runJob reads a job, does it, and writes the Run.
+// runJob reads a job, runs it, and writes the Run.
 func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	var j job
 	if err := json.NewDecoder(in).Decode(&j); err != nil {
@@ -108,7 +113,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	before, err := measureUsage(j.Pid, j.Dir)
+	before, err := measureUsage(j.Pids, j.Dir)
 	if err != nil {
 		return err
 	}
@@ -123,7 +128,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if before.CPU, err = cpuOf(j.Pid); err != nil { // without what writing out what was dirty has cost
+	if before.CPU, err = cpuOfEach(j.Pids); err != nil { // again, without the cost of syncing the file system in measureUsage
 		return err
 	}
 	began := time.Now()
@@ -136,6 +141,9 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	took := time.Since(began)
+	if r.Voters > 0 && (r.Voters != max(1, j.Spec.Replicas) || 2*r.Quorum <= r.Voters) {
+		return fmt.Errorf("an ack names %d of %d replicas, but the stream has %d", r.Quorum, r.Voters, max(1, j.Spec.Replicas))
+	}
 	read, err := beside.stop()
 	if err != nil {
 		return err
@@ -148,7 +156,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	runtime.ReadMemStats(&heapAfter)
-	after, err := measureUsage(j.Pid, j.Dir)
+	after, err := measureUsage(j.Pids, j.Dir)
 	if err != nil {
 		return err
 	}
@@ -161,7 +169,8 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	n := float64(max(1, records.Load()))
-	run := Run{Result: r, Busy: (after.CPU - before.CPU).Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(after.CPU-before.CPU) / n, ClientCPU: micro(now-mine) / n,
+	cpu, most := after.since(before)
+	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
 		Resident: after.Resident, Anonymous: after.Anonymous,
 		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
 	if before.Device >= 0 && j.Spec.Kind == publish {
@@ -179,10 +188,10 @@ func load(ctx context.Context, system System, address string, spec Spec, records
 			return nil, err
 		}
 		if r.Records != spec.selected() {
-			return nil, fmt.Errorf("%d records were read of %d", r.Records, spec.selected())
+			return nil, fmt.Errorf("the replay read %d of %d records", r.Records, spec.selected())
 		}
 		if want := r.Records * uint64(spec.Size); r.Bytes != want {
-			return nil, fmt.Errorf("%d records of %d bytes were read as %d bytes, not %d", r.Records, spec.Size, r.Bytes, want)
+			return nil, fmt.Errorf("%d records of %d bytes arrived as %d bytes instead of %d", r.Records, spec.Size, r.Bytes, want)
 		}
 		records.Store(r.Records)
 		return r, nil
@@ -197,23 +206,23 @@ func load(ctx context.Context, system System, address string, spec Spec, records
 	}
 	if spec.Kind == roundTrip {
 		return bench.RoundTrip(ctx, bench.RoundTripConfig{Server: address, Subject: subject, Size: spec.Size, Rate: spec.Rate,
-			Duration: spec.Duration, Warmup: orNone(spec.Warmup), Progress: records, Timeout: patience,
+			Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Progress: records, Timeout: answerTimeout,
 			Open: func(ctx context.Context) (*bench.Route, error) { return system.Route(ctx, address, spec) }})
 	}
-	if spec.Kind != publish {
-		return nil, errors.New("no load is called " + spec.Kind)
+	if spec.Kind != publish && spec.Kind != get {
+		return nil, errors.New("there is no load called " + spec.Kind)
 	}
 	return bench.Publish(ctx, bench.PublishConfig{Server: address, Subject: subject, Subjects: spec.Subjects, Redundant: spec.Redundant, Partitions: spec.Partitions,
 		Connections: spec.Connections, InFlight: spec.InFlight, Batch: spec.Batch, Size: spec.Size, Records: spec.Records,
-		Duration: spec.Duration, Warmup: orNone(spec.Warmup), Rate: spec.Rate, Progress: records, Timeout: patience,
+		Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Rate: spec.Rate, Progress: records, Timeout: answerTimeout,
 		Dial: func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, address, spec) }})
 }
 
-// patience is how long a server may leave everything unanswered.
-const patience = time.Minute
+// answerTimeout is how long a server may answer nothing at all.
+const answerTimeout = time.Minute
 
-// orNone says of no warm-up that it is meant.
-func orNone(d time.Duration) time.Duration {
+// explicitNone returns -1 for 0, because package bench reads a warm-up of 0 as its default.
+func explicitNone(d time.Duration) time.Duration {
 	if d == 0 {
 		return -1
 	}

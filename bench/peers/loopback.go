@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/bench"
 )
 
-// loopback times round trips of size bytes over TCP, one after the other, without a broker: what every call costs at least.
+// loopback measures TCP round trips of size bytes, one after the other, without a broker. No call to a broker can be faster.
 func loopback(size int) (*bench.Latency, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -21,7 +21,7 @@ func loopback(size int) (*bench.Latency, error) {
 			return
 		}
 		defer c.Close()
-		_, _ = io.Copy(c, onlyReader{c}) // not spliced in the kernel: a broker reads what it gets
+		_, _ = io.Copy(c, onlyReader{c}) // hides the connection, so that io.Copy reads the bytes as a broker does, instead of splicing them in the kernel
 	}()
 	c, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {

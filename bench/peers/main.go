@@ -1,9 +1,10 @@
-// Command peers measures Tidewire beside other brokers, in one run on one machine: every case on every system in turn,
-// several rounds, medians. It prints a table and writes it as text, JSON and a page.
+// Command peers compares Tidewire with other brokers in one run on one machine. It runs every case on every system in turn, in
+// several rounds, and reports the medians as a table, as text, JSON and a web page.
 //
 //	make bench            all cases, five rounds
 //	make bench QUICK=1    one short round of each
-//	make profile CASE=…   profiles of a case, of node and client
+//	make bench NODES=3    three nodes, and three replicas of each record
+//	make profile CASE=…   profiles of node and client during a case
 package main
 
 import (
@@ -24,11 +25,11 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// loadCommand is the argument of the processes that do the load.
+// loadCommand is the argument of the processes that generate the load.
 const loadCommand = "load"
 
 func main() {
-	runtime.LockOSThread() // servers end with the thread that started them
+	runtime.LockOSThread() // the kernel kills a server when the thread that started it ends
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
@@ -44,16 +45,17 @@ func main() {
 }
 
 func measure(ctx context.Context) error {
-	in := &instrument{length: length{warming: time.Second, warmup: 500 * time.Millisecond, measured: 2 * time.Second}, shrink: 1}
-	flag.IntVar(&in.rounds, "rounds", 5, "how often each system is measured")
-	quick := flag.Bool("quick", false, "one short round, to see that it works; no figures to quote")
-	only := flag.String("cases", "", "regular expression of the cases to measure")
-	all := flag.Bool("all", false, "measure also what is no row of the table of goals: sizes, partitions, consumers beside, idle streams, retention")
-	profiled := flag.String("profile", "", "regular expression of the cases to take profiles of, and to measure nothing")
+	in := &runner{length: length{warming: time.Second, warmup: 500 * time.Millisecond, measured: 2 * time.Second}, fillDivisor: 1}
+	flag.IntVar(&in.rounds, "rounds", 5, "number of rounds; each measures every system once")
+	quick := flag.Bool("quick", false, "run one short round as a test; do not quote its figures")
+	only := flag.String("cases", "", "measure only cases that match this regular expression")
+	all := flag.Bool("all", false, "also measure the extra cases: record sizes, partitions, concurrent consumers, idle streams, retention")
+	nodes := flag.Int("nodes", 1, "number of nodes of each server, 1 or 3; with 3, every stream has three replicas, and there are other cases")
+	profiled := flag.String("profile", "", "take profiles of the cases that match this regular expression, and measure nothing")
 	out := flag.String("out", "build/bench", "directory for results.txt, results.json and results.html")
-	flag.StringVar(&in.dir, "dir", "", "directory on the disk to measure (default: in -out)")
-	flag.StringVar(&tools, "tools", "build", "directory with tidewire and nats-server")
-	summarized := flag.Bool("summary", false, "print a table in Markdown of runs whose results.json are the arguments, and measure nothing")
+	flag.StringVar(&in.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: in -out)")
+	flag.StringVar(&tools, "tools", "build", "directory with the programs tidewire and nats-server")
+	summarized := flag.Bool("summary", false, "print a Markdown table of earlier runs, and measure nothing; the arguments are their results.json")
 	flag.Parse()
 	if *summarized {
 		reports, err := readReports(flag.Args())
@@ -63,15 +65,18 @@ func measure(ctx context.Context) error {
 		return summary(os.Stdout, reports)
 	}
 	if flag.NArg() > 0 {
-		return fmt.Errorf("%q is not understood; see -help", flag.Args())
+		return fmt.Errorf("unexpected arguments %q: see -help", flag.Args())
 	}
 	if in.rounds < 1 {
 		return fmt.Errorf("-rounds %d is below 1", in.rounds)
 	}
-	if in.quick = *quick; in.quick {
-		in.rounds, in.length, in.shrink = 1, length{warming: 100 * time.Millisecond, measured: 400 * time.Millisecond}, 40 // no warm-up: a slow disk might be all of it
+	if *nodes != 1 && *nodes != 3 {
+		return fmt.Errorf("-nodes %d is not 1 or 3", *nodes)
 	}
-	cases, err := casesLike(*only+*profiled, *all)
+	if in.quick = *quick; in.quick { // no warm-up before the measurement: a slow disk could spend the whole run on it
+		in.rounds, in.length, in.fillDivisor = 1, length{warming: 100 * time.Millisecond, measured: 400 * time.Millisecond}, 40
+	}
+	cases, err := casesLike(*only+*profiled, *all, *nodes)
 	if err != nil {
 		return err
 	}
@@ -84,7 +89,7 @@ func measure(ctx context.Context) error {
 	if in.dir, err = filepath.Abs(in.dir); err != nil {
 		return err
 	}
-	in.tell, in.told = progress(os.Stderr)
+	in.showStatus, in.printLine = progress(os.Stderr)
 	if *profiled != "" {
 		for _, c := range cases {
 			for _, row := range c.rows() {
@@ -97,18 +102,18 @@ func measure(ctx context.Context) error {
 	}
 	if slices.ContainsFunc(cases, (*Case).cold) {
 		if err := dropCaches(); err != nil {
-			return fmt.Errorf("cases that read what is not in memory need root, to empty the page cache: %w; -cases measures others", err)
+			return fmt.Errorf("some cases need root to empty the page cache: %w; run as root, or choose other cases with -cases", err)
 		}
 	}
-	if slices.ContainsFunc(cases, (*Case).weighsDisk) {
+	if slices.ContainsFunc(cases, (*Case).measuresDisk) {
 		switch written, err := deviceWritten(in.dir); {
 		case err != nil:
 			return err
 		case written < 0:
-			return fmt.Errorf("cases of what is written to the disk need one that counts it, and %s is on none: name a directory on another with -dir, or measure others with -cases", in.dir)
+			return fmt.Errorf("some cases need a disk that counts its writes, and the disk of %s does not: choose another directory with -dir, or other cases with -cases", in.dir)
 		}
 	}
-	r, err := newReport(in, *quick)
+	r, err := newReport(in, cases, *quick)
 	if err != nil {
 		return err
 	}
@@ -119,25 +124,30 @@ func measure(ctx context.Context) error {
 		}
 		for _, row := range rows {
 			r.Rows = append(r.Rows, row)
-			in.told(fmt.Sprintf("%d of %d: %s", i+1, len(cases), row.short()))
+			in.printLine(fmt.Sprintf("%d of %d: %s", i+1, len(cases), row.short()))
 		}
 		r.Took = time.Since(r.Began)
-		if err := r.write(*out); err != nil { // after each: a run that ends early is not lost
+		if err := r.write(*out); err != nil { // after each case, so that a run that ends early keeps its results
 			return err
 		}
 	}
 	return r.text(os.Stdout)
 }
 
-// casesLike are those whose names, or that of a row of theirs, match; without a pattern, r1, or all.
-func casesLike(pattern string, all bool) (cases []*Case, err error) {
+// casesLike returns the cases for that number of nodes in which the name of a row matches pattern. With an empty pattern it returns
+// oneNodeCases (and extraCases if all is set), or threeNodeCases.
+func casesLike(pattern string, all bool, nodes int) (cases []*Case, err error) {
 	like, err := regexp.Compile("(?i)" + pattern)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, some := range [][]Case{r1, also} {
-		extra := &some[0] == &also[0]
+	sets := [][]Case{oneNodeCases, extraCases}
+	if nodes > 1 {
+		sets = [][]Case{threeNodeCases}
+	}
+	for _, some := range sets {
+		extra := &some[0] == &extraCases[0]
 		for _, c := range some {
 			c.Extra = extra
 			matches := false
@@ -151,12 +161,12 @@ func casesLike(pattern string, all bool) (cases []*Case, err error) {
 		}
 	}
 	if len(cases) == 0 {
-		return nil, fmt.Errorf("no case matches %q; there are:\n  %s", pattern, strings.Join(names, "\n  "))
+		return nil, fmt.Errorf("no case matches %q; the cases are:\n  %s", pattern, strings.Join(names, "\n  "))
 	}
 	return cases, nil
 }
 
-// message is a record of that many bytes.
+// message returns a record with a value of size bytes.
 func message(size int) client.Message {
 	return client.Message{Subject: subject, Value: make([]byte, size)}
 }

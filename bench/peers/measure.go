@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/bench"
 )
 
-// Row is a Case with what came of it.
+// Row is a Case with its results.
 type Row struct {
 	Case    *Case    `json:"-"`
 	Name    string   `json:"case"`
@@ -27,13 +27,13 @@ type Row struct {
 	Goals   []Met    `json:"goals"`
 }
 
-// Column is a system's part of a Row.
+// Column is the part of one system, and one of its clients, in a Row.
 type Column struct {
 	System string  `json:"system"`
 	Client string  `json:"client,omitempty"`
 	Fsync  string  `json:"fsync"`
 	Known  float64 `json:"known,omitempty"`
-	Low    bool    `json:"below_known,omitempty"` // the best of its system is, also with twice the rounds
+	Low    bool    `json:"below_known,omitempty"` // this is the best client of its system, and is worse than the known value even with twice the rounds
 	Runs   []*Run  `json:"runs"`
 
 	Median float64 `json:"median"`
@@ -41,30 +41,30 @@ type Column struct {
 	Max    float64 `json:"max"`
 }
 
-// Met is a Goal with what came of it.
+// Met is a Goal with its result.
 type Met struct {
 	Goal
-	Figure string  `json:"figure,omitempty"` // it is of; "": the row's
-	Unit   string  `json:"unit,omitempty"`   // of Figure
-	AtMost bool    `json:"at_most"`          // Reach is
-	Ratio  float64 `json:"ratio"`            // or the figure itself
+	Figure string  `json:"figure,omitempty"` // name of the metric, if it is not that of the row
+	Unit   string  `json:"unit,omitempty"`   // unit of Figure
+	AtMost bool    `json:"at_most"`          // Reach is an upper limit
+	Ratio  float64 `json:"ratio"`            // the ratio that the goal compares, or the metric itself
 	Held   bool    `json:"held"`
 }
 
-// instrument measures cases.
-type instrument struct {
-	dir    string // where servers keep their data; one directory each, removed afterwards
-	quick  bool   // nothing is repeated
-	rounds int
-	length length
-	shrink uint64       // of what is filled, 1 / shrink is
-	tell   func(string) // what is measured now
-	told   func(string) // what has been measured
+// runner measures cases.
+type runner struct {
+	dir         string // for the data of the servers; each server has its own directory there, which is removed afterwards
+	quick       bool   // no case is repeated
+	rounds      int
+	length      length
+	fillDivisor uint64       // servers are filled with this fraction of the records only
+	showStatus  func(string) // shows what is measured now
+	printLine   func(string) // prints what has been measured
 
-	profile string // directory where loads leave profiles of their own; "": they make none
+	profile string // directory for profiles of the load processes; "": none
 }
 
-// cell is an entry of one row, or of several that are measured on the same server.
+// cell is an entry of one row, or the entries of several rows that are measured on the same server.
 type cell struct {
 	rows  []*Row
 	entry int
@@ -77,8 +77,8 @@ func (c cell) columns() (all []*Column) {
 	return all
 }
 
-// order is the one in which n are measured in a round: it turns, and every other round goes the other way round, so that none always runs
-// behind the same one, or at the same place.
+// order returns the order in which n entries are measured in a round. It rotates, and every second round is reversed. So no entry
+// is always in the same place, or always after the same other entry.
 func order(round, n int) []int {
 	all := make([]int, n)
 	for i := range all {
@@ -90,9 +90,9 @@ func order(round, n int) []int {
 	return all
 }
 
-// measure measures a case, of which each variant becomes a row: every entry of every row once a round, in the order of the
-// round. If a peer is below what is known of it, all have as many rounds again, once, and all rounds count.
-func (in *instrument) measure(ctx context.Context, c *Case) (rows []*Row, err error) {
+// measure measures a case and returns its rows. It measures every entry of every row once in each round. If the best client of a
+// peer is worse than its known value, all entries get the same number of rounds again, once, and all rounds count.
+func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error) {
 	var cells []cell
 	for _, rc := range c.rows() {
 		row := &Row{Case: rc, Name: rc.Name, Metric: rc.Metric.Name, Unit: rc.Metric.Unit, Less: rc.Metric.Less}
@@ -115,10 +115,10 @@ func (in *instrument) measure(ctx context.Context, c *Case) (rows []*Row, err er
 		rounds = 1
 	}
 	done := 0
-	for _, why := range []string{"", "again, as one was below what is known of it; "} {
+	for _, why := range []string{"", "again, because a system was worse than its known value; "} {
 		for round := range rounds {
 			for _, at := range order(done, len(cells)) {
-				if err := in.once(ctx, cells[at], fmt.Sprintf("%sround %d of %d", why, round+1, rounds)); err != nil {
+				if err := in.measureEntry(ctx, cells[at], fmt.Sprintf("%sround %d of %d", why, round+1, rounds)); err != nil {
 					return nil, err
 				}
 			}
@@ -140,29 +140,29 @@ func (in *instrument) measure(ctx context.Context, c *Case) (rows []*Row, err er
 	return rows, nil
 }
 
-// once measures an entry on a fresh server.
-func (in *instrument) once(ctx context.Context, at cell, when string) error {
+// measureEntry measures an entry on a fresh server.
+func (in *runner) measureEntry(ctx context.Context, at cell, when string) error {
 	first := at.columns()[0]
 	system, err := systemNamed(first.System)
 	if err != nil {
 		return err
 	}
 	c := at.rows[0].Case
-	in.tell(fmt.Sprintf("%s: %s %s, %s", c.Name, first.System, first.Client, when))
-	return in.with(ctx, c, system, first.Client, func(s **server, spec Spec) error {
+	in.showStatus(fmt.Sprintf("%s: %s %s, %s", c.Name, first.System, first.Client, when))
+	return in.withServer(ctx, c, system, first.Client, func(s **server, spec Spec) error {
 		for i, col := range at.columns() {
 			if i > 0 {
 				c = at.rows[i].Case
 				records := spec.Records
 				spec = c.Spec
 				spec.Client, spec.Records = col.Client, records
-				in.tell(fmt.Sprintf("%s: %s %s, %s", c.Name, col.System, col.Client, when))
+				in.showStatus(fmt.Sprintf("%s: %s %s, %s", c.Name, col.System, col.Client, when))
 			}
 			for load := range max(1, c.Loads) {
 				if c.Loads > 0 {
-					in.tell(fmt.Sprintf("%s: %s %s, %d of %d", c.Name, col.System, col.Client, load+1, c.Loads))
+					in.showStatus(fmt.Sprintf("%s: %s %s, %d of %d", c.Name, col.System, col.Client, load+1, c.Loads))
 				}
-				measure := in.measured
+				measure := in.measureLoad
 				if c.Restart {
 					measure = in.restart
 				}
@@ -177,21 +177,21 @@ func (in *instrument) once(ctx context.Context, at cell, when string) error {
 	})
 }
 
-// settling is how long a server has nothing to do before it counts as idle, and resting how long it is measured then: what it does
-// now and then must be in it as often as it is done.
-const settling, resting = 45 * time.Second, time.Minute
+// idleSettle is how long a server stays idle before the measurement. idleMeasure is how long it is then measured: long enough to
+// include work that the server does only now and then.
+const idleSettle, idleMeasure = 45 * time.Second, time.Minute
 
-// measured does the load for as long as loads are measured.
-func (in *instrument) measured(ctx context.Context, s **server, spec Spec) (*Run, error) {
+// measureLoad runs the load for the usual time and returns the result.
+func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run, error) {
 	if spec.Cold {
 		if err := dropCaches(); err != nil {
 			return nil, err
 		}
 	}
 	if spec.Kind == idle && !in.quick {
-		in.tell("what making the streams has cost settles")
+		in.showStatus("waiting until the server is idle after creating the streams")
 		select {
-		case <-time.After(settling):
+		case <-time.After(idleSettle):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -200,60 +200,61 @@ func (in *instrument) measured(ctx context.Context, s **server, spec Spec) (*Run
 		spec.Warmup, spec.Duration = in.length.warmup, in.length.measured
 	}
 	if spec.Kind == idle && !in.quick {
-		spec.Duration = resting
+		spec.Duration = idleMeasure
 	}
 	return in.load(ctx, *s, spec)
 }
 
-// with calls use with a fresh server that has what the case begins with. use may put another in its place.
-func (in *instrument) with(ctx context.Context, c *Case, system System, client string, use func(s **server, spec Spec) error) error {
+// withServer starts a fresh server, fills it as the case requires, and calls use. use may replace the server with another one.
+func (in *runner) withServer(ctx context.Context, c *Case, system System, client string, use func(s **server, spec Spec) error) error {
 	dir, err := os.MkdirTemp(in.dir, prefix)
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	address, err := freeAddress()
+	nodes, err := newNodes(dir, max(1, c.Spec.Replicas))
 	if err != nil {
 		return err
 	}
-	s, err := startServer(ctx, system, dir, address)
+	s, err := startServer(ctx, system, dir, nodes)
 	if err != nil {
 		return err
 	}
 	defer func() { s.kill() }()
 	spec := c.Spec
 	spec.Client = client
-	if err := system.Prepare(ctx, address, spec); err != nil {
+	if err := system.Prepare(ctx, s.address, spec); err != nil {
 		return fmt.Errorf("%s: %w", system.Name(), err)
 	}
-	spec.Records = max(spec.Records/in.shrink, min(spec.Records, 1))
+	spec.Records = max(spec.Records/in.fillDivisor, min(spec.Records, 1))
 	if c.Fill > 0 {
-		fill := max(1, c.Fill/in.shrink)
-		if err := in.bulk(ctx, s, spec, fill, 0); err != nil {
+		fill := max(1, c.Fill/in.fillDivisor)
+		if err := in.fill(ctx, s, spec, fill, 0); err != nil {
 			return err
 		}
 		s.holds = fill
-		if spec.Kind != publish {
+		if spec.Kind != publish && spec.Kind != get {
 			spec.Records = fill
 		}
 	} else if spec.Kind == publish || spec.Kind == roundTrip {
-		// It is measured as one that has been running: at first it takes memory that its process has not touched before.
-		if err := in.bulk(ctx, s, spec, 0, in.length.warming); err != nil {
+		// Warm the server up: a new process is slower, because it uses memory that it has not touched before.
+		if err := in.fill(ctx, s, spec, 0, in.length.warming); err != nil {
 			return err
 		}
 	}
 	return use(&s, spec)
 }
 
-// bulkOf is the load that fills a server for another one.
-func bulkOf(spec Spec) Spec {
+// fillSpec returns the load that fills a server for the load of spec.
+func fillSpec(spec Spec) Spec {
 	return publishing(1, min(inFlight, (32<<20)/spec.Size), perBatch, spec.Size)
 }
 
-// bulk has a server take records as fast as it can: so many, or for so long.
-func (in *instrument) bulk(ctx context.Context, s *server, spec Spec, records uint64, long time.Duration) error {
-	b := bulkOf(spec)
-	b.Records, b.Duration, b.Partitions, b.Subjects, b.Redundant = records, long, spec.Partitions, spec.Subjects, spec.Redundant
+// fill publishes to a server as fast as it can: a number of records, or for a duration.
+func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64, long time.Duration) error {
+	b := fillSpec(spec)
+	b.Records, b.Duration, b.Partitions, b.Subjects, b.Redundant, b.Replicas = records, long, spec.Partitions, spec.Subjects, spec.Redundant, spec.Replicas
+	b.Keyed = spec.Kind == get
 	if _, ok := s.system.(*jetStream); ok {
 		b.Client = "fast"
 	}
@@ -261,18 +262,18 @@ func (in *instrument) bulk(ctx context.Context, s *server, spec Spec, records ui
 	return err
 }
 
-// load has a process of its own do it.
-func (in *instrument) load(ctx context.Context, s *server, spec Spec) (*Run, error) {
+// load runs the load in a separate process.
+func (in *runner) load(ctx context.Context, s *server, spec Spec) (*Run, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	what, err := json.Marshal(job{System: s.system.Name(), Address: s.address, Pid: s.cmd.Process.Pid, Dir: s.dir, Profile: in.profile, Spec: spec})
+	what, err := json.Marshal(job{System: s.system.Name(), Address: s.address, Pids: s.pids(), Dir: s.dir, Profile: in.profile, Spec: spec})
 	if err != nil {
 		return nil, err
 	}
 	cmd := exec.CommandContext(ctx, self, loadCommand)
-	dieWithParent(cmd)
+	killWithParent(cmd)
 	var out, said bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(what), &out, &said
 	if err := cmd.Run(); err != nil {
@@ -282,8 +283,9 @@ func (in *instrument) load(ctx context.Context, s *server, spec Spec) (*Run, err
 	return run, json.Unmarshal(out.Bytes(), run)
 }
 
-// restart kills the server and measures the time until another has given its first record and its first ack.
-func (in *instrument) restart(ctx context.Context, s **server, spec Spec) (*Run, error) {
+// restart kills the server, starts another one on its data, and measures the time until that has delivered a record and
+// acknowledged one.
+func (in *runner) restart(ctx context.Context, s **server, spec Spec) (*Run, error) {
 	old := *s
 	old.kill()
 	if spec.Cold {
@@ -292,7 +294,7 @@ func (in *instrument) restart(ctx context.Context, s **server, spec Spec) (*Run,
 		}
 	}
 	began := time.Now()
-	next, err := startServer(ctx, old.system, old.dir, old.address)
+	next, err := startServer(ctx, old.system, old.dir, old.nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -313,18 +315,19 @@ func (in *instrument) restart(ctx context.Context, s **server, spec Spec) (*Run,
 	}
 	took := time.Since(began)
 	if ack.Offset != next.holds {
-		return nil, fmt.Errorf("after a restart it stores record %d where it held %d", ack.Offset, next.holds)
+		return nil, fmt.Errorf("after the restart the server stored record %d, but it had %d records", ack.Offset, next.holds)
 	}
 	next.holds++
-	u, err := measureUsage(next.cmd.Process.Pid, next.dir)
+	u, err := measureUsage(next.pids(), next.dir)
 	if err != nil {
 		return nil, err
 	}
+	cpu, _ := u.since(usage{CPU: make([]time.Duration, len(u.CPU))})
 	return &Run{Result: &bench.Result{Workload: "restart", Records: spec.Records, Size: spec.Size, Took: took},
-		ServerCPU: micro(u.CPU) / float64(spec.Records), Resident: u.Resident, Anonymous: u.Anonymous}, nil
+		ServerCPU: micro(cpu) / float64(spec.Records), Resident: u.Resident, Anonymous: u.Anonymous}, nil
 }
 
-// sum works the medians out, and tells whether a system is below what is known of it.
+// sum computes the medians. It reports whether a system is worse than its known value.
 func (r *Row) sum() (low bool) {
 	for i := range r.Entries {
 		c := &r.Entries[i]
@@ -340,7 +343,7 @@ func (r *Row) sum() (low bool) {
 	return low
 }
 
-// of is a figure of the runs.
+// of returns the median, the lowest and the highest value of a metric in the runs.
 func (c *Column) of(m Metric) (median, least, most float64) {
 	var all []float64
 	for _, r := range c.Runs {
@@ -351,10 +354,10 @@ func (c *Column) of(m Metric) (median, least, most float64) {
 	return (all[(n-1)/2] + all[n/2]) / 2, all[0], all[n-1]
 }
 
-// honest is how far a peer may fall short of what is known of it before its case has more rounds.
-const honest = 0.8
+// lowFactor is the part of its known value that a peer must reach. If it does not, the case gets more rounds.
+const lowFactor = 0.8
 
-// known is what is known of a system in the case, with its best client; 0 if nothing is.
+// known returns the known value of a system in this case, with its best client, or 0 if there is none.
 func (r *Row) known(system string) (known float64) {
 	for _, c := range r.Entries {
 		if c.System == system && c.Known > 0 && (known == 0 || (c.Known < known) == r.Less) {
@@ -367,12 +370,12 @@ func (r *Row) known(system string) (known float64) {
 func (r *Row) belowKnown(c *Column) bool {
 	known := r.known(c.System)
 	if r.Less {
-		return known > 0 && c.Median > known/honest
+		return known > 0 && c.Median > known/lowFactor
 	}
-	return c.Median < known*honest
+	return c.Median < known*lowFactor
 }
 
-// best is a system's best column.
+// best returns the column of a system's best client.
 func (r *Row) best(system string) (*Column, error) {
 	var best *Column
 	for i := range r.Entries {
@@ -382,12 +385,12 @@ func (r *Row) best(system string) (*Column, error) {
 		}
 	}
 	if best == nil {
-		return nil, errors.New("the row has no " + system)
+		return nil, errors.New("the row does not measure " + system)
 	}
 	return best, nil
 }
 
-// clients is how many of a system's were measured.
+// clients returns how many clients of a system the row measures.
 func (r *Row) clients(system string) (n int) {
 	for i := range r.Entries {
 		if r.Entries[i].System == system {
@@ -397,7 +400,7 @@ func (r *Row) clients(system string) (n int) {
 	return n
 }
 
-// met works a goal out; rows are those of the same case.
+// met evaluates a goal. rows are the rows of the same case.
 func (r *Row) met(g Goal, rows []*Row) Met {
 	m := Met{Goal: g}
 	mine, err := r.best("tidewire")
@@ -443,10 +446,10 @@ func (r *Row) met(g Goal, rows []*Row) Met {
 	return m
 }
 
-// prefix is of the directories that servers have.
+// prefix starts the names of the servers' directories.
 const prefix = "tidewire-bench-"
 
-// cleanup removes what a run that was killed left behind.
+// cleanup removes the directories that a killed run left behind.
 func cleanup(dir string) error {
 	left, err := filepath.Glob(filepath.Join(dir, prefix+"*"))
 	for _, l := range left {

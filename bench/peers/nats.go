@@ -9,7 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,10 +23,10 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// jetStream is a nats-server with one stream in its file store.
+// jetStream is nats-server, or a cluster of it, with one stream in its file store.
 type jetStream struct {
 	name string
-	sync string // sync_interval of its configuration; "" leaves the default, two minutes
+	sync string // sync_interval in its configuration; "" keeps the default of two minutes
 }
 
 func (j *jetStream) Name() string { return j.name }
@@ -36,12 +38,13 @@ func (j *jetStream) Fsync() string {
 	return "every 2 minutes"
 }
 
-func (j *jetStream) Command(dir, address string) (*exec.Cmd, error) {
+func (j *jetStream) Command(nodes []node, i int) (*exec.Cmd, error) {
+	n := nodes[i]
 	server, err := tool("nats-server")
 	if err != nil {
 		return nil, err
 	}
-	host, port, err := splitAddress(address)
+	host, port, err := splitAddress(n.address)
 	if err != nil {
 		return nil, err
 	}
@@ -49,18 +52,61 @@ func (j *jetStream) Command(dir, address string) (*exec.Cmd, error) {
 	if j.sync != "" {
 		sync = "sync_interval: " + j.sync
 	}
-	config := filepath.Join(dir, "nats.conf")
-	text := fmt.Sprintf("host: %q\nport: %d\njetstream { store_dir: %q, max_file: 200GB, max_mem: 1GB, %s }\n", host, port, filepath.Join(dir, "js"), sync)
+	config := filepath.Join(n.dir, "nats.conf")
+	text := fmt.Sprintf("host: %q\nport: %d\njetstream { store_dir: %q, max_file: 200GB, max_mem: 1GB, %s }\n", host, port, filepath.Join(n.dir, "js"), sync)
+	if len(nodes) > 1 { // the server's name is its address, which dialLeader uses
+		var routes []string
+		for _, other := range nodes {
+			routes = append(routes, strconv.Quote("nats://"+other.peers))
+		}
+		text += fmt.Sprintf("server_name: %q\ncluster { name: bench, listen: %q, routes: [%s] }\n", n.address, n.peers, strings.Join(routes, ", "))
+	}
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		return nil, err
 	}
 	cmd := exec.Command(server, "-c", config)
-	cmd.Env = append(os.Environ(), "GOGC=400") // as a Tidewire node sets it itself
+	cmd.Env = append(os.Environ(), "GOGC=400") // a Tidewire node uses the same value
 	return cmd, nil
 }
 
 func (j *jetStream) dial(address string) (*nats.Conn, error) {
-	return nats.Connect("nats://"+address, nats.Timeout(5*time.Second), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	return nats.Connect(address, nats.Timeout(5*time.Second), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+}
+
+// dialLeader connects to the server that leads the stream, because other servers would have to forward each message to it.
+func (j *jetStream) dialLeader(ctx context.Context, address string) (*nats.Conn, error) {
+	nc, err := j.dial(address)
+	if err != nil || !strings.Contains(address, ",") {
+		return nc, err
+	}
+	defer nc.Close()
+	leader, err := j.leader(ctx, nc)
+	if err != nil {
+		return nil, err
+	}
+	return j.dial(leader)
+}
+
+// leader returns the address of the server that leads the stream. It first waits until all replicas are up to date.
+func (j *jetStream) leader(ctx context.Context, nc *nats.Conn) (string, error) {
+	js, err := jetstream.New(nc)
+	if err != nil {
+		return "", err
+	}
+	for {
+		st, err := js.Stream(ctx, subject)
+		if err != nil {
+			return "", err
+		}
+		if at := st.CachedInfo().Cluster; at != nil && at.Leader != "" && !slices.ContainsFunc(at.Replicas, func(r *jetstream.PeerInfo) bool { return !r.Current }) {
+			return at.Leader, nil
+		}
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return "", fmt.Errorf("the replicas of the stream are not current: %w", ctx.Err())
+		}
+	}
 }
 
 func (j *jetStream) Ready(ctx context.Context, address string) error {
@@ -87,28 +133,44 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	if err != nil {
 		return err
 	}
-	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: true, AllowAtomicPublish: true, MaxBytes: -1}
-	for i := range spec.Streams - 1 {
-		config.Name, config.Subjects = idleStream(i), []string{idleStream(i)}
-		if _, err := js.CreateStream(ctx, config); err != nil {
-			return err
-		}
+	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: true, AllowAtomicPublish: true, MaxBytes: -1, Replicas: max(1, spec.Replicas)}
+	first := config
+	first.Name, first.Subjects = subject, []string{spec.captured()}
+	if spec.Kind == get {
+		first.AllowDirect, first.MaxMsgsPerSubject = true, 1
 	}
-	config.Name, config.Subjects = subject, []string{spec.captured()}
 	if spec.MaxBytes > 0 {
-		config.MaxBytes = int64(spec.MaxBytes)
+		first.MaxBytes = int64(spec.MaxBytes)
 	}
-	_, err = js.CreateStream(ctx, config)
-	return err
+	err = retryWhileForming(ctx, spec, func() error {
+		_, err := js.CreateStream(ctx, first)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return idleStreams(spec, func(name string) error {
+		empty := config
+		empty.Name, empty.Subjects = name, []string{name}
+		_, err := js.CreateStream(ctx, empty)
+		return err
+	})
 }
 
-// Publisher picks the client: "raw" has its own reply inbox on the core protocol and counts the answers, which costs least;
-// "async" is the library's own window of futures; "fast" is its batch of acknowledgements by flow; "atomic" its batches that are stored
-// whole or not at all, and synced at once.
-func (j *jetStream) Publisher(_ context.Context, address string, spec Spec) (bench.Publisher, error) {
-	nc, err := j.dial(address)
+// Publisher returns one of these clients:
+//
+//   - "raw" uses the core protocol with its own reply subjects, and counts the answers. It costs least.
+//   - "async" uses the library's asynchronous publish, which returns futures.
+//   - "fast" uses the library's fast batches, in which one ack covers many messages.
+//   - "atomic" uses atomic batches: the server stores and syncs a batch as a whole, or not at all.
+func (j *jetStream) Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error) {
+	nc, err := j.dialLeader(ctx, address)
 	if err != nil {
 		return nil, err
+	}
+	if spec.Kind == get {
+		raw, err := newNATSRaw(nc, spec.InFlight, getError)
+		return natsGetter{raw}, err
 	}
 	js, err := jetstream.New(nc, jetstream.WithPublishAsyncMaxPending(spec.InFlight))
 	if err != nil {
@@ -116,7 +178,7 @@ func (j *jetStream) Publisher(_ context.Context, address string, spec Spec) (ben
 	}
 	switch spec.Client {
 	case "raw":
-		return newNATSRaw(nc, spec.InFlight)
+		return newNATSRaw(nc, spec.InFlight, ackError)
 	case "async":
 		return newNATSAsync(nc, js, spec.InFlight), nil
 	case "fast":
@@ -128,22 +190,24 @@ func (j *jetStream) Publisher(_ context.Context, address string, spec Spec) (ben
 	return nil, fmt.Errorf("JetStream has no client %q", spec.Client)
 }
 
-// serverFlow is after how many messages the server acknowledges at most, of all the batches of a stream that are open.
+// serverFlow is the most messages that one ack of the server covers, over all open batches of a stream together.
 const serverFlow = 500
 
-// fastFlow says after how many messages there is an acknowledgement, and how many of these may be outstanding: as much as the sender may
-// have in flight, but less than all of that, as it is told of acknowledgements only when it calls. The library has two outstanding at least.
+// fastFlow returns how many messages one ack covers (flow), and how many acks may be outstanding (acks). Together they allow almost
+// as many messages as the sender may have in flight, but not all: the sender learns of acks only when it publishes the next
+// message. The library has at least two acks outstanding.
 func fastFlow(batch, inFlight, connections int) (flow, acks int) {
 	flow = max(1, min(batch, (inFlight-1)/2, serverFlow/max(1, connections)))
 	return flow, (inFlight - 1) / flow
 }
 
-// natsRaw gives each call in flight a reply subject of its own.
+// natsRaw uses one reply subject for each call in flight.
 type natsRaw struct {
 	nc    *nats.Conn
 	slots []natsSlot
 	free  chan int
-	reply int // length of the inbox's name before the number
+	reply int                   // length of the inbox name before the number
+	check func(*nats.Msg) error // returns the error in an answer, or nil
 }
 
 type natsSlot struct {
@@ -151,9 +215,9 @@ type natsSlot struct {
 	done  func(client.Ack, error)
 }
 
-func newNATSRaw(nc *nats.Conn, n int) (*natsRaw, error) {
+func newNATSRaw(nc *nats.Conn, n int, check func(*nats.Msg) error) (*natsRaw, error) {
 	inbox := nats.NewInbox() + "."
-	p := &natsRaw{nc: nc, slots: make([]natsSlot, n), free: make(chan int, n), reply: len(inbox)}
+	p := &natsRaw{nc: nc, slots: make([]natsSlot, n), free: make(chan int, n), reply: len(inbox), check: check}
 	for i := range p.slots {
 		p.slots[i].reply = inbox + strconv.Itoa(i)
 		p.free <- i
@@ -165,7 +229,7 @@ func newNATSRaw(nc *nats.Conn, n int) (*natsRaw, error) {
 	return p, sub.SetPendingLimits(-1, -1)
 }
 
-// ackError is what an answer to a publish says went wrong.
+// ackError returns the error in the answer to a publish, or nil.
 func ackError(m *nats.Msg) error {
 	if status := m.Header.Get("Status"); status != "" {
 		return errors.New("JetStream answers " + status)
@@ -179,11 +243,11 @@ func ackError(m *nats.Msg) error {
 func (p *natsRaw) acked(m *nats.Msg) {
 	i, err := strconv.Atoi(m.Subject[p.reply:])
 	if err != nil {
-		return // not ours
+		return // not an answer to one of our calls
 	}
 	done := p.slots[i].done
 	p.free <- i
-	done(client.Ack{}, ackError(m))
+	done(client.Ack{}, p.check(m))
 }
 
 func (p *natsRaw) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
@@ -209,7 +273,7 @@ func (p *natsRaw) Publish(ctx context.Context, m client.Message) (client.Ack, er
 	}
 }
 
-// Flush waits until every slot is back.
+// Flush waits until every slot is free.
 func (p *natsRaw) Flush(ctx context.Context) error {
 	for range p.slots {
 		select {
@@ -226,7 +290,7 @@ func (p *natsRaw) Flush(ctx context.Context) error {
 
 func (p *natsRaw) Close() error { p.nc.Close(); return nil }
 
-// natsAsync waits for the library's futures in the order they were made.
+// natsAsync waits for the library's futures in the order of the calls.
 type natsAsync struct {
 	nc      *nats.Conn
 	js      jetstream.JetStream
@@ -281,16 +345,15 @@ func (p *natsAsync) Close() error {
 	return nil
 }
 
-// natsFast publishes in batches that are acknowledged by their flow. Only the sender's goroutine calls it, and is told of
-// acknowledgements when it calls.
+// natsFast publishes in fast batches. Only the sender's goroutine calls it, and it learns of acks during those calls.
 type natsFast struct {
 	nc         *nats.Conn
 	js         jetstream.JetStream
-	flow, acks int // fastFlow
+	flow, acks int // see fastFlow
 
 	batch   jetstreamext.FastPublisher // nil between batches
 	waiting []func(client.Ack, error)
-	first   uint64 // sequence in the batch of the first that waits
+	first   uint64 // sequence number in the batch of the first message in waiting
 }
 
 func (p *natsFast) PublishAsync(_ context.Context, m client.Message, done func(client.Ack, error)) (err error) {
@@ -306,12 +369,12 @@ func (p *natsFast) PublishAsync(_ context.Context, m client.Message, done func(c
 	if err != nil {
 		return err
 	}
-	p.tell(ack.AckSequence)
+	p.acknowledge(ack.AckSequence)
 	return nil
 }
 
-// tell answers what is acknowledged up to a sequence of the batch.
-func (p *natsFast) tell(upTo uint64) {
+// acknowledge calls the callbacks of all messages up to a sequence number of the batch.
+func (p *natsFast) acknowledge(upTo uint64) {
 	n := 0
 	for ; p.first <= upTo && n < len(p.waiting); p.first++ {
 		p.waiting[n](client.Ack{}, nil)
@@ -321,7 +384,7 @@ func (p *natsFast) tell(upTo uint64) {
 }
 
 func (p *natsFast) Publish(context.Context, client.Message) (client.Ack, error) {
-	return client.Ack{}, errors.New("the fast publisher has no call that waits")
+	return client.Ack{}, errors.New("the fast publisher cannot wait for a single ack")
 }
 
 func (p *natsFast) Flush(ctx context.Context) error {
@@ -333,26 +396,26 @@ func (p *natsFast) Flush(ctx context.Context) error {
 		return err
 	}
 	p.batch = nil
-	p.tell(ack.BatchSize)
+	p.acknowledge(ack.BatchSize)
 	if len(p.waiting) > 0 {
-		return fmt.Errorf("the batch was closed with %d messages, and %d of ours are missing", ack.BatchSize, len(p.waiting))
+		return fmt.Errorf("the server closed the batch with %d messages, and %d of ours are missing", ack.BatchSize, len(p.waiting))
 	}
 	return nil
 }
 
 func (p *natsFast) Close() error { p.nc.Close(); return nil }
 
-// natsAtomic publishes in batches that are committed, several at a time. Only the sender's goroutine calls it.
+// natsAtomic publishes in atomic batches, several at a time. Only the sender's goroutine calls it.
 type natsAtomic struct {
 	nc   *nats.Conn
 	js   jetstream.JetStream
 	size int
 
-	batch   jetstreamext.BatchPublisher // nil between batches
-	last    client.Message              // of the batch, which is committed with it
-	waiting []func(client.Ack, error)   // for the batch
-	flying  sync.WaitGroup
-	telling sync.Mutex // one batch after the other is told
+	batch      jetstreamext.BatchPublisher // nil between batches
+	last       client.Message              // last message of the batch, which is sent together with the commit
+	waiting    []func(client.Ack, error)   // callbacks of the batch
+	inFlight   sync.WaitGroup
+	callbackMu sync.Mutex // held while the callbacks of a batch run, so that batches do not mix
 }
 
 func (p *natsAtomic) PublishAsync(_ context.Context, m client.Message, done func(client.Ack, error)) (err error) {
@@ -370,19 +433,19 @@ func (p *natsAtomic) PublishAsync(_ context.Context, m client.Message, done func
 	return nil
 }
 
-// commit ends the batch, and tells when it is stored.
+// commit commits the batch in the background, and then calls its callbacks.
 func (p *natsAtomic) commit() {
 	if p.batch == nil {
 		return
 	}
 	batch, last, waiting := p.batch, p.last, p.waiting
 	p.batch, p.last, p.waiting = nil, client.Message{}, nil
-	p.flying.Go(func() {
+	p.inFlight.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
 		_, err := batch.Commit(ctx, last.Subject, last.Value)
-		p.telling.Lock()
-		defer p.telling.Unlock()
+		p.callbackMu.Lock()
+		defer p.callbackMu.Unlock()
 		for _, done := range waiting {
 			done(client.Ack{}, err)
 		}
@@ -390,18 +453,19 @@ func (p *natsAtomic) commit() {
 }
 
 func (p *natsAtomic) Publish(context.Context, client.Message) (client.Ack, error) {
-	return client.Ack{}, errors.New("the atomic publisher has no call that waits")
+	return client.Ack{}, errors.New("the atomic publisher cannot wait for a single ack")
 }
 
 func (p *natsAtomic) Flush(context.Context) error {
 	p.commit()
-	p.flying.Wait()
+	p.inFlight.Wait()
 	return nil
 }
 
 func (p *natsAtomic) Close() error { p.nc.Close(); return nil }
 
-// Replay reads the stream from its first message: "ordered" has its messages in a callback, "fetch" asks for batches.
+// Replay reads the stream from its first message. "ordered" uses an ordered consumer with a callback, "fetch" requests
+// batches, and "acks" acknowledges each message.
 func (j *jetStream) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
 	nc, err := j.dial(address)
 	if err != nil {
@@ -423,6 +487,8 @@ func (j *jetStream) Replay(ctx context.Context, address string, spec Spec) (*ben
 		r.Bytes += uint64(len(m.Data()))
 	}
 	switch spec.Client {
+	case "acks":
+		err = j.replayAcks(ctx, js, spec, count)
 	case "ordered":
 		err = j.replayOrdered(ctx, js, spec, count)
 	case "fetch":
@@ -432,7 +498,7 @@ func (j *jetStream) Replay(ctx context.Context, address string, spec Spec) (*ben
 	}
 	r.Took = time.Since(began)
 	if err == nil && other != "" {
-		err = fmt.Errorf("JetStream gave a message of %s to a consumer of %s", other, filter)
+		err = fmt.Errorf("JetStream delivered a message of %s to a consumer of %s", other, filter)
 	}
 	return r, err
 }
@@ -442,11 +508,19 @@ func (j *jetStream) replayOrdered(ctx context.Context, js jetstream.JetStream, s
 	if err != nil {
 		return err
 	}
-	all, seen := make(chan struct{}), uint64(0)
+	return consumeAll(ctx, c, spec.selected(), func(m jetstream.Msg) error { count(m); return nil })
+}
+
+// consumeAll calls each for n messages, in a callback of the library.
+func consumeAll(ctx context.Context, c jetstream.Consumer, n uint64, each func(jetstream.Msg) error) error {
+	ended, seen := make(chan error, 1), uint64(0)
 	running, err := c.Consume(func(m jetstream.Msg) {
-		count(m)
-		if seen++; seen == spec.selected() {
-			close(all)
+		seen++
+		if err := each(m); err != nil || seen == n {
+			select {
+			case ended <- err:
+			default: // an earlier message has failed
+			}
 		}
 	}, jetstream.PullMaxMessages(10_000))
 	if err != nil {
@@ -454,8 +528,8 @@ func (j *jetStream) replayOrdered(ctx context.Context, js jetstream.JetStream, s
 	}
 	defer running.Stop()
 	select {
-	case <-all:
-		return nil
+	case err := <-ended:
+		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -506,15 +580,15 @@ func (j *jetStream) Read(ctx context.Context, address string, spec Spec, each fu
 }
 
 func (j *jetStream) Route(ctx context.Context, address string, spec Spec) (*bench.Route, error) {
-	out, err := j.dial(address)
+	out, err := j.dialLeader(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := newNATSRaw(out, 1024)
+	raw, err := newNATSRaw(out, 1024, ackError)
 	if err != nil {
 		return nil, err
 	}
-	in, err := j.dial(address)
+	in, err := j.dialLeader(ctx, address)
 	if err != nil {
 		return nil, err
 	}
@@ -522,7 +596,7 @@ func (j *jetStream) Route(ctx context.Context, address string, spec Spec) (*benc
 	if err != nil {
 		return nil, err
 	}
-	c, err := js.OrderedConsumer(ctx, subject, jetstream.OrderedConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy})
+	c, err := j.nearConsumer(ctx, js, in.ConnectedServerName())
 	if err != nil {
 		return nil, err
 	}
@@ -537,7 +611,25 @@ func (j *jetStream) Route(ctx context.Context, address string, spec Spec) (*benc
 	}}, nil
 }
 
-// values gives the messages that come until ctx ends.
+// nearConsumer creates an ordered consumer on the server with that name. A cluster places a consumer on any replica. If that is not
+// the stream's leader, messages arrive later, so nearConsumer creates the consumer again until it is on the right server.
+func (j *jetStream) nearConsumer(ctx context.Context, js jetstream.JetStream, server string) (jetstream.Consumer, error) {
+	for {
+		c, err := js.OrderedConsumer(ctx, subject, jetstream.OrderedConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy})
+		if err != nil {
+			return nil, err
+		}
+		info := c.CachedInfo()
+		if info.Cluster == nil || info.Cluster.Leader == "" || info.Cluster.Leader == server {
+			return c, nil
+		}
+		if err := js.DeleteConsumer(ctx, subject, info.Name); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// values returns the messages that arrive until ctx ends.
 func values(ctx context.Context, messages jetstream.MessagesContext) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		for {

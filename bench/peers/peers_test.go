@@ -22,10 +22,10 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Every case measures Tidewire, and no goal names what the case does not measure.
+// Every case measures Tidewire, and goals refer only to systems and variants that the case measures.
 func TestCases(t *testing.T) {
 	names := map[string]bool{}
-	for _, c := range slices.Concat(r1, also) {
+	for _, c := range slices.Concat(oneNodeCases, extraCases, threeNodeCases) {
 		rows := c.rows()
 		for _, row := range rows {
 			if names[slug(row.Name)] {
@@ -53,7 +53,7 @@ func TestCases(t *testing.T) {
 					t.Errorf("%s: a goal names %s, which it does not measure", row.Name, g.Than)
 				}
 				if g.Beside != "" && !slices.ContainsFunc(rows, func(other *Case) bool { return other != row && other.Name == c.Name+", "+g.Beside }) {
-					t.Errorf("%s: a goal names the variant %s, which is not there", row.Name, g.Beside)
+					t.Errorf("%s: a goal names the variant %s, which does not exist", row.Name, g.Beside)
 				}
 				if better := g.Stretch > g.Reach; g.Stretch != 0 && better == row.Metric.Less {
 					t.Errorf("%s: the stretch %v is no better than %v", row.Name, g.Stretch, g.Reach)
@@ -61,7 +61,7 @@ func TestCases(t *testing.T) {
 			}
 		}
 	}
-	for _, c := range r1 {
+	for _, c := range slices.Concat(oneNodeCases, threeNodeCases) {
 		for _, row := range c.rows() {
 			if len(row.Goals) == 0 {
 				t.Errorf("%s has no goal", row.Name)
@@ -70,7 +70,8 @@ func TestCases(t *testing.T) {
 	}
 }
 
-// In as many pairs of rounds as there are, each is at each place, from both ends, and as often before another as behind it.
+// In as many pairs of rounds as there are entries, each entry is twice in each place, and is as often before each other entry as
+// after it.
 func TestOrder(t *testing.T) {
 	for n := 1; n < 6; n++ {
 		places, before := make([][]int, n), make([][]int, n)
@@ -96,7 +97,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// A row of a case is its load varied, and the load of the others stays.
+// Each row varies the load of the case, and does not change the load of the other rows.
 func TestRows(t *testing.T) {
 	c := Case{Name: "load", Spec: Spec{Size: 1}, Goals: []Goal{{Reach: 1}}, Variants: []Variant{
 		{Name: "a", Vary: func(s *Spec) { s.Size = 2 }, Goals: []Goal{{Reach: 2}}},
@@ -110,37 +111,40 @@ func TestRows(t *testing.T) {
 }
 
 func TestCasesLike(t *testing.T) {
-	if cases, err := casesLike("END to end at", false); err != nil || len(cases) != 1 || cases[0].Extra {
+	if cases, err := casesLike("END to end at", false, 1); err != nil || len(cases) != 1 || cases[0].Extra {
 		t.Errorf("%d cases, %v", len(cases), err)
 	}
-	if cases, err := casesLike("256 partitions", false); err != nil || len(cases) != 1 || !cases[0].Extra || len(cases[0].rows()) != 3 {
+	if cases, err := casesLike("256 partitions", false, 1); err != nil || len(cases) != 1 || !cases[0].Extra || len(cases[0].rows()) != 3 {
 		t.Errorf("%d cases, %v", len(cases), err)
 	}
-	if cases, err := casesLike("restart", false); err != nil || len(cases) != 1 || len(cases[0].rows()) != 4 {
+	if cases, err := casesLike("restart", false, 1); err != nil || len(cases) != 1 || len(cases[0].rows()) != 4 {
 		t.Errorf("%d cases, %v", len(cases), err)
 	}
-	if cases, err := casesLike("", false); err != nil || len(cases) != len(r1) {
+	if cases, err := casesLike("", false, 1); err != nil || len(cases) != len(oneNodeCases) {
 		t.Errorf("%d cases, %v", len(cases), err)
 	}
-	if cases, err := casesLike("", true); err != nil || len(cases) != len(r1)+len(also) {
+	if cases, err := casesLike("", true, 1); err != nil || len(cases) != len(oneNodeCases)+len(extraCases) {
 		t.Errorf("%d cases, %v", len(cases), err)
 	}
-	if _, err := casesLike("nothing of that name", true); err == nil || !strings.Contains(err.Error(), r1[0].Name) {
-		t.Errorf("%v does not say what there is", err)
+	if cases, err := casesLike("", true, 3); err != nil || len(cases) != len(threeNodeCases) {
+		t.Errorf("%d cases, %v", len(cases), err)
 	}
-	if _, err := casesLike("(", true); err == nil {
-		t.Error("a pattern that is none is taken")
+	if _, err := casesLike("nothing of that name", true, 1); err == nil || !strings.Contains(err.Error(), oneNodeCases[0].Name) {
+		t.Errorf("%v does not list the cases", err)
+	}
+	if _, err := casesLike("(", true, 1); err == nil {
+		t.Error("an invalid pattern is accepted")
 	}
 }
 
-// A system is as good as its best client, also against what is known of it.
+// A system counts with its best client, also when it is compared with its known value.
 func TestBelowKnown(t *testing.T) {
 	row := &Row{Case: &Case{Metric: throughput}, Entries: []Column{
 		{System: "redis-always", Known: 100, Runs: runs(50)},
 		{System: "redis-always", Client: "multi", Runs: runs(79)},
 	}}
 	if !row.sum() || row.Entries[0].Low || !row.Entries[1].Low {
-		t.Errorf("79 of 100 is marked %v, what is no best %v", row.Entries[1].Low, row.Entries[0].Low)
+		t.Errorf("79 of 100 is marked: %v; the worse client is marked: %v", row.Entries[1].Low, row.Entries[0].Low)
 	}
 	row.Entries[1].Runs = runs(81)
 	if row.sum() || row.Entries[1].Low {
@@ -154,7 +158,7 @@ func TestBelowKnown(t *testing.T) {
 	}
 }
 
-// runs are of so many thousand records a second.
+// runs returns one run for each number of thousand records a second.
 func runs(thousands ...float64) (all []*Run) {
 	for _, k := range thousands {
 		h := bench.NewHistogram()
@@ -164,7 +168,7 @@ func runs(thousands ...float64) (all []*Run) {
 	return all
 }
 
-// report is one of a single case.
+// report returns a report with a single case.
 func report() *Report {
 	c := &Case{Name: "64 in flight & more", Metric: throughput, Spec: publishing(1, 64, 1, 128)}
 	row := &Row{Case: c, Name: c.Name, Metric: c.Metric.Name, Unit: c.Metric.Unit, Entries: []Column{
@@ -201,7 +205,7 @@ func TestGoals(t *testing.T) {
 		t.Errorf("%v, %v", ratios, held)
 	}
 
-	row.Less = true // the same figures as milliseconds, say
+	row.Less = true // as if the figures were milliseconds
 	if best, err := row.best("jetstream"); err != nil || best.Client != "raw" {
 		t.Errorf("the best is %+v, %v", best, err)
 	}
@@ -217,14 +221,14 @@ func TestGoals(t *testing.T) {
 	if m := row.met(Goal{Beside: "elsewhere", Reach: 0.3}, []*Row{row, other}); m.Ratio != 0.25 || m.Held {
 		t.Errorf("%+v", m)
 	}
-	// Of the loads 300, 100 and 200, the last is twice the second: it has grown, more than it may.
+	// In the loads 300, 100 and 200, the last is twice the second, which is more growth than the goal allows.
 	if m := row.met(Goal{Of: &throughput, Flat: true, Reach: 1.9}, nil); m.Ratio != 2 || m.Held || !m.AtMost {
 		t.Errorf("%+v", m)
 	}
 	if m := row.met(Goal{Of: &throughput, Flat: true, Reach: 2.1}, nil); !m.Held {
 		t.Errorf("%+v", m)
 	}
-	// Another figure than the row's is the median of its own.
+	// A goal for another metric uses the median of that metric.
 	if m := row.met(Goal{Of: &median, Reach: 900}, nil); math.Abs(m.Ratio-1000) > 1 || m.Held || !m.AtMost || m.Figure != "p50" || m.Unit != "us" {
 		t.Errorf("%+v", m)
 	}
@@ -240,15 +244,15 @@ func TestText(t *testing.T) {
 	}
 	for _, want := range []string{
 		`(?m)^tidewire 0\.1\.0$`,
-		`64 in flight & more +k records/s +200 +100 \(2\.00 x\) +- +- +- +holds, FALLS SHORT, holds`,
+		`64 in flight & more +k records/s +200 +100 \(2\.00 x\) +holds, FALLS SHORT, holds`,
 		`The goals of 0 of 1 cases hold; it took 1m0s`,
-		`jetstream +async +every 2 minutes +100 +100 - 100 +2 .*worse than 0\.8 of what is known of it \(200\)`,
+		`jetstream +async +every 2 minutes +100 +100 - 100 +2 .*worse than 0\.8 of its known value \(200\)`,
 		`tidewire +- +before every ack +200 +100 - 300 +3`,
 		`FALLS SHORT: tidewire is 2\.00 x jetstream, goal at least 2\.50`,
 		`holds: tidewire is 200 k records/s, goal at least 150`,
 	} {
 		if !regexp.MustCompile(want).Match(b.Bytes()) {
-			t.Errorf("not there: %s\n%s", want, &b)
+			t.Errorf("missing: %s\n%s", want, &b)
 		}
 	}
 }
@@ -268,7 +272,7 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// Several runs, read from what they left, become one table.
+// summary combines several runs into one table.
 func TestSummary(t *testing.T) {
 	var files []string
 	for i := range 2 {
@@ -301,11 +305,11 @@ func TestSummary(t *testing.T) {
 	}
 	reports[1].Rows[0].Name = "other"
 	if err := summary(io.Discard, reports); err == nil {
-		t.Error("runs of other cases are put into one table")
+		t.Error("runs of different cases are in one table")
 	}
 }
 
-// The page has every figure in it, and needs nothing from elsewhere.
+// The page contains every figure and loads nothing from elsewhere.
 func TestPage(t *testing.T) {
 	var b bytes.Buffer
 	if err := report().html(&b); err != nil {
@@ -331,14 +335,14 @@ func TestPage(t *testing.T) {
 	if count["svg"] != 3 || count["details"] != 1 {
 		t.Errorf("%v", count)
 	}
-	for _, want := range []string{"64 in flight & more", "200 (100 to 300, 3 runs)", "100 (100 to 100, 2 runs), worse than what is known of it", "The goals of 0 of 1 cases hold", "fsync before every ack", "holds, FALLS SHORT, holds"} {
+	for _, want := range []string{"64 in flight & more", "200 (100 to 300, 3 runs)", "100 (100 to 100, 2 runs), worse than its known value", "The goals of 0 of 1 cases hold", "fsync before every ack", "holds, FALLS SHORT, holds"} {
 		if !strings.Contains(text.String(), want) {
-			t.Errorf("not there: %s\n%s", want, text.String())
+			t.Errorf("missing: %s\n%s", want, text.String())
 		}
 	}
 }
 
-// What Redis answers to XADD is taken apart, and an error is the record's.
+// Each XADD gets its own answer from Redis, also when that is an error.
 func TestRedisAnswers(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
@@ -360,21 +364,21 @@ func TestRedisAnswers(t *testing.T) {
 		t.Error(err)
 	}
 	if err := <-answers; err == nil || !strings.Contains(err.Error(), "OOM") {
-		t.Errorf("%v is not what it said", err)
+		t.Errorf("%v is not the error of Redis", err)
 	}
 	if err := <-answers; err == nil {
-		t.Error("a connection that ended has acknowledged a record")
+		t.Error("a closed connection has acknowledged a record")
 	}
 }
 
-// A batch of Redis is a transaction, of as many as were asked for and at most what a batch may have; each command has its answer.
+// With "multi", the commands are in transactions of at most one batch, and each command gets its own answer.
 func TestRedisTransactions(t *testing.T) {
 	here, there := net.Pipe()
 	defer there.Close()
 	c := newRedisConn(here)
 	c.batch = 2
 	c.waiting = make(chan func(client.Ack, error), 3)
-	for range 3 { // none is written: it is not started
+	for range 3 { // the connection is not started, so it writes nothing
 		if err := c.PublishAsync(t.Context(), client.Message{Subject: subject, Value: []byte("x")}, func(client.Ack, error) {}); err != nil {
 			t.Fatal(err)
 		}
@@ -398,33 +402,34 @@ func TestRedisTransactions(t *testing.T) {
 	_ = here.Close()
 }
 
-// A sender that is told of acknowledgements when it calls must not have all in flight that it may, or it never calls again.
+// The fast client learns of acks only when it publishes. So the acks that it waits for must allow fewer messages than the sender
+// may have in flight. Otherwise the sender would wait forever.
 func TestFastFlow(t *testing.T) {
-	for _, c := range slices.Concat(r1, also) {
+	for _, c := range slices.Concat(oneNodeCases, extraCases, threeNodeCases) {
 		for _, row := range c.rows() {
 			if row.Spec.Kind != publish || row.Spec.Batch < 2 {
 				continue
 			}
-			for _, s := range []Spec{row.Spec, bulkOf(row.Spec)} {
+			for _, s := range []Spec{row.Spec, fillSpec(row.Spec)} {
 				flow, acks := fastFlow(s.Batch, s.InFlight, s.Connections)
 				if most := serverFlow / s.Connections; most > 1 && flow > most {
-					t.Errorf("%s: %d messages an acknowledgement, the server gives one for %d", row.Name, flow, most)
+					t.Errorf("%s: %d messages for each ack, but the server sends one for %d", row.Name, flow, most)
 				}
 				if flow < 1 || flow > s.Batch || acks < 2 || flow*acks >= s.InFlight || flow*acks < s.InFlight/2 {
-					t.Errorf("%s, %d in flight: %d acknowledgements of %d", row.Name, s.InFlight, acks, flow)
+					t.Errorf("%s, %d in flight: %d acks of %d messages", row.Name, s.InFlight, acks, flow)
 				}
 			}
 		}
 	}
 }
 
-// Who reads faster than it may waits; how long is for the clock to say.
+// A consumer that reads faster than its rate waits for the right time.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := pace{rate: 100e6}
+		p := rateLimit{rate: 100e6}
 		began := time.Now()
 		for range 1000 {
-			p.spent(t.Context(), 1e6)
+			p.wait(t.Context(), 1e6)
 		}
 		if took := time.Since(began); took < 9990*time.Millisecond || took > 10010*time.Millisecond {
 			t.Errorf("1 GB at 100 MB/s took %v", took)
@@ -442,7 +447,7 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// What a run that was killed left behind goes; nothing else does.
+// cleanup removes the directories of a killed run, and nothing else.
 func TestCleanup(t *testing.T) {
 	dir := t.TempDir()
 	mine, other := filepath.Join(dir, prefix+"1"), filepath.Join(dir, "results.txt")

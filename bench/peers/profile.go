@@ -16,16 +16,17 @@ import (
 )
 
 const (
-	profileFor = 5 * time.Second // the CPU profile of the node
-	traceFor   = time.Second     // its scheduler trace, behind that
-	settle     = time.Second     // before them
+	profileFor   = 5 * time.Second // the CPU profile of the node
+	traceFor     = time.Second     // the scheduler trace of the node, after the CPU profile
+	profileDelay = time.Second     // wait before the profiles
 )
 
-// profiles does a case's load on Tidewire alone while profiles are taken of the node, and of the client that does the load
-// last. They are left in a directory named after the case below out; the tops of some are written to w.
-func (in *instrument) profiles(ctx context.Context, c *Case, out string, w io.Writer) error {
+// profiles runs the load of a case on Tidewire alone. Meanwhile it takes profiles of the node that leads the stream, and of the
+// client that runs the load last. It stores them below out, in a directory named after the case, and writes the top entries of some
+// to w.
+func (in *runner) profiles(ctx context.Context, c *Case, out string, w io.Writer) error {
 	if c.Restart {
-		return fmt.Errorf("%s: it is over before a profile has begun", c.Name)
+		return fmt.Errorf("%s: a restart is too short for a profile; choose another case", c.Name)
 	}
 	dir, err := filepath.Abs(filepath.Join(out, slug(c.Name)))
 	if err != nil {
@@ -34,15 +35,23 @@ func (in *instrument) profiles(ctx context.Context, c *Case, out string, w io.Wr
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	in.tell("profiles of " + c.Name)
+	in.showStatus("profiles of " + c.Name)
 	long := *in
 	long.profile = dir
-	long.length.measured = settle + profileFor + traceFor
-	err = long.with(ctx, c, tidewire{profiled: true}, "", func(s **server, spec Spec) error {
+	long.length.measured = profileDelay + profileFor + traceFor
+	err = long.withServer(ctx, c, tidewire{profiled: true}, "", func(s **server, spec Spec) error {
+		leader, err := tidewire{}.leader(ctx, (*s).address)
+		if err != nil {
+			return err
+		}
+		before := profileDelay
+		if spec.Kind == idle {
+			before += idleSettle
+		}
 		taken := make(chan error, 1)
-		go func() { taken <- takeProfiles(ctx, "http://"+(*s).address+"/debug/pprof/", dir) }()
-		for { // a replay is over soon, and begins again
-			if _, err := long.measured(ctx, s, spec); err != nil {
+		go func() { taken <- takeProfiles(ctx, before, "http://"+leader+"/debug/pprof/", dir) }()
+		for { // repeat the load until the profiles are complete, because a replay is short
+			if _, err := long.measureLoad(ctx, s, spec); err != nil {
 				return err
 			}
 			select {
@@ -66,7 +75,7 @@ func (in *instrument) profiles(ctx context.Context, c *Case, out string, w io.Wr
 	return nil
 }
 
-// sample is which figure of a profile counts.
+// sample returns which value of a profile to show.
 func sample(name string) string {
 	if strings.HasSuffix(name, ".allocs") {
 		return "alloc_space"
@@ -74,10 +83,10 @@ func sample(name string) string {
 	return "cpu"
 }
 
-// takeProfiles asks a node for its profiles, one after the other.
-func takeProfiles(ctx context.Context, url, dir string) error {
+// takeProfiles waits, and then downloads the profiles of a node one after the other.
+func takeProfiles(ctx context.Context, wait time.Duration, url, dir string) error {
 	select {
-	case <-time.After(settle):
+	case <-time.After(wait):
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -117,12 +126,12 @@ func download(ctx context.Context, url, to string) error {
 	return f.Close()
 }
 
-// slug is a case's name as one of a directory.
+// slug turns the name of a case into the name of a directory.
 func slug(name string) string {
 	return strings.Trim(regexp.MustCompile(`[^a-z0-9]+`).ReplaceAllString(strings.ToLower(name), "-"), "-")
 }
 
-// profiling is of this process; nil: none is made.
+// profiling takes profiles of this process. A nil profiling takes none.
 type profiling struct {
 	dir string
 	cpu *os.File
@@ -141,7 +150,7 @@ func startProfiles(dir string) (*profiling, error) {
 	return &profiling{dir, f}, pprof.StartCPUProfile(f)
 }
 
-// write ends them.
+// write stops profiling and writes the profiles.
 func (p *profiling) write() error {
 	if p == nil {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// readers read a stream from its first record while something else is measured, each at a steady rate.
+// readers are consumers that read a stream from its first record at a limited rate, while something else is measured.
 type readers struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -21,19 +21,19 @@ type readers struct {
 	failed  atomic.Pointer[error]
 }
 
-// startReaders begins as many as spec asks for, and returns when each has had something.
+// startReaders starts the readers of spec and returns when each has received a record.
 func startReaders(ctx context.Context, system System, address string, spec Spec) (*readers, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	r := &readers{cancel: cancel, count: spec.Readers}
 	arrived := make(chan struct{}, spec.Readers)
 	for range spec.Readers {
 		r.running.Go(func() {
-			pace := pace{rate: spec.ReadRate}
+			limit := rateLimit{rate: spec.ReadRate}
 			first := sync.OnceFunc(func() { arrived <- struct{}{} })
 			err := system.Read(ctx, address, spec, func(bytes int) {
 				first()
 				r.bytes.Add(int64(bytes))
-				pace.spent(ctx, bytes)
+				limit.wait(ctx, bytes)
 			})
 			if err != nil && ctx.Err() == nil {
 				r.failed.CompareAndSwap(nil, &err)
@@ -53,7 +53,7 @@ func startReaders(ctx context.Context, system System, address string, spec Spec)
 	return r, r.err()
 }
 
-// stop ends them and says how many bytes of values a second each had.
+// stop stops the readers and returns how many bytes of values a second each of them has read.
 func (r *readers) stop() (each float64, err error) {
 	took := time.Since(r.began)
 	bytes := r.bytes.Load()
@@ -72,21 +72,21 @@ func (r *readers) err() error {
 	return nil
 }
 
-// pace keeps what is read to rate bytes a second.
-type pace struct {
+// rateLimit limits reading to rate bytes a second.
+type rateLimit struct {
 	rate  float64
 	began time.Time
 	bytes float64
 }
 
-// spent waits while more was read than the rate allows.
-func (p *pace) spent(ctx context.Context, bytes int) {
+// wait counts bytes that were read, and sleeps if they are ahead of the rate.
+func (p *rateLimit) wait(ctx context.Context, bytes int) {
 	if p.began.IsZero() {
 		p.began = time.Now()
 	}
 	p.bytes += float64(bytes)
-	const coarse = 128 << 10 // looks at the clock once for so many
-	if int64(p.bytes)/coarse == int64(p.bytes-float64(bytes))/coarse {
+	const step = 128 << 10 // look at the clock only once for this many bytes
+	if int64(p.bytes)/step == int64(p.bytes-float64(bytes))/step {
 		return
 	}
 	if early := time.Duration(p.bytes/p.rate*1e9) - time.Since(p.began); early > time.Millisecond {
@@ -97,11 +97,11 @@ func (p *pace) spent(ctx context.Context, bytes int) {
 	}
 }
 
-// allocated is how many bytes the files below dir take on the disk.
+// allocated returns how many bytes the files below dir occupy on the disk.
 func allocated(dir string) (sum int64, err error) {
 	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // a segment that went meanwhile
+			return nil // the server has removed a segment in the meantime
 		}
 		if err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// redisStreams is a redis-server with one stream and an append-only file.
+// redisStreams is redis-server with one stream and an append-only file.
 type redisStreams struct {
 	name string
 	sync string // appendfsync: "always" or "everysec"
@@ -29,16 +29,16 @@ func (r *redisStreams) Fsync() string {
 	return "every second"
 }
 
-func (r *redisStreams) Command(dir, address string) (*exec.Cmd, error) {
+func (r *redisStreams) Command(nodes []node, i int) (*exec.Cmd, error) {
 	server, err := tool("redis-server")
 	if err != nil {
 		return nil, err
 	}
-	host, port, err := splitAddress(address)
+	host, port, err := splitAddress(nodes[i].address)
 	if err != nil {
 		return nil, err
 	}
-	return exec.Command(server, "--bind", host, "--port", strconv.Itoa(port), "--dir", dir, "--save", "", "--appendonly", "yes",
+	return exec.Command(server, "--bind", host, "--port", strconv.Itoa(port), "--dir", nodes[i].dir, "--save", "", "--appendonly", "yes",
 		"--appendfsync", r.sync, "--auto-aof-rewrite-percentage", "0", "--daemonize", "no"), nil
 }
 
@@ -53,16 +53,16 @@ func (r *redisStreams) Ready(ctx context.Context, address string) error {
 	}
 	line, err := c.in.ReadString('\n')
 	if err == nil && line != "+PONG\r\n" {
-		err = fmt.Errorf("answer of Redis: %q", line)
+		err = fmt.Errorf("unexpected answer of Redis: %q", line)
 	}
 	return err
 }
 
-func (r *redisStreams) Prepare(context.Context, string, Spec) error { return nil } // the first XADD makes it
+func (r *redisStreams) Prepare(context.Context, string, Spec) error { return nil } // the first XADD creates the stream
 
-// Publisher picks the client: "multi" has up to a batch in a transaction, which Redis writes and syncs at once; otherwise commands
-// are pipelined, and Redis syncs what it has read of a connection at a time, 16 KiB or so. One in flight is written and
-// read by who calls.
+// Publisher returns one of two clients. "multi" sends up to a batch in one transaction, which Redis writes and syncs at once. The
+// other pipelines single commands: Redis syncs once for what it has read from a connection at a time, about 16 KiB. With one call
+// in flight, the calling goroutine itself writes and reads.
 func (r *redisStreams) Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error) {
 	c, err := dialRedis(ctx, address)
 	if err != nil {
@@ -87,25 +87,25 @@ func (r *redisStreams) Read(context.Context, string, Spec, func(int)) error {
 }
 
 func (r *redisStreams) Route(context.Context, string, Spec) (*bench.Route, error) {
-	return nil, errors.New("the way through Redis is not measured")
+	return nil, errors.New("the round trip through Redis is not measured")
 }
 
-// redisConn pipelines XADD. One goroutine writes whatever has been asked for since its last write, in one call, and one
-// reads the answers, which come in order.
+// redisConn pipelines XADD commands. One goroutine writes all commands that have arrived since its last write, in one call. Another
+// reads the answers, which come in the same order.
 type redisConn struct {
 	conn  net.Conn
 	in    *bufio.Reader
-	batch int // most commands in a transaction; 0: there are none
+	batch int // most commands in a transaction; 0: no transactions
 
-	mu      sync.Mutex
-	out     []byte
-	open    int // commands in the transaction at the end of out
-	spare   []byte
-	waiting chan func(client.Ack, error) // in the order of the commands
-	flying  sync.WaitGroup
-	kick    chan struct{}
-	ended   chan struct{}
-	running sync.WaitGroup
+	mu       sync.Mutex
+	out      []byte
+	open     int // commands in the unfinished transaction at the end of out
+	spare    []byte
+	waiting  chan func(client.Ack, error) // in the order of the commands
+	inFlight sync.WaitGroup
+	wake     chan struct{}
+	closed   chan struct{}
+	running  sync.WaitGroup
 }
 
 func dialRedis(ctx context.Context, address string) (*redisConn, error) {
@@ -117,7 +117,7 @@ func dialRedis(ctx context.Context, address string) (*redisConn, error) {
 }
 
 func newRedisConn(conn net.Conn) *redisConn {
-	return &redisConn{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), kick: make(chan struct{}, 1), ended: make(chan struct{})}
+	return &redisConn{conn: conn, in: bufio.NewReaderSize(conn, 64<<10), wake: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
 func (c *redisConn) start(inFlight int) {
@@ -129,8 +129,8 @@ func (c *redisConn) start(inFlight int) {
 func (c *redisConn) write() {
 	for {
 		select {
-		case <-c.kick:
-		case <-c.ended:
+		case <-c.wake:
+		case <-c.closed:
 			return
 		}
 		c.mu.Lock()
@@ -139,7 +139,7 @@ func (c *redisConn) write() {
 		c.out, c.spare = c.spare[:0], b
 		c.mu.Unlock()
 		if _, err := c.conn.Write(b); err != nil {
-			_ = c.conn.Close() // the reader tells
+			_ = c.conn.Close() // the reading goroutine then reports the error
 			return
 		}
 	}
@@ -150,16 +150,16 @@ func (c *redisConn) read() {
 		var done func(client.Ack, error)
 		select {
 		case done = <-c.waiting:
-		case <-c.ended:
+		case <-c.closed:
 			return
 		}
 		done(client.Ack{}, c.answer())
-		c.flying.Done()
+		c.inFlight.Done()
 	}
 }
 
-// answer reads the reply to an XADD, a bulk string with the entry's id. Of a transaction it passes over what is said before: that it
-// begins, that commands are queued, how many replies come.
+// answer reads the reply to an XADD, which is a bulk string with the entry's id. In a transaction it skips the lines before the
+// replies: the start of the transaction, the queued commands, and the number of replies.
 func (c *redisConn) answer() error {
 	line, err := c.in.ReadSlice('\n')
 	for err == nil && c.batch > 0 && (line[0] == '+' || line[0] == '*') {
@@ -169,7 +169,7 @@ func (c *redisConn) answer() error {
 		return err
 	}
 	if line[0] != '$' {
-		return fmt.Errorf("answer of Redis: %q", line)
+		return fmt.Errorf("unexpected answer of Redis: %q", line)
 	}
 	n, err := strconv.Atoi(string(line[1 : len(line)-2]))
 	if err != nil {
@@ -180,7 +180,7 @@ func (c *redisConn) answer() error {
 }
 
 func (c *redisConn) PublishAsync(_ context.Context, m client.Message, done func(client.Ack, error)) error {
-	c.flying.Add(1)
+	c.inFlight.Add(1)
 	c.mu.Lock()
 	idle := len(c.out) == 0
 	if c.batch > 0 && c.open == 0 {
@@ -190,18 +190,18 @@ func (c *redisConn) PublishAsync(_ context.Context, m client.Message, done func(
 	if c.open++; c.open == c.batch {
 		c.execLocked()
 	}
-	c.waiting <- done // has room for all that may be in flight
+	c.waiting <- done // never blocks: the channel has room for all calls in flight
 	c.mu.Unlock()
 	if idle {
 		select {
-		case c.kick <- struct{}{}:
+		case c.wake <- struct{}{}:
 		default:
 		}
 	}
 	return nil
 }
 
-// execLocked ends the transaction at the end of out.
+// execLocked finishes the transaction at the end of out.
 func (c *redisConn) execLocked() {
 	if c.batch > 0 && c.open > 0 {
 		c.out = append(c.out, "*1\r\n$4\r\nEXEC\r\n"...)
@@ -223,7 +223,7 @@ func appendBulk[B ~string | ~[]byte](to []byte, b B) []byte {
 	return append(to, "\r\n"...)
 }
 
-// Publish is for who has one in flight: the connection was not started.
+// Publish writes one command and reads the answer. It works only on a connection that was not started, with one call in flight.
 func (c *redisConn) Publish(_ context.Context, m client.Message) (client.Ack, error) {
 	c.out = appendXADD(c.out[:0], m)
 	if _, err := c.conn.Write(c.out); err != nil {
@@ -232,10 +232,10 @@ func (c *redisConn) Publish(_ context.Context, m client.Message) (client.Ack, er
 	return client.Ack{}, c.answer()
 }
 
-func (c *redisConn) Flush(context.Context) error { c.flying.Wait(); return nil }
+func (c *redisConn) Flush(context.Context) error { c.inFlight.Wait(); return nil }
 
 func (c *redisConn) Close() error {
-	close(c.ended)
+	close(c.closed)
 	err := c.conn.Close()
 	c.running.Wait()
 	return err

@@ -17,19 +17,19 @@ import (
 	"github.com/tidewire/tidewire/bench"
 )
 
-// Report is what a whole run measured.
+// Report is the result of a whole run.
 type Report struct {
 	Began   time.Time     `json:"began"`
 	Took    time.Duration `json:"took_ns"`
-	Quick   bool          `json:"quick"` // too short to quote
+	Quick   bool          `json:"quick"` // the run was too short to quote its figures
 	Rounds  int           `json:"rounds"`
-	Servers []string      `json:"servers"` // what they say of their versions
+	Servers []string      `json:"servers"` // version of each server, as the server prints it
 	Machine Machine       `json:"machine"`
 	Floors  []Floor       `json:"floors"`
 	Rows    []*Row        `json:"rows"`
 }
 
-// Machine is where it ran.
+// Machine describes the machine of the run.
 type Machine struct {
 	Cores  int    `json:"cores"`
 	CPU    string `json:"cpu"`
@@ -38,27 +38,27 @@ type Machine struct {
 	Go     string `json:"go"`
 }
 
-// Floor is what the machine does without a broker.
+// Floor is a latency of the machine without a broker.
 type Floor struct {
 	Name    string         `json:"name"`
 	Latency *bench.Latency `json:"latency"`
 }
 
-func newReport(in *instrument, quick bool) (*Report, error) {
+func newReport(in *runner, cases []*Case, quick bool) (*Report, error) {
 	r := &Report{Began: time.Now(), Quick: quick, Rounds: in.rounds, Machine: describeMachine()}
 	var err error
-	if r.Servers, err = versions(); err != nil {
+	if r.Servers, err = versions(cases); err != nil {
 		return nil, err
 	}
 	for _, size := range []int{4 << 10, 64 << 10, 1 << 20} {
-		in.tell(fmt.Sprintf("write and fdatasync of %d KiB", size>>10))
+		in.showStatus(fmt.Sprintf("write and fdatasync of %d KiB", size>>10))
 		d, err := bench.MeasureDisk(in.dir, size)
 		if err != nil {
 			return nil, err
 		}
 		r.Floors = append(r.Floors, Floor{fmt.Sprintf("write and fdatasync, %d KiB", size>>10), d.Latency})
 	}
-	in.tell("round trip over loopback")
+	in.showStatus("round trip over loopback")
 	l, err := loopback(64)
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func newReport(in *instrument, quick bool) (*Report, error) {
 func describeMachine() Machine {
 	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version()}
 	field := func(file, key string) string {
-		b, _ := os.ReadFile(file) // what cannot be told stays empty
+		b, _ := os.ReadFile(file) // an unknown value stays empty
 		for line := range strings.Lines(string(b)) {
 			if k, v, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(k) == key {
 				return strings.TrimSpace(v)
@@ -84,7 +84,7 @@ func describeMachine() Machine {
 	return m
 }
 
-// write leaves the three forms in dir.
+// write writes the report to dir as text, JSON and HTML.
 func (r *Report) write(dir string) error {
 	for name, write := range map[string]func(io.Writer) error{"results.txt": r.text, "results.json": r.json, "results.html": r.html} {
 		f, err := os.Create(filepath.Join(dir, name))
@@ -112,7 +112,7 @@ func (r *Report) text(to io.Writer) error {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "%s, %d rounds or twice as many, %d cores, %s, Linux %s, %s\n", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, r.Machine.Cores, r.Machine.CPU, r.Machine.Kernel, r.Machine.Go)
 	if r.Quick {
-		fmt.Fprintln(w, "One short round, to see that it works: no figures to quote.")
+		fmt.Fprintln(w, "This was one short round as a test: do not quote its figures.")
 	}
 	for _, s := range r.Servers {
 		fmt.Fprintln(w, s)
@@ -126,7 +126,7 @@ func (r *Report) text(to io.Writer) error {
 		fmt.Fprintln(w, strings.Join(line, "\t")+"\t")
 	}
 	held, all := r.held()
-	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. Medians; behind them what tidewire is of each. All figures:\n", held, all, r.Took.Round(time.Second))
+	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. The table shows medians, and in brackets the median of tidewire divided by each. All figures:\n", held, all, r.Took.Round(time.Second))
 	for _, row := range r.Rows {
 		fmt.Fprintf(w, "\n%s (%s, %s)\n", row.Name, row.Metric, row.Unit)
 		fmt.Fprintln(w, "  system\tclient\tfsync\tmedian\tmin - max\truns\tp50 us\tp99 us\tp99.9 us\tmax us\tserver us/rec\tclient us/rec\tanon MiB\tRSS MiB\tdevice B/B\tallocs/batch\treaders MB/s\t")
@@ -135,7 +135,7 @@ func (r *Report) text(to io.Writer) error {
 			run := c.middle(row)
 			low := ""
 			if c.Low {
-				low = fmt.Sprintf("worse than %.1f of what is known of it (%s)", honest, figure(row.known(c.System)))
+				low = fmt.Sprintf("worse than %.1f of its known value (%s)", lowFactor, figure(row.known(c.System)))
 			}
 			l := run.Result.Latency
 			if l == nil {
@@ -152,17 +152,18 @@ func (r *Report) text(to io.Writer) error {
 	return w.Flush()
 }
 
-// table is all rows in short: what each system reached, with the ratio of tidewire to it, and whether the goals hold.
+// table returns a summary of all rows: the median of each system, the ratio of tidewire to it, and whether the goals hold.
 func (r *Report) table() [][]string {
 	names, fsync := []string{"case", "unit"}, []string{"", "fsync:"}
-	for _, s := range systems {
+	measured := r.systems()
+	for _, s := range measured {
 		names, fsync = append(names, s.Name()), append(fsync, s.Fsync())
 	}
 	lines := [][]string{append(names, "goals"), append(fsync, "")}
 	for _, row := range r.Rows {
 		line := []string{row.Name, row.Unit}
 		mine, err := row.best("tidewire")
-		for _, s := range systems {
+		for _, s := range measured {
 			c, none := row.best(s.Name())
 			switch {
 			case none != nil:
@@ -182,6 +183,13 @@ func (r *Report) table() [][]string {
 	return lines
 }
 
+// systems returns the systems that at least one row measures.
+func (r *Report) systems() []System {
+	return slices.DeleteFunc(slices.Clone(systems), func(s System) bool {
+		return !slices.ContainsFunc(r.Rows, func(row *Row) bool { _, err := row.best(s.Name()); return err == nil })
+	})
+}
+
 func verdict(held bool) string {
 	if held {
 		return "holds"
@@ -189,7 +197,7 @@ func verdict(held bool) string {
 	return "FALLS SHORT"
 }
 
-// held counts the rows that have goals, and those of which all hold.
+// held returns how many rows reach all their goals, and how many rows have goals.
 func (r *Report) held() (held, all int) {
 	for _, row := range r.Rows {
 		if len(row.Goals) == 0 {
@@ -212,7 +220,7 @@ func (m Met) say(row *Row) string {
 	return fmt.Sprintf("%s: %s %s %s, goal %s %s", verdict(m.Held), what, figure(m.Ratio), unit, bound, figure(m.Reach))
 }
 
-// measured says what Ratio is of, and in what.
+// measured returns what Ratio describes, and its unit.
 func (m Met) measured(row *Row) (what, unit string) {
 	switch {
 	case m.Flat:
@@ -227,7 +235,7 @@ func (m Met) measured(row *Row) (what, unit string) {
 	return "tidewire is", row.Unit
 }
 
-// middle is the run whose metric is nearest to the median.
+// middle returns the run whose metric is nearest to the median.
 func (c *Column) middle(row *Row) *Run {
 	best := c.Runs[0]
 	off := func(r *Run) float64 {
@@ -242,7 +250,7 @@ func (c *Column) middle(row *Row) *Run {
 	return best
 }
 
-// figure writes three digits.
+// figure formats a number with three digits.
 func figure(v float64) string {
 	switch {
 	case v >= 100:
@@ -267,7 +275,7 @@ func dashed(v float64) string {
 	return figure(v)
 }
 
-// short is a row on one line.
+// short returns the row as one line.
 func (r *Row) short() string {
 	s := r.Name
 	for i := range r.Entries {
@@ -277,8 +285,9 @@ func (r *Row) short() string {
 	return s + " " + r.Unit
 }
 
-// progress says what is measured now on one line of a terminal, and what has been measured on lines of their own.
-func progress(f *os.File) (tell, told func(string)) {
+// progress returns two functions. showStatus shows on one line of the terminal what is measured now. printLine prints a permanent
+// line.
+func progress(f *os.File) (showStatus, printLine func(string)) {
 	erase := ""
 	if term.IsTerminal(int(f.Fd())) {
 		erase = "\r\x1b[K"

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// readReports reads what runs have left as results.json.
+// readReports reads the results.json of earlier runs.
 func readReports(files []string) (reports []*Report, err error) {
 	for _, name := range files {
 		b, err := os.ReadFile(name)
@@ -20,21 +20,22 @@ func readReports(files []string) (reports []*Report, err error) {
 		}
 		r := new(Report)
 		if err := json.Unmarshal(b, r); err != nil {
-			return nil, fmt.Errorf("%s is no results.json of a run: %w", name, err)
+			return nil, fmt.Errorf("%s is not the results.json of a run: %w", name, err)
 		}
 		reports = append(reports, r)
 	}
 	return reports, nil
 }
 
-// summary writes a table in Markdown of several runs of the same cases: the medians of each, and how often the goals held.
+// summary writes a Markdown table of several runs of the same cases: the median in each run, and how often the goals held.
 func summary(w io.Writer, reports []*Report) error {
 	if len(reports) == 0 {
-		return fmt.Errorf("-summary needs the results.json of at least one run")
+		return fmt.Errorf("-summary needs the results.json of at least one run as an argument")
 	}
 	first := reports[0]
 	names, rule := []string{"case"}, []string{"---"}
-	for _, s := range systems {
+	measured := first.systems()
+	for _, s := range measured {
 		names, rule = append(names, s.Name()), append(rule, "---")
 	}
 	fmt.Fprintf(w, "| %s | goals, and what was reached |\n| %s | --- |\n", strings.Join(names, " | "), strings.Join(rule, " | "))
@@ -42,12 +43,12 @@ func summary(w io.Writer, reports []*Report) error {
 		var rows []*Row
 		for _, r := range reports {
 			if i >= len(r.Rows) || r.Rows[i].Name != row.Name {
-				return fmt.Errorf("the run of %s has not the same cases as that of %s", r.Began.UTC().Format("15:04"), first.Began.UTC().Format("15:04"))
+				return fmt.Errorf("the runs of %s and %s have different cases: only runs of the same cases fit in one table", r.Began.UTC().Format("15:04"), first.Began.UTC().Format("15:04"))
 			}
 			rows = append(rows, r.Rows[i])
 		}
 		cells := []string{row.Name + ", " + row.Unit}
-		for _, s := range systems {
+		for _, s := range measured {
 			cells = append(cells, medians(rows, s.Name()))
 		}
 		fmt.Fprintf(w, "| %s | %s |\n", strings.Join(cells, " | "), strings.Join(reached(rows), "; "))
@@ -64,7 +65,8 @@ func summary(w io.Writer, reports []*Report) error {
 	return nil
 }
 
-// medians are a system's in each run, with the client if it has several; with a star where it was below what is known of it.
+// medians returns a system's median in each run. A star marks a median that is worse than the known value. If the system has several
+// clients, their names follow.
 func medians(rows []*Row, system string) string {
 	var of []string
 	clients := map[string]bool{}
@@ -75,7 +77,7 @@ func medians(rows []*Row, system string) string {
 			return "-"
 		}
 		s := figure(c.Median)
-		if c.Low { // of its best client
+		if c.Low { // c is the best client of the system
 			s += "*"
 		}
 		of = append(of, s)
@@ -89,7 +91,7 @@ func medians(rows []*Row, system string) string {
 	return text
 }
 
-// reached are the goals of a case, each with its ratio in each run.
+// reached returns the goals of a case, each with its ratio in every run.
 func reached(rows []*Row) (goals []string) {
 	for i, g := range rows[0].Goals {
 		var ratios []string

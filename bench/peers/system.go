@@ -8,35 +8,58 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/bench"
 )
 
-// subject is where all records go, and what streams are called.
+// subject is the subject of all records, and the name of the stream.
 const subject = "bench"
 
-// idleStream is the name of a stream that stays empty.
-func idleStream(i int) string { return fmt.Sprintf("idle-%d", i) }
+// idleStreams calls create with the name of each stream that stays empty, for several streams at a time.
+func idleStreams(spec Spec, create func(name string) error) error {
+	const atOnce = 16
+	var creating sync.WaitGroup
+	errs := make([]error, atOnce)
+	for first := range atOnce {
+		creating.Go(func() {
+			for i := first; i < spec.Streams-1 && errs[first] == nil; i += atOnce {
+				errs[first] = create(fmt.Sprintf("idle-%d", i))
+			}
+		})
+	}
+	creating.Wait()
+	return errors.Join(errs...)
+}
 
-// System is a broker that is measured.
+// System is a broker to measure.
 type System interface {
 	Name() string
-	Fsync() string // when what it acknowledges is on the disk
-	// Command runs one server that keeps its data in dir.
-	Command(dir, address string) (*exec.Cmd, error)
-	// Ready fails as long as the server does not answer.
+	Fsync() string // when the broker syncs acknowledged records to the disk
+	// Command returns the command that runs node i.
+	Command(nodes []node, i int) (*exec.Cmd, error)
+	// Ready returns an error until the node at the address answers.
 	Ready(ctx context.Context, address string) error
-	// Prepare makes the stream.
+	// Prepare creates the streams. Here and in the methods below, address lists all nodes, separated by commas.
 	Prepare(ctx context.Context, address string, spec Spec) error
 	Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error)
-	// Replay reads spec.Records records from the first.
+	// Replay reads spec.Records records, starting at the first.
 	Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error)
-	// Read reads from the first record until ctx ends, and says of each record how many bytes its value had. That may wait.
+	// Read reads from the first record until ctx ends. It calls each for every record with the size of its value; each may block.
 	Read(ctx context.Context, address string, spec Spec, each func(bytes int)) error
 	Route(ctx context.Context, address string, spec Spec) (*bench.Route, error)
+}
+
+// node is one process of a server.
+type node struct {
+	dir     string // for its data
+	address string // for clients
+	peers   string // for other nodes, if the system uses another address for them; empty for a single node
 }
 
 var systems = []System{
@@ -53,10 +76,10 @@ func systemNamed(name string) (System, error) {
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("no system is called %q", name)
+	return nil, fmt.Errorf("there is no system called %q", name)
 }
 
-// tools is where the servers are that make built; PATH is looked through after it.
+// tools is the directory with the servers that make has built. If a server is not there, tool searches PATH.
 var tools string
 
 func tool(name string) (string, error) {
@@ -67,21 +90,26 @@ func tool(name string) (string, error) {
 	}
 	path, err := exec.LookPath(name)
 	if err != nil {
-		return "", fmt.Errorf("%w: make bench builds tidewire and nats-server; redis-server is a package of the system", err)
+		return "", fmt.Errorf("%w: make bench builds tidewire and nats-server; install redis-server with the package manager", err)
 	}
 	return path, nil
 }
 
-// versions is what the servers say of themselves.
-func versions() (all []string, err error) {
-	for _, ask := range [][2]string{{"tidewire", "version"}, {"nats-server", "--version"}, {"redis-server", "--version"}} {
-		path, err := tool(ask[0])
+// versions returns the version of each server in the cases, as the server prints it.
+func versions(cases []*Case) (all []string, err error) {
+	for _, ask := range []struct{ system, server, version string }{{"tidewire", "tidewire", "version"}, {"jetstream", "nats-server", "--version"}, {"redis", "redis-server", "--version"}} {
+		if !slices.ContainsFunc(cases, func(c *Case) bool {
+			return slices.ContainsFunc(c.Entries, func(e Entry) bool { return strings.HasPrefix(e.System, ask.system) })
+		}) {
+			continue
+		}
+		path, err := tool(ask.server)
 		if err != nil {
 			return nil, err
 		}
-		said, err := exec.Command(path, ask[1]).Output()
+		said, err := exec.Command(path, ask.version).Output()
 		if err != nil {
-			return nil, fmt.Errorf("%s %s: %w", path, ask[1], err)
+			return nil, fmt.Errorf("%s %s: %w", path, ask.version, err)
 		}
 		all = append(all, strings.Join(strings.Fields(string(said)), " "))
 	}
@@ -97,60 +125,108 @@ func splitAddress(address string) (host string, port int, err error) {
 	return host, port, err
 }
 
-// server is a running one.
+// server is a running broker: one node, or a cluster.
 type server struct {
 	system  System
-	dir     string
-	address string
-	cmd     *exec.Cmd
-	exited  chan struct{}
-	holds   uint64 // records, as far as it is counted
+	dir     string // contains the data of all nodes
+	address string // addresses of all nodes, separated by commas
+	nodes   []node
+	running []process
+	holds   uint64 // number of records, if it was counted
 }
 
-// startServer runs a server in dir and returns when it answers. Its output goes to a file in dir.
-func startServer(ctx context.Context, system System, dir, address string) (*server, error) {
-	s := &server{system: system, dir: dir, address: address, exited: make(chan struct{})}
-	var err error
-	if s.cmd, err = system.Command(dir, address); err != nil {
-		return nil, err
+type process struct {
+	cmd    *exec.Cmd
+	exited chan struct{}
+}
+
+// newNodes gives each node an address and a directory. A single node uses dir itself.
+func newNodes(dir string, n int) ([]node, error) {
+	if n == 1 {
+		address, err := freeAddress()
+		return []node{{dir: dir, address: address}}, err
 	}
-	log, err := os.OpenFile(filepath.Join(dir, "server.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		return nil, err
+	nodes := make([]node, n)
+	for i := range nodes {
+		nd := &nodes[i]
+		nd.dir = filepath.Join(dir, strconv.Itoa(i+1))
+		var err error
+		if err = os.Mkdir(nd.dir, 0o755); err != nil {
+			return nil, err
+		}
+		if nd.address, err = freeAddress(); err != nil {
+			return nil, err
+		}
+		if nd.peers, err = freeAddress(); err != nil {
+			return nil, err
+		}
 	}
-	defer log.Close()
-	s.cmd.Stdout, s.cmd.Stderr = log, log
-	dieWithParent(s.cmd)
-	if err := s.cmd.Start(); err != nil {
-		return nil, err
+	return nodes, nil
+}
+
+// startServer starts a server and returns when every node answers. Each node writes its output to a file in its directory.
+func startServer(ctx context.Context, system System, dir string, nodes []node) (*server, error) {
+	s := &server{system: system, dir: dir, nodes: nodes}
+	var addresses []string
+	for i, n := range nodes {
+		addresses = append(addresses, n.address)
+		p, err := start(system, nodes, i)
+		if err != nil {
+			s.kill()
+			return nil, err
+		}
+		s.running = append(s.running, p)
 	}
-	go func() {
-		_ = s.cmd.Wait()
-		close(s.exited)
-	}()
-	if err := s.await(ctx); err != nil {
-		s.kill()
-		text, _ := os.ReadFile(log.Name())
-		return nil, fmt.Errorf("%s does not start: %w\n%s", system.Name(), err, text)
+	s.address = strings.Join(addresses, ",")
+	for i, n := range nodes {
+		if err := s.await(ctx, i); err != nil {
+			s.kill()
+			text, _ := os.ReadFile(n.log())
+			return nil, fmt.Errorf("%s did not start: %w\n%s", system.Name(), err, text)
+		}
 	}
 	return s, nil
 }
 
-// startPatience is how long a server may take to answer, also with much data.
-const startPatience = time.Minute
+func (n node) log() string { return filepath.Join(n.dir, "server.log") }
 
-// await asks again and again: the time to the first answer is measured, and must not be rounded up.
-func (s *server) await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startPatience)
+func start(system System, nodes []node, i int) (p process, err error) {
+	if p.cmd, err = system.Command(nodes, i); err != nil {
+		return p, err
+	}
+	log, err := os.OpenFile(nodes[i].log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return p, err
+	}
+	defer log.Close()
+	p.cmd.Stdout, p.cmd.Stderr = log, log
+	killWithParent(p.cmd)
+	if err := p.cmd.Start(); err != nil {
+		return p, err
+	}
+	p.exited = make(chan struct{})
+	go func() {
+		_ = p.cmd.Wait()
+		close(p.exited)
+	}()
+	return p, nil
+}
+
+// startTimeout is how long a server may take until it answers, even with much data.
+const startTimeout = time.Minute
+
+// await waits until a node answers. It asks every millisecond, because the time to the first answer is measured.
+func (s *server) await(ctx context.Context, i int) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for {
 		select {
-		case <-s.exited:
-			return errors.New("it has exited")
+		case <-s.running[i].exited:
+			return errors.New("the process has exited")
 		default:
 		}
 		try, end := context.WithTimeout(ctx, 5*time.Second)
-		err := s.system.Ready(try, s.address)
+		err := s.system.Ready(try, s.nodes[i].address)
 		end()
 		if err == nil {
 			return nil
@@ -163,17 +239,54 @@ func (s *server) await(ctx context.Context) error {
 	}
 }
 
-func (s *server) kill() {
-	_ = s.cmd.Process.Kill()
-	<-s.exited
+// retryWhileForming calls create, which creates the first stream, until it succeeds. The nodes of a new cluster answer clients
+// before all nodes know each other.
+func retryWhileForming(ctx context.Context, spec Spec, create func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for {
+		err := create()
+		if err == nil || spec.Replicas < 2 {
+			return err
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
 }
 
-// freeAddress is one of loopback that nobody listens at.
-func freeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
+// pids returns the process ids of the nodes.
+func (s *server) pids() (pids []int) {
+	for _, p := range s.running {
+		pids = append(pids, p.cmd.Process.Pid)
 	}
-	defer l.Close()
-	return l.Addr().String(), nil
+	return pids
+}
+
+func (s *server) kill() {
+	for _, p := range s.running {
+		_ = p.cmd.Process.Kill()
+	}
+	for _, p := range s.running {
+		<-p.exited
+	}
+}
+
+// lastPort is the last port that freeAddress tried, counted from 15000. The system uses ports from 32768 on for outgoing
+// connections. So it could take such a port before the server listens on it.
+var lastPort atomic.Int32
+
+// freeAddress returns a loopback address on which no program listens.
+func freeAddress() (string, error) {
+	for {
+		port := 15000 + lastPort.Add(1)
+		if port >= 32768 {
+			return "", errors.New("no port from 15001 to 32767 is free")
+		}
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+			return l.Addr().String(), l.Close()
+		}
+	}
 }

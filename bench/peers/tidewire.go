@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,22 +11,29 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// tidewire is one node, as it comes.
+// tidewire is a node or a cluster with its default settings.
 type tidewire struct {
-	profiled bool // it serves profiles
+	profiled bool // the node serves profiles
 }
 
 func (tidewire) Name() string  { return "tidewire" }
 func (tidewire) Fsync() string { return "before every ack" }
 
-func (t tidewire) Command(dir, address string) (*exec.Cmd, error) {
+func (t tidewire) Command(nodes []node, i int) (*exec.Cmd, error) {
 	server, err := tool("tidewire")
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(server, "server", "--data", filepath.Join(dir, "data"), "--listen", address)
+	cmd := exec.Command(server, "server", "--data", filepath.Join(nodes[i].dir, "data"), "--listen", nodes[i].address)
+	cmd.Env = os.Environ()
+	if len(nodes) > 1 {
+		cmd.Env = append(cmd.Env, "TIDEWIRE_CLUSTER_SECRET=known to the nodes of a benchmark alone")
+	}
+	if i > 0 {
+		cmd.Args = append(cmd.Args, "--join", nodes[0].address)
+	}
 	if t.profiled {
-		cmd.Env = append(os.Environ(), "TIDEWIRE_TELEMETRY_PPROF=true")
+		cmd.Env = append(cmd.Env, "TIDEWIRE_TELEMETRY_PPROF=true")
 	}
 	return cmd, nil
 }
@@ -44,24 +52,42 @@ func (tidewire) Prepare(ctx context.Context, address string, spec Spec) error {
 		return err
 	}
 	defer c.Close()
-	for i := range spec.Streams - 1 {
-		if _, err := c.CreateStream(ctx, client.StreamConfig{Name: idleStream(i)}); err != nil {
-			return err
-		}
+	first := client.StreamConfig{Name: subject, Subjects: []string{spec.captured()}, Partitions: max(1, spec.Partitions), MaxBytes: spec.MaxBytes, Replicas: spec.Replicas}
+	if spec.Kind == get {
+		first.KeepLatest = 1
 	}
-	_, err = c.CreateStream(ctx, client.StreamConfig{Name: subject, Subjects: []string{spec.captured()}, Partitions: max(1, spec.Partitions), MaxBytes: spec.MaxBytes})
-	return err
+	err = retryWhileForming(ctx, spec, func() error {
+		_, err := c.CreateStream(ctx, first)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return idleStreams(spec, func(name string) error {
+		_, err := c.CreateStream(ctx, client.StreamConfig{Name: name, Replicas: spec.Replicas})
+		return err
+	})
 }
 
 func (tidewire) Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error) {
+	if spec.Kind == get {
+		return newGetter(ctx, address, spec.InFlight)
+	}
 	options := []client.Option{client.WithMaxBatchRecords(spec.Batch)}
 	if spec.Compress {
 		options = append(options, client.WithCompression())
 	}
-	return client.Connect(ctx, address, options...)
+	c, err := client.Connect(ctx, address, options...)
+	if err == nil && spec.Keyed {
+		return keyed{c}, nil
+	}
+	return c, err
 }
 
 func (tidewire) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
+	if spec.Client == "acks" {
+		return work(ctx, address, spec)
+	}
 	return bench.Replay(ctx, bench.ReplayConfig{Server: address, Filter: spec.filter(), Records: spec.selected()})
 }
 
@@ -71,7 +97,7 @@ func (tidewire) Read(ctx context.Context, address string, spec Spec, each func(b
 		return err
 	}
 	defer c.Close()
-	sub, err := c.Subscribe(ctx, spec.captured(), client.FromFirst())
+	sub, err := c.Subscribe(ctx, spec.captured(), client.FromFirst(), client.LentRecords())
 	if err != nil {
 		return err
 	}
@@ -88,4 +114,23 @@ func (tidewire) Read(ctx context.Context, address string, spec Spec, each func(b
 func (tidewire) Route(ctx context.Context, address string, spec Spec) (*bench.Route, error) {
 	cfg := bench.RoundTripConfig{Server: address, Subject: subject}
 	return cfg.Tidewire(ctx)
+}
+
+// leader returns the address of the node that leads the first partition of the stream.
+func (tidewire) leader(ctx context.Context, address string) (string, error) {
+	c, err := client.Connect(ctx, address)
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	streams, err := c.Streams(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, st := range streams {
+		if st.Name == subject && st.Partitions[0].LeaderAddress != "" {
+			return st.Partitions[0].LeaderAddress, nil
+		}
+	}
+	return "", fmt.Errorf("no node leads %s", subject)
 }

@@ -14,39 +14,68 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// usage is what a process and the disk under it have done so far.
+// usage is the consumption of some processes, and of the disk with their data.
 type usage struct {
-	CPU       time.Duration // user and system, of all threads
-	Resident  int64         // bytes of memory now
-	Anonymous int64         // of these, not backed by files
-	Device    int64         // bytes written to the disk, by anybody
+	CPU       []time.Duration // user and system time of each process
+	Resident  int64           // bytes of memory in use now
+	Anonymous int64           // part of Resident that is not backed by files
+	Device    int64           // bytes written to the disk by all processes; -1 if unknown
 }
 
-// measureUsage reads it; what is dirty in the file system of dir is written first.
-func measureUsage(pid int, dir string) (u usage, err error) {
-	if u.CPU, err = cpuOf(pid); err != nil {
+// since returns the CPU time that the processes have used since before, and the time of the busiest one.
+func (u usage) since(before usage) (all, most time.Duration) {
+	for i, now := range u.CPU {
+		used := now - before.CPU[i]
+		all, most = all+used, max(most, used)
+	}
+	return all, most
+}
+
+// measureUsage returns the current usage. It first syncs the file system of dir.
+func measureUsage(pids []int, dir string) (u usage, err error) {
+	if u.CPU, err = cpuOfEach(pids); err != nil {
 		return u, err
 	}
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return u, err
-	}
-	for line := range bytes.Lines(status) {
-		for name, to := range map[string]*int64{"VmRSS:": &u.Resident, "RssAnon:": &u.Anonymous} {
-			if rest, ok := bytes.CutPrefix(line, []byte(name)); ok {
-				n, err := strconv.ParseInt(string(bytes.Fields(rest)[0]), 10, 64)
-				if err != nil {
-					return u, err
-				}
-				*to = n << 10
-			}
+	for _, pid := range pids {
+		if err := u.addMemory(pid); err != nil {
+			return u, err
 		}
 	}
 	u.Device, err = deviceWritten(dir)
 	return u, err
 }
 
-// cpuOf asks the process's own clock, which counts nanoseconds (clock_getcpuclockid(3)).
+func cpuOfEach(pids []int) (all []time.Duration, err error) {
+	for _, pid := range pids {
+		cpu, err := cpuOf(pid)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, cpu)
+	}
+	return all, nil
+}
+
+func (u *usage) addMemory(pid int) error {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return err
+	}
+	for line := range bytes.Lines(status) {
+		for name, to := range map[string]*int64{"VmRSS:": &u.Resident, "RssAnon:": &u.Anonymous} {
+			if rest, ok := bytes.CutPrefix(line, []byte(name)); ok {
+				n, err := strconv.ParseInt(string(bytes.Fields(rest)[0]), 10, 64)
+				if err != nil {
+					return err
+				}
+				*to += n << 10
+			}
+		}
+	}
+	return nil
+}
+
+// cpuOf reads the CPU clock of a process, which has a resolution of nanoseconds (clock_getcpuclockid(3)).
 func cpuOf(pid int) (time.Duration, error) {
 	const schedClock = 2
 	var ts unix.Timespec
@@ -56,7 +85,8 @@ func cpuOf(pid int) (time.Duration, error) {
 	return time.Duration(ts.Nano()), nil
 }
 
-// deviceWritten is what the block device under dir has written, after all that is dirty; -1 if there is none.
+// deviceWritten syncs the file system of dir and returns how many bytes its block device has written, or -1 if there is no such
+// device.
 func deviceWritten(dir string) (int64, error) {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -88,7 +118,7 @@ func dropCaches() error {
 	return os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0)
 }
 
-// dieWithParent has the kernel end the process when this one ends.
-func dieWithParent(cmd *exec.Cmd) {
+// killWithParent makes the kernel kill the process when the thread that starts it ends.
+func killWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

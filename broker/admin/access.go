@@ -2,16 +2,24 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
+	"slices"
+	"strings"
+	"time"
 
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// access is what a caller must be allowed for each method. One that does not stand here is refused, and
-// a test says so before.
+// access is the permission that each method needs. A method that is missing here is refused; a test finds it before.
 var access = map[string]auth.Action{
 	"/tidewire.admin.v1.StreamService/CreateStream":   auth.CreateStream,
 	"/tidewire.admin.v1.StreamService/GetStream":      auth.Describe,
@@ -21,10 +29,48 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.StreamService/UndeleteStream": auth.CreateStream,
 	"/tidewire.admin.v1.StreamService/PurgeStream":    auth.DeleteStream,
 
-	"/tidewire.admin.v1.NodeService/GetNode": auth.DescribeNode,
+	"/tidewire.admin.v1.StreamService/EraseRecords": auth.EraseRecords,
+	"/tidewire.admin.v1.StreamService/ListErasures": auth.Describe,
+
+	"/tidewire.admin.v1.StreamService/RestoreRecords": auth.CreateStream,
+
+	// The methods also ask for the right to read what the consumer reads.
+	"/tidewire.admin.v1.ConsumerService/ListConsumers":   auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/GetConsumer":     auth.Describe,
+	"/tidewire.admin.v1.ConsumerService/SeekConsumer":    auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/DeleteConsumer":  auth.ChangeConsumer,
+	"/tidewire.admin.v1.ConsumerService/RedriveConsumer": auth.ChangeConsumer,
+
+	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,
+	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see
+
+	"/tidewire.admin.v1.ClusterService/GetCluster":         auth.DescribeNode,
+	"/tidewire.admin.v1.ClusterService/TransferLeadership": auth.TransferLeadership,
+	"/tidewire.admin.v1.ClusterService/DrainNode":          auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/UndrainNode":        auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/RemoveNode":         auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/KeepNode":           auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/Rebalance":          auth.ChangeNodes,
+	"/tidewire.admin.v1.ClusterService/ListMoves":          auth.DescribeNode,
 
 	"/tidewire.admin.v1.ConfigService/GetConfig":    auth.DescribeConfig,
 	"/tidewire.admin.v1.ConfigService/ReloadConfig": auth.ReloadConfig,
+
+	"/tidewire.admin.v1.AccessService/ListRules":   auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/AddRule":     auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/RemoveRule":  auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/Explain":     auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/CreateToken": auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/ListTokens":  auth.DescribeAccess,
+	"/tidewire.admin.v1.AccessService/RevokeToken": auth.ChangeAccess,
+
+	// Every client that is known may call these. What it may publish and read is decided when its records get to the node's event loops, as
+	// for clients of the native protocol.
+	"/tidewire.log.v1.LogService/Produce":       auth.DescribeNode,
+	"/tidewire.log.v1.LogService/ProduceStream": auth.DescribeNode,
+	"/tidewire.log.v1.LogService/Consume":       auth.DescribeNode,
+	"/tidewire.log.v1.LogService/ConsumeStream": auth.DescribeNode,
+	"/tidewire.log.v1.LogService/WatchNode":     auth.DescribeNode,
 
 	"/grpc.health.v1.Health/Check": auth.DescribeNode,
 	"/grpc.health.v1.Health/List":  auth.DescribeNode,
@@ -34,22 +80,71 @@ var access = map[string]auth.Action{
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": auth.DescribeNode,
 }
 
-// authorize asks whether the caller may use the method on what the request names.
-func (s *Server) authorize(ctx context.Context, method string, request any) error {
-	id := auth.Identity{Method: "none"}
+// onlyLooks reports whether an action changes nothing, so that the audit log leaves it out.
+func onlyLooks(action auth.Action) bool {
+	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig || action == auth.DescribeAccess
+}
+
+// Access decides about callers. Its methods are safe for concurrent use.
+type Access interface {
+	// Identify makes id that of the holder of the token in the header, if there is one. id is what the connection says.
+	Identify(ctx context.Context, id *auth.Identity, header string) error
+	// Authorize returns an error if a client may not do something. stream is a name, or "". subjects are those that the request concerns.
+	Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error
+	// Sees returns a function that reports whether the client may know of a stream. Only one goroutine at a time may call it.
+	Sees(id *auth.Identity) func(*cluster.Stream) bool
+	// Acted notes an administrative act in the audit log. request has its details.
+	Acted(id *auth.Identity, action, stream, request string, err error)
+}
+
+type identityKey struct{}
+
+// Caller returns who makes a call. ctx is the one that the method gets.
+func Caller(ctx context.Context) *auth.Identity { return ctx.Value(identityKey{}).(*auth.Identity) }
+
+// identify returns a context with who the caller is: the holder of the call's token, or of the connection's certificate.
+func (s *Server) identify(ctx context.Context) (context.Context, *auth.Identity, error) {
+	id := &auth.Identity{Method: "none"}
+	ctx = context.WithValue(ctx, identityKey{}, id)
 	if p, ok := peer.FromContext(ctx); ok {
 		if tcp, ok := p.Addr.(*net.TCPAddr); ok {
 			id.Remote = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 		}
+		if from, ok := p.AuthInfo.(*caller); ok {
+			if known, ok := from.conn.(interface{ Identity() auth.Identity }); ok {
+				*id = known.Identity()
+			}
+		}
 	}
+	for _, header := range metadata.ValueFromIncomingContext(ctx, "authorization") {
+		if err := s.cfg.Node.Identify(ctx, id, header); err != nil {
+			return ctx, id, err
+		}
+	}
+	return ctx, id, nil
+}
+
+// sees returns a function that reports whether the caller may know of a stream.
+func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
+	return s.cfg.Node.Sees(Caller(ctx))
+}
+
+// authorize returns an error if the caller may not use the method on the stream that the request names.
+func (s *Server) authorize(id *auth.Identity, method string, request any) error {
 	action, known := access[method]
 	if !known {
 		return &auth.DeniedError{Identity: id.String(), Action: "call", Resource: method}
 	}
-	return s.cfg.Node.Authorize(&id, action, s.resource(request))
+	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
+		// The caller learns nothing of a stream that it may not know, not even the name.
+		if st := s.cfg.Node.State().Streams[r.GetId()]; st != nil && !s.cfg.Node.Sees(id)(st) {
+			return s.cfg.Node.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.Subjects...)
+		}
+	}
+	return s.cfg.Node.Authorize(id, action, s.resource(request), s.subjects(request)...)
 }
 
-// resource is the name of the stream a request is about, or empty.
+// resource is the name of the stream that a request is about, or "".
 func (s *Server) resource(request any) string {
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
 		if st := s.cfg.Node.State().Streams[r.GetId()]; st != nil {
@@ -57,4 +152,88 @@ func (s *Server) resource(request any) string {
 		}
 	}
 	return nameOf(request)
+}
+
+// subjects are all that a request concerns: what its stream captures, and what that stream is to capture. A request that names several
+// streams concerns all of them.
+func (s *Server) subjects(request any) (all []string) {
+	state, name := s.cfg.Node.State(), nameOf(request)
+	var streams []*cluster.Stream
+	switch r := request.(type) {
+	case *adminv1.CreateStreamRequest:
+		if all = r.GetStream().GetSubjects(); len(all) > 0 {
+			return all
+		}
+		return newSubjects(name)
+	case *adminv1.UpdateStreamRequest:
+		all = slices.Clone(r.GetStream().GetSubjects())
+	case interface{ GetId() uint64 }:
+		if r.GetId() != 0 {
+			if st := state.Streams[r.GetId()]; st != nil {
+				return st.Subjects
+			}
+			return nil
+		}
+		if _, looks := request.(*adminv1.GetStreamRequest); !looks { // undelete or purge
+			streams = state.DeletedStreams(name)
+		}
+	}
+	if name == "" {
+		return all
+	}
+	if st := state.Stream(name); st != nil {
+		streams = append(streams, st)
+	}
+	for _, st := range streams {
+		all = append(all, st.Subjects...)
+	}
+	if len(streams) == 0 { // only those who could create it learn that it does not exist
+		all = append(all, newSubjects(name)...)
+	}
+	return all
+}
+
+// newSubjects is what a new stream captures by default.
+func newSubjects(name string) []string { return []string{name, name + ".>"} }
+
+// mostDetails is how many bytes of a request the audit log keeps.
+const mostDetails = 1 << 10
+
+// acted notes a call that changes something in the audit log.
+func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
+	if _, restores := request.(*adminv1.RestoreRecordsRequest); onlyLooks(access[method]) || restores && err == nil { // the log has the stream's creation
+		return
+	}
+	details := ""
+	if m, ok := request.(proto.Message); ok {
+		details = protojson.MarshalOptions{}.Format(m)
+	}
+	if len(details) > mostDetails {
+		details = strings.ToValidUTF8(details[:mostDetails], "") + "…"
+	}
+	s.cfg.Node.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), details, err)
+}
+
+// recheckInterval is how often a call that goes on is checked again.
+const recheckInterval = time.Second
+
+// recheck ends a call when the caller may not make it any more. It returns when ctx ends.
+func (s *Server) recheck(ctx context.Context, method string, end context.CancelCauseFunc) {
+	tick := time.NewTicker(recheckInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		_, id, err := s.identify(ctx)
+		if err == nil {
+			err = s.authorize(id, method, nil)
+		}
+		if err != nil {
+			end(err)
+			return
+		}
+	}
 }

@@ -1,8 +1,8 @@
-// Package admin is the gRPC services of a node: streams, the node itself, its configuration, health and
-// reflection (proto/admin/v1, docs/reference/admin-api.md).
+// Package admin implements the gRPC services of a node: streams, the node itself, its cluster, its configuration, health and reflection
+// (proto/admin/v1, docs/reference/admin-api.md).
 //
-// Every call passes the same chain (intercept.go): it is counted and logged, a panic in it is contained, it
-// gets a deadline, whoever calls is asked for leave (access.go), and an error becomes a status (errors.go).
+// Every call goes through the same steps (intercept.go). It is counted and logged, a panic in it is recovered, it gets a deadline, the
+// caller's permission is checked (access.go), and an error becomes a status (errors.go).
 package admin
 
 import (
@@ -19,27 +19,28 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Limits of the API.
 const (
-	maxReceive       = 1 << 20          // bytes of one message to the node
-	maxStreams       = 100              // calls at a time on one connection
-	handshakeTimeout = 5 * time.Second  // from accept to the client's settings
-	defaultDeadline  = 30 * time.Second // of a call that brings none
-	readBuffer       = 4 << 10          // bytes read ahead of one connection: calls are small
+	maxReceive       = wire.MaxFilteredBatch + 64<<10 // bytes of one message to the node: the largest batch, or record with its subject and headers
+	maxStreams       = 100                            // calls at a time on one connection
+	handshakeTimeout = 5 * time.Second                // from accept to the client's settings
+	defaultDeadline  = 30 * time.Second               // for calls without one
+	readBuffer       = 4 << 10                        // bytes read ahead of one connection: calls are small
 )
 
-// Node is what the API asks of the node it stands in. Its methods are safe for concurrent use; what changes
-// a stream returns when this node serves it so, and with check it changes nothing.
+// Node is what the API needs of its node. Its methods are safe for concurrent use. Those that change a stream return when this node serves
+// the change. With check they change nothing.
 type Node interface {
 	State() *cluster.State
-	// Replay gives what the request with that id gave, once this node serves it so; err also says that it does not.
+	// Replay returns the result of an earlier request with that id, when this node serves it. err can also say that this node does not
+	// serve it.
 	Replay(id, digest string) (st *cluster.Stream, found bool, err error)
 	CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error)
 	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error)
@@ -47,14 +48,15 @@ type Node interface {
 	UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
 	PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
 	Partitions(st *cluster.Stream) []wire.PartitionInfo
-	DeletedBytes(st *cluster.Stream) uint64 // what a deleted stream's files take here; reads the disk
+	ArchivedBytes(st *cluster.Stream) []uint64 // what each partition of a stream has in the object store
+	DeletedBytes(st *cluster.Stream) uint64    // what the files of a deleted stream take on this node; reads the disk
 	DeleteGrace() time.Duration
 	Info() Info
-	Authorize(id *auth.Identity, action auth.Action, resource string) error
-	WireError(err error) *wire.Error // logs what is internal in full
+	Access
+	WireError(err error) *wire.Error // logs internal errors in full
 }
 
-// Info is what the node tells of itself.
+// Info is what the node tells about itself.
 type Info struct {
 	ID, Incarnation     uint64
 	Cluster, Version    string
@@ -63,7 +65,7 @@ type Info struct {
 	Connections         int64
 	Streams, Partitions int
 	Limits              []Limit
-	DiskTotal, DiskFree uint64 // bytes; 0: cannot be told
+	DiskTotal, DiskFree uint64 // bytes; 0: not known
 }
 
 // Limit is one limit in force.
@@ -73,12 +75,12 @@ type Limit struct {
 	Unit  string // "bytes", "ms" or "count"
 }
 
-// Settings is the configuration a node was started with.
+// Settings is the configuration with which a node was started.
 type Settings interface {
-	// Settings gives every setting, by key.
+	// Settings returns every setting, by key.
 	Settings() []Setting
-	// Reload reads the configuration again and takes over what can be, all of it or, with an error that
-	// says what is wrong, nothing. It gives the keys that changed, and those that wait for a restart.
+	// Reload reads the configuration again, and takes over the changes that need no restart. It returns the keys that changed, and those
+	// that wait for a restart. If it returns an error, which says what is wrong, it has changed nothing.
 	Reload(ctx context.Context) (changed, needRestart []string, err error)
 }
 
@@ -92,30 +94,45 @@ type Setting struct {
 type Config struct {
 	Logger   *zap.Logger
 	Node     Node
-	Settings Settings // may be nil: a node that was not started from a configuration
+	Settings Settings                    // nil: the node was not started from a configuration
+	Cluster  Cluster                     // nil: ClusterService refuses its calls, and streams come without replicas
+	Access   adminv1.AccessServiceServer // required
 	Metrics  Metrics
+
+	Consumers Consumers // nil: ConsumerService refuses its calls
+	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
+	Forecast func() *adminv1.Forecast
+	Erasures Erasures // nil: StreamService erases no records
+	// Restore adds records from a backup to a partition, and returns where the partition ends then. nil: StreamService restores no records.
+	Restore func(context.Context, Restore) (end uint64, err error)
+
+	Log logv1.LogServiceServer // nil: there is no LogService
 }
 
 // Server serves gRPC. New makes one, Serve runs it, Stop ends it.
 type Server struct {
-	// Without these a server does not compile that lacks a method; the generated stubs would answer for it.
+	// With these, a server that lacks a method does not compile. Otherwise the generated stubs would answer for it.
 	adminv1.UnsafeStreamServiceServer
 	adminv1.UnsafeNodeServiceServer
 	adminv1.UnsafeConfigServiceServer
+	adminv1.UnsafeClusterServiceServer
+	adminv1.UnsafeConsumerServiceServer
 
 	cfg      Config
 	grpc     *grpc.Server
 	health   *health.Server
 	draining atomic.Bool
-	ending   context.Context // of what only watches
+	ending   context.Context // ends streams that only watch
 	end      context.CancelFunc
 	calls    *rate.Limiter
-	checks   *rate.Limiter // calls of health
+	checks   *rate.Limiter // for health checks
+	records  *rate.Limiter // for LogService
 }
 
-// New makes a server that does not listen yet.
+// New makes a server, which Serve starts.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, health: health.NewServer(), calls: rate.NewLimiter(callRate, callBurst), checks: rate.NewLimiter(callRate, callBurst)}
+	s := &Server{cfg: cfg, health: health.NewServer(), calls: rate.NewLimiter(callRate, callBurst), checks: rate.NewLimiter(callRate, callBurst),
+		records: rate.NewLimiter(recordRate, recordRate/10)}
 	s.ending, s.end = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
 		grpc.Creds(callers{}),
@@ -132,8 +149,13 @@ func New(cfg Config) *Server {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionIdle: 15 * time.Minute}),
 	)
-	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc} {
+	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
+		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
+	}
+	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)
+	if cfg.Log != nil {
+		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)
 	}
 	healthpb.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
@@ -143,16 +165,16 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Serve accepts from l until Stop.
+// Serve accepts connections from l until Stop.
 func (s *Server) Serve(l net.Listener) error { return s.grpc.Serve(l) }
 
-// Drain tells those who watch the health of the node that it stops. Calls are served until Stop.
+// Drain tells clients that watch the node's health that it stops. The server answers calls until Stop.
 func (s *Server) Drain() {
 	s.draining.Store(true)
 	s.health.Shutdown()
 }
 
-// Stop lets calls under way end, as long as ctx lets it; those that only watch are ended at once.
+// Stop lets calls under way end, until ctx ends. Streams that only watch end at once.
 func (s *Server) Stop(ctx context.Context) {
 	s.Drain()
 	s.end()

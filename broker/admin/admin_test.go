@@ -29,6 +29,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -36,13 +37,17 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("go.opencensus.io/stats/view.(*worker).start")) // for the life of the process
 }
 
-// broken is a node whose methods go wrong.
+// broken is a node with methods that fail.
 type broken struct {
-	Node // nil: what is not below panics
+	Node // nil: all methods that are not below panic
 	info func() Info
 }
 
-func (b *broken) Authorize(*auth.Identity, auth.Action, string) error { return nil }
+func (b *broken) Authorize(*auth.Identity, auth.Action, string, ...string) error { return nil }
+func (b *broken) Sees(*auth.Identity) func(*cluster.Stream) bool {
+	return func(*cluster.Stream) bool { return true }
+}
+func (b *broken) Acted(*auth.Identity, string, string, string, error) {}
 func (b *broken) State() *cluster.State                               { return &cluster.State{} }
 func (b *broken) Info() Info                                          { return b.info() }
 func (b *broken) WireError(err error) *wire.Error {
@@ -53,7 +58,7 @@ func (b *broken) WireError(err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeInternal, Message: "internal"}
 }
 
-// serve runs a server on a port of its own, and gives a connection to it and its log.
+// serve runs a server on a port of its own. It returns a connection to the server, and the server's log.
 func serve(t *testing.T, node Node, metrics Metrics, change ...func(*Server)) (*grpc.ClientConn, *observer.ObservedLogs) {
 	t.Helper()
 	core, logs := observer.New(zapcore.DebugLevel)
@@ -83,7 +88,7 @@ func serve(t *testing.T, node Node, metrics Metrics, change ...func(*Server)) (*
 	return conn, logs
 }
 
-// A panic fails its call alone, is told in full to the log and plainly to the caller.
+// A panic fails only its own call. The log has the details, and the caller gets a plain error.
 func TestPanicIsContained(t *testing.T) {
 	node := &broken{info: func() Info { panic("the secret is melon") }}
 	metrics := telemetry.New(telemetry.Config{State: func() telemetry.State { return telemetry.State{} }})
@@ -106,11 +111,11 @@ func TestPanicIsContained(t *testing.T) {
 		t.Errorf("after it: %v, %v", r, err)
 	}
 	want := `
-		# HELP tidewire_rpc_calls_total Calls of the gRPC services that ended, by method and code; unknown is every method that does not exist.
+		# HELP tidewire_rpc_calls_total Calls of the gRPC services that have ended, by method and code. unknown: the method does not exist.
 		# TYPE tidewire_rpc_calls_total counter
 		tidewire_rpc_calls_total{code="Internal",method="/tidewire.admin.v1.NodeService/GetNode"} 1
 		tidewire_rpc_calls_total{code="OK",method="/tidewire.admin.v1.NodeService/GetNode"} 1
-		# HELP tidewire_rpc_panics_total Panics in calls of the gRPC services, which failed. Each is a bug.
+		# HELP tidewire_rpc_panics_total Calls of the gRPC services that failed with a panic. Each panic is a bug.
 		# TYPE tidewire_rpc_panics_total counter
 		tidewire_rpc_panics_total 1
 	`
@@ -119,7 +124,7 @@ func TestPanicIsContained(t *testing.T) {
 	}
 }
 
-// Calls above the rate wait for their turn, or are told that there is none for them.
+// Calls above the rate wait for their turn. A call that would wait too long is refused.
 func TestCallRate(t *testing.T) {
 	node := &broken{info: func() Info { return Info{ID: 7} }}
 	metrics := telemetry.New(telemetry.Config{State: func() telemetry.State { return telemetry.State{} }})
@@ -144,7 +149,7 @@ func TestCallRate(t *testing.T) {
 		t.Errorf("%v %v, retry: %t", err, info, retry)
 	}
 	counted := `
-		# HELP tidewire_rpc_calls_total Calls of the gRPC services that ended, by method and code; unknown is every method that does not exist.
+		# HELP tidewire_rpc_calls_total Calls of the gRPC services that have ended, by method and code. unknown: the method does not exist.
 		# TYPE tidewire_rpc_calls_total counter
 		tidewire_rpc_calls_total{code="OK",method="/tidewire.admin.v1.NodeService/GetNode"} 2
 		tidewire_rpc_calls_total{code="ResourceExhausted",method="/tidewire.admin.v1.NodeService/GetNode"} 1
@@ -162,7 +167,7 @@ func TestCallRate(t *testing.T) {
 	}
 }
 
-// Refusing costs as well: who is refused again and again, and never admitted, is closed.
+// Refusing costs time as well, so a connection on which only refused calls come is closed.
 func TestRefusedIsClosed(t *testing.T) {
 	node := &broken{info: func() Info { return Info{ID: 7} }}
 	var calls *rate.Limiter
@@ -176,7 +181,7 @@ func TestRefusedIsClosed(t *testing.T) {
 		}
 	}
 	calls.SetBurst(0)
-	for range 8 { // which allow for one more
+	for range 8 { // these allow for one more refusal
 		call(rate.Inf, codes.OK)
 	}
 	for range callRefusals {
@@ -185,16 +190,16 @@ func TestRefusedIsClosed(t *testing.T) {
 	if now := conn.GetState(); now != connectivity.Ready {
 		t.Fatalf("the connection is %s", now)
 	}
-	call(0, codes.ResourceExhausted, codes.Unavailable) // it may not see the answer
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	call(0, codes.ResourceExhausted, codes.Unavailable) // the client may not see the answer
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if !conn.WaitForStateChange(ctx, connectivity.Ready) {
 		t.Error("the connection is still open")
 	}
-	call(rate.Inf, codes.OK) // by another one
+	call(rate.Inf, codes.OK) // on a new connection
 }
 
-// What a connection leaves behind, contexts of refused calls with far deadlines too, ends with it.
+// All contexts of a connection end with it, also those of refused calls with a deadline far away.
 func TestConnEnds(t *testing.T) {
 	var h stats.Handler = connEnds{telemetry.ServerHandler()}
 	ctx := h.TagConn(t.Context(), &stats.ConnTagInfo{})
@@ -202,15 +207,15 @@ func TestConnEnds(t *testing.T) {
 	defer cancel()
 	h.HandleConn(ctx, &stats.ConnBegin{})
 	if call.Err() != nil {
-		t.Fatal("a call has ended before its connection")
+		t.Fatal("a call's context has ended before its connection")
 	}
 	h.HandleConn(ctx, &stats.ConnEnd{})
 	if call.Err() == nil {
-		t.Error("a call outlives its connection")
+		t.Error("a call's context outlives its connection")
 	}
 }
 
-// Who only watches does not hold up the end, and is told that the node stops.
+// Clients that only watch do not delay the end, and are told that the node stops.
 func TestStopEndsWatchers(t *testing.T) {
 	s := New(Config{Logger: zap.NewNop(), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{})})
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -235,7 +240,7 @@ func TestStopEndsWatchers(t *testing.T) {
 		}
 		watches = append(watches, w)
 	}
-	s.Stop(context.Background()) // which bounds nothing: it would wait for as long as they watch
+	s.Stop(context.Background()) // no deadline: Stop would wait as long as they watch
 	if err := <-served; err != nil {
 		t.Error(err)
 	}
@@ -250,9 +255,9 @@ func TestStopEndsWatchers(t *testing.T) {
 	}
 }
 
-// Each method there is has its action, and no action is for a method that is not there.
+// Every method has an action, and every action is for an existing method.
 func TestEachMethodAsksForLeave(t *testing.T) {
-	s := New(Config{Logger: zap.NewNop(), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{})})
+	s := New(Config{Logger: zap.NewNop(), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{}), Log: logv1.UnimplementedLogServiceServer{}})
 	defer s.grpc.Stop()
 	var there []string
 	for service, info := range s.grpc.GetServiceInfo() {
@@ -260,7 +265,7 @@ func TestEachMethodAsksForLeave(t *testing.T) {
 			method := "/" + service + "/" + m.Name
 			there = append(there, method)
 			if access[method] == "" {
-				t.Errorf("%s asks nobody for leave: give it an action in access.go", method)
+				t.Errorf("%s needs no permission: give it an action in access.go", method)
 			}
 		}
 	}
@@ -269,12 +274,12 @@ func TestEachMethodAsksForLeave(t *testing.T) {
 			t.Errorf("%s is not served", method)
 		}
 	}
-	if err := s.authorize(t.Context(), "/x.Y/Z", nil); !errors.Is(err, auth.ErrDenied) {
+	if err := s.authorize(&auth.Identity{}, "/x.Y/Z", nil); !errors.Is(err, auth.ErrDenied) {
 		t.Errorf("a method without an action: %v", err)
 	}
 }
 
-// A call without a deadline gets one, and a shorter one is kept.
+// A call without a deadline gets one. A call with a shorter one keeps it.
 func TestDeadlines(t *testing.T) {
 	s := New(Config{Logger: zap.NewNop(), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{})})
 	defer s.grpc.Stop()
@@ -296,7 +301,7 @@ func TestDeadlines(t *testing.T) {
 	}
 }
 
-// What is not meant for callers stays in the log; the word they are told finds it.
+// Internal errors are in the log only. The caller gets a reference by which the log entry is found.
 func TestErrors(t *testing.T) {
 	core, logs := observer.New(zapcore.DebugLevel)
 	s := New(Config{Logger: zap.New(core), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{})})

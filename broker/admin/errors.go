@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -22,12 +23,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// domain is that of every ErrorInfo; its reasons are the names of docs/protocol.md's codes and of those below.
+// domain is the domain of every ErrorInfo. Its reasons are the names of the codes in docs/protocol.md, and those below.
 const domain = "tidewire"
 
 const helpURL = "https://github.com/tidewire/tidewire/blob/main/docs/reference/errors.md#"
 
-// failure is an error of this package's own.
+// failure is an error that this package defines.
 type failure struct {
 	id      explain.ID
 	reason  string
@@ -38,12 +39,12 @@ type failure struct {
 
 func (f *failure) Error() string { return f.message }
 
-// badField refuses a request for a value of it.
+// badField refuses a request because of the value of a field.
 func badField(field, format string, args ...any) error {
 	return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, field, field + ": " + fmt.Sprintf(format, args...)}
 }
 
-// grpcCodes are what the wire's codes are in gRPC; the others are Internal.
+// grpcCodes are the gRPC codes for the codes of the wire protocol. All others are Internal.
 var grpcCodes = map[wire.Code]codes.Code{
 	wire.CodeTooLarge: codes.InvalidArgument, wire.CodeUnsupported: codes.FailedPrecondition, wire.CodeMalformed: codes.InvalidArgument,
 	wire.CodeAuth: codes.Unauthenticated, wire.CodeDenied: codes.PermissionDenied, wire.CodeShutdown: codes.Unavailable,
@@ -51,9 +52,10 @@ var grpcCodes = map[wire.Code]codes.Code{
 	wire.CodeSubjectOverlap: codes.FailedPrecondition, wire.CodeBadName: codes.InvalidArgument, wire.CodeUnknownPart: codes.NotFound,
 	wire.CodeNotLeader: codes.Unavailable, wire.CodeLimit: codes.ResourceExhausted, wire.CodeUnknownOutcome: codes.Unavailable,
 	wire.CodeOffsetRange: codes.OutOfRange, wire.CodeDataLoss: codes.DataLoss,
+	wire.CodeConsumerExists: codes.FailedPrecondition, wire.CodeNoDeadLetters: codes.FailedPrecondition, wire.CodeFenced: codes.Aborted, wire.CodeNotHeld: codes.Aborted, wire.CodeProducerExpired: codes.Aborted, wire.CodeProducerFenced: codes.Aborted,
 }
 
-// status turns an error into what a caller is told. Nothing else does.
+// status turns an error into the one that the caller gets. No other function does that.
 func (s *Server) status(method string, request any, err error) error {
 	if err == nil {
 		return nil
@@ -61,7 +63,7 @@ func (s *Server) status(method string, request any, err error) error {
 	var f *failure
 	if !errors.As(err, &f) {
 		if _, ok := status.FromError(err); ok && !isStream(err) {
-			return err // of gRPC's own services
+			return err // from gRPC's own services
 		}
 		f = ours(err)
 	}
@@ -69,9 +71,9 @@ func (s *Server) status(method string, request any, err error) error {
 	if f == nil {
 		switch {
 		case errors.Is(err, context.DeadlineExceeded):
-			return status.Error(codes.DeadlineExceeded, "the call's time is over; what it asked for may yet be done: look before it is repeated, or repeat it with its request_id")
+			return status.Error(codes.DeadlineExceeded, "the call's deadline has passed; a change that it asked for may still be made: look before you repeat the call, or repeat it with its request_id")
 		case errors.Is(err, context.Canceled):
-			return status.Error(codes.Canceled, "the call was given up; what it asked for may yet be done")
+			return status.Error(codes.Canceled, "the call was cancelled; a change that it asked for may still be made")
 		}
 		we = s.cfg.Node.WireError(err)
 		code, known := grpcCodes[we.Code]
@@ -83,6 +85,10 @@ func (s *Server) status(method string, request any, err error) error {
 		f = &failure{explain.Wire(uint16(we.Code)), we.Code.String(), code, "", we.Message}
 	}
 	info := &errdetails.ErrorInfo{Reason: f.reason, Domain: domain, Metadata: map[string]string{"id": f.id.String()}}
+	if about, ok := errors.AsType[aboutRequest](err); ok {
+		f.field = about.Field()
+		maps.Copy(info.Metadata, about.Metadata())
+	}
 	details := []protoadapt.MessageV1{info, help(f.id)}
 	if f.field != "" {
 		details = append(details, violation(f.field, f.message))
@@ -98,7 +104,11 @@ func (s *Server) status(method string, request any, err error) error {
 	if f.field == "" && f.code == codes.InvalidArgument {
 		details = append(details, violation(fieldOf(err), f.message))
 	}
-	if name := s.resource(request); name != "" {
+	name := s.resource(request)
+	if f.code == codes.PermissionDenied || f.code == codes.Unauthenticated { // the caller may not know the name that belongs to a number
+		name = nameOf(request)
+	}
+	if name != "" {
 		info.Metadata["value"] = name
 		switch f.code {
 		case codes.NotFound, codes.AlreadyExists, codes.PermissionDenied, codes.Aborted, codes.FailedPrecondition:
@@ -112,7 +122,7 @@ func (s *Server) status(method string, request any, err error) error {
 	return build(f.code, f.message, details...)
 }
 
-// fieldOf is the field of a request that an error of the layers below is about.
+// fieldOf is the field of the request that an error from another package is about.
 func fieldOf(err error) string {
 	var name *wire.NameError
 	switch {
@@ -124,22 +134,33 @@ func fieldOf(err error) string {
 	return "stream.subjects"
 }
 
+// aboutRequest is an error that knows which part of the request it is about.
+type aboutRequest interface {
+	error
+	Field() string // empty: none
+	Metadata() map[string]string
+}
+
 func isStream(err error) bool {
 	var st *cluster.StreamError
 	return errors.As(err, &st)
 }
 
-// ours is an error that the wire protocol has no code for, or nil.
+// ours returns the failure for an error that has no code in the wire protocol, or nil.
 func ours(err error) *failure {
 	switch {
 	case errors.Is(err, cluster.ErrChanged):
 		return &failure{explain.ETagMismatch, "ETAG_MISMATCH", codes.Aborted, "", err.Error()}
 	case errors.Is(err, cluster.ErrRequestReused):
 		return &failure{explain.RequestIDReused, "REQUEST_ID_REUSED", codes.InvalidArgument, "request_id", err.Error()}
+	case errors.Is(err, cluster.ErrUnknownNode), errors.Is(err, cluster.ErrNodeRemoved):
+		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "node", err.Error()}
+	case errors.Is(err, cluster.ErrUnsafe):
+		return &failure{explain.UnsafeChange, "UNSAFE_CHANGE", codes.FailedPrecondition, "", err.Error()}
 	case errors.Is(err, cluster.ErrLiving):
 		return &failure{explain.NotDeleted, "NOT_DELETED", codes.FailedPrecondition, "", err.Error()}
 	}
-	return nil
+	return accessFailure(err)
 }
 
 func violation(field, message string) *errdetails.BadRequest {
@@ -159,14 +180,14 @@ func build(code codes.Code, message string, details ...protoadapt.MessageV1) err
 	return with.Err()
 }
 
-// internal is all that a caller learns of what should not have happened.
+// internal is what a caller gets for an error that should not have happened. The log has the details under the reference.
 func internal(ref string) error {
 	id := explain.Wire(uint16(wire.CodeInternal))
 	return build(codes.Internal, "the node failed; its log says more, reference "+ref,
 		&errdetails.ErrorInfo{Reason: wire.CodeInternal.String(), Domain: domain, Metadata: map[string]string{"id": id.String(), "reference": ref}}, help(id))
 }
 
-// reference is a short word that is found in the log.
+// reference makes a short word that connects an answer with the log.
 func reference() string {
 	var b [4]byte
 	_, _ = rand.Read(b[:])

@@ -14,15 +14,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Metrics counts calls; telemetry.Metrics does.
+// Metrics counts calls. telemetry.Metrics implements it.
 type Metrics interface {
-	// Call counts one that ended. method is one there is, or "unknown".
+	// Call counts a call that has ended. method is one that exists, or "unknown".
 	Call(method string, code codes.Code)
-	// CallPanicked counts one that failed by a bug.
+	// CallPanicked counts a call that has panicked.
 	CallPanicked()
 }
 
-// observe counts and logs a call that has ended; never what it carried.
+// observe counts and logs a call that has ended. It never logs what the call carried.
 func (s *Server) observe(ctx context.Context, method string, began time.Time, err error) {
 	took, code := time.Since(began), status.Code(err)
 	label := method
@@ -42,7 +42,7 @@ func (s *Server) observe(ctx context.Context, method string, began time.Time, er
 	s.cfg.Logger.Debug("admin call", fields...)
 }
 
-// contained runs a call; a panic in it fails the call alone.
+// contained calls call. A panic in it fails this call, and no other.
 func (s *Server) contained(method string, call func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -64,7 +64,7 @@ type watching struct {
 
 func (w *watching) Context() context.Context { return w.ctx }
 
-// errEnding is why a watcher is let go: its client looks again, and finds this node gone or back.
+// errEnding ends the stream of a client that watches when the server stops. The client watches again, and finds this node gone or back.
 var errEnding = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: "the node is stopping: watch again elsewhere or later"}
 
 func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
@@ -74,9 +74,14 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 		ctx, cancel = context.WithTimeout(ctx, defaultDeadline)
 		defer cancel()
 	}
-	err = s.contained(info.FullMethod, func() (err error) {
-		if err = s.authorize(ctx, info.FullMethod, request); err == nil {
+	err = s.contained(info.FullMethod, func() error {
+		ctx, id, err := s.identify(ctx)
+		if err == nil {
+			err = s.authorize(id, info.FullMethod, request)
+		}
+		if err == nil {
 			answer, err = handler(ctx, request)
+			s.acted(id, info.FullMethod, request, err)
 		}
 		return s.status(info.FullMethod, request, err)
 	})
@@ -84,19 +89,24 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 	return answer, err
 }
 
-// stream has no deadline of ours: watching lasts, until Stop.
+// stream serves calls with streams. It gives them no deadline, as a client may watch until Stop.
 func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	began := time.Now()
 	err := s.contained(info.FullMethod, func() error {
-		if err := s.authorize(ss.Context(), info.FullMethod, nil); err != nil {
+		ctx, id, err := s.identify(ss.Context())
+		if err == nil {
+			err = s.authorize(id, info.FullMethod, nil)
+		}
+		if err != nil {
 			return s.status(info.FullMethod, nil, err)
 		}
-		ctx, cancel := context.WithCancel(ss.Context())
-		defer cancel()
-		defer context.AfterFunc(s.ending, cancel)()
-		err := handler(srv, &watching{ss, ctx})
-		if s.ending.Err() != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {
-			err = errEnding
+		ctx, end := context.WithCancelCause(ctx)
+		defer end(nil)
+		defer context.AfterFunc(s.ending, func() { end(errEnding) })()
+		go s.recheck(ctx, info.FullMethod, end)
+		err = handler(srv, &watching{ss, ctx})
+		if why := context.Cause(ctx); why != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {
+			err = why
 		}
 		return s.status(info.FullMethod, nil, err)
 	})

@@ -48,7 +48,7 @@ func (s *Server) GetConfig(_ context.Context, r *adminv1.GetConfigRequest) (*adm
 		if !strings.HasPrefix(c.Key, r.KeyPrefix) {
 			continue
 		}
-		if c.Secret { // whoever made it may have forgotten
+		if c.Secret { // the source should have left these out
 			c.Value, c.Default = "", ""
 		}
 		out.Settings = append(out.Settings, &adminv1.Setting{Key: c.Key, Value: c.Value, Origin: c.Origin, DefaultValue: c.Default,
@@ -68,7 +68,7 @@ func (s *Server) ReloadConfig(ctx context.Context, _ *adminv1.ReloadConfigReques
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		return nil, &failure{explain.BadSettings, "BAD_SETTINGS", codes.FailedPrecondition, "", "nothing was taken over: " + err.Error()}
+		return nil, &failure{explain.BadSettings, "BAD_SETTINGS", codes.FailedPrecondition, "", "no setting was changed: " + err.Error()}
 	}
 	return &adminv1.ReloadConfigResponse{Changed: changed, RestartNeeded: restart}, nil
 }

@@ -9,17 +9,17 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// place is where a page ended: behind the stream of that name and number. Streams that come or go in
-// between move nobody from one page to another.
+// place is where a page ended: after the stream with that name and number. Streams that are created or deleted between two pages do not
+// move others from one page to another.
 type place struct {
 	Name        string `json:"n"`
 	ID          uint64 `json:"i"`
-	Prefix      string `json:"p,omitempty"` // of the request, which must stay the same
+	Prefix      string `json:"p,omitempty"` // of the request; it must stay the same
 	ShowDeleted bool   `json:"s,omitempty"`
-	begins      bool   // before everything
+	begins      bool   // before the first stream
 }
 
-// byPlace orders streams by name, those of one name by number, the newest first. A deletion does not change it.
+// byPlace orders streams by name, and those with the same name by number, the newest first. A deletion does not change the order.
 func byPlace(a, b *cluster.Stream) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(b.ID, a.ID))
 }
@@ -48,7 +48,7 @@ func parseToken(r *adminv1.ListStreamsRequest) (place, error) {
 	}
 	switch {
 	case err != nil || p.ID == 0:
-		return p, badField("page_token", "is none that ListStreams gave: begin without one")
+		return p, badField("page_token", "did not come from ListStreams: begin without one")
 	case p.Prefix != r.NamePrefix || p.ShowDeleted != r.ShowDeleted:
 		return p, badField("page_token", "belongs to another list: name_prefix and show_deleted must stay as they were")
 	}

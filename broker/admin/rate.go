@@ -19,56 +19,67 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A call costs far more than a publish, and also if it is taken back at once (CVE-2023-44487): all of them together get
-// callRate a second, after a burst, and so do those of health, which nobody may be kept from by other calls. Above it the
-// connections wait, each for its own next call and in the order they came, and whoever would wait longer than callPatience
-// is refused. To refuse costs as well: a connection is closed, and its calls under way end, when callRefusals of its calls
-// were refused beyond an eighth of those that were admitted.
+// A call costs far more than a publish, even if the client cancels it at once (CVE-2023-44487). So all calls together get callRate a
+// second, after a burst. Health checks have the same rate for themselves, so that other calls cannot block them. Above the rate, the
+// connections wait, each with its next call, in the order in which the calls came. A call that would have to wait longer than callMaxWait
+// is refused.
+//
+// Refusing costs time as well. So a connection is closed, and its calls under way end, when callRefusals of its calls were refused, in
+// addition to an eighth of those that were admitted.
 const (
 	callRate     = 500
 	callBurst    = 100
-	callPatience = 100 * time.Millisecond
+	callMaxWait  = 100 * time.Millisecond
 	callRefusals = 8
 )
 
-// errOverloaded is what a call above the rate is refused with.
+// recordRate is how many calls of LogService a second all clients together may make. That is about what two processors can serve. A client that
+// publishes more needs ProduceStream, where a record costs much less.
+const recordRate = 10_000
+
+// errOverloaded refuses a call above the rate.
 var errOverloaded = func() error {
 	id := explain.Wire(uint16(wire.CodeOverloaded))
 	return build(codes.ResourceExhausted, fmt.Sprintf("more than %d calls a second, over all clients of this node: call less often", callRate),
 		&errdetails.ErrorInfo{Reason: wire.CodeOverloaded.String(), Domain: domain,
 			Metadata: map[string]string{"id": id.String(), "limit": strconv.Itoa(callRate)}},
-		&errdetails.RetryInfo{RetryDelay: durationpb.New(callPatience)}, help(id))
+		&errdetails.RetryInfo{RetryDelay: durationpb.New(callMaxWait)}, help(id))
 }()
 
-// admit lets a call begin. gRPC calls it where it reads the connection: what waits here costs no goroutine, and nobody reads
-// what that client sends meanwhile.
+// admit lets a call begin. gRPC calls it on the goroutine that reads the connection. So a call that waits here costs no goroutine, and the
+// node reads nothing else from that client meanwhile.
 func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, error) {
 	began := time.Now()
 	from := callerOf(ctx)
-	if from.closed() { // and this had been read of it already
+	if from.closed() { // gRPC had read this call before the connection was closed
 		return nil, errOverloaded
 	}
-	wait, cancel := context.WithTimeout(s.ending, callPatience)
+	wait, cancel := context.WithTimeout(s.ending, callMaxWait)
 	defer cancel()
-	calls := s.calls
-	if strings.HasPrefix(info.FullMethodName, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
+	calls, refusal := s.calls, errOverloaded
+	if strings.HasPrefix(info.FullMethodName, "/"+logv1.LogService_ServiceDesc.ServiceName+"/") {
+		calls = s.records
+	} else if at := from.adminElsewhere(); at != "" {
+		calls, refusal = nil, build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at))
+	} else if strings.HasPrefix(info.FullMethodName, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
 		calls = s.checks
 	}
-	if calls.Wait(wait) == nil || s.ending.Err() != nil { // in the end, those who answer say that the node stops
+	if calls != nil && (calls.Wait(wait) == nil || s.ending.Err() != nil) { // when the server ends, the handlers answer that the node stops
 		from.admitted++
 		return ctx, nil
 	}
-	s.observe(ctx, info.FullMethodName, began, errOverloaded)
+	s.observe(ctx, info.FullMethodName, began, refusal)
 	if from.refused++; from.closed() {
 		_ = from.conn.Close()
 	}
-	return nil, errOverloaded
+	return nil, refusal
 }
 
-// caller is a connection, as its calls find it in their context. Only who reads the connection touches it.
+// caller is a connection. Its calls find it in their context. Only the goroutine that reads the connection uses it.
 type caller struct {
 	conn              net.Conn
 	refused, admitted int // calls
@@ -76,15 +87,23 @@ type caller struct {
 
 func (*caller) AuthType() string { return "none" }
 
+// adminElsewhere returns the address of the admin API if the connection is one of the port for clients, and that port serves only LogService.
+func (c *caller) adminElsewhere() string {
+	if conn, ok := c.conn.(interface{ AdminElsewhere() string }); ok {
+		return conn.AdminElsewhere()
+	}
+	return ""
+}
+
 func (c *caller) closed() bool { return c.refused >= callRefusals+c.admitted/8 }
 
-// callerOf is who calls, of any context that gRPC gives.
+// callerOf returns the caller from any context that gRPC gives.
 func callerOf(ctx context.Context) *caller {
 	p, _ := peer.FromContext(ctx)
 	return p.AuthInfo.(*caller)
 }
 
-// callers makes a caller of each connection. Nothing is agreed on with it.
+// callers are the credentials of the server. They make a caller of each connection, and agree on nothing with the client.
 type callers struct{}
 
 func (callers) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -92,7 +111,7 @@ func (callers) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, erro
 }
 
 func (callers) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("these are a server's")
+	return nil, nil, errors.New("these credentials are for a server")
 }
 
 func (callers) Info() credentials.ProtocolInfo {
@@ -101,8 +120,8 @@ func (callers) Info() credentials.ProtocolInfo {
 func (c callers) Clone() credentials.TransportCredentials { return c }
 func (callers) OverrideServerName(string) error           { return nil }
 
-// connEnds ends every context of a connection with it. gRPC (1.85.0) does not end that of a call which the tap handle
-// refuses, and a client may give it a deadline in a thousand years.
+// connEnds ends every context of a connection when the connection ends. gRPC (1.85.0) does not end the context of a call that the tap
+// handle refuses, and the client may have given that call a deadline in a thousand years.
 type connEnds struct{ stats.Handler }
 
 type connEnd struct{}

@@ -12,14 +12,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A request that cannot be read is the caller's mistake. gRPC calls it INTERNAL, as if the node had failed, tells the caller
-// so by itself and asks no interceptor. So it is given nothing to fail at: requests of our services are taken as bytes, and
-// read by reads.
+// A request that does not decode is the caller's mistake. gRPC would answer it as INTERNAL, as if the node had failed, and would not ask an
+// interceptor. So codec takes the requests of our services as bytes, and reads decodes them.
 
-// body is a request as it came.
+// body is a request that is not decoded.
 type body []byte
 
-// codec is protobuf's, and takes bodies.
+// codec is the codec of protobuf, which can also take a body.
 type codec struct{ encoding.CodecV2 }
 
 func newCodec() codec { return codec{encoding.GetCodecV2("proto")} }
@@ -33,7 +32,7 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return c.CodecV2.Unmarshal(data, v)
 }
 
-// reads is the service, whose requests we read.
+// reads returns the service with handlers that decode the requests.
 func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 	service.Methods = slices.Clone(service.Methods)
 	for i := range service.Methods {
@@ -47,7 +46,7 @@ func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 					return err
 				}
 				err := proto.Unmarshal(b, request.(proto.Message))
-				if err != nil { // a name in it, say, is not UTF-8
+				if err != nil { // for example, a name in it is not UTF-8
 					err = s.status(method, nil, badField("request", "cannot be read: %v", err))
 					s.observe(ctx, method, began, err)
 				}

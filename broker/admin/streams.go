@@ -18,28 +18,36 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// nameOf is the name of the stream a request is about, or empty.
+// nameOf is the name of the stream that a request is about, or "".
 func nameOf(request any) string {
 	switch r := request.(type) {
 	case interface{ GetName() string }:
 		return r.GetName()
 	case interface{ GetStream() *adminv1.Stream }:
 		return r.GetStream().GetName()
+	case interface{ GetStream() string }:
+		return r.GetStream()
 	}
 	return ""
 }
 
-// toProto is a stream as callers see it.
+// toProto is a stream as callers see it. With partitions it includes their state, or the size of a deleted stream.
 func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	p := &adminv1.Stream{Name: st.Name, Id: st.ID, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
-		CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
+		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
 	}
 	if st.Deleted != 0 {
 		at := time.UnixMilli(st.Deleted)
 		p.DeleteTime, p.PurgeTime = timestamppb.New(at), timestamppb.New(at.Add(s.cfg.Node.DeleteGrace()))
+	}
+	if t := st.Tiering; t != nil {
+		p.Tiering = &adminv1.Tiering{LocalBytes: t.Bytes}
+		if t.After > 0 {
+			p.Tiering.After = durationpb.New(t.Age())
+		}
 	}
 	if partitions && st.Deleted != 0 {
 		p.DeletedBytes = s.cfg.Node.DeletedBytes(st)
@@ -49,8 +57,24 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{Number: uint32(i), Leader: info.Leader, Epoch: info.Epoch,
 				StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes})
 		}
+		if st.Tiering != nil {
+			for i, size := range s.cfg.Node.ArchivedBytes(st) {
+				p.PartitionStates[i].ArchivedBytes = size
+			}
+		}
 	}
 	return p
+}
+
+func tiering(t *adminv1.Tiering) (*cluster.Tiering, error) {
+	if t == nil {
+		return nil, nil
+	}
+	after := t.GetAfter().AsDuration()
+	if t.After != nil && t.After.CheckValid() != nil || after < 0 || after%time.Millisecond != 0 {
+		return nil, badField("stream.tiering.after", "%s: give whole milliseconds, 0 for no limit", after)
+	}
+	return &cluster.Tiering{After: after.Milliseconds(), Bytes: t.LocalBytes}, nil
 }
 
 func retention(r *adminv1.Retention) (wire.Retention, error) {
@@ -67,14 +91,14 @@ func retention(r *adminv1.Retention) (wire.Retention, error) {
 	return out, nil
 }
 
-// change is what calls that change something have in common.
+// change is what the requests that change a stream have in common.
 type change interface {
 	proto.Message
 	GetRequestId() string
 	GetValidateOnly() bool
 }
 
-// once answers a change from memory if it was made before, else makes it by do.
+// once makes a change by calling do. If the same request was made before, once returns that result instead.
 func (s *Server) once(r change, do func(options []cluster.Option) (*cluster.Stream, error)) (*adminv1.Stream, error) {
 	var options []cluster.Option
 	if id := r.GetRequestId(); id != "" && !r.GetValidateOnly() {
@@ -102,7 +126,7 @@ func (s *Server) once(r change, do func(options []cluster.Option) (*cluster.Stre
 	return s.toProto(st, false), nil
 }
 
-// digestOf tells requests from each other.
+// digestOf tells different requests apart.
 func digestOf(r proto.Message) (string, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)
 	if err != nil {
@@ -127,7 +151,14 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if in.Replicas > 255 {
 		return nil, badField("stream.replicas", "%d, limit 255", in.Replicas)
 	}
-	spec := cluster.StreamSpec{Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep}
+	tiers, err := tiering(in.Tiering)
+	if err != nil {
+		return nil, err
+	}
+	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
+	if in.Restoring {
+		spec.ID = in.Id
+	}
 	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
 		return s.cfg.Node.CreateStream(ctx, spec, r.ValidateOnly, options...)
 	})
@@ -141,7 +172,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 }
 
 // GetStream implements adminv1.StreamServiceServer.
-func (s *Server) GetStream(_ context.Context, r *adminv1.GetStreamRequest) (*adminv1.GetStreamResponse, error) {
+func (s *Server) GetStream(ctx context.Context, r *adminv1.GetStreamRequest) (*adminv1.GetStreamResponse, error) {
 	state := s.cfg.Node.State()
 	var st *cluster.Stream
 	switch {
@@ -157,10 +188,12 @@ func (s *Server) GetStream(_ context.Context, r *adminv1.GetStreamRequest) (*adm
 	if st == nil {
 		return nil, missing(state, r.Name, r.Id)
 	}
-	return &adminv1.GetStreamResponse{Stream: s.toProto(st, true)}, nil
+	out := s.toProto(st, true)
+	s.addReplicas(ctx, st, out.PartitionStates)
+	return &adminv1.GetStreamResponse{Stream: out}, nil
 }
 
-// missing says that a stream is not there, and what is instead.
+// missing is the error for a stream that does not exist. It names a deleted stream with that name, if there is one.
 func missing(state *cluster.State, name string, id uint64) error {
 	if id != 0 {
 		return cluster.UnknownStream(fmt.Sprintf("#%d", id), "does not exist: it may have been purged")
@@ -181,6 +214,10 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if err != nil {
 		return nil, err
 	}
+	tiers, err := tiering(in.Tiering)
+	if err != nil {
+		return nil, err
+	}
 	paths := r.GetUpdateMask().GetPaths()
 	if len(paths) == 0 {
 		if len(in.Subjects) > 0 {
@@ -189,17 +226,23 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		if in.Retention != nil {
 			paths = append(paths, "retention")
 		}
-		switch {
-		case in.Partitions != 0:
+		if in.KeepLatest != 0 {
+			paths = append(paths, "keep_latest")
+		}
+		if in.Tiering != nil {
+			paths = append(paths, "tiering")
+		}
+		if in.Partitions != 0 {
 			paths = append(paths, "partitions")
-		case in.Replicas != 0:
+		}
+		if in.Replicas != 0 {
 			paths = append(paths, "replicas")
 		}
 	}
 	if len(paths) == 0 {
 		return nil, badField("update_mask", "names nothing, and stream has nothing set that can be changed")
 	}
-	var onlyFields bool // some fields of retention are to stay as they are
+	var onlyFields bool // the other fields of retention stay as they are
 	var update cluster.StreamUpdate
 	for _, path := range paths {
 		switch path {
@@ -212,12 +255,32 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Retention = &given
 		case "retention.max_age", "retention.max_bytes", "retention.max_records":
 			onlyFields = true
-		case "partitions", "replicas":
-			return nil, badField("update_mask", "%s cannot be changed by this version: make a stream with as many", path)
+		case "keep_latest":
+			update.KeepLatest = &in.KeepLatest
+		case "tiering":
+			if update.Tiering = tiers; tiers == nil {
+				update.Tiering = &cluster.Tiering{} // nothing more moves
+			}
+		case "partitions":
+			if in.Partitions == 0 {
+				return nil, badField("stream.partitions", "is 0: a stream has at least one partition")
+			}
+			update.Partitions = &in.Partitions
+		case "replicas":
+			if in.Replicas == 0 || in.Replicas > 255 {
+				return nil, badField("stream.replicas", "%d is not 1 to 255", in.Replicas)
+			}
+			replicas := uint8(in.Replicas)
+			update.Replicas = &replicas
+		case "restoring":
+			if in.Restoring {
+				return nil, badField("stream.restoring", "is true: only a new stream can be restored")
+			}
+			update.Restored = true
 		case "*":
-			return nil, badField("update_mask", "* is not served: name subjects, retention, or fields of it")
+			return nil, badField("update_mask", "* is not served: name subjects, replicas, partitions, retention, or fields of it")
 		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes":
-			return nil, badField("update_mask", "%s is not to be changed", path)
+			return nil, badField("update_mask", "%s cannot be changed", path)
 		default:
 			return nil, badField("update_mask", "%q is no field of a stream", path)
 		}
@@ -225,7 +288,11 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if onlyFields && update.Retention != nil {
 		return nil, badField("update_mask", "names retention and fields of it")
 	}
+	var ahead []cluster.Move
 	st, err := s.once(&updateOf{r}, func(options []cluster.Option) (*cluster.Stream, error) {
+		if r.ValidateOnly {
+			options = append(options, cluster.Foresee(&ahead))
+		}
 		if onlyFields {
 			old := s.cfg.Node.State().Stream(in.Name)
 			if old == nil {
@@ -243,7 +310,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 				}
 			}
 			update.Retention = &merged
-			if in.Etag == "" { // what was merged with must still be there
+			if in.Etag == "" { // the change is refused if the stream has changed since
 				options = append(options, cluster.WithETag(old.ETag()))
 			}
 		}
@@ -252,7 +319,17 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.UpdateStreamResponse{Stream: st}, nil
+	out := &adminv1.UpdateStreamResponse{Stream: st}
+	if s.cfg.Cluster != nil && (update.Replicas != nil || update.Partitions != nil) {
+		state := s.cfg.Node.State()
+		if !r.ValidateOnly {
+			ahead = state.Ahead()
+		}
+		_, work := s.cfg.Cluster.Moves(ctx, of(state.Stream(in.Name), ahead), 0)
+		work.Leaderships = 0
+		out.Work = work.toProto()
+	}
+	return out, nil
 }
 
 // updateOf has the etag of the stream in the request.
@@ -274,7 +351,7 @@ func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamReques
 	return &adminv1.DeleteStreamResponse{Stream: st}, nil
 }
 
-// deleted finds the stream an undelete or purge is about.
+// deleted finds the stream that an undelete or a purge is about. living says that the request may also mean a living stream.
 func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
 	state := s.cfg.Node.State()
 	if id != 0 {
@@ -296,7 +373,7 @@ func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
 	case len(found) == 1:
 		return found[0].ID, nil
 	case alive != nil:
-		return alive.ID, nil // and it will be refused or purged as a living one
+		return alive.ID, nil // the request is refused, or purges a living stream
 	}
 	return 0, cluster.UnknownStream(name, "does not exist, not among the deleted ones either: it may have been purged")
 }
@@ -357,9 +434,9 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 		return nil, err
 	}
 	var found []*cluster.Stream
-	state := s.cfg.Node.State()
+	state, sees := s.cfg.Node.State(), s.sees(ctx)
 	for _, st := range state.Streams {
-		if (st.Deleted == 0 || r.ShowDeleted) && strings.HasPrefix(st.Name, r.NamePrefix) && after.before(st) {
+		if (st.Deleted == 0 || r.ShowDeleted) && strings.HasPrefix(st.Name, r.NamePrefix) && after.before(st) && sees(st) {
 			found = append(found, st)
 		}
 	}

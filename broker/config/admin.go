@@ -6,7 +6,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 )
 
-// Admin is the source as the admin API takes it.
+// Admin returns the source in the form that the admin API needs.
 func (s *Source) Admin() admin.Settings { return forAdmin{s} }
 
 type forAdmin struct{ source *Source }

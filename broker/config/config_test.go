@@ -103,6 +103,91 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
+// A token without join would begin a new cluster. One in the environment may be for client commands.
+func TestTokenNeedsJoin(t *testing.T) {
+	file := write(t, "data: d\ntoken: join.token\n")
+	for _, x := range []struct {
+		o  Options
+		ok bool
+	}{
+		{Options{File: file}, false},
+		{Options{File: file, Environ: []string{"TIDEWIRE_JOIN=a"}}, true},
+		{Options{File: file, Flags: []Given{{"token", "none", "dev"}}}, true},
+		{Options{Environ: []string{"TIDEWIRE_DATA=d", "TIDEWIRE_TOKEN=x"}}, true},
+	} {
+		if _, err := Load(x.o); (err == nil) != x.ok || err != nil && !strings.Contains(err.Error(), "a token needs --join") {
+			t.Errorf("%+v: %v", x.o, err)
+		}
+	}
+}
+
+// What is empty is not set, wherever it stands: the next place that has a value decides.
+func TestEmptyIsNotSet(t *testing.T) {
+	file := write(t, "data: d\nlisten: 127.0.0.1:27440\njoin: other:7420\nadvertise: \"\"\nlog:\n  level:\n  format: ~\nlimits: {max-requests: 5}\n")
+	l, err := Load(Options{File: file, Environ: []string{"TIDEWIRE_LISTEN=", "TIDEWIRE_LIMITS_MAX_REQUESTS= \r", "TIDEWIRE_DEV=", "TIDEWIRE_QUUX="},
+		Flags: []Given{{"data", "", "--data"}, {"join", "none", "--join"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if l.Address != "127.0.0.1:27440" || l.MaxRequests != 5 || l.DataDir != "d" || l.LogLevel != "info" || l.LogFormat != "text" || l.Join != "" || len(l.Warnings) != 0 {
+		t.Errorf("%+v, %v", l.Config, l.Warnings)
+	}
+	if l.Origin("listen") != file+":2:1" || l.Origin("join") != "--join" || l.Origin("log.level") != "default" {
+		t.Errorf("origins are %s, %s, %s", l.Origin("listen"), l.Origin("join"), l.Origin("log.level"))
+	}
+}
+
+// Values come as files of variables and people write them.
+func TestSpellings(t *testing.T) {
+	l, err := Load(Options{Environ: []string{"TIDEWIRE_DATA=/srv/data\r", "TIDEWIRE_LOG_LEVEL=INFO\r", "TIDEWIRE_LIMITS_MAX_REQUESTS=0100", "TIDEWIRE_INSECURE=1", "TIDEWIRE_TIMEOUTS_IDLE=1d12h"}})
+	if err != nil || l.DataDir != "/srv/data" || l.LogLevel != "info" || l.MaxRequests != 100 || !l.Insecure || l.IdleTimeout != 36*time.Hour {
+		t.Errorf("%+v, %v", l, err)
+	}
+	for value, want := range map[string]string{
+		`"/srv/data"`: "has quotes as part of the value",
+		"~/data":      "begins with ~",
+		"/srv\r/data": "has a control character in it",
+	} {
+		if _, err := Load(Options{Environ: []string{"TIDEWIRE_DATA=" + value}}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v", value, err)
+		}
+	}
+	for _, text := range []string{"data: ~/tidewire\n", "data: ~\n"} {
+		if _, err := Load(Options{File: write(t, text)}); err == nil || !strings.Contains(err.Error(), "begins with ~") {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+
+	// An older version took the carriage return into the name: its data are not passed over.
+	dir := filepath.Join(t.TempDir(), "data")
+	if err := os.Mkdir(dir+"\r", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Load(Options{Environ: []string{"TIDEWIRE_DATA=" + dir + "\r"}}); err == nil || !strings.Contains(err.Error(), "rename it to") {
+		t.Errorf("a directory with a carriage return: %v", err)
+	}
+}
+
+// A variable that may be meant for the node is told, and does not stop it.
+func TestIgnoredVariables(t *testing.T) {
+	l, err := Load(Options{Partial: true, Environ: []string{"TIDEWIRE_LISTEN_ADDRESS=127.0.0.1:1", "TIDEWIRE_DATA_DIR=/srv/data", "TIDEWIRE_IMAGE=x", "TIDEWIRE_SERVER=x"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"TIDEWIRE_LISTEN_ADDRESS: it is not a setting, and the node ignores it: did you mean TIDEWIRE_LISTEN?",
+		"TIDEWIRE_DATA_DIR: it is not a setting, and the node ignores it: did you mean TIDEWIRE_DATA?",
+		"TIDEWIRE_IMAGE: it is not a setting, and the node ignores it",
+	} {
+		if !strings.Contains(l.Warnings.Error(), want) {
+			t.Errorf("not said: %s\n%v", want, l.Warnings)
+		}
+	}
+	if len(l.Warnings) != 3 {
+		t.Errorf("%d warnings: %v", len(l.Warnings), l.Warnings)
+	}
+}
+
 // The parts of the memory may not be more than there is for them, whoever set the whole.
 func TestMemoryShares(t *testing.T) {
 	for _, x := range []struct{ memory, where, want string }{
@@ -133,13 +218,13 @@ limits:
   max-cursors: 0
 limts: {}
 timeouts:
-  idle: 5 minutes
+  idle: 5 minuets
   drain: [1s]
 memory: 12
 log:
   level: loud
   level: info
-dev: yes
+dev: perhaps
 quux: {a: b}
 `)
 	_, err := Load(Options{File: file, Environ: []string{"TIDEWIRE_LIMITS_MAX_CONECTIONS=4", "TIDEWIRE_LIMITS_QUUX=1", "TIDEWIRE_MEMORY_HOT_BYTES=lots",
@@ -151,21 +236,22 @@ quux: {a: b}
 	}
 	text := strings.ReplaceAll(err.Error(), file, "F")
 	for _, want := range []string{
-		`F:3:3: "limits.max-conections" is no setting: did you mean limits.max-connections? (TW-2102)`,
-		`F:4:3: limits.max-requests: "many" is no whole number: give one from 1 to 1048576 (TW-2103)`,
+		`F:3:3: "limits.max-conections" is not a setting: did you mean limits.max-connections? (TW-2102)`,
+		`F:4:3: limits.max-requests: "many" is not a whole number: give a number from 1 to 1048576 (TW-2103)`,
 		`F:5:3: limits.max-cursors: "0" is below 1: give 1 to 16777216 (TW-2104)`,
-		`F:6:1: "limts" is no setting: did you mean limits?`,
-		`F:8:3: timeouts.idle: "5 minutes" is no duration: give 30s, 10m, 36h, 7d or 2w (TW-2103)`,
-		`timeouts.drain is a list, and should be duration (TW-2103)`,
-		`memory is a single value, and should hold settings, each as name: value (TW-2103)`,
+		`F:6:1: "limts" is not a setting: did you mean limits?`,
+		`F:8:3: timeouts.idle: "5 minuets" is not a duration: give 30s, 10m, 36h, 7d or 2w (TW-2103)`,
+		`timeouts.drain is a list, but must be a single value: duration (TW-2103)`,
+		`memory is a single value, but must contain settings, each written as name: value (TW-2103)`,
 		`F:12:3: log.level: "loud" is not debug, info, warn or error (TW-2103)`,
-		`F:13:3: log.level was set before, at F:12:3: keep one of them (TW-2105)`,
-		`F:14:1: dev: "yes" is not true or false (TW-2103)`,
-		`F:15:1: "quux" is no setting: `,
-		`TIDEWIRE_LIMITS_MAX_CONECTIONS: it is no setting: did you mean TIDEWIRE_LIMITS_MAX_CONNECTIONS? (TW-2102)`,
-		`TIDEWIRE_LIMITS_QUUX: it looks like a setting and is none`,
-		`TIDEWIRE_MEMORY_HOT_BYTES: memory.hot-bytes: "lots" is no number of bytes`,
-		`--storage-segment-bytes: storage.segment-bytes: "1GB2" is no number of bytes`,
+		`F:13:3: log.level is already set at F:12:3: keep one of them (TW-2105)`,
+		`F:14:1: dev: "perhaps" is not true or false (TW-2103)`,
+		`F:15:1: "quux" is not a setting: `,
+		`TIDEWIRE_LIMITS_MAX_CONECTIONS: it is not a setting: did you mean TIDEWIRE_LIMITS_MAX_CONNECTIONS? (TW-2102)`,
+		`TIDEWIRE_LIMITS_QUUX: it looks like a setting but is not one`,
+		`TIDEWIRE_ELSEWHERE: it is not a setting, and the node ignores it (TW-2102)`,
+		`TIDEWIRE_MEMORY_HOT_BYTES: memory.hot-bytes: "lots" is not a number of bytes`,
+		`--storage-segment-bytes: storage.segment-bytes: "1GB2" is not a number of bytes`,
 		`F:1:1: address "0.0.0.0:7420" can be reached by others`,
 		`configuration: data is not set`,
 	} {
@@ -173,7 +259,7 @@ quux: {a: b}
 			t.Errorf("not said: %s", want)
 		}
 	}
-	if len(problems) != 17 {
+	if len(problems) != 18 {
 		t.Errorf("%d problems", len(problems))
 	}
 	if t.Failed() {
@@ -209,6 +295,8 @@ func TestFiles(t *testing.T) {
 	}
 	for name, x := range map[string]struct{ file, want string }{
 		"missing":       {filepath.Join(dir, "nothing"), "no such file or directory: give the path"},
+		"quoted":        {`"tidewire.yaml"`, `the path "tidewire.yaml" has quotes as part of the value`},
+		"home":          {"~/tidewire.yaml", `the path "~/tidewire.yaml" begins with ~`},
 		"directory":     {dir, "it is a directory"},
 		"below a file":  {write(t, "") + "/x", "not a directory"},
 		"symlink":       {filepath.Join(dir, "link"), ""},
@@ -217,12 +305,16 @@ func TestFiles(t *testing.T) {
 		"empty section": {write(t, "limits:\n"), ""},
 		"byte order":    {write(t, "\uFEFFdev: true\n"), ""},
 		"CRLF":          {write(t, "limits:\r\n  max-requests: 5\r\ndev: true\r\n"), ""},
+		"UTF-16":        {write(t, "\xFF\xFEd\x00e\x00v\x00:\x00 \x00t\x00r\x00u\x00e\x00"), ""},
+		"half UTF-16":   {write(t, "\xFF\xFEd"), "marked as UTF-16 text but is not valid UTF-16: it ends after half a character"},
 		"huge":          {write(t, strings.Repeat("# large\n", 1<<16)), "larger than 256KiB"},
 		"endless":       {"/dev/zero", "larger than 256KiB"},
 		"latin-1":       {write(t, "dev: true\ndata: \xe4\n"), ":2: it is not text in UTF-8"},
 		"zeros":         {write(t, "dev: \x00\n"), ":1: it is not text in UTF-8"},
 		"tab":           {write(t, "limits:\n\tmax-requests: 5\n"), ":2:1: a tab indents the line"},
 		"syntax":        {write(t, "data: b: c\n"), `:1:7: mapping value is not allowed in this context: "data: b: c" (TW-2101)`},
+		"web page":      {write(t, "data:\u00a0d\nlisten: here\n"), ":1:1: there is a no-break space"},
+		"IPv6":          {write(t, "dev: true\nlisten: [::1]:7420\n"), `:2:14: YAML reads a value that begins with [ as a list: write the address in quotes, as "[::1]:7420" (TW-2101)`},
 		"list":          {write(t, "- a\n"), "the file is a list"},
 		"word":          {write(t, "hello\n"), "the file is a single value"},
 		"JSON":          {write(t, `{"limits": {"max-requests": 5}, "dev": true}`), ""},
@@ -230,7 +322,7 @@ func TestFiles(t *testing.T) {
 		"alias":         {write(t, "data: &x d\nlisten: *x\n"), "an anchor or alias"},
 		"merge":         {write(t, "limits:\n  <<: {max-requests: 5}\n"), "a key is an anchor or alias"},
 		"tag":           {write(t, "data: !!binary aGk=\n"), "a tag"},
-		"bomb":          {write(t, bomb), "is no setting"},
+		"bomb":          {write(t, bomb), "is not a setting"},
 		"deep":          {write(t, "data: "+strings.Repeat("[", 10000)), "nests deeper"},
 		"deep section":  {write(t, strings.Repeat("- ", 10000)+"x\n"), "nests deeper"},
 	} {
@@ -247,7 +339,7 @@ func TestFiles(t *testing.T) {
 func TestRatioAndNone(t *testing.T) {
 	var ratio float64
 	s := Setting{Key: "x", Kind: Ratio, field: func(*Config) any { return &ratio }}
-	for text, want := range map[string]string{"0.25": "", "1": "", "NaN": "not above 0", "1.01": "not above 0", "-1": "not above 0", "0": "not above 0", "half": "no number"} {
+	for text, want := range map[string]string{"0.25": "", "1": "", "NaN": "not a number", "1.01": "not above 0", "-1": "not above 0", "0": "not above 0", "half": "not a number"} {
 		if p := s.set(nil, value{text, "here"}); (p == nil) != (want == "") || p != nil && !strings.Contains(p.Error(), want) {
 			t.Errorf("%s: %v", text, p)
 		}
@@ -262,7 +354,7 @@ func TestRatioAndNone(t *testing.T) {
 	}
 	for i := range table {
 		s, c := &table[i], new(Config)
-		if p := s.set(c, value{"none", "here"}); s.None && (p != nil || s.text(c) != "none") {
+		if p := s.set(c, value{"none", "here"}); s.None && (p != nil || s.Kind != Text && s.text(c) != "none" || s.Kind == Text && s.text(c) != "") {
 			t.Errorf("%s: none came to %q: %v", s.Key, s.text(c), p)
 		}
 	}

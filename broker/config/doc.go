@@ -1,7 +1,5 @@
-// Package config makes the configuration of a node's process from a YAML file, the environment and
-// flags, and reloads it.
+// Package config builds the configuration of a node's process from a YAML file, the environment and flags, and reloads it.
 //
-// table.go has every setting once; flags, variables, documents and schema follow from it. Load reads
-// all sources and tells everything that is wrong at once (Problems). Source is the configuration of a
-// process that runs.
+// table.go lists every setting once. The flags, variables, documents and schema are generated from it. Load reads all sources and
+// reports every mistake at once (Problems). Source holds the configuration of a running process.
 package config

@@ -7,25 +7,25 @@ import (
 	"strings"
 )
 
-// doc is the sentence without the marks of a flag's placeholder.
+// doc returns the description without the backticks that mark the placeholder of the flag.
 func (s *Setting) doc() string {
 	doc := strings.ReplaceAll(s.Doc, "`", "")
 	return strings.ToUpper(doc[:1]) + doc[1:] + "."
 }
 
-// when says what it takes for a change to hold.
-func (s *Setting) when() string {
+// appliedBy says whether a reload applies a changed value, or only a restart.
+func (s *Setting) appliedBy() string {
 	if s.Reloadable {
 		return "reload"
 	}
 	return "restart"
 }
 
-// Example is a file with every setting in it, commented out at its default.
+// Example returns a configuration file that lists every setting with its default, commented out.
 func Example() string {
 	var b strings.Builder
-	b.WriteString("# Tidewire: every setting at its default. Remove the # of what you change, and of its section.\n" +
-		"# Flags win over the environment, the environment over this file. `tidewire config check FILE` tries it.\n")
+	b.WriteString("# Tidewire: every setting with its default. To change a setting, remove the # before it and before its section.\n" +
+		"# Flags override the environment, which overrides this file. Check this file with `tidewire config check FILE`.\n")
 	section := ""
 	for i := range table {
 		s := &table[i]
@@ -40,7 +40,7 @@ func Example() string {
 				section = in
 			}
 		}
-		about := []string{s.when()}
+		about := []string{s.appliedBy()}
 		if r := s.Range(); r != "" {
 			about = append([]string{r}, about...)
 		}
@@ -57,7 +57,7 @@ func Example() string {
 	return b.String()
 }
 
-// Schema is the JSON schema of a file, for editors.
+// Schema returns the JSON schema of a configuration file, for editors.
 func Schema() string {
 	top := map[string]any{}
 	for i := range table {
@@ -73,13 +73,13 @@ func Schema() string {
 			}
 			delete(p, "default")
 		case Bytes:
-			p["type"], p["pattern"] = []string{"integer", "string"}, `^[0-9]+(\.[0-9]+)? ?([kKmMgGtT][iI]?)?[bB]?$`
+			p["type"], p["pattern"] = []string{"integer", "string"}, `^[0-9_]+(\.[0-9]+)? ?([kKmMgGtTpP][iI]?)?[bB]?$`
 			p["minimum"], p["maximum"] = s.Min, s.Max
 			if s.None {
 				p["pattern"] = p["pattern"].(string) + "|^none$"
 			}
 		case Duration:
-			p["type"], p["pattern"] = "string", `^([0-9.]+(ns|us|µs|ms|s|m|h))+$|^[0-9.]+[dw]$`
+			p["type"], p["pattern"] = "string", `^([0-9.]+ ?[a-zA-Zµ]+ ?)+$`
 		case Ratio:
 			p["type"], p["minimum"], p["maximum"] = "number", 0, 1
 			delete(p, "default")
@@ -111,8 +111,8 @@ const referenceHead = `# Configuration
 
 <!-- Generated from broker/config/table.go: go test ./broker/config -update -->
 
-A node is set by a YAML file, by environment variables and by flags. A flag wins over the environment, the
-environment over the file, the file over the default. The same key stands in each: ` + "`limits.max-requests`" + ` is the
+A node takes its settings from a YAML file, from environment variables and from flags. A flag overrides the environment, the
+environment overrides the file, and the file overrides the default. All three use the same key: ` + "`limits.max-requests`" + ` is the
 flag ` + "`--limits-max-requests`" + `, the variable ` + "`TIDEWIRE_LIMITS_MAX_REQUESTS`" + `, and in the file
 
 ` + "```yaml" + `
@@ -120,33 +120,44 @@ limits:
   max-requests: 2048
 ` + "```" + `
 
-or ` + "`limits.max-requests: 2048`" + ` on a line of its own. The file is named by ` + "`--config`" + ` or ` + "`TIDEWIRE_CONFIG`" + `; there is no
-default place, so a node never reads a file that nobody named. Begin one with ` + "`tidewire config example`" + `.
+or ` + "`limits.max-requests: 2048`" + ` on a line of its own. ` + "`--config`" + ` or ` + "`TIDEWIRE_CONFIG`" + ` names the file. There is no default
+path, so a node reads a file only if you name one. ` + "`tidewire config example`" + ` prints a file to start from.
 
-Durations are written 30s, 10m, 36h, 7d, 2w; bytes 4096, 64KiB, 500MB, 10GiB. YAML's anchors, aliases and tags are
-not read.
+The file, the variables and the flags of all commands follow the same rules for values:
 
-A setting that does not exist, or a value that is not allowed, keeps the node from starting: everything that is
-wrong is told at once, with file, line and column, and the exit code is 78 (2 if only flags are wrong). That
-holds for variables that begin like a setting too. ` + "`tidewire config check FILE`" + ` tells without a node;
-` + "`tidewire config show --origin`" + ` says what would hold and where it comes from.
+| value | accepted | refused, because it can mean two things |
+|---|---|---|
+| duration | 30s, 10m, 36h, 7d, 2w, 1d12h, 30 days | 30, 6M, 6 months |
+| bytes | 4096, 64KiB, 10G, 500 MB, 1.5GiB | 500.000, 1,500GB |
+| number | 5000, 5_000, 5 000, 1,000,000 | 500.000, 5,000 |
+| word, true or false | in upper or lower case | |
 
-SIGHUP reads the file again. If anything in it is wrong, nothing changes and the log says all reasons. Else every
-changed setting marked *reload* holds at once, for what comes next: the next connection, frame or look. A
-client keeps what it was told when it connected, if that is more. Changed settings marked *restart* are named in a
-warning, and the old values hold.
+The node ignores space around a value. An empty value counts as not set, so the next source decides. ` + "`none`" + ` clears a text that the
+file sets, as in ` + "`--join none`" + `. In a path, the node does not replace ` + "`~`" + `, and it refuses quotes that no shell removed. The file is text in
+UTF-8, or in UTF-16 with a byte-order mark. The node does not support YAML's anchors, aliases and tags.
 
-The log goes to standard error and nowhere else: systemd's journal, or what runs the process, keeps it. So that no
-client can fill a disk through it, of the same message 20 lines in 10 seconds are written and of the rest one in
-1,000, and at most 500 lines a second of errors, and 500 of all else; once a minute the log says how many were left out.
+A node does not start if a setting does not exist or a value is not allowed. It reports all mistakes at once, with file, line and
+column, and exits with code 78, or 2 if only flags are wrong. A variable that looks like a misspelt setting is a mistake too. For any
+other unknown variable that begins with ` + "`TIDEWIRE_`" + `, the node logs a warning.
+` + "`tidewire config check FILE`" + ` checks a file without a node. ` + "`tidewire config show --origin`" + ` shows the value that each setting would have,
+and where the value comes from.
 
-Under systemd, use ` + "`Type=notify-reload`" + ` (or ` + "`notify`" + `): the node tells when it is ready, reloads and stops.
+On SIGHUP the node reads the file again. If anything in the file is wrong, no setting changes and the log lists every mistake.
+Otherwise the node applies every changed setting marked *reload* at once, to new connections, frames and checks. If a reload lowers
+a limit that a client was told when it connected, the client keeps the old limit. For changed settings marked *restart*, the node logs
+a warning and keeps the old value.
+
+The node logs only to standard error, so that systemd's journal, or whatever runs the process, keeps the log. Limits prevent a
+client from filling a disk with log lines. The node writes the first 20 lines of the same message in 10 seconds, and then one in 1,000.
+It writes at most 500 lines of errors a second, and 500 other lines. Once a minute the log says how many lines were left out.
+
+Under systemd, use ` + "`Type=notify-reload`" + ` or ` + "`Type=notify`" + `: the node tells systemd when it is ready, reloads or stops.
 
 | setting | value | default | change by | meaning |
 |---|---|---|---|---|
 `
 
-// Reference is docs/reference/configuration.md.
+// Reference returns the text of docs/reference/configuration.md.
 func Reference() string {
 	var b strings.Builder
 	b.WriteString(referenceHead)
@@ -164,7 +175,7 @@ func Reference() string {
 		if s.Secret {
 			doc += " Never shown."
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", s.Key, what, def, s.when(), doc)
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", s.Key, what, def, s.appliedBy(), doc)
 	}
 	return b.String()
 }

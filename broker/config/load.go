@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -22,27 +24,29 @@ type Given struct {
 	Origin     string // "--listen"
 }
 
-// Options say where a configuration comes from.
+// Options lists the sources of a configuration.
 type Options struct {
 	// File is the path of the YAML file. Default: none.
 	File string
-	// Environ is the environment, as os.Environ gives it. Default: empty.
+	// Environ is the environment, in the form of os.Environ. Default: empty.
 	Environ []string
-	// Flags are what the command line says; they win over everything.
+	// Flags has the settings from the command line. They override all other sources.
 	Flags []Given
-	// Defaults are a command's own, by key, in place of the general ones.
+	// Defaults replaces the general defaults, by key, for one command.
 	Defaults map[string]string
-	// Partial accepts a configuration without data directory: something else will give it.
+	// Partial allows a configuration without a data directory, for callers that only check or show it.
 	Partial bool
 }
 
-// Loaded is a configuration and where each of its values comes from.
+// Loaded is a configuration and the origin of each of its values.
 type Loaded struct {
 	Config
-	origins map[string]string
+	// Warnings lists the variables that Load ignored.
+	Warnings Problems
+	origins  map[string]string
 }
 
-// Origin is where the value of key comes from: "default", file:line:column, an environment variable or a flag.
+// Origin returns where the value of key comes from: "default", file:line:column, an environment variable or a flag.
 func (l *Loaded) Origin(key string) string {
 	if o, ok := l.origins[key]; ok {
 		return o
@@ -50,10 +54,11 @@ func (l *Loaded) Origin(key string) string {
 	return "default"
 }
 
-// Load reads the configuration. Its error is Problems, with everything that is wrong.
+// Load reads the configuration. Its error is Problems, which lists every mistake and every warning. An empty value counts as not
+// set.
 func Load(o Options) (*Loaded, error) {
 	var problems Problems
-	merged := koanf.New("\x00") // keys are whole: a dot in them is no more than a letter
+	merged := koanf.New("\x00") // no key has this delimiter, so koanf does not split keys at their dots
 	layer := func(values map[string]value) {
 		m := make(map[string]any, len(values))
 		for k, v := range values {
@@ -74,7 +79,7 @@ func Load(o Options) (*Loaded, error) {
 		problems = append(problems, wrong...)
 		layers = append(layers, values)
 	}
-	values, wrong := readEnv(o.Environ)
+	values, wrong, ignored := readEnv(o.Environ)
 	flags := make(map[string]value)
 	for _, g := range o.Flags {
 		flags[g.Key] = value{g.Value, g.Origin}
@@ -82,7 +87,9 @@ func Load(o Options) (*Loaded, error) {
 	layers = append(layers, values, flags)
 	c := defaults()
 	for n, values := range layers {
-		for i := range table { // also what another layer covers: it is wrong where it stands
+		maps.DeleteFunc(values, func(_ string, v value) bool { return strings.TrimSpace(v.Text) == "" })
+		// Check every value here, so that Load also reports a wrong value that a later layer overrides.
+		for i := range table {
 			s := &table[i]
 			if v, ok := values[s.Key]; ok {
 				scratch := c
@@ -97,12 +104,12 @@ func Load(o Options) (*Loaded, error) {
 		}
 		layer(values)
 	}
-	l := &Loaded{Config: c, origins: make(map[string]string)}
+	l := &Loaded{Config: c, Warnings: ignored, origins: make(map[string]string)}
 	for i := range table {
 		s := &table[i]
 		if v, ok := merged.Get(s.Key).(value); ok {
 			if p := s.set(&l.Config, v); p != nil {
-				problems = append(problems, p) // a command's own default
+				problems = append(problems, p) // from o.Defaults, which the loop above does not check
 			}
 			l.origins[s.Key] = v.Origin
 		}
@@ -116,14 +123,26 @@ func Load(o Options) (*Loaded, error) {
 		where, why := l.invalid(err)
 		problems.add(idConflict, where, "%s", why)
 	}
+	if v, ok := merged.Get("data").(value); ok && l.DataDir != "" && l.DataDir != v.Text && exists(v.Text) {
+		problems.add(idConflict, v.Origin, "data: an older version created the directory %q from this value: rename it to %q, or remove it if it is empty",
+			v.Text, l.DataDir)
+	}
+	if from := l.Origin("token"); l.Token != "" && l.Join == "" && l.Nodes == "" && from != "TIDEWIRE_TOKEN" { // which may be for client commands
+		problems.add(idConflict, from, "a token needs --join, or the setting join, with the address of a node of the cluster: otherwise this node would begin a new cluster")
+	}
 	problems = append(problems, wrong...)
 	if len(problems) > 0 {
-		return nil, problems
+		return nil, append(problems, ignored...)
 	}
 	return l, nil
 }
 
-// invalid says where what broker.Config.Validate has found was set, and what is wrong with it.
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// invalid describes an error of broker.Config.Validate: where the value was set, and why it is wrong.
 func (l *Loaded) invalid(err error) (where, why string) {
 	field, reason := "", err.Error()
 	if e, ok := errors.AsType[*broker.FieldError](err); ok {
@@ -131,7 +150,7 @@ func (l *Loaded) invalid(err error) (where, why string) {
 	}
 	switch field {
 	case "DataDir":
-		return "configuration", "data is not set: name the directory of the node's data, with --data, TIDEWIRE_DATA or in the file"
+		return "configuration", "data is not set: name the node's data directory with --data, with TIDEWIRE_DATA or in the file"
 	case broker.MemoryShares:
 		return l.memoryShares()
 	}
@@ -140,13 +159,13 @@ func (l *Loaded) invalid(err error) (where, why string) {
 	}
 	for i := range table {
 		if s := &table[i]; field != "" && s.brokerField() == field {
-			return l.whence(s.Key), reason
+			return l.originText(s.Key), reason
 		}
 	}
 	return "configuration", reason
 }
 
-// memoryShares is what to say of memory settings that are together more than the node has, and where the first of them was set.
+// memoryShares describes memory settings whose sum is too large. where is the origin of the first of them that was set.
 func (l *Loaded) memoryShares() (where, why string) {
 	var parts []string
 	where = "configuration"
@@ -161,11 +180,11 @@ func (l *Loaded) memoryShares() (where, why string) {
 		}
 	}
 	limit := l.WithDefaults().MemoryLimit
-	return where, fmt.Sprintf("%s are together more than 3/4 of memory.limit (%s), which is all that they may take: lower them, or raise memory.limit",
+	return where, fmt.Sprintf("%s are together more than 3/4 of memory.limit (%s), the most that is allowed: lower them, or raise memory.limit",
 		strings.Join(parts, ", "), BytesText(limit))
 }
 
-// byLine orders problems of one file as they stand in it.
+// byLine orders the problems of one file by their line.
 func byLine(a, b *Problem) int {
 	line := func(p *Problem) (n int) {
 		parts := strings.Split(p.Where, ":")
@@ -177,15 +196,15 @@ func byLine(a, b *Problem) int {
 	return cmp.Compare(line(a), line(b))
 }
 
-// whence is where key was set, for a message.
-func (l *Loaded) whence(key string) string {
+// originText is the origin of key for a message.
+func (l *Loaded) originText(key string) string {
 	if o := l.Origin(key); o != "default" {
 		return o
 	}
 	return "default of " + key
 }
 
-// each takes errors.Join apart.
+// each returns the errors that errors.Join joined.
 func each(err error) []error {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		return many.Unwrap()
@@ -196,14 +215,15 @@ func each(err error) []error {
 	return nil
 }
 
-// others are variables that begin like settings and belong to somebody else: clients, the command line, tests.
-var others = regexp.MustCompile(`^TIDEWIRE_(SERVER|CONTEXT|CONFIG|FIGURES|SEED|KEEP|KILLS|POWER_CUTS|RECORDS|TEST_.*|CLIENT_.*)$`)
+// others matches variables that begin like settings but belong to clients, the command line or tests.
+var others = regexp.MustCompile(`^TIDEWIRE_(SERVER|CONTEXT|CONFIG|FIGURES|SEED|KEEP|KILLS|POWER_CUTS|RECORDS|FAULTS|NODES|PAIRS|PAUSE_SECONDS|TEST_.*|CLIENT_.*)$`)
 
-// service are the variables Kubernetes sets for a Service whose name begins with tidewire.
+// service matches the variables that Kubernetes sets for a Service whose name begins with tidewire.
 var service = regexp.MustCompile(`^TIDEWIRE_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
 
-// readEnv reads the settings in the environment. A variable that looks like one and is none is an error.
-func readEnv(environ []string) (values map[string]value, problems Problems) {
+// readEnv reads the settings in the environment. A variable that looks like a misspelt setting is a problem. Any other variable that
+// begins with TIDEWIRE_ may belong to another program, so readEnv ignores it and returns a warning.
+func readEnv(environ []string) (values map[string]value, problems, ignored Problems) {
 	values = make(map[string]value)
 	known := make(map[string]*Setting, len(table))
 	for i := range table {
@@ -211,7 +231,7 @@ func readEnv(environ []string) (values map[string]value, problems Problems) {
 	}
 	for _, kv := range environ {
 		name, text, _ := strings.Cut(kv, "=")
-		if !strings.HasPrefix(name, "TIDEWIRE_") {
+		if !strings.HasPrefix(name, "TIDEWIRE_") || strings.TrimSpace(text) == "" {
 			continue
 		}
 		if s := known[name]; s != nil {
@@ -226,18 +246,33 @@ func readEnv(environ []string) (values map[string]value, problems Problems) {
 		}
 		best := nearestEnv(name)
 		if section, _, _ := strings.Cut(strings.ToLower(name[len("TIDEWIRE_"):]), "_"); best == "" && !sectionOf(section) {
-			continue // somebody else's
+			say := "it is not a setting, and the node ignores it"
+			if near := beginningOf(name); near != "" {
+				say += ": did you mean " + near + "?"
+			}
+			ignored = append(ignored, &Problem{ID: idUnknown, Where: name, What: say, Warning: true})
+			continue
 		}
-		say := "it looks like a setting and is none: unset it, or see `tidewire config example`"
+		say := "it looks like a setting but is not one: unset it, or see `tidewire config example`"
 		if best != "" {
-			say = fmt.Sprintf("it is no setting: did you mean %s?", best)
+			say = fmt.Sprintf("it is not a setting: did you mean %s?", best)
 		}
 		problems.add(idUnknown, name, "%s", say)
 	}
-	return values, problems
+	return values, problems, ignored
 }
 
-// nearestEnv is the variable most like name, of a setting or of the command line; "" if none is like it.
+// beginningOf returns the longest variable of a setting that name begins with, such as TIDEWIRE_DATA for TIDEWIRE_DATA_DIR, or "".
+func beginningOf(name string) (longest string) {
+	for i := range table {
+		if own := table[i].Env(); strings.HasPrefix(name, own+"_") && len(own) > len(longest) {
+			longest = own
+		}
+	}
+	return longest
+}
+
+// nearestEnv returns the variable, of a setting or of the command line, that is spelled most like name, or "" if none is similar.
 func nearestEnv(name string) string {
 	rest := strings.TrimPrefix(name, "TIDEWIRE_")
 	_, short, _ := strings.Cut(rest, "_")
@@ -253,17 +288,17 @@ func nearestEnv(name string) string {
 	for i := range table {
 		full := strings.TrimPrefix(table[i].Env(), "TIDEWIRE_")
 		consider(table[i].Env(), spelling.Distance(rest, full))
-		if _, in, ok := strings.Cut(full, "_"); ok { // right name, wrong section or none
+		if _, in, ok := strings.Cut(full, "_"); ok { // the right name with a wrong section, or without one
 			consider(table[i].Env(), 1+min(spelling.Distance(rest, in), spelling.Distance(short, in)))
 		}
 	}
 	return best
 }
 
-// FileFrom is the path of the configuration file: flag, else TIDEWIRE_CONFIG, else none.
+// FileFrom returns the path of the configuration file: flag if it is set, otherwise TIDEWIRE_CONFIG, otherwise "".
 func FileFrom(flag string, getenv func(string) string) string {
 	if flag != "" || getenv == nil {
 		return flag
 	}
-	return getenv("TIDEWIRE_CONFIG")
+	return strings.TrimSpace(getenv("TIDEWIRE_CONFIG"))
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
-// Numbers of what can be wrong with a configuration; internal/explain has them in full.
+// Error numbers of configuration problems. internal/explain describes them.
 const (
 	idUnreadable explain.ID = 2100 + iota
 	idSyntax
@@ -18,16 +18,18 @@ const (
 	idConflict
 )
 
-// Problem is one thing wrong with a configuration.
+// Problem is one mistake in a configuration.
 type Problem struct {
 	ID    explain.ID
 	Where string // file:line:column, environment variable or flag
-	What  string // with the value, the limit and what to do
+	What  string // names the value, the limit and what to do
+	// Warning marks a problem that does not keep a node from starting.
+	Warning bool
 }
 
 func (p *Problem) Error() string { return fmt.Sprintf("%s: %s (%v)", p.Where, p.What, p.ID) }
 
-// Problems is everything wrong with a configuration, in the order file, environment, flags.
+// Problems lists all mistakes in a configuration: first those in the file, then in the environment, then in flags.
 type Problems []*Problem
 
 func (p Problems) Error() string {
@@ -38,9 +40,9 @@ func (p Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Lines gives each problem as a line.
+// Lines returns one line for each problem.
 func (p Problems) Lines() []string { return strings.Split(p.Error(), "\n") }
 
 func (p *Problems) add(id explain.ID, where, format string, args ...any) {
-	*p = append(*p, &Problem{id, where, fmt.Sprintf(format, args...)})
+	*p = append(*p, &Problem{ID: id, Where: where, What: fmt.Sprintf(format, args...)})
 }

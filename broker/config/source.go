@@ -12,58 +12,58 @@ import (
 	"github.com/tidewire/tidewire/broker"
 )
 
-// node is what a Source needs of a broker.Node.
+// node has the methods of broker.Node that a Source needs.
 type node interface {
 	Reconfigure(broker.Config) (changed, restart []string, err error)
 }
 
-// Change is a setting that a reload found different.
+// Change is a setting whose value differs after a reload.
 type Change struct{ Key, From, To string }
 
-// Reloaded is what a reload came to.
+// Reloaded is the result of a reload.
 type Reloaded struct {
-	Changed []Change // holds from now on
-	Restart []Change // From still holds: the process must be started again
+	Changed []Change // the new values are in use
+	Restart []Change // the old values stay in use until the process restarts
 }
 
-// View is a setting as a running process has it.
+// View is a setting of a running process with its value.
 type View struct {
 	*Setting
-	Value  string // what holds; empty for a secret
+	Value  string // the value in use; empty for a secret
 	Origin string // default, file:line:column, an environment variable or a flag
 }
 
-// Source is the configuration of a running process: it can tell and reload it. Safe for concurrent use.
+// Source holds, shows and reloads the configuration of a running process. Safe for concurrent use.
 type Source struct {
 	options Options
 	level   zap.AtomicLevel
 	log     *zap.Logger
 
-	mu      sync.Mutex // guards what follows; one reload at a time
+	mu      sync.Mutex // guards the fields below, and is held during a reload
 	current *Loaded
 	node    node
 }
 
-// NewSource makes the Source of what Load gave for options. level is what a changed log.level is set at.
+// NewSource returns a Source for loaded, which Load returned for options. A reload sets level if log.level has changed.
 func NewSource(options Options, loaded *Loaded, level zap.AtomicLevel, log *zap.Logger) *Source {
 	return &Source{options: options, level: level, log: log, current: loaded}
 }
 
-// Bind names the node that reloads reach; without one there is nothing to reload.
+// Bind sets the node that Reload configures. Before Bind, Reload returns ErrNotRunning.
 func (s *Source) Bind(n node) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.node = n
 }
 
-// Settings gives every setting with the value that holds, in the order of the table.
+// Settings returns every setting with the value in use, in the order of the table.
 func (s *Source) Settings() []View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current.Settings()
 }
 
-// Settings gives every setting with its value, in the order of the table.
+// Settings returns every setting with its value, in the order of the table.
 func (l *Loaded) Settings() []View {
 	views := make([]View, len(table))
 	for i := range table {
@@ -73,7 +73,8 @@ func (l *Loaded) Settings() []View {
 	return views
 }
 
-// shown is the value of s in c, unless it is a secret; where it was left to the node, what that comes to here.
+// shown returns the value of s in c, or "" for a secret. If the node chooses the value, shown returns the value that it chooses on
+// this machine.
 func (s *Setting) shown(c *Config) string {
 	full := *c
 	full.Config = c.WithDefaults()
@@ -81,18 +82,18 @@ func (s *Setting) shown(c *Config) string {
 	switch {
 	case s.Secret:
 		return ""
-	case s.Default != "" && reflect.ValueOf(s.field(c)).Elem().IsZero(): // the node finds out
+	case s.Default != "" && reflect.ValueOf(s.field(c)).Elem().IsZero(): // only a running node knows the value
 		return s.Default
 	}
 	return s.text(c)
 }
 
-// ErrNotRunning says that there is no node yet to reload.
+// ErrNotRunning is returned by Reload before the node has started.
 var ErrNotRunning = errors.New("config: the node has not started yet")
 
-// Reload reads the file again, beside the environment and flags of the start, and takes over what can
-// change while the node runs: all of it, or nothing if anything is wrong. What was done, or why
-// not, is logged. Errors: Problems; ErrNotRunning.
+// Reload reads the file again and applies every changed setting that can change while the node runs. The environment and the
+// flags are those from the start of the process. If the configuration has any mistake, Reload changes nothing. Reload logs the
+// changes, or the reasons why there are none. Errors: Problems; ErrNotRunning.
 func (s *Source) Reload(context.Context) (Reloaded, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,14 +103,15 @@ func (s *Source) Reload(context.Context) (Reloaded, error) {
 		if p, ok := errors.AsType[Problems](err); ok {
 			why = p.Lines()
 		}
-		s.log.Error("the configuration was not reloaded; everything stays as it was", zap.Strings("problems", why))
+		s.log.Error("the configuration was not reloaded; no setting has changed", zap.Strings("problems", why))
 		return done, err
 	}
 	for _, c := range done.Changed {
 		s.log.Info("setting changed", zap.String("key", c.Key), zap.String("from", c.From), zap.String("to", c.To))
 	}
 	for _, c := range done.Restart {
-		s.log.Warn("setting needs a restart; the old value holds", zap.String("key", c.Key), zap.String("holds", c.From), zap.String("in the configuration", c.To))
+		s.log.Warn("setting needs a restart; the node keeps the old value", zap.String("key", c.Key), zap.String("holds", c.From),
+			zap.String("in the configuration", c.To))
 	}
 	s.log.Info("configuration reloaded", zap.Int("changed", len(done.Changed)), zap.Int("need a restart", len(done.Restart)))
 	return done, nil

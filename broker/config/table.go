@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Kind is what the value of a setting is.
+// Kind is the type of a setting's value, in words.
 type Kind string
 
 // The kinds.
@@ -24,28 +24,30 @@ const (
 	Ratio    Kind = "above 0 to 1"
 )
 
-// Config is everything a node's process is set to.
+// Config is the whole configuration of a node's process.
 type Config struct {
 	broker.Config
 	LogLevel  string // debug, info, warn, error
 	LogFormat string // text, json
 }
 
-// Setting describes one key; flag, environment variable, documents and schema follow from it.
+// Setting describes one key. Its flag, environment variable, documentation and schema are derived from it.
 type Setting struct {
 	Key  string // section.name, in lower case
 	Kind Kind
 	Min  int64 // Count, Bytes; Duration in nanoseconds
 	Max  int64
-	// OneOf are the values a Text may have; empty: any.
+	// OneOf lists the values that a Text may have. Empty: any value.
 	OneOf []string
-	// None lets the word none stand for -1, which a Count or Bytes means as no limit.
+	// Path marks a Text that names a file or directory on this machine.
+	Path bool
+	// None allows the word none. For a Count or Bytes it stands for -1, which means no limit; for a Text it means empty.
 	None bool
-	// Doc is a sentence; up to its first semicolon it is the flag's help.
+	// Doc describes the setting, without a final period. The first sentence is also the help of the flag.
 	Doc string
-	// Default describes a default that depends on the machine; empty: what the zero Config comes to.
+	// Default describes a default that depends on the machine. Empty: the default is that of the zero Config.
 	Default string
-	// Example is a value for the example file, where the default depends on the machine.
+	// Example is the value in the example file. Only settings with Default have one.
 	Example string
 	// Reloadable settings change with SIGHUP; others need a restart.
 	Reloadable bool
@@ -55,101 +57,145 @@ type Setting struct {
 	field func(*Config) any // pointer to the value
 }
 
-// table is every setting. A new one is one line here; TestTable says when broker.Config has a field that is missing.
+// table lists every setting. TestTable fails if it lacks a field of broker.Config.
 var table = finish([]Setting{
 	{Key: "listen", Kind: Text, field: func(c *Config) any { return &c.Address },
-		Doc: "`ADDRESS` to listen on; port 0 takes a free one"},
-	{Key: "admin.listen", Kind: Text, field: func(c *Config) any { return &c.AdminAddress },
-		Doc: "`ADDRESS` for HTTP and the admin API alone; without one they are served where clients connect"},
-	{Key: "data", Kind: Text, field: func(c *Config) any { return &c.DataDir },
-		Doc: "`DIR` of the node's data; made if it is not there"},
+		Doc: "`ADDRESS` to listen on; port 0 picks a free port"},
+	{Key: "admin.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.AdminAddress },
+		Doc: "`ADDRESS` that serves only HTTP and the admin API. Without it, the node serves them at the address for clients"},
+	{Key: "nats.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAddress },
+		Doc: "`ADDRESS` for NATS clients, such as 127.0.0.1:4222. Without it, the node does not serve them"},
+	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },
+		Doc: "`DIR` for the node's data; the node creates it if it does not exist"},
 	{Key: "insecure", Kind: Bool, field: func(c *Config) any { return &c.Insecure },
-		Doc: "allow an address others can reach, though anybody may do anything"},
+		Doc: "allow an address that others can reach, although anyone may do anything. Also allows a node that had certificates to run without them"},
 	{Key: "dev", Kind: Bool, field: func(c *Config) any { return &c.Dev },
-		Doc: "create a stream when somebody publishes to a subject that none captures"},
+		Doc: "create a stream when a client publishes to a subject that no stream captures"},
+
+	{Key: "join", Kind: Text, None: true, field: func(c *Config) any { return &c.Join },
+		Doc: "`ADDRESS` of a node of the cluster to join, or several separated by commas. " +
+			"Without it, a node with an empty data directory starts a new cluster"},
+	{Key: "advertise", Kind: Text, None: true, field: func(c *Config) any { return &c.Advertise },
+		Doc: "`ADDRESS` at which other nodes and clients reach this node. Without it, they use the address that the node listens on"},
+	{Key: "certs", Kind: Text, Path: true, None: true, field: func(c *Config) any { return &c.Certs },
+		Doc: "`DIR` with the node's certificates, as `tidewire cert` makes it. With certificates, the node speaks only TLS, and clients must prove who they are. " +
+			"Without this setting, the node looks for certificates in the directory certs of its data"},
+	{Key: "token", Kind: Text, None: true, Secret: true, field: func(c *Config) any { return &c.Token },
+		Doc: "`TOKEN` with which a node with an empty data directory joins a cluster with TLS, or the file that contains it. " +
+			"`tidewire token create --node` makes one"},
+	{Key: "replace", Kind: Count, Max: 1 << 32, field: func(c *Config) any { return &c.Replace },
+		Doc: "number of the `NODE` that this node replaces after a lost disk, 0 for none. A node that has already joined ignores this"},
+	{Key: "cluster.secret", Kind: Text, None: true, Secret: true, field: func(c *Config) any { return &c.Secret },
+		Doc: "secret of at least 16 characters that all nodes of a cluster share. Each node proves to the others that it knows the secret. " +
+			"Without a secret, a node accepts no other node"},
+	{Key: "cluster.nodes", Kind: Text, None: true, field: func(c *Config) any { return &c.Nodes },
+		Doc: "`LIST` of the addresses of all nodes, in place of join. Separate them by commas, and give every node the same list. Nodes with empty data directories begin one " +
+			"cluster when all of them are there. If there is a cluster, they join it, and a node that has lost its disk takes its old place"},
+	{Key: "cluster.move-rate", Kind: Bytes, Min: 64 << 10, Max: 1 << 40, None: true, field: func(c *Config) any { return &c.MoveRate },
+		Doc: "`N` bytes a second that new replicas get from the node. Records that are published meanwhile do not count"},
 
 	{Key: "log.level", Kind: Text, OneOf: []string{"debug", "info", "warn", "error"}, Reloadable: true, field: func(c *Config) any { return &c.LogLevel },
-		Doc: "log from `LEVEL` on: debug, info, warn, error"},
+		Doc: "lowest `LEVEL` that the node logs: debug, info, warn, error"},
 	{Key: "log.format", Kind: Text, OneOf: []string{"text", "json"}, field: func(c *Config) any { return &c.LogFormat },
-		Doc: "text or json"},
+		Doc: "format of the log: text or json"},
+	{Key: "log.audit", Kind: Text, Path: true, None: true, field: func(c *Config) any { return &c.AuditLog },
+		Doc: "`FILE` that gets administrative acts and refusals, one JSON object a line. Without it, they go to the log"},
 
-	{Key: "limits.max-connections", Kind: Count, Min: 1, Max: 1 << 20, Default: "by the limits of files and memory", Example: "10000", field: func(c *Config) any { return &c.MaxConnections },
-		Doc: "clients that may be connected; more are refused as OVERLOADED"},
+	{Key: "limits.max-connections", Kind: Count, Min: 1, Max: 1 << 20, Default: "from file and memory limits", Example: "10000",
+		field: func(c *Config) any { return &c.MaxConnections },
+		Doc:   "clients that may be connected at once. The node refuses more with OVERLOADED"},
 	{Key: "limits.max-requests", Kind: Count, Min: 1, Max: 1 << 20, field: func(c *Config) any { return &c.MaxRequests },
-		Doc: "requests one connection may have unanswered"},
+		Doc: "unanswered requests that one connection may have"},
 	{Key: "limits.max-conversations", Kind: Count, Min: 1, Max: 1 << 24, field: func(c *Config) any { return &c.MaxConversations },
-		Doc: "producers and subscriptions one connection may have"},
+		Doc: "producers and subscriptions of one connection, together"},
 	{Key: "limits.max-cursors", Kind: Count, Min: 1, Max: 1 << 24, field: func(c *Config) any { return &c.MaxCursors },
-		Doc: "partitions one connection may read, over all its subscriptions"},
+		Doc: "partitions that one connection may read in all subscriptions"},
 	{Key: "limits.in-flight-bytes", Kind: Bytes, Min: wire.MaxBatch, Max: 1 << 40, field: func(c *Config) any { return &c.InFlightBytes },
-		Doc: "unacknowledged bytes one connection may publish; a connection keeps what it was told when it was made, if that is more"},
+		Doc: "unacknowledged bytes that one connection may publish. " + keepsHigher},
 	{Key: "limits.credit-bytes", Kind: Bytes, Min: wire.MaxBatch, Max: 1 << 40, field: func(c *Config) any { return &c.Credit },
-		Doc: "bytes one connection's subscriptions may have outstanding; a connection keeps what it was told when it was made, if that is more"},
+		Doc: "outstanding bytes of all subscriptions of one connection. " + keepsHigher},
 
-	{Key: "memory.limit", Kind: Bytes, Min: 32 << 20, Max: 1 << 44, Default: "3/4 of what there is", Example: "2GiB", field: func(c *Config) any { return &c.MemoryLimit },
-		Doc: "bytes of memory the process keeps to; there is what the cgroup, or else the machine, has; the other bounds of memory follow from it, and may be at most 3/4 of it together"},
-	{Key: "memory.publish-bytes", Kind: Bytes, Default: "1/12 of the limit", Example: "128MiB", Min: 2 * wire.MaxBatch, Max: 1 << 44, field: func(c *Config) any { return &c.PublishMemory },
-		Doc: "bytes of batches queued or in flight on the node; at most 256MiB by default; beyond it publishes are refused as OVERLOADED"},
-	{Key: "memory.hot-bytes", Kind: Bytes, Default: "1/12 of the limit", Example: "128MiB", Min: 1, Max: 1 << 44, field: func(c *Config) any { return &c.HotMemory },
-		Doc: "bytes of recent entries kept for readers; at most 256MiB by default"},
-	{Key: "memory.outbound-bytes", Kind: Bytes, Default: "1/12 of the limit", Example: "128MiB", Min: wire.MaxBatch, Max: 1 << 44, field: func(c *Config) any { return &c.OutboundMemory },
-		Doc: "bytes that clients have not taken yet; at most 256MiB by default; beyond it nothing more is pushed or fetched for who has much of it, and who takes little is closed sooner"},
-	{Key: "memory.inbound-bytes", Kind: Bytes, Default: "1/24 of the limit", Example: "64MiB", Min: wire.MaxBatch, Max: 1 << 44, field: func(c *Config) any { return &c.InboundMemory },
-		Doc: "bytes of frames that have not arrived whole; at most 256MiB by default; beyond it a connection that waits with a large one is closed"},
+	{Key: "memory.limit", Kind: Bytes, Min: 32 << 20, Max: 1 << 44, Default: "3/4 of available memory", Example: "2GiB",
+		field: func(c *Config) any { return &c.MemoryLimit },
+		Doc: "memory that the process tries to stay below. Available is the memory of the cgroup, or else of the machine. " +
+			"The defaults of the other memory settings follow from this limit, and together they may be at most 3/4 of it"},
+	{Key: "memory.publish-bytes", Kind: Bytes, Default: "1/12 of the limit", Example: "128MiB", Min: 2 * wire.MaxBatch, Max: 1 << 44,
+		field: func(c *Config) any { return &c.PublishMemory },
+		Doc:   "bytes of batches queued or in flight on the node. Above this, the node refuses publishes with OVERLOADED. " + defaultAtMost},
+	{Key: "memory.hot-bytes", Kind: Bytes, Default: "1/12 of the limit", Example: "128MiB", Min: 1, Max: 1 << 44,
+		field: func(c *Config) any { return &c.HotMemory },
+		Doc:   "bytes of recent entries kept in memory for readers. " + defaultAtMost},
+	{Key: "memory.outbound-bytes", Kind: Bytes, Default: "1/12 of the limit", Example: "128MiB", Min: wire.MaxBatch, Max: 1 << 44,
+		field: func(c *Config) any { return &c.OutboundMemory },
+		Doc: "bytes that wait for clients to read them. Above this, the node reads more only for clients that have little waiting, " +
+			"and closes slow clients sooner. " + defaultAtMost},
+	{Key: "memory.inbound-bytes", Kind: Bytes, Default: "1/24 of the limit", Example: "64MiB", Min: wire.MaxBatch, Max: 1 << 44,
+		field: func(c *Config) any { return &c.InboundMemory },
+		Doc:   "bytes of frames that have arrived only in part. Above this, the node closes a connection that waits with a large one. " + defaultAtMost},
 
 	{Key: "timeouts.handshake", Kind: Duration, Min: ms, Max: day, field: func(c *Config) any { return &c.HandshakeTimeout },
-		Doc: "how long a connection may take to say HELLO"},
+		Doc: "how long a new connection may take to send HELLO"},
 	{Key: "timeouts.idle", Kind: Duration, Min: 100 * ms, Max: 365 * day, field: func(c *Config) any { return &c.IdleTimeout },
-		Doc: "how long a client may be silent; a connection keeps what it was told when it was made, if that is more"},
+		Doc: "how long a client may be silent. " + keepsHigher},
 	{Key: "timeouts.frame", Kind: Duration, Min: 100 * ms, Max: day, field: func(c *Config) any { return &c.FrameTimeout },
-		Doc: "how long a frame that has begun to arrive may stand still; one that is older has to arrive at 4 KiB a second"},
+		Doc: "how long a frame may pause while it arrives. A frame that takes longer than this must arrive at 4 KiB a second or faster"},
 	{Key: "timeouts.slow-consumer", Kind: Duration, Min: 100 * ms, Max: day, field: func(c *Config) any { return &c.SlowConsumerTimeout },
-		Doc: "how long a client may leave what was sent to it; then it is closed"},
+		Doc: "how long a client may leave data unread. The node closes a client that in this time reads neither all of it nor 64 KiB"},
 	{Key: "timeouts.drain", Kind: Duration, Min: ms, Max: day, field: func(c *Config) any { return &c.DrainTimeout },
 		Doc: "how long a stopping node waits for its clients"},
 
 	{Key: "streams.delete-grace", Kind: Duration, Min: ms, Max: 3650 * day, field: func(c *Config) any { return &c.DeleteGrace },
-		Doc: "how long a deleted stream's data are kept"},
+		Doc: "how long the node keeps the data of a deleted stream"},
 	{Key: "streams.clock-settle", Kind: Duration, Min: ms, Max: 365 * day, field: func(c *Config) any { return &c.ClockSettle },
-		Doc: "how long after a jump of the clock nothing is deleted for its age"},
+		Doc: "how long after a clock jump the node deletes nothing for its age"},
 	{Key: "streams.keep-interval", Kind: Duration, Min: 10 * ms, Max: day, field: func(c *Config) any { return &c.KeepInterval },
-		Doc: "how often retention by age, and purges, are looked at"},
+		Doc: "how often the node applies age limits and purges deleted streams"},
 
 	{Key: "storage.segment-bytes", Kind: Bytes, Min: 2 << 20, Max: 1<<32 - 1, field: func(c *Config) any { return &c.SegmentBytes },
 		Doc: "size of the largest segment file"},
 	{Key: "storage.pool-bytes", Kind: Bytes, Min: 1, Max: 1 << 44, field: func(c *Config) any { return &c.PoolBytes },
 		Doc: "bytes of recycled and spare segment files"},
-	{Key: "storage.min-free", Kind: Bytes, Min: 1, Max: 1 << 50, None: true, Default: "5 %, at most 1GiB", Example: "1GiB", field: func(c *Config) any { return &c.MinFree },
-		Doc: "bytes of the file system that stay free; before they are touched, publishes and new streams are refused"},
+	{Key: "storage.min-free", Kind: Bytes, Min: 1, Max: 1 << 50, None: true, Default: "5 %, at most 1GiB", Example: "1GiB",
+		field: func(c *Config) any { return &c.MinFree },
+		Doc:   "bytes of the file system that stay free. The node refuses publishes and new streams before it uses them"},
+
+	{Key: "tiering.store", Kind: Text, None: true, field: func(c *Config) any { return &c.TieringStore },
+		Doc: "`URL` or directory of the object store for old records of streams. All nodes need the same. For S3, it is s3://BUCKET/PREFIX?region=REGION"},
 
 	{Key: "telemetry.streams", Kind: Count, Min: 1, Max: 100_000, None: true, field: func(c *Config) any { return &c.MetricStreams },
-		Doc: "streams with a label of their own in metrics; the rest is summed"},
+		Doc: "streams that have a label of their own in metrics. The metrics of the others are summed"},
 	{Key: "telemetry.pprof", Kind: Bool, field: func(c *Config) any { return &c.Pprof },
-		Doc: "serve profiles at /debug/pprof, to peers on this machine"},
-	{Key: "telemetry.otlp-endpoint", Kind: Text, field: func(c *Config) any { return &c.OTLPEndpoint },
-		Doc: "`ADDRESS` of a collector that takes traces as OTLP over gRPC; without one nothing is traced"},
+		Doc: "serve profiles at /debug/pprof, only to clients on this machine"},
+	{Key: "telemetry.otlp-endpoint", Kind: Text, None: true, field: func(c *Config) any { return &c.OTLPEndpoint },
+		Doc: "`ADDRESS` of a collector that takes traces as OTLP over gRPC. Without it, the node traces nothing"},
 	{Key: "telemetry.otlp-insecure", Kind: Bool, field: func(c *Config) any { return &c.OTLPInsecure },
-		Doc: "speak to the collector without TLS"},
+		Doc: "connect to the collector without TLS"},
 	{Key: "telemetry.sample-ratio", Kind: Ratio, field: func(c *Config) any { return &c.TraceSampleRatio },
-		Doc: "part of publishes, fetches and calls that is traced"},
+		Doc: "fraction of publishes, fetches and admin calls to trace"},
 })
+
+// Sentences that several settings share.
+const (
+	keepsHigher   = "If a reload lowers this, open connections keep the old value"
+	defaultAtMost = "The default is at most 256MiB"
+)
 
 const (
 	ms  = int64(time.Millisecond)
 	day = 24 * int64(time.Hour)
 )
 
-// notSettings are the exported fields of broker.Config that no file can set, and why.
+// notSettings lists the exported fields of broker.Config that no file can set, and why.
 var notSettings = map[string]string{
 	"Logger":     "made by the process from log.level and log.format",
-	"Authorizer": "a program's, until there is access control to configure",
-	"Clock":      "a test's",
-	"Commit":     "of the build",
-	"Settings":   "made by the process from all of this",
-	"Fatal":      "what the process does when the node fails",
+	"Authorizer": "only for programs that embed a node: access control has no settings yet",
+	"Clock":      "only for tests",
+	"Commit":     "comes from the build",
+	"Settings":   "made by the process from the whole configuration",
+	"Fatal":      "tells the process that the node failed",
 }
 
-// finish fills in what follows from broker.Config.
+// finish fills in the fields that follow from broker.Config.
 func finish(settings []Setting) []Setting {
 	for i := range settings {
 		s := &settings[i]
@@ -166,7 +212,7 @@ func finish(settings []Setting) []Setting {
 	return settings
 }
 
-// brokerField is the name of the field of broker.Config that s sets, or "".
+// brokerField returns the name of the field of broker.Config that s sets, or "".
 func (s *Setting) brokerField() string {
 	var c Config
 	at := reflect.ValueOf(s.field(&c)).Pointer()
@@ -179,7 +225,7 @@ func (s *Setting) brokerField() string {
 	return ""
 }
 
-// Table gives every setting.
+// Table returns every setting.
 func Table() []Setting { return append([]Setting(nil), table...) }
 
 func find(key string) *Setting {
@@ -191,19 +237,19 @@ func find(key string) *Setting {
 	return nil
 }
 
-// Flag is the name of the setting's flag, without dashes.
+// Flag returns the name of the setting's flag, without dashes.
 func (s *Setting) Flag() string { return strings.ReplaceAll(s.Key, ".", "-") }
 
-// Env is the name of the setting's environment variable.
+// Env returns the name of the setting's environment variable.
 func (s *Setting) Env() string {
 	return "TIDEWIRE_" + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(s.Key))
 }
 
-// Default values that are not broker.Config's.
+// ownDefaults has the defaults of the settings that broker.Config does not have.
 var ownDefaults = Config{LogLevel: "info", LogFormat: "text"}
 
-// defaults is what a node is set to when nobody says anything. What depends on the machine, or on another setting that
-// may yet be given, is left to the node: zero.
+// defaults returns the configuration of a node without any settings. A default that depends on the machine, or on another
+// setting, stays zero: the node computes it.
 func defaults() Config {
 	c := ownDefaults
 	c.Config = c.WithDefaults()
@@ -215,7 +261,7 @@ func defaults() Config {
 	return c
 }
 
-// DefaultText is the default for a reader.
+// DefaultText returns the default as help and documentation show it.
 func (s *Setting) DefaultText() string {
 	if s.Default != "" {
 		return s.Default
@@ -224,7 +270,7 @@ func (s *Setting) DefaultText() string {
 	return s.text(&c)
 }
 
-// text is the value of s in c, as parse would read it.
+// text returns the value of s in c, in the form that set reads.
 func (s *Setting) text(c *Config) string {
 	switch p := s.field(c).(type) {
 	case *string:
@@ -249,10 +295,10 @@ func (s *Setting) text(c *Config) string {
 	case *time.Duration:
 		return DurationText(*p)
 	}
-	panic("config: a setting of a type that has no text: " + s.Key)
+	panic("config: text does not know the type of setting " + s.Key)
 }
 
-// number is n as a value of s is written.
+// number writes n with the unit of s.
 func (s *Setting) number(n int64) string {
 	switch s.Kind {
 	case Bytes:
@@ -263,7 +309,7 @@ func (s *Setting) number(n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// Range is what values s may have, for a reader; "" if any.
+// Range describes the values that s may have, or returns "" if s may have any.
 func (s *Setting) Range() string {
 	switch s.Kind {
 	case Text:

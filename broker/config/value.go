@@ -1,9 +1,10 @@
 package config
 
 import (
+	"errors"
 	"fmt"
+	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -11,66 +12,87 @@ import (
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
-// value is what somebody gave for a setting, and where.
+// value is the text of a setting and the place that gave it. koanf copies values, so the fields are exported.
 type value struct {
-	Text   string // exported, as koanf copies what it holds
+	Text   string
 	Origin string
 }
 
-// set reads v into c. What is wrong names the value and what it may be.
+// set parses v and stores it in c. A problem names the value and says which values are allowed.
 func (s *Setting) set(c *Config, v value) *Problem {
-	shown := strconv.Quote(v.Text)
+	shown := quoted(v.Text)
 	if s.Secret {
 		shown = "its value"
 	}
 	bad := func(id explain.ID, format string, args ...any) *Problem {
-		return &Problem{id, v.Origin, s.Key + ": " + fmt.Sprintf(format, args...)}
+		return &Problem{ID: id, Where: v.Origin, What: s.Key + ": " + fmt.Sprintf(format, args...)}
 	}
-	if s.None && v.Text == "none" {
+	// unread reports a value that cannot be parsed. todo says what to give instead, unless err has better advice.
+	unread := func(err error, todo string) *Problem {
+		e, _ := errors.AsType[*ValueError](err) // units.go returns no other errors
+		if e.Todo != "" {
+			todo = e.Todo
+		}
+		return bad(idType, "%s %s: %s", shown, e.Why, todo)
+	}
+	if s.None && strings.EqualFold(strings.TrimSpace(v.Text), "none") {
 		s.put(c, -1)
 		return nil
 	}
 	var n int64
 	switch s.Kind {
 	case Text:
-		if len(s.OneOf) > 0 && !slices.Contains(s.OneOf, v.Text) {
-			last := len(s.OneOf) - 1
-			return bad(idType, "%s is not %s or %s", shown, strings.Join(s.OneOf[:last], ", "), s.OneOf[last])
+		read := ParseText
+		if s.Path {
+			read = ParsePath
 		}
-		*s.field(c).(*string) = v.Text
+		text, err := read(v.Text)
+		if err != nil {
+			return unread(err, "")
+		}
+		if len(s.OneOf) > 0 {
+			i := slices.IndexFunc(s.OneOf, func(word string) bool { return strings.EqualFold(word, text) })
+			if i < 0 {
+				last := len(s.OneOf) - 1
+				return bad(idType, "%s is not %s or %s", shown, strings.Join(s.OneOf[:last], ", "), s.OneOf[last])
+			}
+			text = s.OneOf[i]
+		}
+		*s.field(c).(*string) = text
 		return nil
 	case Bool:
-		b, ok := map[string]bool{"true": true, "false": false}[strings.ToLower(v.Text)]
+		b, ok := ParseBool(v.Text)
 		if !ok {
 			return bad(idType, "%s is not true or false", shown)
 		}
 		*s.field(c).(*bool) = b
 		return nil
 	case Ratio:
-		r, err := strconv.ParseFloat(v.Text, 64)
+		r, err := ParseNumber(v.Text)
 		if err != nil {
-			return bad(idType, "%s is no number: give one above 0, up to 1", shown)
+			return unread(err, "give a number above 0, at most 1")
 		}
-		if !(r > 0 && r <= 1) { // 0 is how broker.Config says default
-			return bad(idRange, "%s is not above 0 and up to 1", shown)
+		if !(r > 0 && r <= 1) { // in broker.Config, 0 means the default
+			return bad(idRange, "%s is not above 0 and at most 1", shown)
 		}
 		*s.field(c).(*float64) = r
 		return nil
 	case Count:
-		var err error
-		if n, err = strconv.ParseInt(v.Text, 10, 64); err != nil {
-			return bad(idType, "%s is no whole number: give one from %s", shown, s.Range())
+		u, err := ParseCount(v.Text)
+		if err != nil {
+			return unread(err, "give a number from "+s.Range())
 		}
+		n = int64(min(u, math.MaxInt64))
 	case Bytes:
 		u, err := ParseBytes(v.Text)
 		if err != nil {
-			return bad(idType, "%s is no number of bytes: give 4096, 64KiB, 500MB or 10GiB", shown)
+			return unread(err, "")
 		}
-		n = int64(min(u, 1<<63-1))
+		n = int64(min(u, math.MaxInt64))
 	case Duration:
 		d, err := ParseDuration(v.Text)
 		if err != nil {
-			return bad(idType, "%s is no duration: give 30s, 10m, 36h, 7d or 2w", shown)
+			return unread(err, "")
 		}
 		n = int64(d)
 	}
@@ -84,9 +106,11 @@ func (s *Setting) set(c *Config, v value) *Problem {
 	return nil
 }
 
-// put sets a Count, Bytes or Duration.
+// put sets a Count, Bytes or Duration to n. It sets a Text to the empty string, whatever n is.
 func (s *Setting) put(c *Config, n int64) {
 	switch p := s.field(c).(type) {
+	case *string:
+		*p = ""
 	case *int:
 		*p = int(n)
 	case *int64:
@@ -96,7 +120,7 @@ func (s *Setting) put(c *Config, n int64) {
 	}
 }
 
-// nearest is the key most like key, or "" if none is like it.
+// nearest returns the setting whose key is spelled most like key, or "" if none is similar.
 func nearest(key string) string {
 	best, at := "", 1+len(key)/3
 	for i := range table {

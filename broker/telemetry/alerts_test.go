@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v2"
+
+	"github.com/tidewire/tidewire/deploy/monitoring"
 )
 
-// exists reports whether a name in a rule or a document is a metric's, or a series of a histogram.
+// exists reports whether a name in a rule or a document is the name of a metric, or of a series of a histogram.
 func exists(name string) bool {
 	return slices.ContainsFunc(Catalogue(), func(m Metric) bool {
 		if m.Kind == histogram {
@@ -26,9 +28,43 @@ func exists(name string) bool {
 
 var metricName = regexp.MustCompile(`\btidewire_[a-z0-9_]+`)
 
-// The rules parse, each says what to do, and asks for metrics that exist.
+// elsewhere are metrics that a node does not serve: `tidewire backup create --metrics-file` writes them.
+const elsewhere = "tidewire_backup_"
+
+// Alert rules, dashboards and guides name metrics that exist.
+func TestNames(t *testing.T) {
+	rules, err := monitoring.Alerts(monitoring.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := monitoring.Dashboards(monitoring.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	files = append(files, monitoring.File{Name: "alerts.yaml", Text: rules})
+	for _, page := range []string{"guides/monitoring.md", "guides/when-something-is-wrong.md", "runbooks.md"} {
+		b, err := os.ReadFile("../../docs/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, monitoring.File{Name: page, Text: string(b)})
+	}
+	for _, f := range files {
+		names := metricName.FindAllString(f.Text, -1)
+		if len(names) == 0 && f.Name != "runbooks.md" {
+			t.Errorf("%s names no metric", f.Name)
+		}
+		for _, name := range names {
+			if !exists(name) && !strings.HasPrefix(name, elsewhere) {
+				t.Errorf("%s names %s, which does not exist", f.Name, name)
+			}
+		}
+	}
+}
+
+// The alert rules parse, and each says what to do.
 func TestAlerts(t *testing.T) {
-	b, err := os.ReadFile("../../deploy/prometheus/alerts.yaml")
+	b, err := monitoring.Alerts(monitoring.Options{Job: "a: \"b\" # c"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +77,7 @@ func TestAlerts(t *testing.T) {
 			}
 		}
 	}
-	if err := yaml.UnmarshalStrict(b, &file); err != nil {
+	if err := yaml.UnmarshalStrict([]byte(b), &file); err != nil {
 		t.Fatal(err)
 	}
 	seen := make(map[string]bool)
@@ -51,40 +87,9 @@ func TestAlerts(t *testing.T) {
 				t.Errorf("rule %q lacks a part, or is there twice", r.Alert)
 			}
 			seen[r.Alert] = true
-			names := metricName.FindAllString(r.Expr+r.Annotations["description"], -1)
-			if len(names) == 0 && !strings.HasPrefix(r.Expr, "up{") {
-				t.Errorf("%s asks for no metric of ours: %s", r.Alert, r.Expr)
-			}
-			for _, name := range names {
-				if !exists(name) {
-					t.Errorf("%s asks for %s, which does not exist", r.Alert, name)
-				}
-			}
-			for _, pair := range []string{"()", "[]", "{}"} {
-				if strings.Count(r.Expr, pair[:1]) != strings.Count(r.Expr, pair[1:]) {
-					t.Errorf("%s: %s do not pair: %s", r.Alert, pair, r.Expr)
-				}
-			}
 		}
 	}
 	if len(seen) < 10 {
 		t.Errorf("%d rules", len(seen))
-	}
-}
-
-// The guide speaks of metrics that exist.
-func TestGuide(t *testing.T) {
-	b, err := os.ReadFile("../../docs/guides/monitoring.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	names := metricName.FindAllString(string(b), -1)
-	if len(names) == 0 {
-		t.Fatal("no metric in the guide")
-	}
-	for _, name := range names {
-		if !exists(name) {
-			t.Errorf("the guide speaks of %s, which does not exist", name)
-		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// BenchmarkBatch is what a batch costs on its event loop.
+// BenchmarkBatch measures what counting a batch costs on its event loop.
 func BenchmarkBatch(b *testing.B) {
 	m := New(Config{State: func() State { return State{} }})
 	l := m.Loop(0)
@@ -17,7 +17,7 @@ func BenchmarkBatch(b *testing.B) {
 	}
 }
 
-// BenchmarkEntry is what a Raft entry costs on the state machine's goroutine, after its batches were answered.
+// BenchmarkEntry measures what counting a Raft entry costs on the state machine's goroutine, after its batches were answered.
 func BenchmarkEntry(b *testing.B) {
 	m := New(Config{State: func() State { return State{} }})
 	o := m.Partition(m.Stream("s"))

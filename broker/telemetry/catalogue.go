@@ -8,11 +8,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metric is one entry of the catalogue.
+// Metric is one metric of the catalogue.
 type Metric struct {
 	Name   string
 	Kind   string // counter, gauge or histogram
-	Unit   string // bytes, seconds, or what is counted
+	Unit   string // bytes, seconds, or the things that are counted
 	Labels []string
 	Help   string
 
@@ -25,7 +25,7 @@ const (
 	histogram = "histogram"
 )
 
-// catalogue is every metric there is, in the order of its definition.
+// catalogue has every metric, in the order of its definition.
 var catalogue []*Metric
 
 func define(name, kind, unit, help string, labels ...string) *Metric {
@@ -34,7 +34,7 @@ func define(name, kind, unit, help string, labels ...string) *Metric {
 	return m
 }
 
-// Catalogue gives every metric of Tidewire; those of the Go runtime and the process are not among them.
+// Catalogue returns every metric of Tidewire, without those of the Go runtime and the process.
 func Catalogue() []Metric {
 	out := make([]Metric, 0, len(catalogue))
 	for _, m := range catalogue {
@@ -45,75 +45,104 @@ func Catalogue() []Metric {
 
 // The catalogue. A counter counts from the start of the process.
 var (
-	buildInfo = define("tidewire_build_info", gauge, "1", "Always 1; the labels say which software this is.", "version", "commit", "go", "protocol")
-	nodeInfo  = define("tidewire_node_info", gauge, "1", "Always 1; the labels say which node of which cluster this is.", "node", "cluster")
-	ready     = define("tidewire_ready", gauge, "0 or 1", "Whether the node can serve: what /readyz answers, but for the event loops, which only a probe asks.")
+	buildInfo = define("tidewire_build_info", gauge, "1", "Always 1. The labels say which software this is.", "version", "commit", "go", "protocol")
+	nodeInfo  = define("tidewire_node_info", gauge, "1", "Always 1. The labels say which node of which cluster this is.", "node", "cluster")
+	ready     = define("tidewire_ready", gauge, "0 or 1", "Whether the node can serve, as /readyz answers, but without the check of the event loops.")
 
-	connections      = define("tidewire_connections", gauge, "connections", "Connections that are open, by what speaks on them; undecided until the first bytes have told.", "protocol")
-	connectionsLimit = define("tidewire_connections_limit", gauge, "connections", "How many connections may be open; one more is refused.")
-	connectionsTotal = define("tidewire_connections_accepted_total", counter, "connections", "Connections that were accepted by the client port, refused ones included.")
-	sessions         = define("tidewire_sessions", gauge, "sessions", "Clients of the wire protocol that shook hands and are connected.")
+	connections      = define("tidewire_connections", gauge, "connections", "Open connections, by protocol; undecided until the first bytes have arrived.", "protocol")
+	connectionsLimit = define("tidewire_connections_limit", gauge, "connections", "How many connections may be open. The node refuses more.")
+	connectionsTotal = define("tidewire_connections_accepted_total", counter, "connections", "Connections that the node has accepted, including those that it then refused.")
+	sessions         = define("tidewire_sessions", gauge, "sessions", "Connected clients that have completed the handshake of Tidewire's protocol.")
 	producers        = define("tidewire_producers", gauge, "producers", "Producers that clients have open.")
 	subscriptions    = define("tidewire_subscriptions", gauge, "subscriptions", "Subscriptions that clients have open.")
-	creditBytes      = define("tidewire_credit_bytes", gauge, "bytes", "Credit that subscribers have given and that is not used yet.")
-	refusedConns     = define("tidewire_refused_connections_total", counter, "connections", "Connections the node ended with an error, by its code; FOREIGN spoke no protocol of this port.", "code")
-	droppedConns     = define("tidewire_dropped_connections_total", counter, "connections", "Connections the node closed because the client was late, slow or gone, by reason.", "reason")
-	refusedRequests  = define("tidewire_refused_requests_total", counter, "requests", "Requests, other than publishes, that were answered with an error, by its code.", "code")
-	panics           = define("tidewire_panics_total", counter, "panics", "Panics while serving one connection, which was closed. Each is a bug.")
+	creditBytes      = define("tidewire_credit_bytes", gauge, "bytes", "Credit that subscribers have given and the node has not used yet.")
+	refusedConns     = define("tidewire_refused_connections_total", counter, "connections", "Connections that the node ended with an error, by code. FOREIGN: the client spoke no protocol of this port.", "code")
+	droppedConns     = define("tidewire_dropped_connections_total", counter, "connections", "Connections that the node closed because the client was late, slow or gone, by reason.", "reason")
+	tlsHandshakes    = define("tidewire_tls_handshakes_total", counter, "handshakes", "TLS handshakes, by result. plain: the client did not use TLS. certificate: the client's certificate is not valid here. silent: the client took too long. failed: anything else, such as a client that does not accept the node's certificate. Only nodes with certificates have this metric.", "result")
+	certExpiry       = define("tidewire_certificate_expiry_timestamp_seconds", gauge, "seconds", "When a certificate of the node expires, in Unix time. node: its own. ca: that of the cluster's CA. Only nodes with certificates have this metric.", "certificate")
+	refusedRequests  = define("tidewire_refused_requests_total", counter, "requests", "Requests, other than publishes, that the node answered with an error, by code.", "code")
+	panics           = define("tidewire_panics_total", counter, "panics", "Panics while the node served a connection. The node closed the connection. Each panic is a bug.")
 
-	publishBatches = define("tidewire_publish_batches_total", counter, "batches", "Batches that were answered, by the code of the answer; OK is durable and acknowledged.", "code")
-	publishBytes   = define("tidewire_publish_bytes_total", counter, "bytes", "Bytes of the batches that were answered, as they travelled, by the code of the answer.", "code")
-	publishRecords = define("tidewire_publish_records_total", counter, "records", "Records that were acknowledged, those sent again and found to be there included.")
+	publishBatches = define("tidewire_publish_batches_total", counter, "batches", "Batches that the node answered, by the code of the answer. OK: the batch is durable and acknowledged.", "code")
+	publishBytes   = define("tidewire_publish_bytes_total", counter, "bytes", "Bytes of the answered batches as clients sent them, by the code of the answer.", "code")
+	publishRecords = define("tidewire_publish_records_total", counter, "records", "Records that were acknowledged, including those that a client sent again and that were already stored.")
 	ackSeconds     = define("tidewire_publish_ack_seconds", histogram, "seconds",
-		"How long Raft entries took, by stage: queue from the arrival of the first batch to Raft, fsync the write to stable storage, commit from there to the answer, total all of it. An entry holds all batches that came while the one before it was written.", "stage")
+		"How long Raft entries took, by stage. queue: from the arrival of the first batch until Raft gets the entry. fsync: the write to stable storage. commit: from then until the answer. total: all of it. An entry holds all batches that came while the one before it was written.", "stage")
 	entryBatches = define("tidewire_publish_entry_batches", histogram, "batches", "How many batches went to stable storage with one Raft entry.")
 	entryBytes   = define("tidewire_publish_entry_bytes", histogram, "bytes", "How many bytes of batches went to stable storage with one Raft entry.")
 
-	deliverBatches = define("tidewire_deliver_batches_total", counter, "batches", "Batches that were sent to readers, cut ones included.", "kind")
+	deliverBatches = define("tidewire_deliver_batches_total", counter, "batches", "Batches that were sent to readers, including those that were cut for a filter.", "kind")
 	deliverRecords = define("tidewire_deliver_records_total", counter, "records", "Records that were sent to readers.", "kind")
 	deliverBytes   = define("tidewire_deliver_bytes_total", counter, "bytes", "Bytes of RECORDS frames that were sent to readers.", "kind")
 
-	memoryUsed  = define("tidewire_memory_used_bytes", gauge, "bytes", "Memory in use of each budget: publish (batches queued and in flight), hot (recent entries for readers), outbound (not yet taken by clients), inbound (frames that have not arrived whole).", "budget")
+	memoryUsed  = define("tidewire_memory_used_bytes", gauge, "bytes", "Memory in use, by budget. publish: batches that are queued or in flight. hot: recent entries for readers. outbound: bytes that clients have not taken. inbound: frames that have not arrived whole.", "budget")
 	memoryLimit = define("tidewire_memory_limit_bytes", gauge, "bytes", "The limit of each budget of memory.", "budget")
 
 	diskFree     = define("tidewire_disk_free_bytes", gauge, "bytes", "Bytes free for this process on the file system of the data directory.")
 	diskTotal    = define("tidewire_disk_size_bytes", gauge, "bytes", "Size of the file system of the data directory.")
-	diskFloor    = define("tidewire_disk_floor_bytes", gauge, "bytes", "Bytes of that file system that are kept free: publishes are refused before less is.")
-	diskFull     = define("tidewire_disk_full", gauge, "0 or 1", "1 while publishes and new streams are refused, as the disk is almost full.")
+	diskFloor    = define("tidewire_disk_floor_bytes", gauge, "bytes", "Bytes of that file system that stay free. The node refuses publishes before it uses them.")
+	diskFull     = define("tidewire_disk_full", gauge, "0 or 1", "1 while the node refuses publishes and new streams because the disk is almost full.")
 	logBytes     = define("tidewire_log_bytes", gauge, "bytes", "Bytes in the segments of all partitions that are open here.")
 	logSegments  = define("tidewire_log_segments", gauge, "segments", "Segments of all partitions that are open here.")
 	poolBytes    = define("tidewire_pool_bytes", gauge, "bytes", "Bytes of recycled and spare segment files.")
-	fsyncSeconds = define("tidewire_fsync_seconds", histogram, "seconds", "How long fdatasync of appended entries took, the catalog's included and the wait for its turn.")
-	writtenBytes = define("tidewire_storage_written_bytes_total", counter, "bytes", "Bytes appended to logs and synced, the catalog's and frames included.")
-	writtenItems = define("tidewire_storage_written_entries_total", counter, "entries", "Raft entries appended to logs and synced, the catalog's included.")
-	writeAge     = define("tidewire_storage_write_age_seconds", gauge, "seconds", "How long the oldest write that is under way has been running; 0 if there is none. It grows while a disk hangs.")
-	writeFailed  = define("tidewire_write_failed", gauge, "0 or 1", "1 when the node can serve no more, because a write failed or its disk was lost: the process is about to end.")
-	damaged      = define("tidewire_damaged_ranges_total", counter, "ranges", "Damaged ranges of records that were met, by recovery at start or by a reader; one range may be met often.", "by")
+	fsyncSeconds = define("tidewire_fsync_seconds", histogram, "seconds", "How long fdatasync of appended entries took, including the wait for its turn. The catalog's entries count too.")
+	writtenBytes = define("tidewire_storage_written_bytes_total", counter, "bytes", "Bytes appended to logs and synced, including the catalog's and the frames around entries.")
+	writtenItems = define("tidewire_storage_written_entries_total", counter, "entries", "Raft entries appended to logs and synced, including the catalog's.")
+	writeAge     = define("tidewire_storage_write_age_seconds", gauge, "seconds", "How long the oldest write under way has been running; 0 if there is none. It grows while a disk hangs.")
+	writeFailed  = define("tidewire_write_failed", gauge, "0 or 1", "1 when the node can serve no more because a write has failed or its disk is lost. The process is about to end.")
+	damaged      = define("tidewire_damaged_ranges_total", counter, "ranges", "Damaged ranges of records that recovery at start, a reader, or the weekly check of all segments has met. One range may be met often.", "by")
+	repaired     = define("tidewire_repaired_ranges_total", counter, "ranges", "Damaged ranges that this node has fetched again from another node.")
 
-	raftGroups    = define("tidewire_raft_groups", gauge, "groups", "Raft groups with a replica here, the catalog's included.")
+	raftGroups    = define("tidewire_raft_groups", gauge, "groups", "Raft groups with a replica here, including the catalog's.")
 	raftLeaders   = define("tidewire_raft_leaders", gauge, "groups", "Raft groups that this node leads.")
-	raftChanges   = define("tidewire_raft_leadership_changes_total", counter, "changes", "Times this node began to lead a partition (won) or stopped (lost); closing a partition counts as lost.", "change")
-	raftLag       = define("tidewire_raft_commit_lag_entries", gauge, "entries", "Entries in the log that are not known to be committed, in the partition with the most.")
+	raftChanges   = define("tidewire_raft_leadership_changes_total", counter, "changes", "Times that this node began to lead a partition (won) or stopped (lost). Closing a partition counts as lost.", "change")
+	raftLag       = define("tidewire_raft_commit_lag_entries", gauge, "entries", "Entries in the log that are not known to be committed, in the partition that has the most of them.")
+	followerLag   = define("tidewire_raft_follower_lag_entries", gauge, "entries", "Entries that the slowest follower lacks, in all partitions that this node leads.")
+	peerNodes     = define("tidewire_peers", gauge, "nodes", "Other nodes of the cluster, by whether this node has a connection to them.", "state")
 	raftSnapshots = define("tidewire_raft_snapshots_total", counter, "snapshots", "Snapshots of partitions, by result.", "result")
 
-	streams       = define("tidewire_streams", gauge, "streams", "Streams in the catalog, by state: deleted ones are kept until their grace time is over.", "state")
-	partitions    = define("tidewire_partitions", gauge, "partitions", "Partitions of streams that live.")
-	notServing    = define("tidewire_partitions_not_serving", gauge, "partitions", "Partitions of streams that live and take no publishes here. Anything above 0 for longer than a start is a fault.")
-	streamBatches = define("tidewire_stream_published_batches_total", counter, "batches", "Batches that became durable, by stream; (other) is all that have no label of their own.", "stream")
+	catalogLed = define("tidewire_catalog_has_leader", gauge, "0 or 1", "Whether the catalog of streams has a leader. Without one, streams can neither be created nor changed.")
+	atRisk     = define("tidewire_partitions_at_risk", gauge, "partitions", "Partitions that this node leads and that take no more publishes if one more replica fails, because another is down or far behind.")
+	clockDoubt = define("tidewire_clock_distrusted", gauge, "0 or 1", "1 while the node deletes nothing for its age, because its clock has jumped or the clocks of the nodes differ.")
+
+	tierMoved    = define("tidewire_tiering_moved_bytes_total", counter, "bytes", "Bytes that this node moved to the object store.")
+	tierStored   = define("tidewire_tiering_stored_bytes", gauge, "bytes", "Size of the records in the object store, of the partitions that this node leads.")
+	tierProblem  = define("tidewire_tiering_stuck", gauge, "0 or 1", "1 while old records stay on the disks, because this node cannot move them to the object store. `tidewire cluster status` says why.")
+	tierFailures = define("tidewire_tiering_failures_total", counter, "failures", "Failed attempts to move records to the object store (move) or to read them there (read). An attempt fails after several requests.", "operation")
+	tierReads    = define("tidewire_tiering_reads_total", counter, "reads", "Reads of parts of objects, for clients that read old records.")
+	tierRead     = define("tidewire_tiering_read_bytes_total", counter, "bytes", "Bytes that these reads returned.")
+
+	streams       = define("tidewire_streams", gauge, "streams", "Streams in the catalog, by state. Deleted streams are kept until their grace time is over.", "state")
+	partitions    = define("tidewire_partitions", gauge, "partitions", "Partitions of living streams with a replica here.")
+	notServing    = define("tidewire_partitions_not_serving", gauge, "partitions", "Partitions with a replica here that take no publishes, neither here nor at a leader that this replica knows. A value above 0 that lasts longer than a start is a fault.")
+	streamBatches = define("tidewire_stream_published_batches_total", counter, "batches", "Batches that became durable, by stream. (other) sums the streams without a label of their own.", "stream")
 	streamRecords = define("tidewire_stream_published_records_total", counter, "records", "Records that became durable, by stream.", "stream")
 	streamBytes   = define("tidewire_stream_published_bytes_total", counter, "bytes", "Bytes of batches that became durable, by stream.", "stream")
 	streamOut     = define("tidewire_stream_delivered_records_total", counter, "records", "Records that were sent to readers, by stream.", "stream")
 	streamOutSize = define("tidewire_stream_delivered_bytes_total", counter, "bytes", "Bytes of RECORDS frames that were sent to readers, by stream.", "stream")
 	streamLog     = define("tidewire_stream_log_bytes", gauge, "bytes", "Bytes in the segments of a stream's partitions.", "stream")
-	streamHeld    = define("tidewire_stream_records", gauge, "records", "Records a stream holds: from the log start to the high watermark.", "stream")
+	streamHeld    = define("tidewire_stream_records", gauge, "records", "Records that a stream holds, from the log start to the high watermark.", "stream")
+	streamLost    = define("tidewire_stream_lost_records_total", counter, "records", "Records that retention deleted before a consumer had finished them, once for each consumer.", "stream")
 
-	rpcCalls   = define("tidewire_rpc_calls_total", counter, "calls", "Calls of the gRPC services that ended, by method and code; unknown is every method that does not exist.", "method", "code")
-	rpcPanics  = define("tidewire_rpc_panics_total", counter, "panics", "Panics in calls of the gRPC services, which failed. Each is a bug.")
-	rpcSeconds = define("tidewire_rpc_seconds", histogram, "seconds", "How long calls of the gRPC services took, by method and status; methods that do not exist are not counted.", "method", "status")
+	consumerLeft    = define("tidewire_consumer_left_records", gauge, "records", "Records that a consumer has not finished, in the partitions that this node leads. The node counts them every 10 s. The consumers with most records left have labels of their own, as many as telemetry.streams says. (other) sums the rest.", "stream", "consumer")
+	consumerOldest  = define("tidewire_consumer_oldest_seconds", gauge, "seconds", "How long ago the node received the oldest record that a consumer has not finished; 0 if there is none.", "stream", "consumer")
+	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds", "How long the slowest program that reads a partition for a consumer has finished none of the records that it has. If this grows, a program hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
 
-	httpRequests = define("tidewire_http_requests_total", counter, "requests", "Requests over HTTP/1, by path and status; (other) is every path that does not exist.", "path", "code")
+	forecastFull  = define("tidewire_forecast_disk_full_seconds", gauge, "seconds", "In how many seconds the disk may be full, at the level that warnings use: 30% of the possible courses are faster. +Inf: not within a week. Missing while the node has no forecast that is good enough.")
+	forecastLoss  = define("tidewire_forecast_consumer_loss_seconds", gauge, "seconds", "In how many seconds retention begins to delete records that a consumer has not finished, at its present speed. +Inf: not within a week. Only consumers that are more than a minute behind have this metric.", "stream", "consumer")
+	forecastPeak  = define("tidewire_forecast_peak_bytes", gauge, "bytes", "Bytes a second that the node will store in the busiest half hour of the next day.")
+	forecastError = define("tidewire_forecast_error_ratio", gauge, "ratio", "Mean error of the forecasts of the last two weeks, as a part of the mean rate.")
 
-	traceDropped = define("tidewire_trace_export_failures_total", counter, "exports", "Exports of spans that failed; their spans are lost. 0 when no collector is configured.")
+	rpcCalls   = define("tidewire_rpc_calls_total", counter, "calls", "Calls of the gRPC services that have ended, by method and code. unknown: the method does not exist.", "method", "code")
+	rpcPanics  = define("tidewire_rpc_panics_total", counter, "panics", "Calls of the gRPC services that failed with a panic. Each panic is a bug.")
+	rpcSeconds = define("tidewire_rpc_seconds", histogram, "seconds",
+		"How long calls of the gRPC services took, by method (without its first slash) and code. Methods that do not exist are not counted. status is the code in another spelling: use code, as in tidewire_rpc_calls_total.", "method", "code", "status")
+
+	httpRequests = define("tidewire_http_requests_total", counter, "requests", "Requests over HTTP/1, by path and status. (other): the path does not exist.", "path", "code")
+
+	auditDropped = define("tidewire_audit_dropped_total", counter, "entries", "Entries of the audit log that were lost: refusals above 100 a second, or entries that came while the log could not be written.")
+
+	traceDropped = define("tidewire_trace_export_failures_total", counter, "exports", "Exports of spans that failed. Their spans are lost. 0 if no collector is configured.")
 )
 
 // WriteReference writes docs/reference/metrics.md.

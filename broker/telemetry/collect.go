@@ -5,27 +5,28 @@ import (
 	"runtime/debug"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// collector tells what is counted by loops and streams and what is looked up.
+// collector collects what loops and streams have counted, and the state of the node.
 type collector Metrics
 
-// own are the metrics that others collect.
-var own = map[*Metric]bool{rpcSeconds: true, rpcCalls: true, rpcPanics: true, httpRequests: true}
+// separate are the metrics that other collectors collect.
+var separate = map[*Metric]bool{rpcSeconds: true, rpcCalls: true, rpcPanics: true, httpRequests: true}
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, m := range catalogue {
-		if !own[m] {
+		if !separate[m] {
 			out <- m.desc
 		}
 	}
 }
 
-// Collect implements prometheus.Collector. The registry calls it on a goroutine of its own, where a panic would end the node:
-// it fails this scrape instead.
+// Collect implements prometheus.Collector. The registry calls it on a goroutine of its own, where a panic would end the node. So Collect
+// recovers, and only this collection fails.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -33,52 +34,56 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		}
 	}()
 	s := c.cfg.State()
-	tell := func(m *Metric, v float64, labels ...string) {
+	emit := func(m *Metric, v float64, labels ...string) {
 		kind := prometheus.GaugeValue
 		if m.Kind == counter {
 			kind = prometheus.CounterValue
 		}
 		out <- prometheus.MustNewConstMetric(m.desc, kind, v, labels...)
 	}
-	tell(buildInfo, 1, c.cfg.Version, c.cfg.Commit, c.cfg.Go, strconv.Itoa(c.cfg.Protocol))
-	tell(nodeInfo, 1, s.Node, s.Cluster)
-	tell(ready, oneIf(s.Ready))
-	c.collectLoops(tell, &s)
-	c.collectState(tell, &s)
+	emit(buildInfo, 1, c.cfg.Version, c.cfg.Commit, c.cfg.Go, strconv.Itoa(c.cfg.Protocol))
+	emit(nodeInfo, 1, s.Node, s.Cluster)
+	emit(ready, oneIf(s.Ready))
+	c.collectLoops(emit, &s)
+	c.collectState(emit, &s)
 
-	out <- c.queue.tell(ackSeconds, "queue")
-	out <- c.fsync.tell(ackSeconds, "fsync")
-	out <- c.commit.tell(ackSeconds, "commit")
-	out <- c.total.tell(ackSeconds, "total")
-	out <- c.batches.tell(entryBatches)
-	out <- c.bytes.tell(entryBytes)
-	out <- c.synced.tell(fsyncSeconds)
-	tell(writtenBytes, count(&c.writtenBytes))
-	tell(writtenItems, count(&c.writtenEntries))
-	tell(damaged, count(&c.damagedRecovery), "recovery")
-	tell(damaged, count(&c.damagedReader), "reader")
-	tell(raftChanges, count(&c.won), "won")
-	tell(raftChanges, count(&c.lost), "lost")
-	tell(raftSnapshots, count(&c.snapshots), "ok")
-	tell(raftSnapshots, count(&c.snapshotFails), "failed")
-	tell(traceDropped, count(&c.exportFailures))
+	out <- c.queue.collect(ackSeconds, "queue")
+	out <- c.fsync.collect(ackSeconds, "fsync")
+	out <- c.commit.collect(ackSeconds, "commit")
+	out <- c.total.collect(ackSeconds, "total")
+	out <- c.batches.collect(entryBatches)
+	out <- c.bytes.collect(entryBytes)
+	out <- c.synced.collect(fsyncSeconds)
+	emit(writtenBytes, count(&c.writtenBytes))
+	emit(writtenItems, count(&c.writtenEntries))
+	emit(damaged, count(&c.damagedRecovery), "recovery")
+	emit(damaged, count(&c.damagedReader), "reader")
+	emit(damaged, count(&c.damagedCheck), "check")
+	emit(repaired, count(&c.repaired))
+	emit(raftChanges, count(&c.won), "won")
+	emit(raftChanges, count(&c.lost), "lost")
+	emit(raftSnapshots, count(&c.snapshots), "ok")
+	emit(raftSnapshots, count(&c.snapshotFails), "failed")
+	emit(auditDropped, float64(s.AuditDropped))
+	emit(traceDropped, count(&c.exportFailures))
 
 	c.streams.each(func(st *Stream) {
-		tell(streamBatches, count(&st.Published.Batches), st.Label)
-		tell(streamRecords, count(&st.Published.Records), st.Label)
-		tell(streamBytes, count(&st.Published.Bytes), st.Label)
-		tell(streamOut, count(&st.Delivered.Records), st.Label)
-		tell(streamOutSize, count(&st.Delivered.Bytes), st.Label)
+		emit(streamBatches, count(&st.Published.Batches), st.Label)
+		emit(streamRecords, count(&st.Published.Records), st.Label)
+		emit(streamBytes, count(&st.Published.Bytes), st.Label)
+		emit(streamOut, count(&st.Delivered.Records), st.Label)
+		emit(streamOutSize, count(&st.Delivered.Bytes), st.Label)
 		h := s.Held[st.Label]
-		tell(streamLog, float64(h.Bytes), st.Label)
-		tell(streamHeld, float64(h.Records), st.Label)
+		emit(streamLog, float64(h.Bytes), st.Label)
+		emit(streamHeld, float64(h.Records), st.Label)
+		emit(streamLost, count(&st.Lost), st.Label)
 	})
 }
 
-type teller func(m *Metric, v float64, labels ...string)
+type emitter func(m *Metric, v float64, labels ...string)
 
-// collectLoops sums what the loops count.
-func (c *collector) collectLoops(tell teller, s *State) {
+// collectLoops sums what the loops have counted.
+func (c *collector) collectLoops(emit emitter, s *State) {
 	sum := func(of func(*Loop) *atomic.Uint64) float64 {
 		total := uint64(0)
 		for i := range c.loops {
@@ -96,65 +101,101 @@ func (c *collector) collectLoops(tell teller, s *State) {
 	byCode := func(m *Metric, always bool, of func(*Loop) *Codes) {
 		for code := range codeCount {
 			if n := sum(func(l *Loop) *atomic.Uint64 { return &of(l)[code] }); n > 0 || code == 0 && always {
-				tell(m, n, codeName(code))
+				emit(m, n, codeName(code))
 			}
 		}
 	}
-	speak := level(func(l *Loop) *atomic.Int64 { return &l.Wire })
-	tell(connections, speak, "tidewire")
-	tell(connections, float64(s.HTTP1), "http1")
-	tell(connections, float64(s.HTTP2), "http2")
-	tell(connections, max(float64(s.Connections-s.HTTP1-s.HTTP2)-speak, 0), "undecided")
-	tell(connectionsLimit, float64(s.ConnectionsLimit))
-	tell(connectionsTotal, sum(func(l *Loop) *atomic.Uint64 { return &l.Accepted }))
-	tell(sessions, level(func(l *Loop) *atomic.Int64 { return &l.Sessions }))
-	tell(producers, level(func(l *Loop) *atomic.Int64 { return &l.Producers }))
-	tell(subscriptions, level(func(l *Loop) *atomic.Int64 { return &l.Subscriptions }))
-	tell(creditBytes, level(func(l *Loop) *atomic.Int64 { return &l.Credit }))
+	tidewire := level(func(l *Loop) *atomic.Int64 { return &l.Wire })
+	emit(connections, tidewire, "tidewire")
+	emit(connections, float64(s.HTTP1), "http1")
+	emit(connections, float64(s.HTTP2), "http2")
+	emit(connections, max(float64(s.Connections-s.HTTP1-s.HTTP2)-tidewire, 0), "undecided")
+	emit(connectionsLimit, float64(s.ConnectionsLimit))
+	emit(connectionsTotal, sum(func(l *Loop) *atomic.Uint64 { return &l.Accepted }))
+	emit(sessions, level(func(l *Loop) *atomic.Int64 { return &l.Sessions }))
+	emit(producers, level(func(l *Loop) *atomic.Int64 { return &l.Producers }))
+	emit(subscriptions, level(func(l *Loop) *atomic.Int64 { return &l.Subscriptions }))
+	emit(creditBytes, level(func(l *Loop) *atomic.Int64 { return &l.Credit }))
 	byCode(refusedConns, false, func(l *Loop) *Codes { return &l.Refused })
-	tell(refusedConns, sum(func(l *Loop) *atomic.Uint64 { return &l.Foreign }), "FOREIGN")
+	emit(refusedConns, sum(func(l *Loop) *atomic.Uint64 { return &l.Foreign }), "FOREIGN")
 	byCode(refusedRequests, false, func(l *Loop) *Codes { return &l.RefusedRequests })
-	tell(panics, sum(func(l *Loop) *atomic.Uint64 { return &l.Panics }))
+	emit(panics, sum(func(l *Loop) *atomic.Uint64 { return &l.Panics }))
 
 	byCode(publishBatches, true, func(l *Loop) *Codes { return &l.Published })
 	byCode(publishBytes, true, func(l *Loop) *Codes { return &l.PublishedBytes })
-	tell(publishRecords, sum(func(l *Loop) *atomic.Uint64 { return &l.Records }))
+	emit(publishRecords, sum(func(l *Loop) *atomic.Uint64 { return &l.Records }))
 
 	for _, kind := range []struct {
 		name string
 		of   func(*Loop) *Flow
 	}{{"subscribe", func(l *Loop) *Flow { return &l.Pushed }}, {"fetch", func(l *Loop) *Flow { return &l.Fetched }}} {
-		tell(deliverBatches, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Batches }), kind.name)
-		tell(deliverRecords, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Records }), kind.name)
-		tell(deliverBytes, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Bytes }), kind.name)
+		emit(deliverBatches, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Batches }), kind.name)
+		emit(deliverRecords, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Records }), kind.name)
+		emit(deliverBytes, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Bytes }), kind.name)
 	}
 }
 
-// collectState tells what was looked up.
-func (c *collector) collectState(tell teller, s *State) {
+// collectState collects the state of the node.
+func (c *collector) collectState(emit emitter, s *State) {
 	for _, d := range s.Dropped {
-		tell(droppedConns, float64(d.Count), d.Reason)
+		emit(droppedConns, float64(d.Count), d.Reason)
+	}
+	for _, h := range s.Handshakes {
+		emit(tlsHandshakes, float64(h.Count), h.Reason)
+	}
+	for _, cert := range s.Certificates {
+		emit(certExpiry, float64(cert.Expires.Unix()), cert.Name)
 	}
 	for _, b := range s.Memory {
-		tell(memoryUsed, float64(b.Used), b.Name)
-		tell(memoryLimit, float64(b.Limit), b.Name)
+		emit(memoryUsed, float64(b.Used), b.Name)
+		emit(memoryLimit, float64(b.Limit), b.Name)
 	}
-	tell(diskFree, float64(s.DiskFree))
-	tell(diskTotal, float64(s.DiskTotal))
-	tell(diskFloor, float64(s.DiskFloor))
-	tell(diskFull, oneIf(s.DiskFull))
-	tell(logBytes, float64(s.LogBytes))
-	tell(logSegments, float64(s.LogSegments))
-	tell(poolBytes, float64(s.PoolBytes))
-	tell(writeAge, s.WriteAge.Seconds())
-	tell(writeFailed, oneIf(s.Failed))
-	tell(raftGroups, float64(s.Groups))
-	tell(raftLeaders, float64(s.Leaders))
-	tell(raftLag, float64(s.CommitLag))
-	tell(streams, float64(s.Streams), "live")
-	tell(streams, float64(s.DeletedStreams), "deleted")
-	tell(partitions, float64(s.Partitions))
-	tell(notServing, float64(s.NotServing))
+	emit(diskFree, float64(s.DiskFree))
+	emit(diskTotal, float64(s.DiskTotal))
+	emit(diskFloor, float64(s.DiskFloor))
+	emit(diskFull, oneIf(s.DiskFull))
+	emit(logBytes, float64(s.LogBytes))
+	emit(logSegments, float64(s.LogSegments))
+	emit(poolBytes, float64(s.PoolBytes))
+	emit(writeAge, s.WriteAge.Seconds())
+	emit(writeFailed, oneIf(s.Failed))
+	emit(raftGroups, float64(s.Groups))
+	emit(raftLeaders, float64(s.Leaders))
+	emit(raftLag, float64(s.CommitLag))
+	emit(followerLag, float64(s.FollowerLag))
+	emit(peerNodes, float64(s.NodesUp), "up")
+	emit(peerNodes, float64(s.NodesDown), "down")
+	emit(streams, float64(s.Streams), "live")
+	emit(streams, float64(s.DeletedStreams), "deleted")
+	emit(partitions, float64(s.Partitions))
+	emit(notServing, float64(s.NotServing))
+	emit(consumerStalled, s.ConsumerStalled.Seconds())
+	emit(catalogLed, oneIf(s.CatalogLed))
+	emit(atRisk, float64(s.AtRisk))
+	emit(clockDoubt, oneIf(s.ClockDistrusted))
+	if f := s.Forecast; f != nil {
+		emit(forecastFull, f.DiskFull)
+		emit(forecastPeak, f.Peak)
+		emit(forecastError, f.Error)
+		for _, l := range f.Losses {
+			emit(forecastLoss, l.Until, l.Stream, l.Consumer)
+		}
+	}
+	emit(tierMoved, float64(s.Tiering.Moved))
+	emit(tierStored, float64(s.Tiering.Stored))
+	emit(tierProblem, oneIf(s.Tiering.Stuck))
+	emit(tierFailures, float64(s.Tiering.MoveFailures), "move")
+	emit(tierFailures, float64(s.Tiering.ReadFailures), "read")
+	emit(tierReads, float64(s.Tiering.Reads))
+	emit(tierRead, float64(s.Tiering.ReadBytes))
+	for _, b := range s.Backlogs {
+		emit(consumerLeft, float64(b.Records), b.Stream, b.Consumer)
+		age := 0.0
+		if b.Oldest != 0 {
+			age = max(time.Since(time.UnixMilli(b.Oldest)).Seconds(), 0)
+		}
+		emit(consumerOldest, age, b.Stream, b.Consumer)
+	}
 }
 
 func count(c *atomic.Uint64) float64 { return float64(c.Load()) }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What cannot be told fails the scrape, not the node, and only while it cannot.
+// If the state cannot be collected, that collection fails. The node goes on, and later collections work again.
 func TestPanicFailsTheScrape(t *testing.T) {
 	broken := true
 	m := New(Config{State: func() State {

@@ -6,8 +6,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// codeCount is how many codes of the wire protocol are told apart; 0 is OK, and what is above them all
-// is counted with the last.
+// codeCount is how many codes of the wire protocol are counted separately. 0 is OK. Codes above them all are counted with the last.
 const codeCount = 64
 
 // Codes counts by code of the wire protocol.
@@ -16,7 +15,7 @@ type Codes [codeCount]atomic.Uint64
 // Add adds n under a code; 0 is OK.
 func (c *Codes) Add(code wire.Code, n uint64) { c[min(int(code), codeCount-1)].Add(n) }
 
-// codeName is the value of a label.
+// codeName is the value of a label for a code.
 func codeName(i int) string {
 	if i == 0 {
 		return "OK"
@@ -24,18 +23,17 @@ func codeName(i int) string {
 	return wire.Code(i).String()
 }
 
-// Flow counts batches that went somewhere.
+// Flow counts batches that were published or delivered.
 type Flow struct{ Batches, Records, Bytes atomic.Uint64 }
 
-// Add counts.
+// Add adds to all three counters.
 func (f *Flow) Add(batches, records, bytes uint64) {
 	f.Batches.Add(batches)
 	f.Records.Add(records)
 	f.Bytes.Add(bytes)
 }
 
-// Loop is what one event loop counts. Only that loop adds, so no addition waits for another
-// processor's cache; anybody may read.
+// Loop is what one event loop counts. Only that loop writes, so no addition waits for another processor's cache. Any goroutine may read.
 type Loop struct {
 	Published      Codes // batches
 	PublishedBytes Codes
@@ -51,7 +49,7 @@ type Loop struct {
 	// Gauges.
 	Wire, Sessions, Producers, Subscriptions, Credit atomic.Int64
 
-	_ [64]byte // the next one lies on another cache line
+	_ [64]byte // keeps the next Loop out of this one's cache lines
 }
 
 // Acknowledged counts a batch that was answered with ACK.

@@ -7,20 +7,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// meter is a histogram whose buckets double. An observation is two atomic additions, less than half the
-// price of a histogram of client_golang (all of an entry: 724 → 313 ns): several are made for each
-// Raft entry, on the goroutine that commits.
+// meter is a histogram in which each bucket reaches twice as far as the one before. An observation takes two atomic additions, less than
+// half the cost of a histogram of client_golang (313 instead of 724 ns for all observations of an entry). That matters because several are
+// made for each Raft entry, on the goroutine that commits.
 type meter struct {
 	unit   uint64  // upper bound of the first bucket
-	scale  float64 // of a value in what is told: 1e9 for nanoseconds told as seconds
-	last   int     // number of the bucket without upper bound; at most meterBuckets-1
+	scale  float64 // divides the values that are collected: 1e9 for nanoseconds that are collected as seconds
+	last   int     // number of the bucket that has no upper bound; at most meterBuckets-1
 	counts [meterBuckets]atomic.Uint64
 	sum    atomic.Uint64
 }
 
 const meterBuckets = 20
 
-// observe counts a value; one below 0, which a clock should never give, counts as 0.
+// observe counts a value. A value below 0, which a clock should never give, counts as 0.
 func (m *meter) observe(v int64) {
 	u := uint64(max(v, 0))
 	i := 0
@@ -31,8 +31,8 @@ func (m *meter) observe(v int64) {
 	m.sum.Add(u)
 }
 
-// tell makes what Prometheus collects.
-func (m *meter) tell(as *Metric, labels ...string) prometheus.Metric {
+// collect returns the histogram as Prometheus collects it.
+func (m *meter) collect(as *Metric, labels ...string) prometheus.Metric {
 	total, buckets := uint64(0), make(map[float64]uint64, m.last)
 	for i := range m.last + 1 {
 		total += m.counts[i].Load()

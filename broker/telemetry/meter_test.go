@@ -6,7 +6,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// A value lies in the bucket Prometheus would put it in: the first whose bound is not below it.
+// A value is in the same bucket as in Prometheus: the first one whose bound is not below the value.
 func TestMeter(t *testing.T) {
 	values := []int64{-1, 0, 1, 99, 100, 101, 199, 200, 201, 400, 401, 800, 801, 1 << 40}
 	m := meter{unit: 100, scale: 10, last: 4}
@@ -14,10 +14,10 @@ func TestMeter(t *testing.T) {
 		m.observe(v)
 	}
 	var got dto.Metric
-	if err := m.tell(entryBytes).Write(&got); err != nil {
+	if err := m.collect(entryBytes).Write(&got); err != nil {
 		t.Fatal(err)
 	}
-	sum := int64(1) // of -1, which counts as 0
+	sum := int64(1) // the value -1, which counts as 0
 	for _, v := range values {
 		sum += v
 	}

@@ -22,17 +22,19 @@ type Config struct {
 	Streams int
 	// Loops is how many event loops there are.
 	Loops int
-	// State tells what is looked up when somebody collects. It may be called by several at a time.
+	// State returns the state of the node when metrics are collected. Several goroutines may call it at a time.
 	State func() State
 }
 
-// State is what a node is found to be in when somebody collects.
+// State is the state of a node when metrics are collected.
 type State struct {
 	Node, Cluster string
 	Ready         bool
 
 	Connections, HTTP1, HTTP2, ConnectionsLimit int64
-	Dropped                                     []Dropped
+	Dropped                                     []Tally
+	Handshakes                                  []Tally // TLS handshakes by result; nil in a node without certificates
+	Certificates                                []Certificate
 	Memory                                      []Budget
 
 	DiskFree, DiskTotal, DiskFloor int64
@@ -41,19 +43,45 @@ type State struct {
 	LogSegments                    int
 	WriteAge                       time.Duration
 	Failed                         bool
+	AuditDropped                   uint64 // entries of the audit log that were lost
 
 	Groups, Leaders int
 	CommitLag       uint64
+	FollowerLag     uint64
+	NodesUp         int // other nodes of the cluster
+	NodesDown       int
 
 	Streams, DeletedStreams int
 	Partitions, NotServing  int
-	Held                    map[string]Held // by label
+	CatalogLed              bool
+	AtRisk                  int // partitions that stop if one more replica fails
+	ClockDistrusted         bool
+	Tiering                 Tiering
+	ConsumerStalled         time.Duration
+	Backlogs                []Backlog
+	Forecast                *Forecast       // nil: there is none yet
+	Held                    map[string]Held // by the label of the stream
 }
 
-// Dropped is how many connections were closed for a reason.
-type Dropped struct {
+// Tiering is what a node does with the object store.
+type Tiering struct {
+	Moved, Stored    uint64 // bytes
+	Reads, ReadBytes uint64
+	MoveFailures     uint64
+	ReadFailures     uint64
+	Stuck            bool
+}
+
+// Tally is how many connections had one end: a reason for closing them, or the result of a TLS handshake.
+type Tally struct {
 	Reason string
 	Count  int64
+}
+
+// Certificate is when a certificate expires.
+type Certificate struct {
+	Name    string
+	Expires time.Time
 }
 
 // Budget is a budget of memory, in bytes.
@@ -62,13 +90,42 @@ type Budget struct {
 	Used, Limit int64
 }
 
-// Held is what the partitions of a stream, or of those without a label, hold here.
+// Backlog is what a consumer has not finished.
+type Backlog struct {
+	Stream, Consumer string
+	Records          uint64
+	Oldest           int64 // when the node received the oldest of them, Unix ms; 0: not known, or there is none
+}
+
+// Add adds what another partition or consumer has left.
+func (b *Backlog) Add(records uint64, oldest int64) {
+	b.Records += records
+	if oldest != 0 && (b.Oldest == 0 || oldest < b.Oldest) {
+		b.Oldest = oldest
+	}
+}
+
+// Forecast is what the node foretells.
+type Forecast struct {
+	DiskFull float64 // seconds until the disk may be full; +Inf: not within a week
+	Peak     float64 // bytes a second in the busiest half hour of the next day
+	Error    float64 // of earlier forecasts, as a part of the mean rate
+	Losses   []Loss
+}
+
+// Loss says when a consumer begins to lose records to retention.
+type Loss struct {
+	Stream, Consumer string
+	Until            float64 // seconds; +Inf: not within a week
+}
+
+// Held is what the partitions of a stream hold on this node, or those of all streams without a label of their own.
 type Held struct {
 	Bytes   int64
 	Records uint64
 }
 
-// Metrics is what one node measures. Its methods may be called by anybody.
+// Metrics is what one node measures. Its methods are safe for concurrent use.
 type Metrics struct {
 	registry *prometheus.Registry
 	cfg      Config
@@ -82,11 +139,12 @@ type Metrics struct {
 
 	writtenBytes, writtenEntries        atomic.Uint64
 	damagedRecovery, damagedReader      atomic.Uint64
+	damagedCheck, repaired              atomic.Uint64
 	won, lost, snapshots, snapshotFails atomic.Uint64
 	exportFailures                      atomic.Uint64
 }
 
-// latency is a meter of 50 µs to 13 s.
+// latency makes a meter for 50 µs to 13 s.
 func latency() meter { return meter{unit: 50_000, scale: 1e9, last: 19} }
 
 // New makes the metrics of a node, with a registry of their own.
@@ -102,25 +160,31 @@ func New(cfg Config) *Metrics {
 	return m
 }
 
-// Gatherer gives the metrics to who serves them.
+// Gatherer returns the metrics for the server that serves them.
 func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
 
-// Loop is the counters of one event loop.
+// Loop returns the counters of one event loop.
 func (m *Metrics) Loop(i int) *Loop { return &m.loops[i] }
 
-// Stream gives the counters of a stream, one for each of its partitions; Release gives them back.
+// Stream returns the counters of a stream. Each partition calls it once, and later calls Release.
 func (m *Metrics) Stream(name string) *Stream { return m.streams.take(name) }
 
-// Release gives back what Stream gave.
+// Release returns the counters that Stream gave.
 func (m *Metrics) Release(s *Stream) { m.streams.release(s) }
 
-// DamagedAtStart counts ranges that recovery found.
+// DamagedAtStart counts damaged ranges that recovery has found.
 func (m *Metrics) DamagedAtStart(ranges int) { m.damagedRecovery.Add(uint64(ranges)) }
 
-// DamagedForReader counts a range that a reader met.
+// DamagedForReader counts a damaged range that a reader has met.
 func (m *Metrics) DamagedForReader() { m.damagedReader.Add(1) }
 
-// Leadership counts a change.
+// DamagedAtCheck counts a damaged range that the node has found when it checked a segment.
+func (m *Metrics) DamagedAtCheck() { m.damagedCheck.Add(1) }
+
+// Repaired counts a damaged range that was fetched again from another node.
+func (m *Metrics) Repaired() { m.repaired.Add(1) }
+
+// Leadership counts a change of leadership.
 func (m *Metrics) Leadership(leading bool) {
 	if leading {
 		m.won.Add(1)
@@ -132,7 +196,7 @@ func (m *Metrics) Leadership(leading bool) {
 // ExportFailed counts an export of spans that failed.
 func (m *Metrics) ExportFailed() { m.exportFailures.Add(1) }
 
-// HTTP counts a request; path is one of a few.
+// HTTP counts a request. path is one of a few values.
 func (m *Metrics) HTTP(path string, code int) {
 	if http.StatusText(code) == "" {
 		code = 0
@@ -140,15 +204,15 @@ func (m *Metrics) HTTP(path string, code int) {
 	m.http.WithLabelValues(path, strconv.Itoa(code)).Inc()
 }
 
-// Call counts a call of a gRPC service; method is one of a few.
+// Call counts a call of a gRPC service. method is one of a few values.
 func (m *Metrics) Call(method string, code codes.Code) {
 	m.calls.WithLabelValues(method, code.String()).Inc()
 }
 
-// CallPanicked counts a panic in one.
+// CallPanicked counts a panic in such a call.
 func (m *Metrics) CallPanicked() { m.callPanics.Inc() }
 
-// Storage observes logs.
+// Storage returns the observer of all logs.
 func (m *Metrics) Storage() storage.Observer { return (*storageObserver)(m) }
 
 type storageObserver Metrics
@@ -163,7 +227,7 @@ func (o *storageObserver) Appended(entries int, bytes int64, sync time.Duration)
 // Grew implements storage.Observer.
 func (o *storageObserver) Grew(int64) {}
 
-// Partition observes one partition of a stream.
+// Partition returns the observer of a partition of the stream.
 func (m *Metrics) Partition(s *Stream) raft.Observer { return &partitionObserver{m, s} }
 
 type partitionObserver struct {

@@ -19,7 +19,7 @@ import (
 
 var update = flag.Bool("update", false, "write docs/reference/metrics.md")
 
-// The page in the documents is what the code says.
+// docs/reference/metrics.md has what the code says.
 func TestReference(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "reference", "metrics.md")
 	var want bytes.Buffer
@@ -40,18 +40,18 @@ func TestReference(t *testing.T) {
 	}
 }
 
-// Every entry of the catalogue is told by a node under its name, type and labels, nothing else of
-// ours is, and names and helps are as Prometheus has them.
+// A node collects every metric of the catalogue, with its name, type and labels, and no other metric of Tidewire. Names and help texts keep
+// to the rules of Prometheus.
 func TestCatalogue(t *testing.T) {
 	m := New(Config{Version: "1", Commit: "c", Go: "go", Protocol: 1, Streams: 1, State: func() State {
-		return State{Dropped: []Dropped{{"idle", 1}}, Memory: []Budget{{"publish", 1, 2}}, Held: map[string]Held{}}
+		return State{Dropped: []Tally{{"idle", 1}}, Handshakes: []Tally{{"ok", 1}}, Certificates: []Certificate{{"node", time.Now()}}, Memory: []Budget{{"publish", 1, 2}}, Backlogs: []Backlog{{"s", "c", 1, 1}}, Held: map[string]Held{}, Forecast: &Forecast{Losses: []Loss{{"s", "c", 1}}}}
 	}})
 	m.HTTP("/", 200)
 	m.Call("/tidewire.admin.v1.NodeService/GetNode", codes.OK)
 	m.Loop(0).Refused.Add(1, 1)
 	m.Loop(0).RefusedRequests.Add(1, 1)
 	recordRPC(t)
-	for deadline := time.Now().Add(patience); len(rpcCounts(t, m)) == 0; { // the last event of a call may follow its answer
+	for deadline := time.Now().Add(patience); len(rpcCounts(t, m)) == 0; { // the last event of a call may come after its answer
 		if time.Now().After(deadline) {
 			t.Fatal("no call was measured")
 		}
@@ -61,12 +61,12 @@ func TestCatalogue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := make(map[string]string)
+	collected := make(map[string]string)
 	for _, f := range families {
 		if !strings.HasPrefix(f.GetName(), "tidewire_") {
 			continue
 		}
-		told[f.GetName()] = strings.ToLower(f.GetType().String())
+		collected[f.GetName()] = strings.ToLower(f.GetType().String())
 		var labels []string
 		for _, l := range f.Metric[0].Label {
 			labels = append(labels, l.GetName())
@@ -78,9 +78,9 @@ func TestCatalogue(t *testing.T) {
 		}
 	}
 	for _, e := range Catalogue() {
-		switch kind, ok := told[e.Name]; {
+		switch kind, ok := collected[e.Name]; {
 		case !ok:
-			t.Errorf("%s stands in the catalogue and is not told", e.Name)
+			t.Errorf("%s is in the catalogue and is not collected", e.Name)
 		case kind != e.Kind:
 			t.Errorf("%s is a %s, the catalogue says %s", e.Name, kind, e.Kind)
 		case len(e.Help) < 20 || e.Unit == "":
@@ -88,10 +88,10 @@ func TestCatalogue(t *testing.T) {
 		case !strings.HasPrefix(e.Name, "tidewire_"):
 			t.Errorf("%s does not begin with tidewire_", e.Name)
 		}
-		delete(told, e.Name)
+		delete(collected, e.Name)
 	}
-	for name := range told {
-		t.Errorf("%s is told and not in the catalogue", name)
+	for name := range collected {
+		t.Errorf("%s is collected and not in the catalogue", name)
 	}
 	problems, err := testutil.GatherAndLint(m.Gatherer())
 	if err != nil {
@@ -104,7 +104,7 @@ func TestCatalogue(t *testing.T) {
 	}
 }
 
-// Streams beyond the limit are summed, and no counter of the others ever goes back.
+// Streams beyond the limit are summed, and no counter ever goes back.
 func TestStreamLabelsAreBounded(t *testing.T) {
 	m := New(Config{Streams: 2, State: func() State { return State{} }})
 	a, b, c := m.Stream("a"), m.Stream("b"), m.Stream("c")
@@ -121,7 +121,7 @@ func TestStreamLabelsAreBounded(t *testing.T) {
 	}
 	m.Release(a)
 	if d := m.Stream("d"); d.Label != "d" {
-		t.Errorf("d is %q though a gave its label back", d.Label)
+		t.Errorf("d has the label %q, although a has released its own", d.Label)
 	}
 	if c = m.Stream("c"); c.Label != OtherStreams || c.Published.Records.Load() != 10 {
 		t.Error("a stream left the others: their counters would go back")

@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"strconv"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -9,6 +10,7 @@ import (
 	"go.opencensus.io/plugin/ocgrpc"
 	"go.opencensus.io/stats/view"
 	"go.opencensus.io/tag"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/stats"
 )
 
@@ -21,10 +23,10 @@ var rpcView = &view.View{
 
 var registerViews = sync.OnceValue(func() error { return view.Register(rpcView) })
 
-// ServerHandler measures and traces the calls of a gRPC server: give it to grpc.StatsHandler.
-// Methods that do not exist make no series: gRPC tells of the end of no such call.
+// ServerHandler measures and traces the calls of a gRPC server: give it to grpc.StatsHandler. Calls of methods that do not exist make no
+// series, as gRPC does not report their end.
 //
-// OpenCensus keeps views once a process: several nodes in one show the calls of all.
+// OpenCensus has one set of views for the process. If several nodes run in it, each shows the calls of all.
 func ServerHandler() stats.Handler {
 	if err := registerViews(); err != nil {
 		panic(err) // the view is a constant
@@ -32,7 +34,7 @@ func ServerHandler() stats.Handler {
 	return &ocgrpc.ServerHandler{}
 }
 
-// rpcCollector tells what OpenCensus's view counted.
+// rpcCollector collects what OpenCensus's view has counted.
 type rpcCollector struct{}
 
 // Describe implements prometheus.Collector.
@@ -66,7 +68,16 @@ func tellRPC(m *metricdata.Metric, out chan<- prometheus.Metric) {
 				buckets[bound/1000] = below
 			}
 			out <- prometheus.MustNewConstHistogram(rpcSeconds.desc, uint64(d.Count), d.Sum/1000, buckets,
-				labels[ocgrpc.KeyServerMethod.Name()], labels[ocgrpc.KeyServerStatus.Name()])
+				labels[ocgrpc.KeyServerMethod.Name()], codeOf(labels[ocgrpc.KeyServerStatus.Name()]), labels[ocgrpc.KeyServerStatus.Name()])
 		}
 	}
+}
+
+// codeOf spells a status of OpenCensus, such as NOT_FOUND, as Metrics.Call does: NotFound.
+func codeOf(status string) string {
+	var c codes.Code
+	if c.UnmarshalJSON([]byte(strconv.Quote(status))) != nil {
+		return status
+	}
+	return c.String()
 }

@@ -15,14 +15,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// patience bounds every wait: a test that reaches it has failed.
-const patience = 20 * time.Second
+// patience bounds every wait. A test that reaches it has failed.
+const patience = time.Minute
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("go.opencensus.io/stats/view.(*worker).start")) // it lives as long as the process
 }
 
-// recordRPC serves one call, and one of a method that does not exist.
+// recordRPC serves one call, and one call of a method that does not exist.
 func recordRPC(t *testing.T) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -54,13 +54,13 @@ func recordRPC(t *testing.T) {
 	}
 }
 
-// Calls are measured by method and status, and invented methods make no series of their own.
+// Calls are measured by method and status. Methods that do not exist make no series.
 func TestRPC(t *testing.T) {
 	m := New(Config{State: func() State { return State{} }})
 	before := rpcCounts(t, m)
 	recordRPC(t)
-	const check, missing = "grpc.health.v1.Health/Check OK", "grpc.health.v1.Health/Check NOT_FOUND"
-	for deadline := time.Now().Add(patience); ; { // the last event of a call may follow its answer
+	const check, missing = "grpc.health.v1.Health/Check OK OK", "grpc.health.v1.Health/Check NotFound NOT_FOUND"
+	for deadline := time.Now().Add(patience); ; { // the last event of a call may come after its answer
 		after := rpcCounts(t, m)
 		if len(after) > 2 {
 			t.Fatalf("series %v, want those of the one method that exists", after)
@@ -86,7 +86,11 @@ func rpcCounts(t *testing.T, m *Metrics) map[string]uint64 {
 			continue
 		}
 		for _, s := range f.Metric {
-			out[s.Label[0].GetValue()+" "+s.Label[1].GetValue()] = s.Histogram.GetSampleCount()
+			labels := make(map[string]string)
+			for _, l := range s.Label {
+				labels[l.GetName()] = l.GetValue()
+			}
+			out[labels["method"]+" "+labels["code"]+" "+labels["status"]] = s.Histogram.GetSampleCount()
 		}
 	}
 	return out

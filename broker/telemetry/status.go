@@ -6,9 +6,8 @@ import (
 	octrace "go.opencensus.io/trace"
 )
 
-// statusTracer is the bridge's tracer with statuses that arrive. The bridge (v1.45.0) takes
-// OpenCensus's codes, which are gRPC's, for OpenTelemetry's three: UNKNOWN (2) becomes OK, and
-// everything above it is lost.
+// statusTracer is the bridge's tracer with the right statuses. The bridge (v1.45.0) takes OpenCensus's codes, which are gRPC's, for the
+// three codes of OpenTelemetry: UNKNOWN (2) becomes OK, and every higher code is lost.
 type statusTracer struct{ octrace.Tracer }
 
 // StartSpan implements octrace.Tracer.
@@ -45,13 +44,13 @@ type statusSpan struct {
 	bridged *octrace.Span
 }
 
-// statusError is what the bridge takes for OpenTelemetry's Error.
+// statusError is the code that the bridge turns into OpenTelemetry's Error.
 const statusError = 1
 
 // SetStatus implements octrace.SpanInterface. The code itself becomes an attribute.
 func (s *statusSpan) SetStatus(status octrace.Status) {
 	if status.Code == octrace.StatusCodeOK {
-		return // no error, which is what a span says that says nothing
+		return // a span without a status has no error
 	}
 	s.AddAttributes(octrace.Int64Attribute("rpc.grpc.status_code", int64(status.Code)))
 	status.Code = statusError

@@ -1,22 +1,24 @@
 package telemetry
 
-import "sync"
+import (
+	"sync"
+	"sync/atomic"
+)
 
-// OtherStreams is the label that sums streams which have none of their own. No stream can have
-// that name.
+// OtherStreams is the label for the sum of all streams without a label of their own. No stream can have that name.
 const OtherStreams = "(other)"
 
-// Stream is what is counted for one stream, or for all that have no label of their own. Partitions
-// of it share one.
+// Stream is what is counted for one stream, or for all streams without a label of their own. All partitions of a stream share it.
 type Stream struct {
 	Label                string
 	Published, Delivered Flow
+	Lost                 atomic.Uint64 // records that retention deleted before a consumer had finished them
 
-	holders int // under Metrics.mu
+	holders int // partitions that use it; guarded by streamSet.mu
 }
 
-// streamSet gives streams their labels. A stream that found none free stays among the others until
-// the process ends or it is deleted, so that no counter ever goes back.
+// streamSet gives streams their labels. If no label is free, the stream counts among the others until it is deleted or the process ends. So
+// no counter ever goes back.
 type streamSet struct {
 	mu    sync.Mutex
 	limit int
@@ -24,7 +26,7 @@ type streamSet struct {
 	other Stream
 }
 
-// take gives the counters of a stream; each take wants a release.
+// take returns the counters of a stream. Each call needs a release.
 func (s *streamSet) take(name string) *Stream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,7 +42,7 @@ func (s *streamSet) take(name string) *Stream {
 	return st
 }
 
-// release gives the label back once nobody holds it.
+// release frees the label when no partition uses it.
 func (s *streamSet) release(st *Stream) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,7 +54,7 @@ func (s *streamSet) release(st *Stream) {
 	}
 }
 
-// each calls f for every stream that has a label, and for the others.
+// each calls f for every stream with a label, and for the sum of the others.
 func (s *streamSet) each(f func(*Stream)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

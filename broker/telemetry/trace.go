@@ -16,6 +16,7 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -25,27 +26,27 @@ import (
 type TraceConfig struct {
 	// Endpoint is the host:port of an OTLP collector that takes gRPC.
 	Endpoint string
-	// Insecure speaks to it without TLS.
+	// Insecure connects to it without TLS.
 	Insecure bool
-	// Ratio of publishes, fetches and calls that are traced, 0 to 1.
+	// Ratio is the share of publishes, fetches and calls that is traced, 0 to 1.
 	Ratio float64
 
 	Version, Node, Cluster string
 	Logger                 *zap.Logger
-	Failed                 func() // an export failed
+	Failed                 func() // called after an export has failed
 }
 
 const (
-	// spanQueue is how many spans wait to be sent; when it is full more are dropped, nobody waits.
+	// spanQueue is how many spans may wait to be sent. When the queue is full, new spans are dropped, and nothing waits.
 	spanQueue = 4096
 	// exportTimeout is how long one export may take.
 	exportTimeout = 5 * time.Second
-	// complainEvery is how often a collector that cannot be reached is worth a line in the log.
+	// complainEvery is how often the log may say that the collector cannot be reached.
 	complainEvery = time.Minute
 )
 
-// Tracer makes the spans of publishes and fetches, and has those of the admin API exported. A nil
-// Tracer traces nothing and costs a comparison.
+// Tracer makes the spans of publishes and fetches, and exports them and those of the admin API. A nil Tracer traces nothing and costs a
+// comparison.
 type Tracer struct {
 	ratio    float64
 	provider *sdktrace.TracerProvider
@@ -54,19 +55,22 @@ type Tracer struct {
 	before   octrace.Tracer
 }
 
-// The names of spans of our own. They are sampled before they are made.
+// The names of our own spans. Sample decides about them before they are made.
 const (
 	spanPublish = "tidewire.publish"
 	spanFetch   = "tidewire.fetch"
 )
 
-// NewTracer begins to export spans. OpenCensus has one tracer a process, which is replaced until Stop.
-// It does not wait for the collector.
+// NewTracer begins to export spans. OpenCensus has one tracer for the process; NewTracer replaces it until Stop. It does not wait for the
+// collector.
 func NewTracer(cfg TraceConfig) (*Tracer, error) {
-	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(cfg.Endpoint), otlptracegrpc.WithTimeout(exportTimeout),
+	// The exporter takes its settings from OTEL_EXPORTER_OTLP_* first. Whether it uses TLS is said here, either way. An https URL is the
+	// only option that switches TLS on and keeps the certificates of the environment; the endpoint then replaces its host.
+	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL("https://localhost"), otlptracegrpc.WithEndpoint(cfg.Endpoint),
+		otlptracegrpc.WithTimeout(exportTimeout),
 		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{Enabled: false})} // the spans of an outage are not worth keeping
 	if cfg.Insecure {
-		opts = append(opts, otlptracegrpc.WithInsecure())
+		opts = append(opts, otlptracegrpc.WithTLSCredentials(insecure.NewCredentials()))
 	}
 	exporter, err := otlptracegrpc.New(context.Background(), opts...)
 	if err != nil {
@@ -88,7 +92,7 @@ func NewTracer(cfg TraceConfig) (*Tracer, error) {
 	return t, nil
 }
 
-// Stop sends what is left, as long as ctx lets it.
+// Stop sends the remaining spans, until ctx ends.
 func (t *Tracer) Stop(ctx context.Context) error {
 	if t == nil {
 		return nil
@@ -102,7 +106,7 @@ func (t *Tracer) Stop(ctx context.Context) error {
 // Sample decides whether the next publish or fetch is traced.
 func (t *Tracer) Sample() bool { return t != nil && (t.ratio >= 1 || rand.Float64() < t.ratio) }
 
-// sampler takes every span of ours, as Sample has decided, and leaves the rest to another.
+// sampler takes all spans of publishes and fetches, as Sample has decided about them. rest decides about the others.
 type sampler struct{ rest sdktrace.Sampler }
 
 func (s sampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
@@ -114,9 +118,9 @@ func (s sampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingRe
 
 func (s sampler) Description() string { return "tidewire{" + s.rest.Description() + "}" }
 
-// Span is one publish or fetch that is traced. A nil Span is one that is not.
+// Span is one publish or fetch that is traced. A nil Span is one that is not traced.
 type Span struct {
-	// Times are to be filled in by Raft (raft.Pending), for a publish.
+	// Raft fills in Times for a publish (raft.Pending).
 	Times raft.EntryTimes
 
 	tracer *Tracer
@@ -143,7 +147,7 @@ func (t *Tracer) begin(name, stream string, partition uint32) *Span {
 	return s
 }
 
-// Published ends the span of a publish that is being answered, with its stages: queue, fsync, commit, ack.
+// Published ends the span of a publish that is being answered, and adds its stages: queue, fsync, commit, ack.
 func (s *Span) Published(code wire.Code, offset uint64) {
 	if s == nil {
 		return
@@ -179,18 +183,18 @@ func (s *Span) end(code wire.Code) {
 	s.span.End()
 }
 
-// stage is a child that began and ended before it was known.
+// stage adds a child span for a time that has passed.
 func (s *Span) stage(name string, from, to time.Time) {
 	parent := trace.ContextWithSpanContext(context.Background(), opencensus.OCSpanContextToOTel(s.span.SpanContext()))
 	_, child := s.tracer.stages.Start(parent, name, trace.WithTimestamp(from))
 	child.End(trace.WithTimestamp(to))
 }
 
-// quietExporter has failures counted, and told now and then.
+// quietExporter counts exports that fail, and logs them once in complainEvery at most.
 type quietExporter struct {
 	sdktrace.SpanExporter
-	cfg  TraceConfig
-	told atomic.Int64 // Unix nanoseconds
+	cfg        TraceConfig
+	lastLogged atomic.Int64 // Unix nanoseconds
 }
 
 func (e *quietExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOnlySpan) error {
@@ -199,10 +203,10 @@ func (e *quietExporter) ExportSpans(ctx context.Context, spans []sdktrace.ReadOn
 		return nil
 	}
 	e.cfg.Failed()
-	now, told := time.Now(), e.told.Load()
-	if now.Sub(time.Unix(0, told)) > complainEvery && e.told.CompareAndSwap(told, now.UnixNano()) {
-		e.cfg.Logger.Warn("spans could not be exported and are lost; is the collector there?",
+	now, last := time.Now(), e.lastLogged.Load()
+	if now.Sub(time.Unix(0, last)) > complainEvery && e.lastLogged.CompareAndSwap(last, now.UnixNano()) {
+		e.cfg.Logger.Warn("spans could not be exported and are lost; is the collector running?",
 			zap.String("endpoint", e.cfg.Endpoint), zap.Int("spans", len(spans)), zap.Error(err))
 	}
-	return nil // told; OpenTelemetry's own handler need not
+	return nil // it is logged, so OpenTelemetry's own handler need not log it
 }

@@ -2,7 +2,13 @@ package telemetry
 
 import (
 	"context"
+	"encoding/pem"
+	"fmt"
+	"io"
 	"net"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -21,7 +27,7 @@ import (
 type receiver struct {
 	collectorpb.UnimplementedTraceServiceServer
 	mu    sync.Mutex
-	spans map[string]*tracepb.Span // by name; calls that failed also by name and message
+	spans map[string]*tracepb.Span // by name; those of calls that failed also by name and message
 	names map[string]string        // of the resource's attributes
 }
 
@@ -81,8 +87,7 @@ func stop(t *testing.T, tr *Tracer, patience time.Duration) error {
 	return tr.Stop(ctx)
 }
 
-// A publish becomes a span with its stages as children, at their times; a call of the API one too;
-// Stop sends them all.
+// A publish becomes a span, and its stages become child spans with their times. A call of the API becomes a span too. Stop sends them all.
 func TestSpansReachACollector(t *testing.T) {
 	r, addr := collect(t)
 	before := octrace.DefaultTracer
@@ -110,7 +115,7 @@ func TestSpansReachACollector(t *testing.T) {
 	for name, want := range map[string]struct{ from, to int }{"tidewire.queue": {0, 1}, "tidewire.fsync": {2, 7}, "tidewire.commit": {7, 8}} {
 		stage := r.spans[name]
 		if stage == nil || string(stage.ParentSpanId) != string(publish.SpanId) || string(stage.TraceId) != string(publish.TraceId) {
-			t.Errorf("%s is no child of the publish: %v", name, stage)
+			t.Errorf("%s is not a child of the publish: %v", name, stage)
 			continue
 		}
 		if from, to := at(want.from).UnixNano(), at(want.to).UnixNano(); int64(stage.StartTimeUnixNano) != from || int64(stage.EndTimeUnixNano) != to {
@@ -146,7 +151,7 @@ func TestSpansReachACollector(t *testing.T) {
 	}
 }
 
-// A collector that is not there costs spans and one line of the log, and Stop is bounded.
+// If the collector cannot be reached, spans are lost, the log says so in one line, and Stop ends in a bounded time.
 func TestUnreachableCollector(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -171,13 +176,13 @@ func TestUnreachableCollector(t *testing.T) {
 	if n := logs.Len(); n != 1 {
 		t.Errorf("%d lines in the log for 2 failed exports, want 1", n)
 	}
-	for range 3 * spanQueue { // nobody waits for a queue that is full
+	for range 3 * spanQueue { // nothing waits when the queue is full
 		tr.Publish("s", 0, 1, 1).Published(0, 0)
 	}
-	_ = stop(t, tr, time.Second) // its error says what was lost; that it ends is the test
+	_ = stop(t, tr, time.Second) // its error says what was lost; the test is that it ends
 }
 
-// Nothing is traced, and nothing crashes, without a collector.
+// Without a collector nothing is traced, and nothing crashes.
 func TestNoTracer(t *testing.T) {
 	var tr *Tracer
 	var s *Span
@@ -188,5 +193,52 @@ func TestNoTracer(t *testing.T) {
 	s.Fetched(0, 0)
 	if err := tr.Stop(context.Background()); err != nil {
 		t.Error(err)
+	}
+}
+
+// The setting decides whether the connection to the collector uses TLS, whatever the environment tells OpenTelemetry.
+func TestTheEnvironmentDoesNotDecideAboutTLS(t *testing.T) {
+	https := httptest.NewTLSServer(nil)
+	https.Close()
+	certificate := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(certificate, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: https.Certificate().Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const tls, http2 = "\x16\x03", "PR" // the first bytes of a TLS ClientHello, and of the preface of HTTP/2
+	for _, tc := range []struct {
+		name, value string
+		insecure    bool
+		want        string
+	}{
+		{"OTEL_EXPORTER_OTLP_ENDPOINT", "http://localhost:4317", false, tls},
+		{"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://localhost:4317", false, tls},
+		{"OTEL_EXPORTER_OTLP_INSECURE", "true", false, tls},
+		{"OTEL_EXPORTER_OTLP_CERTIFICATE", certificate, false, tls},
+		{"OTEL_EXPORTER_OTLP_CERTIFICATE", certificate, true, http2},
+		{"OTEL_EXPORTER_OTLP_ENDPOINT", "https://localhost:4317", true, http2},
+	} {
+		t.Run(fmt.Sprintf("%s, insecure %v", tc.name, tc.insecure), func(t *testing.T) {
+			t.Setenv(tc.name, tc.value)
+			l, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			tr, err := NewTracer(TraceConfig{Endpoint: l.Addr().String(), Insecure: tc.insecure, Ratio: 1, Logger: zap.NewNop(), Failed: func() {}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer stop(t, tr, patience)
+			tr.Fetch("s", 0).Fetched(0, 1)
+			conn, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			first := make([]byte, 2)
+			if _, err := io.ReadFull(conn, first); err != nil || string(first) != tc.want {
+				t.Errorf("the connection begins with %q, %v, want %q", first, err, tc.want)
+			}
+		})
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -12,18 +13,19 @@ import (
 	"go.uber.org/zap"
 )
 
-// Check is one condition by name. Func gives nil, or why it does not hold, in words that help an
-// operator. It may take its time, but no more than checkTimeout.
+// Check is a condition with a name. Func returns nil, or why the condition does not hold, in words that help an operator. It may take up to
+// checkTimeout.
 type Check struct {
 	Name string
 	Func func() error
-	Note func() string // what to know though it holds, in one line; nil: nothing
+	Note func() string // what an operator should know although the condition holds, in one line; nil: nothing
+	With string        // the check runs only for requests with this parameter; "": for all
 }
 
-// checkTimeout is how long a check may take; it has failed then.
+// checkTimeout is how long a check may take before it counts as failed.
 const checkTimeout = 2 * time.Second
 
-// health answers with the outcome of checks.
+// health answers with the results of checks.
 type health struct{ checks []*guarded }
 
 func newHealth(checks []Check, log *zap.Logger) *health {
@@ -34,7 +36,7 @@ func newHealth(checks []Check, log *zap.Logger) *health {
 	return h
 }
 
-// guarded is a check that never has more than one goroutine: those who ask while it runs share it.
+// guarded runs a check on one goroutine at most. Requests that come while it runs share the result.
 type guarded struct {
 	Check
 	log *zap.Logger
@@ -42,10 +44,10 @@ type guarded struct {
 	run *run       // under way; nil: none
 }
 
-// run is a check on its way.
+// run is one run of a check.
 type run struct {
 	began time.Time
-	done  chan struct{} // closed when err and note are there
+	done  chan struct{} // closed when err and note are set
 	err   error
 	note  string
 }
@@ -69,7 +71,7 @@ func (g *guarded) ask() *run {
 	return r
 }
 
-// contained runs the check. One that panics has failed; the log says more.
+// contained runs the check. If the check panics, it has failed, and the log says more.
 func (g *guarded) contained() (note string, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -83,10 +85,10 @@ func (g *guarded) contained() (note string, err error) {
 	return note, err
 }
 
-// errPanic is all that is told over HTTP.
+// errPanic is all that HTTP clients learn about a panic.
 var errPanic = errors.New("the check panicked; the node's log says more")
 
-// outcome waits until the deadline.
+// outcome waits for the result until the deadline.
 func (r *run) outcome(deadline <-chan struct{}) (note string, err error) {
 	select {
 	case <-r.done:
@@ -101,35 +103,39 @@ func (r *run) outcome(deadline <-chan struct{}) (note string, err error) {
 	}
 }
 
-// outcome is what a check said.
+// outcome is the result of a check.
 type outcome struct {
 	name string
 	note string
 	err  error
 }
 
-// all has every check run at the same time, and gives their outcomes in order.
-func (h *health) all() (out []outcome, ok bool) {
+// all runs all checks that are asked for at the same time, and returns the results in their order.
+func (h *health) all(asked url.Values) (out []outcome, ok bool) {
 	late := make(chan struct{})
 	timer := time.AfterFunc(checkTimeout, func() { close(late) })
 	defer timer.Stop()
 	var runs []*run
+	var names []string
 	for _, c := range h.checks {
-		runs = append(runs, c.ask())
+		if c.With == "" || asked.Has(c.With) {
+			runs, names = append(runs, c.ask()), append(names, c.Name)
+		}
 	}
 	ok = true
 	for i, r := range runs {
 		note, err := r.outcome(late)
 		ok = ok && err == nil
-		out = append(out, outcome{h.checks[i].Name, note, err})
+		out = append(out, outcome{names[i], note, err})
 	}
 	return out, ok
 }
 
 // serve answers 200 with "ok", or 503 with what fails; ?verbose names every check.
 func (h *health) serve(w http.ResponseWriter, r *http.Request) {
-	outcomes, ok := h.all()
-	verbose := r.URL.Query().Has("verbose")
+	asked := r.URL.Query()
+	outcomes, ok := h.all(asked)
+	verbose := asked.Has("verbose")
 	var body bytes.Buffer
 	for _, o := range outcomes {
 		switch {

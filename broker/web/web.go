@@ -1,6 +1,6 @@
-// Package web is what a node says over HTTP/1: metrics, health, version, and profiles where asked for.
+// Package web serves a node's HTTP/1: metrics, health, version, and profiles if they are enabled.
 //
-// Everything is GET or HEAD, and nothing a client sends is told back to it.
+// It serves only GET and HEAD, and never sends back what a client has sent.
 package web
 
 import (
@@ -20,19 +20,22 @@ import (
 	"go.uber.org/zap"
 )
 
-// Config says what a Server tells. Gatherer and Logger are required.
+// Config says what a Server serves. Gatherer and Logger are required.
 type Config struct {
-	Version  any                 // told as JSON at /version
-	Gatherer prometheus.Gatherer // told at /metrics
+	Version  any                 // served as JSON at /version
+	Gatherer prometheus.Gatherer // served at /metrics
 	Live     []Check             // all must pass for /livez
 	Ready    []Check             // all must pass for /readyz
-	Pprof    bool                // serve /debug/pprof to peers on this machine
+	Pprof    bool                // serve /debug/pprof to clients on this machine
 	Observe  func(path string, code int)
-	Logger   *zap.Logger
+	// Authorize decides who may see a page: 0, or the status of the refusal and why. c is the connection of r. Default: all clients see all
+	// pages, but profiles only those on this machine.
+	Authorize func(c net.Conn, r *http.Request, page string) (status int, why string)
+	Logger    *zap.Logger
 }
 
 const (
-	// scrapes is how many /metrics may be in the making at a time.
+	// scrapes is how many requests for /metrics are answered at a time.
 	scrapes = 4
 	// scrapeTimeout is how long one may take.
 	scrapeTimeout = 10 * time.Second
@@ -47,20 +50,20 @@ type Server struct {
 	paths map[string]page
 }
 
-// page is one thing to see.
+// page is what the server serves at one path.
 type page struct {
-	about string // for the index; "" is not listed
+	about string // for the index; pages without it are not listed
 	serve http.HandlerFunc
 }
 
-// What is noted for the profiles of waiting, where profiles are asked for: one in mutexSample of the waits for a lock, and of
-// other waits one per blockSample spent. Neither is seen in a measurement.
+// How much is recorded for the profiles of waiting, if profiles are enabled: one in mutexSample of the waits for a lock, and of the other
+// waits one for each blockSample of waiting. A measurement shows the cost of neither.
 const (
 	mutexSample = 100
 	blockSample = 100 * time.Microsecond
 )
 
-// New makes a server that does not listen yet.
+// New makes a server, which Serve starts.
 func New(cfg Config) *Server {
 	if cfg.Observe == nil {
 		cfg.Observe = func(string, int) {}
@@ -75,22 +78,27 @@ func New(cfg Config) *Server {
 		"/":        {"", s.index},
 		"/metrics": {"metrics, for Prometheus", metrics.ServeHTTP},
 		"/livez":   {"200 while the process does its work, 503 when it hangs; add ?verbose", live.serve},
-		"/readyz":  {"200 while the node can serve, 503 when it cannot; add ?verbose", ready.serve},
+		"/readyz":  {"200 while the node can serve, 503 when it cannot; add ?verbose, or ?replicas to wait for its replicas after a start", ready.serve},
 		"/version": {"version, as JSON", s.version},
 	}
 	if cfg.Pprof {
 		runtime.SetMutexProfileFraction(mutexSample)
 		runtime.SetBlockProfileRate(int(blockSample))
-		for name, serve := range map[string]http.HandlerFunc{"cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace} {
-			s.paths["/debug/pprof/"+name] = page{"", local(serve)}
+		about, guarded := "profiles, for clients on this machine", local
+		if cfg.Authorize != nil {
+			about, guarded = "profiles, for administrators", func(serve http.HandlerFunc) http.HandlerFunc { return serve }
 		}
-		s.paths["/debug/pprof/"] = page{"profiles, for peers on this machine", local(pprof.Index)}
+		for name, serve := range map[string]http.HandlerFunc{"cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace} {
+			s.paths["/debug/pprof/"+name] = page{"", guarded(serve)}
+		}
+		s.paths["/debug/pprof/"] = page{about, guarded(pprof.Index)}
 	}
 	s.http = &http.Server{
 		Handler:           http.HandlerFunc(s.serve),
+		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      writeTimeout, // a profile over some time moves it
+		WriteTimeout:      writeTimeout, // pprof extends it for a profile that takes longer
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          zap.NewStdLog(cfg.Logger),
@@ -98,7 +106,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// Serve accepts from l until Stop.
+// Serve accepts connections from l until Stop.
 func (s *Server) Serve(l net.Listener) error {
 	if err := s.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
@@ -106,7 +114,7 @@ func (s *Server) Serve(l net.Listener) error {
 	return nil
 }
 
-// Stop lets requests under way end, as long as ctx lets it.
+// Stop lets requests under way end, until ctx ends.
 func (s *Server) Stop(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
 		return s.http.Close()
@@ -114,7 +122,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	return nil
 }
 
-// serve finds the page. It is not a ServeMux, which would answer odd paths with redirects.
+// serve finds the page for a path. It is not a ServeMux, as that would answer odd paths with redirects.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Path
 	p, found := s.paths[path]
@@ -132,6 +140,13 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	seen := &watched{ResponseWriter: w, code: http.StatusOK}
 	defer func() { s.cfg.Observe(path, seen.code) }()
+	if s.cfg.Authorize != nil {
+		c, _ := r.Context().Value(connKey{}).(net.Conn)
+		if status, why := s.cfg.Authorize(c, r, path); status != 0 {
+			refuse(seen, status, why)
+			return
+		}
+	}
 	switch {
 	case !found:
 		refuse(seen, http.StatusNotFound, "there is nothing here: / lists what there is")
@@ -143,7 +158,9 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// watched notices the status.
+type connKey struct{}
+
+// watched remembers the status of an answer.
 type watched struct {
 	http.ResponseWriter
 	code int
@@ -165,12 +182,12 @@ func refuse(w http.ResponseWriter, code int, why string) {
 
 func text(w http.ResponseWriter) { w.Header().Set("Content-Type", "text/plain; charset=utf-8") }
 
-// local serves peers on this machine alone: a profile tells much, and takes time.
+// local serves a page only to clients on this machine: a profile tells much, and takes time.
 func local(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		peer, err := netip.ParseAddrPort(r.RemoteAddr)
 		if err != nil || !peer.Addr().Unmap().IsLoopback() {
-			refuse(w, http.StatusForbidden, "profiles are served to peers on this machine only: ask through ssh")
+			refuse(w, http.StatusForbidden, "profiles are served only to clients on this machine: ask through ssh")
 			return
 		}
 		serve(w, r)

@@ -84,7 +84,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// Profiles are there only where asked for, and only for this machine.
+// Profiles are served only if they are enabled, and only to clients on this machine.
 func TestPprof(t *testing.T) {
 	s := server(func(c *Config) { c.Pprof = true })
 	for _, path := range []string{"/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/goroutine?debug=1"} {
@@ -131,7 +131,7 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-// A check that panics has failed, and costs nobody else anything; what it said stays in the log.
+// A check that panics has failed, and the others go on. Only the log says more.
 func TestPanickingCheck(t *testing.T) {
 	core, logs := observer.New(zapcore.ErrorLevel)
 	s := server(func(c *Config) {
@@ -148,7 +148,7 @@ func TestPanickingCheck(t *testing.T) {
 	}
 }
 
-// A check that hangs fails in bounded time, never has more than one goroutine, and works again afterwards.
+// A check that hangs fails after a bounded time, never has more than one goroutine, and works again afterwards.
 func TestHangingCheck(t *testing.T) {
 	let := make(chan struct{})
 	var calls atomic.Int32
@@ -173,7 +173,7 @@ func TestHangingCheck(t *testing.T) {
 	}
 }
 
-// More scrapes than a few at a time are told to come again.
+// If more than a few requests for /metrics come at a time, the others are told to come again.
 func TestScrapesAreBounded(t *testing.T) {
 	inside, let := make(chan struct{}, scrapes), make(chan struct{})
 	reg := prometheus.NewRegistry()
@@ -201,7 +201,7 @@ func TestScrapesAreBounded(t *testing.T) {
 	}
 }
 
-// Headers above their limit are refused, and the name a client calls us by is not told back.
+// Headers above their limit are refused. The server never sends back the name by which a client calls it.
 func TestHeaders(t *testing.T) {
 	s := server(nil)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -239,7 +239,7 @@ func TestHeaders(t *testing.T) {
 	}
 	for _, path := range []string{"/", "/nowhere", "//x", "/version"} {
 		if _, said := ask("GET " + path + " HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n"); strings.Contains(said, "evil") {
-			t.Errorf("%s tells the Host header: %s", path, said)
+			t.Errorf("%s sends back the Host header: %s", path, said)
 		}
 	}
 }

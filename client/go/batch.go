@@ -2,34 +2,40 @@ package client
 
 import (
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
 	"sync"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// batch is one batch on its way: built, sent as often as needed, answered.
+// batch is one batch of records, from its first record to its answer.
 type batch struct {
-	buf    []byte // a PUBLISH frame: room for its header, then the batch
-	first  uint64 // sequence of the first record
-	count  uint32
-	cost   int64  // held in the budget
-	ticket uint64 // counts the batches of a producer; see Flush
-	shift  uint64 // records before it that were dropped: its sequence falls by so many when it is sent again
+	buf           []byte // a PUBLISH frame: space for its header, then the batch
+	first         uint64 // sequence of the first record
+	count         uint32
+	cost          int64  // bytes of the budget that it uses
+	number        uint64 // counts the batches of a producer, for Flush
+	shift         uint64 // how many records before it were dropped: its sequence falls by this number before it is sent again
+	takenBackCost int64  // cost of the records in buf that were taken back
 
-	again    bool // refused, but not for good: to be sent again
-	finished bool // acknowledged or failed; leaves the queue with those before it
-	unsure   bool // may be stored: it was sent, and no answer came or will come
+	wasSent     bool // given to a connection at least once
+	resend      bool // refused for the moment: must be sent again
+	finished    bool // acknowledged or failed; leaves the queue when it is the first
+	maybeStored bool // may be stored: it was sent, and no answer says so
 
-	waits []completion // of Publish
-	calls []completion // of PublishAsync
+	conditions *wire.Conditions // nil: none, as for ordinary records. Skipped is not used
+	extra      int              // size of the conditions with which it was sent last
+
+	waits []completion // calls of Publish
+	calls []completion // callbacks of PublishAsync
 }
 
-// size is the bytes that count against the node's bound.
-func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes }
+// size returns the bytes that count against the node's limits.
+func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes + b.extra }
 
-// batches keeps batches for reuse, buffers included. It is the client's own: a batch that fails in
-// Close may still be known to an outbox of that client, and to no other.
+// batches keeps batches and their buffers for reuse. Each client has its own:
+// after Close, an outbox of the client may still use a batch that has failed.
 type batches struct{ pool sync.Pool }
 
 func (p *batches) get() *batch {
@@ -39,7 +45,7 @@ func (p *batches) get() *batch {
 	return new(batch)
 }
 
-// put takes a batch that neither a producer nor an outbox knows any more.
+// put takes a batch that no producer and no outbox uses any more.
 func (p *batches) put(b *batch) {
 	if !reuseBatches {
 		return
@@ -51,8 +57,8 @@ func (p *batches) put(b *batch) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// renumber gives an encoded batch another sequence, which its CRC covers. Offsets: the picture in
-// proto/wire/batch.go.
+// renumber changes the sequence of an encoded batch, and its CRC, which
+// covers the sequence. For the byte positions, see proto/wire/batch.go.
 func (b *batch) renumber(first uint64) {
 	if b.first == first {
 		return
@@ -60,12 +66,29 @@ func (b *batch) renumber(first uint64) {
 	b.first = first
 	raw := b.buf[wire.HeaderBytes:]
 	binary.LittleEndian.PutUint64(raw[12:], first)
+	setChecksum(raw)
+}
+
+// decode returns the header and the uncompressed records of the batch. The records may alias the batch.
+func (b *batch) decode() (header wire.Batch, raw []byte) {
+	header, err := wire.ParseBatch(b.buf[wire.HeaderBytes:])
+	if err == nil {
+		raw, err = header.Raw(nil)
+	}
+	if err != nil {
+		panic(fmt.Sprintf("client: a batch that this client made does not decode: %v", err))
+	}
+	return header, raw
+}
+
+// setChecksum writes the CRC of an encoded batch.
+func setChecksum(raw []byte) {
 	binary.LittleEndian.PutUint32(raw[4:], crc32.Checksum(raw[8:], castagnoli))
 }
 
-// ring is a queue of batches that can be looked into.
+// ring is a queue of batches with access by index.
 type ring struct {
-	slots []*batch // a power of two
+	slots []*batch // the length is a power of two
 	head  int
 	n     int
 }
@@ -93,7 +116,16 @@ func (r *ring) pop() *batch {
 	return b
 }
 
-// compact removes what is finished, wherever it stands, and hands it to put.
+// remove removes the batch at index i.
+func (r *ring) remove(i int) {
+	for ; i < r.n-1; i++ {
+		r.slots[(r.head+i)&(len(r.slots)-1)] = r.at(i + 1)
+	}
+	r.slots[(r.head+i)&(len(r.slots)-1)] = nil
+	r.n--
+}
+
+// compact removes all finished batches, wherever they are in the queue, and calls put with each.
 func (r *ring) compact(put func(*batch)) {
 	n := r.n
 	for range n {

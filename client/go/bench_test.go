@@ -16,9 +16,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The null server answers every batch at once and stores nothing; to a subscription it sends one
-// prepared frame after the other, as credit allows. It runs in a process of its own, so that the
-// CPU time of this one is the client's alone.
+// The null server answers every batch at once and stores nothing. To a subscription it sends the same prepared batches
+// again and again, as credit allows. It runs in another process, so that this process uses CPU time only for the client.
 const nullServerEnv = "TIDEWIRE_CLIENT_BENCH_SERVER"
 
 func serveNull() {
@@ -84,7 +83,7 @@ func nullConn(nc net.Conn) {
 				out = a.AppendTo(out, f.Corr)
 			case wire.OpSub:
 				var s wire.Subscribe
-				if err := s.Decode(f.Body); err != nil {
+				if err := s.DecodeVersion(f.Body, f.Version); err != nil {
 					panic(err)
 				}
 				var size, records int
@@ -117,7 +116,7 @@ func pushNull(nc net.Conn, corr uint32, size, records int, credit *atomic.Int64,
 	for i := range values {
 		values[i] = strings.Repeat("v", size)
 	}
-	batch := aBatch(values...)
+	batch := newBatch(values...)
 	perFrame := max(1, 256<<10/len(batch))
 	var frame []byte
 	for base := uint64(0); ; {
@@ -166,7 +165,7 @@ func reportCPU(b *testing.B, start time.Duration, records int) {
 	b.ReportMetric(float64(records)/b.Elapsed().Seconds(), "records/s")
 }
 
-// BenchmarkPublish is PublishAsync flat out to a server that answers at once: an op is a record.
+// BenchmarkPublish calls PublishAsync as fast as possible. The server answers at once. An op is one record.
 func BenchmarkPublish(b *testing.B) {
 	address := nullServer(b)
 	for _, size := range []int{128, 1024} {
@@ -210,7 +209,7 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// BenchmarkRoundTrip is Publish with callers side by side: an op is a record.
+// BenchmarkRoundTrip calls Publish from one or many goroutines. An op is one record.
 func BenchmarkRoundTrip(b *testing.B) {
 	address := nullServer(b)
 	for _, callers := range []int{1, 64} {
@@ -247,36 +246,41 @@ func BenchmarkRoundTrip(b *testing.B) {
 	}
 }
 
-// BenchmarkConsume iterates over what a server pushes as fast as credit allows: an op is a record.
+// BenchmarkConsume iterates over records that the server sends as fast as credit allows. An op is one record.
 func BenchmarkConsume(b *testing.B) {
 	address := nullServer(b)
 	for _, size := range []int{128, 1024} {
 		for _, batch := range []int{1, 500} {
-			b.Run(fmt.Sprintf("size=%d/batch=%d", size, batch), func(b *testing.B) {
-				c, err := Connect(b.Context(), address)
-				if err != nil {
-					b.Fatal(err)
-				}
-				defer c.Close()
-				c.topology.learn(topologyOf(orders(1)))
-				s, err := c.Subscribe(b.Context(), fmt.Sprintf("orders.%d.%d", size, batch), FromFirst())
-				if err != nil {
-					b.Fatal(err)
-				}
-				b.SetBytes(int64(size))
-				b.ReportAllocs()
-				b.ResetTimer()
-				start, n := cpu(), 0
-				for rec, err := range s.All(b.Context()) {
-					if err != nil || len(rec.Value) != size {
-						b.Fatal(err, len(rec.Value))
+			for _, lent := range []bool{false, true} {
+				b.Run(fmt.Sprintf("size=%d/batch=%d/lent=%t", size, batch, lent), func(b *testing.B) {
+					c, err := Connect(b.Context(), address)
+					if err != nil {
+						b.Fatal(err)
 					}
-					if n++; n >= b.N {
-						break
+					defer c.Close()
+					opts := []SubscribeOption{FromFirst()}
+					if lent {
+						opts = append(opts, LentRecords())
 					}
-				}
-				reportCPU(b, start, n)
-			})
+					s, err := c.Subscribe(b.Context(), fmt.Sprintf("orders.%d.%d", size, batch), opts...)
+					if err != nil {
+						b.Fatal(err)
+					}
+					b.SetBytes(int64(size))
+					b.ReportAllocs()
+					b.ResetTimer()
+					start, n := cpu(), 0
+					for rec, err := range s.All(b.Context()) {
+						if err != nil || len(rec.Value) != size {
+							b.Fatal(err, len(rec.Value))
+						}
+						if n++; n >= b.N {
+							break
+						}
+					}
+					reportCPU(b, start, n)
+				})
+			}
 		}
 	}
 }

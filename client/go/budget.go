@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// budget bounds the bytes of records that are not yet acknowledged. While there is room it costs
-// one compare-and-swap; at the bound, those who wait are served in order.
+// budget limits the bytes of records that are not yet acknowledged. While there is room,
+// it costs one compare-and-swap. At the limit, callers wait and are served in order.
 type budget struct {
 	limit int64
 	used  atomic.Int64
@@ -23,7 +23,7 @@ type grant struct {
 	given chan error // buffered
 }
 
-// tryAcquire takes n bytes if there is room. A record larger than the whole budget may go alone.
+// tryAcquire takes n bytes if there is room. It always succeeds if nothing is in use, so a record may be larger than the limit.
 func (b *budget) tryAcquire(n int64) bool {
 	for {
 		used := b.used.Load()
@@ -36,7 +36,7 @@ func (b *budget) tryAcquire(n int64) bool {
 	}
 }
 
-// acquire takes n bytes, and waits for them until ctx ends.
+// acquire takes n bytes. It waits for them until ctx ends.
 func (b *budget) acquire(ctx context.Context, n int64) error {
 	if b.queue.Load() == 0 && b.tryAcquire(n) {
 		return nil
@@ -48,7 +48,7 @@ func (b *budget) acquire(ctx context.Context, n int64) error {
 		return ErrClosed
 	}
 	b.waiting = append(b.waiting, g)
-	b.queue.Add(1) // before the attempt: a release either comes before it, or sees the queue
+	b.queue.Add(1) // before the attempt: a release either comes first and makes room, or sees the queue
 	b.grantLocked()
 	b.mu.Unlock()
 	select {
@@ -62,11 +62,11 @@ func (b *budget) acquire(ctx context.Context, n int64) error {
 		if w == g {
 			b.waiting = append(b.waiting[:i], b.waiting[i+1:]...)
 			b.queue.Add(-1)
-			b.grantLocked() // the next one may be smaller
+			b.grantLocked() // the next caller may need fewer bytes
 			return context.Cause(ctx)
 		}
 	}
-	if err := <-g.given; err != nil { // it was decided at the same moment
+	if err := <-g.given; err != nil { // the answer came at the same moment
 		return err
 	}
 	b.used.Add(-n)

@@ -5,10 +5,10 @@ import (
 	"sync"
 )
 
-// buffer holds the bytes of one frame that outlives the read buffer.
+// buffer holds the bytes of one frame that are needed longer than the read buffer keeps them.
 type buffer struct {
 	b     []byte
-	class int8 // of pools; -1: none
+	class int8 // index in pools; -1: it is in no pool
 }
 
 const (
@@ -18,22 +18,21 @@ const (
 
 var pools [maxClass + 1]sync.Pool
 
-// getBuffer gives a buffer with len(b) == n.
+// getBuffer returns a buffer with len(b) == n.
 func getBuffer(n int) *buffer {
 	class := max(minClass, bits.Len(uint(n-1)))
 	if class > maxClass {
 		return &buffer{b: make([]byte, n), class: -1}
 	}
-	if v := pools[class].Get(); v != nil {
-		buf := v.(*buffer)
+	if buf, ok := pools[class].Get().(*buffer); ok && cap(buf.b) >= n {
 		buf.b = buf.b[:n]
 		return buf
 	}
-	return &buffer{b: make([]byte, n, 1<<class), class: int8(class)}
+	step := 1 << (class - 4) // not the full size of the class, because a program that keeps records keeps the whole buffer
+	return &buffer{b: make([]byte, n, (n+step-1)&^(step-1)), class: int8(class)}
 }
 
-// free gives the buffer back. Builds with the race detector overwrite it, so that one who keeps
-// borrowed bytes sees it.
+// free returns the buffer to its pool. Builds with the race detector overwrite it, so that tests notice code that still uses it.
 func (b *buffer) free() {
 	if b == nil || b.class < 0 {
 		return

@@ -10,11 +10,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// call is one request on one connection. It stays in the table until it is answered, also when
-// nobody waits any more, so that a late answer meets its conversation.
+// call is one request on one connection. It stays in the table until the answer comes,
+// even if the caller has stopped waiting. So a late answer still has its conversation.
 type call struct {
 	corr   uint32
-	frames []wire.Frame // what came so far
+	frames []wire.Frame // of the answer, so far
 	done   chan error   // buffered
 }
 
@@ -31,7 +31,7 @@ func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 		return nil
 	}
 	if own != nil {
-		cn.kept = true // and never freed: the answer is the caller's
+		cn.bufferKept = true // the caller gets these bytes, so they are never freed
 	} else {
 		f.Body = bytes.Clone(f.Body)
 	}
@@ -63,7 +63,7 @@ func (k *call) finish(cn *conn, err error, leader string) {
 
 func (k *call) lost(_ *conn, err error) { k.done <- err }
 
-// call sends what encode appends and waits for the whole answer.
+// call sends the request that encode appends, and waits for the complete answer.
 func (cn *conn) call(ctx context.Context, encode func(dst []byte, corr uint32) []byte) ([]wire.Frame, error) {
 	k := &call{done: make(chan error, 1)}
 	cn.mu.Lock()
@@ -76,7 +76,7 @@ func (cn *conn) call(ctx context.Context, encode func(dst []byte, corr uint32) [
 	cn.calls++
 	cn.mu.Unlock()
 	cn.out.add(encode(nil, corr))
-	cn.out.push()
+	cn.out.writeNow()
 	select {
 	case err := <-k.done:
 		return k.frames, err
@@ -85,19 +85,19 @@ func (cn *conn) call(ctx context.Context, encode func(dst []byte, corr uint32) [
 	}
 }
 
-// notSent marks the loss of a connection before the request went out on it.
+// notSent means that the connection was lost before the client sent the request on it.
 type notSent struct{ error }
 
 func (e *notSent) Unwrap() error { return e.error }
 
-// request makes a call on the connection to the cluster, and again after a lost connection or a
-// retriable error, until ctx ends. With once it is not repeated if a node may have acted on it.
+// request makes a call on the main connection. After a lost connection or a retriable error it calls
+// again, until ctx ends. With once, it does not call again if a node may have carried out the request.
 func (c *Client) request(ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte) ([]wire.Frame, error) {
-	var refusal *Error // the last one that was to be tried again
+	var refusal *Error // the last retriable error
 	for attempt := 0; ; attempt++ {
 		cn, err := c.main(ctx)
 		if err != nil {
-			return nil, refusal.because(ctx, err)
+			return nil, refusal.explain(ctx, err)
 		}
 		frames, err := cn.call(ctx, encode)
 		if err == nil {
@@ -107,13 +107,13 @@ func (c *Client) request(ctx context.Context, once bool, encode func(dst []byte,
 			refusal = e
 		}
 		if err = c.retry(ctx, attempt, once, err); err != nil {
-			return nil, refusal.because(ctx, err)
+			return nil, refusal.explain(ctx, err)
 		}
 	}
 }
 
-// because is err, or e if it is for e's sake that ctx ended before there was another answer.
-func (e *Error) because(ctx context.Context, err error) error {
+// explain returns err. If ctx ended while a node kept refusing, it returns the refusal e instead, with err as its cause.
+func (e *Error) explain(ctx context.Context, err error) error {
 	if e == nil || ctx.Err() == nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (e *Error) because(ctx context.Context, err error) error {
 	return &with
 }
 
-// retry waits before the next attempt, or returns the error that ends them.
+// retry waits before the next attempt. If there must be no other attempt, it returns an error.
 func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) error {
 	var e *Error
 	var unsent *notSent
@@ -146,9 +146,15 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	return err
 }
 
-// sleep waits at least the given time, or the backoff of the attempt, until ctx or the client ends.
+// sleep waits for the backoff of the attempt, or for least if that
+// is longer. If ctx or the client ends first, it returns an error.
 func (c *Client) sleep(ctx context.Context, attempt int, least time.Duration) error {
-	t := time.NewTimer(max(least, c.cfg.backoff(attempt)))
+	return c.pause(ctx, max(least, c.cfg.backoff(attempt)))
+}
+
+// pause waits for d. If ctx or the client ends first, it returns an error.
+func (c *Client) pause(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
@@ -163,13 +169,13 @@ func (c *Client) sleep(ctx context.Context, attempt int, least time.Duration) er
 func expect(frames []wire.Frame, op wire.Op) error {
 	for _, f := range frames {
 		if f.Op != op {
-			return protocolError("%s where %s belongs", f.Op, op)
+			return protocolError("got %s instead of %s", f.Op, op)
 		}
 	}
 	return nil
 }
 
-// Ping asks the node for an answer and returns how long it took.
+// Ping sends a PING to the node that the client is connected to. It returns the time until the answer.
 func (c *Client) Ping(ctx context.Context) (time.Duration, error) {
 	var start time.Time
 	frames, err := c.request(ctx, false, func(dst []byte, corr uint32) []byte {

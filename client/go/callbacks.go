@@ -3,45 +3,52 @@ package client
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 )
 
-// completion is who wants to know about one record of a batch: a goroutine in Publish, or a
-// callback of PublishAsync.
+// completion says who waits for the result of one record of a batch: either a call of Publish, or a callback of PublishAsync.
 type completion struct {
 	index uint32 // of the record in its batch
 	wait  *waiter
 	call  func(Ack, error)
 }
 
-// waiter is one Publish that waits.
+// waiter is one call of Publish that waits for its result.
 type waiter struct {
-	done chan struct{} // buffered: nobody may be there any more
+	done chan struct{} // buffered, because the caller may have stopped waiting
 	ack  Ack
 	err  error
+
+	producer atomic.Pointer[producer] // has the record
+
+	// Guarded by the lock of producer.
+	batch     *batch // has the record until the answer comes
+	cost      int64  // bytes of the budget that the record uses
+	takenBack bool   // the record must not be sent
 }
 
 var waiters = sync.Pool{New: func() any { return &waiter{done: make(chan struct{}, 1)} }}
 
-// told is what a batch came to, on its way to the callbacks.
-type told struct {
+// batchResult is the result of a batch, on its way to the callbacks.
+type batchResult struct {
 	ack   Ack // of the first record
 	err   error
 	calls []completion
-	mark  chan struct{} // instead of all that: closed when its turn comes
+	mark  chan struct{} // if set, there is no result: run closes it when its turn comes
 }
 
-// callbacks calls what PublishAsync was given, on one goroutine, in the order batches were
-// answered: a slow callback delays other callbacks, never the connection.
+// callbacks calls the functions that were given to PublishAsync. It uses one goroutine, and calls in the order
+// in which the batches were answered. So a slow callback delays other callbacks, but never the connection.
 type callbacks struct {
 	wake chan struct{}
 
 	mu     sync.Mutex
-	queue  []told
+	queue  []batchResult
 	spare  [][]completion
 	closed bool
 }
 
-func (c *callbacks) add(some ...told) {
+func (c *callbacks) add(some ...batchResult) {
 	c.mu.Lock()
 	first := len(c.queue) == 0
 	c.queue = append(c.queue, some...)
@@ -58,7 +65,7 @@ func (c *callbacks) signal() {
 	}
 }
 
-// slice gives an empty slice for a batch's completions.
+// slice returns an empty slice for the completions of a batch.
 func (c *callbacks) slice() []completion {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,7 +77,7 @@ func (c *callbacks) slice() []completion {
 	return nil
 }
 
-// close ends run once everything queued is called.
+// close ends run after it has called everything in the queue.
 func (c *callbacks) close() {
 	c.mu.Lock()
 	c.closed = true
@@ -79,7 +86,7 @@ func (c *callbacks) close() {
 }
 
 func (c *callbacks) run() {
-	var batch []told
+	var batch []batchResult
 	for {
 		c.mu.Lock()
 		batch, c.queue = c.queue, batch[:0]
@@ -116,7 +123,7 @@ func (c *callbacks) run() {
 	}
 }
 
-// failures remembers what went wrong with records published asynchronously, for Flush.
+// failures collects the errors of records that were published with PublishAsync, for Flush.
 type failures struct {
 	mu    sync.Mutex
 	first error
@@ -138,7 +145,7 @@ func (f *failures) take() error {
 	if f.first == nil {
 		return nil
 	}
-	err := fmt.Errorf("%d records were refused or left unacknowledged, the first: %w", f.count, f.first)
+	err := fmt.Errorf("%d records were refused or left unacknowledged, the first error: %w", f.count, f.first)
 	f.first, f.count = nil, 0
 	return err
 }

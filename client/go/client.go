@@ -4,87 +4,92 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"hash/maphash"
 	"math/rand/v2"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// DefaultPort is the port of an address that names none.
+// DefaultPort is the port that the client uses if an address has none.
 const DefaultPort = "7420"
 
-// Client is a connection to a cluster. Everything that has to do with it shares one TCP
-// connection, and one more for each further node that leads a partition published to. All
-// methods are safe for concurrent use.
+// Client is a connection to a cluster. It has one TCP connection to each node that it needs:
+// one for requests about the cluster, others to the leaders of the partitions that it publishes
+// to, and to replicas of the partitions that it reads. All methods are safe for concurrent use.
 //
-// A lost connection is found again by itself; meanwhile calls wait, until their context ends.
+// If a connection is lost, the client reconnects by itself. Meanwhile calls wait until their context ends.
 type Client struct {
 	cfg       config
-	addresses []string
+	proof     proof
+	addresses []string     // the addresses given to Connect
+	seed      maphash.Seed // decides the order in which this client tries nodes
 
-	ctx    context.Context // ends when Close begins to tear down
+	ctx    context.Context // Close ends it after the flush
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // every goroutine of the client
+	wg     sync.WaitGroup // all goroutines of the client
 
 	budget    budget
 	callbacks callbacks
 	topology  topology
 	failures  failures
 	batches   batches
-	limit     atomic.Int64 // of the node for a batch, in bytes
+	limit     atomic.Int64  // the node's limit for a batch, in bytes
+	turn      atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
 	refusal   atomic.Pointer[refusal]
+	moves     atomic.Uint64 // counts producers that ended because their stream was deleted
 
-	mu        sync.Mutex
-	closing   bool          // Close was called: nothing new begins
-	current   *conn         // the connection to the cluster; nil while there is none
-	found     chan struct{} // closed when current is set
-	elsewhere string        // where a GOAWAY sent us
-	last      Server
-	others    map[string]*conn // by address: nodes that lead partitions
-	dialing   map[string]*dialing
-	producers map[*producer]struct{}
-	subs      map[*Subscription]struct{}
-	producer  identity // shared by the producers of all partitions
-	closed    chan struct{}
-	closeErr  error
+	mu            sync.Mutex
+	closing       bool                // Close was called: nothing new begins
+	current       *conn               // the main connection, for requests about the cluster; nil while there is none
+	currentSet    chan struct{}       // closed when current or lockedOut is set
+	lockedOut     error               // why no node accepts the client any more; nil while there is a connection
+	goawayAddress string              // the address that the node of the main connection named in its GOAWAY, or empty
+	lastServer    Server              // the node of the main connection, or of the one before
+	conns         map[string]*conn    // by address: the connections that can take new requests, current included
+	dialing       map[string]*dialing // by address: the connection attempts that are running
+	nodeAt        map[string]uint64   // by address: the node that answered there last
+	penalties     map[string]penalty  // by address
+	producers     map[*producer]struct{}
+	subs          map[*Subscription]struct{}
+	members       map[*member]struct{}    // consumers and queues; nil until there is one
+	following     bool                    // followStreams runs
+	watches       map[string]*streamWatch // by their filter
+	producer      identity                // shared by the producers of all partitions
+	closed        chan struct{}           // closed when Close is done
+	closeErr      error
 }
 
-type dialing struct {
-	done chan struct{}
-	cn   *conn
-	err  error
-}
-
-// identity is an idempotent producer's id, as a node gave it; zero: none yet.
+// identity is the id of an idempotent producer, as a node gave it. If it is zero, the client has none yet.
 type identity struct {
 	id    uint64
 	epoch uint16
 }
 
-// Server is the node the client is connected to, or was last.
+// Server describes the node that the client is connected to, or was connected to last.
 type Server struct {
 	Address    string
 	Cluster    [16]byte
 	Node       uint64
 	Software   string
-	BatchLimit int // bytes of the largest batch it takes: a record is a little smaller
+	BatchLimit int // the largest batch that the node takes, in bytes; a record must be a little smaller
 }
 
-// Connect connects to the first of the addresses that answers: "host:port", several separated by
-// commas; the port may be left out and is then 7420. It tries each once and fails if none
-// answers; from then on the client reconnects by itself. ctx bounds Connect alone.
+// Connect connects to the first of the addresses that answers. An address is "host:port"; commas separate several addresses.
+// Without a port, the port is 7420. Connect tries each address once, and fails if none answers. From then on the client
+// finds the cluster by itself, at these addresses and at those of all other nodes. ctx limits only the duration of Connect.
 func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, error) {
 	c := &Client{cfg: defaults()}
 	for _, o := range opts {
 		o(&c.cfg)
 	}
 	if err := c.cfg.validate(); err != nil {
+		return nil, err
+	}
+	var err error
+	if c.proof, err = c.cfg.proof(); err != nil {
 		return nil, err
 	}
 	for a := range strings.SplitSeq(addresses, ",") {
@@ -95,9 +100,13 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 		c.addresses = append(c.addresses, a)
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.found = make(chan struct{})
+	c.currentSet = make(chan struct{})
 	c.closed = make(chan struct{})
-	c.others = make(map[string]*conn)
+	c.seed = maphash.MakeSeed()
+	c.turn.Store(rand.Uint64N(1 << 32))
+	c.conns = make(map[string]*conn)
+	c.nodeAt = make(map[string]uint64)
+	c.penalties = make(map[string]penalty)
 	c.dialing = make(map[string]*dialing)
 	c.producers = make(map[*producer]struct{})
 	c.subs = make(map[*Subscription]struct{})
@@ -122,17 +131,18 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 		return nil, errors.Join(errs...)
 	}
 	c.mu.Lock()
-	c.setCurrentLocked(cn)
+	c.serveLocked(cn)
+	c.useLocked(cn)
 	c.mu.Unlock()
 	c.wg.Go(c.callbacks.run)
 	c.wg.Go(func() { c.supervise(cn) })
 	return c, nil
 }
 
-// address completes one address.
+// address adds the default port to an address that has none.
 func address(a string) (string, error) {
 	if a == "" {
-		return "", errors.New("tidewire: an empty address; give host:port, 127.0.0.1:7420 say")
+		return "", errors.New("tidewire: the address is empty; use host:port, for example 127.0.0.1:7420")
 	}
 	if _, _, err := net.SplitHostPort(a); err == nil {
 		return a, nil
@@ -144,208 +154,24 @@ func address(a string) (string, error) {
 	return net.JoinHostPort(host, DefaultPort), nil
 }
 
-// supervise keeps a connection to the cluster, beginning with cn.
-func (c *Client) supervise(cn *conn) {
-	state := Connected
-	soon := 0 // connections in a row that ended soon after they began
-	for {
-		c.tell(state, nil)
-		began := time.Now()
-		err := c.serve(cn)
-		if c.ctx.Err() != nil {
-			return
-		}
-		c.cfg.logger.Warn("connection lost", "address", cn.address, "error", err)
-		c.tell(Disconnected, err)
-		left := ""
-		if errors.Is(err, errGoaway) {
-			left = cn.address // it still answers, to say that it goes away
-		}
-		if time.Since(began) > c.cfg.backoffMax {
-			soon = 0
-		}
-		if cn = c.redial(left, soon); cn == nil {
-			return
-		}
-		soon++
-		c.cfg.logger.Info("connected again", "address", cn.address)
-		state = Reconnected
-	}
-}
-
-// serve runs a connection; afterwards it is nobody's any more.
-func (c *Client) serve(cn *conn) error {
-	stop := context.AfterFunc(c.ctx, func() { cn.fail(ErrClosed) })
-	defer stop()
-	return cn.run(func() {
-		c.mu.Lock()
-		c.forgetLocked(cn)
-		c.mu.Unlock()
-	})
-}
-
-func (c *Client) forgetLocked(cn *conn) {
-	if c.current == cn {
-		c.current = nil
-		c.found = make(chan struct{})
-	}
-	if c.others[cn.address] == cn {
-		delete(c.others, cn.address)
-	}
-}
-
-func (c *Client) setCurrentLocked(cn *conn) {
-	c.current = cn
-	c.elsewhere = ""
-	w := &cn.welcome
-	c.last = Server{Address: cn.address, Cluster: w.Cluster, Node: w.Node, Software: w.Server, BatchLimit: batchLimit(w)}
-	c.limit.Store(int64(c.last.BatchLimit))
-	close(c.found)
-}
-
-func batchLimit(w *wire.Welcome) int { return int(min(w.BatchLimit, wire.MaxBatch)) }
-
-// redial tries the addresses in turn until one answers, left last: a node that goes away answers too, as long as it drains.
-// soon connections in a row before this one ended soon after they began; after one to each address it waits, longer each time.
-// nil: the client was closed.
-func (c *Client) redial(left string, soon int) *conn {
-	first := rand.IntN(len(c.addresses))
-	if i := slices.Index(c.addresses, left); i >= 0 {
-		first = i + 1
-	}
-	if round := (soon + 1) / len(c.addresses); (soon+1)%len(c.addresses) == 0 && (left != "" || soon > 0) {
-		if left != "" && round == 1 {
-			c.cfg.logger.Info("there is no other node: waiting until this one is back", "address", left)
-		}
-		if c.sleep(c.ctx, round-1, 0) != nil {
-			return nil
-		}
-	}
-	warned := false
-	for attempt := 0; ; attempt++ {
-		c.mu.Lock()
-		targets := []string{c.addresses[(first+attempt)%len(c.addresses)]}
-		if c.elsewhere != "" {
-			targets = append([]string{c.elsewhere}, targets...)
-		}
-		c.mu.Unlock()
-		for _, a := range targets {
-			cn, err := c.dial(c.ctx, a)
-			if err == nil {
-				c.mu.Lock()
-				c.setCurrentLocked(cn)
-				c.mu.Unlock()
-				return cn
-			}
-			level := slog.LevelDebug
-			if refusal := (*Error)(nil); errors.As(err, &refusal) && !refusal.Retriable && !warned {
-				level, warned = slog.LevelWarn, true // it will not get better by itself
-			}
-			c.cfg.logger.Log(c.ctx, level, "no connection", "address", a, "error", err)
-		}
-		// The first round goes through all addresses without waiting.
-		if attempt+1 >= len(c.addresses) || len(c.addresses) == 1 {
-			if c.sleep(c.ctx, attempt/len(c.addresses), 0) != nil {
-				return nil
-			}
-		}
-		if c.ctx.Err() != nil {
-			return nil
-		}
-	}
-}
-
-// wentAway takes a draining connection out of use, so that what begins now waits for the next one.
-func (c *Client) wentAway(cn *conn, elsewhere string) {
-	c.mu.Lock()
-	if c.current == cn && elsewhere != "" {
-		c.elsewhere = elsewhere
-	}
-	c.forgetLocked(cn)
-	c.mu.Unlock()
-}
-
-func (c *Client) tell(s State, err error) {
+func (c *Client) reportState(s State, err error) {
 	if c.cfg.state != nil {
 		c.cfg.state(s, err)
 	}
 }
 
-// main gives the connection to the cluster, and waits for one if there is none.
-func (c *Client) main(ctx context.Context) (*conn, error) {
-	for {
-		c.mu.Lock()
-		cn, found := c.current, c.found
-		c.mu.Unlock()
-		if c.ctx.Err() != nil {
-			return nil, ErrClosed
-		}
-		if cn != nil {
-			return cn, nil
-		}
-		select {
-		case <-found:
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		case <-c.ctx.Done():
-			return nil, ErrClosed
-		}
-	}
-}
-
-// connTo gives the connection to a node other than the current one, and dials if there is none.
-func (c *Client) connTo(ctx context.Context, addr string) (*conn, error) {
-	c.mu.Lock()
-	if c.current != nil && c.current.address == addr {
-		defer c.mu.Unlock()
-		return c.current, nil
-	}
-	if cn := c.others[addr]; cn != nil {
-		defer c.mu.Unlock()
-		return cn, nil
-	}
-	if c.producers == nil {
-		defer c.mu.Unlock()
-		return nil, ErrClosed
-	}
-	d := c.dialing[addr]
-	if d == nil {
-		d = &dialing{done: make(chan struct{})}
-		c.dialing[addr] = d
-		c.wg.Go(func() {
-			d.cn, d.err = c.dial(c.ctx, addr)
-			c.mu.Lock()
-			delete(c.dialing, addr)
-			if d.err == nil {
-				c.others[addr] = d.cn
-			}
-			c.mu.Unlock()
-			close(d.done)
-			if d.err == nil {
-				c.serve(d.cn)
-			}
-		})
-	}
-	c.mu.Unlock()
-	select {
-	case <-d.done:
-		return d.cn, d.err
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
-}
-
-// Server tells which node the client is connected to, or was last.
+// Server returns the node that the client is connected to, or was connected to last.
 func (c *Client) Server() Server {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.last
+	return c.lastServer
 }
 
-// Close flushes, for at most the close timeout, ends all subscriptions and disconnects. Records that
-// are still unacknowledged then fail with ErrClosed, and those on their way with ErrUnknownOutcome
-// as well. Close returns what Flush would. It waits for every goroutine of the client, callbacks of
-// PublishAsync included: do not call it from one.
+// Close waits until all records are acknowledged, but at most for the close timeout (WithCloseTimeout). Then it ends
+// all subscriptions and disconnects. Records that are still unacknowledged fail with ErrClosed. If such a record was
+// already sent, its error also matches ErrUnknownOutcome. Close returns the error that Flush would return.
+//
+// Close waits for every goroutine of the client, including callbacks of PublishAsync, so a callback must not call Close.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.closing {
@@ -358,9 +184,10 @@ func (c *Client) Close() error {
 
 	ctx, cancel := context.WithTimeout(context.Background(), c.cfg.closeTimeout)
 	err := c.flushAll(ctx)
-	if ctx.Err() != nil {
+	if ctx.Err() != nil { // the remaining records fail below, with a more precise error
 		err = nil // what is left fails below, and says more
 	}
+	c.closeMembers(ctx)
 	cancel()
 
 	c.cancel()
@@ -377,7 +204,7 @@ func (c *Client) Close() error {
 	c.budget.close()
 	c.callbacks.close()
 	c.wg.Wait()
-	c.tell(Closed, nil)
+	c.reportState(Closed, nil)
 	if err == nil {
 		err = c.failures.take()
 	}
@@ -386,7 +213,8 @@ func (c *Client) Close() error {
 	return err
 }
 
-// spawn runs f in a goroutine of the client, which Close waits for. false: it is torn down already.
+// spawn runs f in a goroutine that Close waits for. If Close has
+// already ended the producers, spawn returns false and does not run f.
 func (c *Client) spawn(f func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -397,7 +225,7 @@ func (c *Client) spawn(f func()) bool {
 	return true
 }
 
-// backoff draws the wait before an attempt: between half and all of min*2^attempt, at most max.
+// backoff returns a random wait before the next attempt: between half and all of backoffMin*2^attempt, and at most backoffMax.
 func (c *config) backoff(attempt int) time.Duration {
 	d := c.backoffMax
 	if attempt < 30 && c.backoffMin<<attempt < c.backoffMax && c.backoffMin<<attempt > 0 {

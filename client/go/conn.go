@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,52 +15,65 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// defaultIdle stands in where the node never closes a silent connection: a dead one must still be noticed.
+// defaultIdle limits how long a connection may be silent if the node
+// sets no limit. The client must still notice a dead connection.
 const defaultIdle = 30 * time.Second
 
-// handler is one conversation on a connection.
+// handler handles the frames of one conversation.
 type handler interface {
-	// frame takes a frame of the conversation, on the reader goroutine: it must not block. f is
-	// borrowed until it returns, unless own is there and it sets cn.kept, which makes own its. An
-	// error is a breach of the protocol and closes the connection.
+	// frame handles a frame on the reader goroutine, so it must not block. f is valid until frame
+	// returns. If own is not nil, it holds the bytes of f. To keep them, frame sets cn.bufferKept, and
+	// then owns own. An error means that the node has broken the protocol, and closes the connection.
 	frame(cn *conn, f wire.Frame, own *buffer) error
-	// lost says that the connection is gone; neither frame nor a write happens any more.
+	// lost reports that the connection is gone. After that there are no frames and no writes.
 	lost(cn *conn, err error)
 }
 
-// conn is one connection to a node, from WELCOME on. Conversations outlive it: their handlers
-// are told with lost, and begin again on the next one.
+// conn is one connection to a node, after WELCOME. A conversation can outlive it: the
+// connection calls lost of each handler, and the handler begins again on another connection.
 type conn struct {
-	c       *Client
-	nc      net.Conn
-	address string
-	welcome wire.Welcome
-	out     outbox
-	rd      frameReader
-	kept    bool // whoever was handed the last frame took its buffer over; only the reader goroutine looks
+	c          *Client
+	nc         net.Conn
+	address    string
+	welcome    wire.Welcome
+	out        outbox
+	reader     frameReader
+	bufferKept bool // the handler keeps the buffer of the last frame; only the reader goroutine uses this
 
-	dead    chan struct{} // closed by the first fail
-	reads   atomic.Uint64 // counts reads that brought something
-	unacked atomic.Int64  // bytes of batches sent and not answered
-	retired atomic.Bool   // dead or draining: publish nothing more here
+	dead      chan struct{} // closed by the first call of fail
+	removed   chan struct{} // closed when nothing new begins here, because the connection is lost or draining
+	isRemoved bool          // removed is closed; guarded by Client.mu
+	reads     atomic.Uint64 // counts reads that returned bytes
+	unacked   atomic.Int64  // bytes of batches that were sent and not answered
+	largest   atomic.Int64  // bytes of the largest batch that was sent recently
+	retired   atomic.Bool   // dead or draining: no producer sends anything new here
 
-	mu       sync.Mutex // taken last: no other lock but the outbox's is taken under it
-	table    map[uint32]handler
-	corr     uint32 // the last one given
-	calls    int    // requests without an answer
-	credit   int64  // granted to subscriptions
-	err      error  // why it is dead
-	draining bool   // GOAWAY arrived: nothing new begins here
-	drain    *time.Timer
-	waiting  []*producer // held back by welcome.InFlightBytes
+	mu         sync.Mutex // taken last: under it, only the lock of the outbox may be taken
+	table      map[uint32]handler
+	lastCorr   uint32        // the last number that a conversation got
+	calls      int           // requests without an answer
+	credit     int64         // bytes that the subscriptions have reserved
+	session    time.Duration // the shortest session time of a member of a consumer; 0: there is none
+	err        error         // why the connection is dead
+	draining   bool          // GOAWAY arrived: nothing new begins here
+	drainTimer *time.Timer
+	waiting    []*producer // producers that wait because of welcome.InFlightBytes
 }
 
-// dial connects to address and shakes hands.
+// dial connects to address and performs the handshake.
 func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.dialTimeout)
 	defer cancel()
 	nc, err := c.cfg.dial(ctx, address)
 	if err != nil {
+		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
+	}
+	plain := nc
+	if nc, err = c.encrypt(ctx, plain, address); err != nil {
+		plain.Close()
+		if ctx.Err() != nil {
+			err = fmt.Errorf("no answer to the TLS handshake: %w", context.Cause(ctx))
+		}
 		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
@@ -68,10 +82,11 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		nc:      nc,
 		address: address,
 		dead:    make(chan struct{}),
+		removed: make(chan struct{}),
 		table:   make(map[uint32]handler),
 	}
 	cn.out.init(nc)
-	cn.rd = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func() {}}
+	cn.reader = frameReader{nc: nc, limit: wire.DefaultFrameLimit, buf: make([]byte, readBytes), idle: func() {}, got: func() {}}
 	err = cn.handshake()
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
@@ -83,8 +98,8 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 		}
 		return nil, fmt.Errorf("tidewire: %s: %w", address, err)
 	}
-	cn.rd.idle = cn.out.push
-	cn.rd.got = func() { cn.reads.Add(1) }
+	cn.reader.idle = cn.out.writeNow
+	cn.reader.got = func() { cn.reads.Add(1) }
 	return cn, nil
 }
 
@@ -93,20 +108,29 @@ func (cn *conn) handshake() error {
 		MinVersion: wire.Version,
 		MaxVersion: wire.Version,
 		Role:       wire.RoleClient,
+		Features: wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
+			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureWatch,
 		FrameLimit: wire.DefaultFrameLimit,
-		Cluster:    cn.c.Server().Cluster, // none the first time
+		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
 	}
-	if _, err := cn.nc.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
-		return err
+	proof := &cn.c.proof
+	proof.authenticate(&hello)
+	if _, err := cn.nc.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil && !proof.encrypts() {
+		return err // with TLS, the node may have sent an alert that says why it has closed the connection
 	}
-	f, own, err := cn.rd.next()
+	f, own, err := cn.reader.next()
 	if err != nil {
+		if proof.encrypts() {
+			err = proof.explainAlert(err)
+		} else if isTLS(cn.reader.buf) {
+			return &Error{Code: wire.CodeAuth, Err: errWantsTLS}
+		}
 		if errors.Is(err, wire.ErrMalformed) {
-			return fmt.Errorf("this is no Tidewire node: %w", refused(err))
+			return fmt.Errorf("this is not a Tidewire node: %w", publicError(err))
 		}
 		if errors.Is(err, io.EOF) {
-			return errors.New("closed before the handshake was done: is this a Tidewire node?")
+			return errors.New("the connection was closed during the handshake; is this a Tidewire node?")
 		}
 		return err
 	}
@@ -114,7 +138,7 @@ func (cn *conn) handshake() error {
 	switch f.Op {
 	case wire.OpWelcome:
 		if err := cn.welcome.Decode(f.Body); err != nil {
-			return refused(err)
+			return publicError(err)
 		}
 		if cn.welcome.Version != wire.Version {
 			return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("the node chose protocol version %d, this client speaks %d", cn.welcome.Version, wire.Version)}
@@ -123,17 +147,21 @@ func (cn *conn) handshake() error {
 	case wire.OpError:
 		var e wire.Error
 		if err := e.Decode(f.Body); err != nil {
-			return refused(err)
+			return publicError(err)
 		}
-		return fromWire(&e)
+		refusal := fromWire(&e)
+		if e.Code == wire.CodeAuth && !proof.encrypts() {
+			refusal.Err = errWantsTLS
+		}
+		return refusal
 	case wire.OpAuth:
-		return &Error{Code: wire.CodeAuth, Message: "the node asks for authentication this client has no means for"}
+		return &Error{Code: wire.CodeAuth, Message: "the node asks for authentication, which this client does not support"}
 	}
-	return fmt.Errorf("%s where WELCOME belongs", f.Op)
+	return fmt.Errorf("got %s instead of WELCOME", f.Op)
 }
 
-// run reads until the connection ends, calls ended, tells every conversation, and returns why.
-func (cn *conn) run(ended func()) error {
+// run reads frames until the connection ends. Then it calls ended, and lost of every handler.
+func (cn *conn) run(ended func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		if err := cn.out.run(cn.dead); err != nil {
@@ -142,16 +170,16 @@ func (cn *conn) run(ended func()) error {
 	})
 	wg.Go(cn.keepAlive)
 	for {
-		f, own, err := cn.rd.next()
+		f, own, err := cn.reader.next()
 		if err == nil {
-			cn.kept = false
+			cn.bufferKept = false
 			err = cn.dispatch(f, own)
-			if !cn.kept {
+			if !cn.bufferKept {
 				own.free()
 			}
 		}
 		if err != nil {
-			cn.fail(refused(err))
+			cn.fail(publicError(err))
 			break
 		}
 	}
@@ -164,23 +192,39 @@ func (cn *conn) run(ended func()) error {
 	cn.table = nil
 	cn.waiting = nil
 	err := cn.err
-	if cn.drain != nil {
-		cn.drain.Stop()
+	if cn.drainTimer != nil {
+		cn.drainTimer.Stop()
 	}
 	cn.mu.Unlock()
 	for _, h := range table {
 		h.lost(cn, err)
 	}
-	return err
 }
 
-// fail ends the connection; the first error stays.
+// reason returns why nothing new begins on this connection.
+func (cn *conn) reason() error {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	if cn.err != nil {
+		return cn.err
+	}
+	return cn.lostError(errGoaway)
+}
+
+func (cn *conn) lostError(err error) error {
+	return fmt.Errorf("%w: %s: %w", ErrDisconnected, cn.address, err)
+}
+
+// replicas reports whether the node says which nodes have a partition, and can send a subscription only selected partitions.
+func (cn *conn) replicas() bool { return cn.welcome.Features&wire.FeatureReplicas != 0 }
+
+// fail ends the connection. It keeps the first error.
 func (cn *conn) fail(err error) {
 	cn.mu.Lock()
 	first := cn.err == nil
 	if first {
 		if !errors.Is(err, ErrClosed) && !errors.Is(err, ErrDisconnected) {
-			err = fmt.Errorf("%w: %s: %w", ErrDisconnected, cn.address, err)
+			err = cn.lostError(err)
 		}
 		cn.err = err
 	}
@@ -203,8 +247,8 @@ func (cn *conn) dispatch(f wire.Frame, own *buffer) error {
 		if f.Op == wire.OpPing {
 			return cn.pong(f)
 		}
-		// A conversation that ended here may have had an answer on its way.
-		cn.c.cfg.logger.Debug("frame of no conversation", "address", cn.address, "op", f.Op, "corr", f.Corr)
+		// The client may have ended the conversation while an answer was on its way.
+		cn.c.cfg.logger.Debug("frame without a conversation", "address", cn.address, "op", f.Op, "corr", f.Corr)
 		return nil
 	}
 	switch f.Op {
@@ -214,11 +258,12 @@ func (cn *conn) dispatch(f wire.Frame, own *buffer) error {
 		var p wire.Ping
 		return p.Decode(f.Body)
 	case wire.OpTopology:
-		var t wire.Topology
+		t := wire.Topology{Version: f.Version}
 		if err := t.Decode(f.Body); err != nil {
 			return err
 		}
 		cn.c.topology.learn(&t)
+		cn.c.readMissing()
 		return nil
 	case wire.OpGoaway:
 		var g wire.Goaway
@@ -234,7 +279,7 @@ func (cn *conn) dispatch(f wire.Frame, own *buffer) error {
 		}
 		return fromWire(&e)
 	}
-	return protocolError("%s from a node outside any conversation", f.Op)
+	return protocolError("%s outside any conversation", f.Op)
 }
 
 func protocolError(format string, args ...any) error {
@@ -246,34 +291,70 @@ func (cn *conn) pong(f wire.Frame) error {
 	if err := p.Decode(f.Body); err != nil {
 		return err
 	}
-	cn.out.add(p.AppendTo(nil, wire.OpPong, f.Corr)) // the reader pushes before it waits again
+	cn.out.add(p.AppendTo(nil, wire.OpPong, f.Corr)) // the reader goroutine writes it before it waits again
 	return nil
 }
 
-// keepAlive pings three times in the idle time, and gives up a node from which nothing comes.
+// In a cluster of several nodes, the client leaves a node that is cut off, because other nodes can serve it.
+const (
+	answerTimeout  = 2 * time.Second  // how long a node may be silent that owes an answer
+	silenceTimeout = 15 * time.Second // how long any other node may be silent
+	slowestLink    = 128 << 10        // bytes/s; a node is silent while it receives a batch, so a large batch gives it more time
+)
+
+// keepAlive sends three pings in the time that the node may be silent. If nothing arrives
+// in that time, it ends the connection. A node answers pings even while its disk is slow.
 func (cn *conn) keepAlive() {
 	idle := cn.welcome.Idle
 	if idle <= 0 {
 		idle = defaultIdle
 	}
-	ticker := time.NewTicker(max(idle/3, time.Millisecond))
+	tick := max(min(idle/3, answerTimeout/3), time.Millisecond)
+	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var seen uint64
-	for silent := 0; ; {
+	for silent, unasked := time.Duration(0), time.Duration(0); ; {
 		select {
 		case <-cn.dead:
 			return
 		case <-ticker.C:
 		}
+		bound := idle
+		if cn.c.topology.hasSeveralNodes() {
+			bound = min(bound, silenceTimeout)
+			if cn.awaitsAnswer() {
+				bound = min(bound, answerTimeout+time.Duration(cn.largest.Load())*time.Second/slowestLink)
+			}
+		}
+		if cn.unacked.Load() == 0 {
+			cn.largest.Store(0)
+		}
 		if reads := cn.reads.Load(); reads != seen {
 			seen, silent = reads, 0
-		} else if silent++; silent > 3 {
-			cn.fail(fmt.Errorf("nothing came from the node for %v", idle))
+		} else if silent += tick; silent > bound {
+			cn.fail(fmt.Errorf("nothing came from the node for %v", bound))
 			return
 		}
-		cn.out.add(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
-		cn.out.kick()
+		if unasked += tick; unasked+tick > min(bound, cn.sessionTime(bound))/3 {
+			unasked = 0
+			cn.out.add(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
+			cn.out.writeSoon()
+		}
 	}
+}
+
+// sessionTime returns how long the node may hear nothing of this client; most: if it does not matter.
+func (cn *conn) sessionTime(most time.Duration) time.Duration {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return cmp.Or(cn.session, most)
+}
+
+// awaitsAnswer reports whether the node owes an answer.
+func (cn *conn) awaitsAnswer() bool {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return cn.calls > 0 || cn.unacked.Load() > 0
 }
 
 // openLocked begins a conversation. It fails if the connection is dead or draining.
@@ -288,18 +369,18 @@ func (cn *conn) openLocked(h handler) (uint32, error) {
 		return 0, fmt.Errorf("%w: %s is going away", ErrDisconnected, cn.address)
 	}
 	for {
-		if cn.corr == math.MaxUint32 {
-			cn.corr = 0
+		if cn.lastCorr == math.MaxUint32 {
+			cn.lastCorr = 0
 		}
-		cn.corr++
-		if _, taken := cn.table[cn.corr]; !taken {
-			cn.table[cn.corr] = h
-			return cn.corr, nil
+		cn.lastCorr++
+		if _, taken := cn.table[cn.lastCorr]; !taken {
+			cn.table[cn.lastCorr] = h
+			return cn.lastCorr, nil
 		}
 	}
 }
 
-// end forgets a conversation.
+// end removes a conversation.
 func (cn *conn) end(corr uint32) {
 	cn.mu.Lock()
 	delete(cn.table, corr)
@@ -314,17 +395,17 @@ func (cn *conn) goaway(g *wire.Goaway) {
 		cn.draining = true
 		cn.retired.Store(true)
 		if g.Drain > 0 {
-			cn.drain = time.AfterFunc(g.Drain, func() { cn.fail(errGoaway) })
+			cn.drainTimer = time.AfterFunc(g.Drain, func() { cn.fail(errGoaway) })
 		}
 	}
 	cn.mu.Unlock()
-	cn.c.wentAway(cn, g.Address)
+	cn.c.removeConn(cn, g.Address)
 	cn.finishDrain()
 }
 
 var errGoaway = errors.New("the node went away")
 
-// finishDrain closes a draining connection once nothing is in flight on it.
+// finishDrain closes a draining connection when nothing is in flight on it any more.
 func (cn *conn) finishDrain() {
 	cn.mu.Lock()
 	done := cn.draining && cn.err == nil && cn.calls == 0 && cn.unacked.Load() == 0
@@ -334,8 +415,8 @@ func (cn *conn) finishDrain() {
 	}
 }
 
-// roomMade lets producers go on that waited for the node's bound, after unacked fell.
-func (cn *conn) roomMade() {
+// sendWaiting makes the producers send that waited because of the node's limit. It is called after unacked has fallen.
+func (cn *conn) sendWaiting() {
 	cn.mu.Lock()
 	waiting := cn.waiting
 	cn.waiting = nil
@@ -344,8 +425,8 @@ func (cn *conn) roomMade() {
 	for _, p := range waiting {
 		p.mu.Lock()
 		if p.session != nil && p.session.cn == cn {
-			p.held = false
-			p.pumpLocked()
+			p.waitsForRoom = false
+			p.sendLocked()
 		}
 		p.mu.Unlock()
 	}

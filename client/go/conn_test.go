@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Each of these from the node costs the connection, and nothing else.
+// After each of these frames, the client closes the connection and continues on another one. Nothing else is lost.
 func TestBrokenNode(t *testing.T) {
 	for name, frame := range map[string]func(corr uint32) []byte{
 		"garbage":         func(uint32) []byte { return []byte("HTTP/1.1 400 Bad Request\r\n\r\n") },
@@ -55,15 +55,15 @@ func TestBrokenNode(t *testing.T) {
 			p = n.accept("a:1")
 			corr, _ = p.open(1)
 			if again := p.publish(); again.bytes != first.bytes {
-				t.Fatal("other bytes")
+				t.Fatal("the batch was sent again with other bytes")
 			}
 			p.ack(corr, 1, 1, 41)
-			flushed(t, done)
+			wantFlushed(t, done)
 		})
 	}
 }
 
-// PING three times in the idle time; a node that says nothing is given up.
+// The client sends PING three times in the idle time, and leaves a node that sends nothing.
 func TestSilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "a:1")
@@ -83,51 +83,73 @@ func TestSilentNode(t *testing.T) {
 		if took := time.Since(start); took < 5*time.Minute-10*time.Second || took > 5*time.Minute+10*time.Second {
 			t.Errorf("30 PINGs took %v with an idle time of 30 s", took)
 		}
-		p.deaf.Store(true)
+		p.silent.Store(true)
 		start = time.Now()
 		err := <-lost
 		if after := time.Since(start); after > time.Minute || !strings.Contains(err.Error(), "nothing came from the node for 30s") {
-			t.Errorf("given up after %v: %v", after, err)
+			t.Errorf("the client left after %v: %v", after, err)
 		}
 		n.accept("a:1")
 	})
 }
 
-// GOAWAY: what is in flight is finished there, what comes after waits for the next connection.
+// In a cluster of several nodes, the client soon leaves a node that owes an acknowledgement and sends nothing.
+func TestSilentNodeOfSeveral(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "a:1", "b:1")
+		c := n.connect("a:1")
+		defer c.Close()
+		a := n.accept("a:1")
+		c.topology.learn(topologyOf(orders(1)))
+		c.PublishAsync(t.Context(), message("1"), nil) // Publish would use its channel outside the bubble
+		a.open(0)
+		a.publish().want(t, 0, "1")
+		n.setDown("a:1", true) // for new connections
+		a.silent.Store(true)
+		start := time.Now()
+		b := n.accept("b:1")
+		if took := time.Since(start); took > 2*answerTimeout {
+			t.Errorf("it took the client %v to leave", took)
+		}
+		moved := orders(1)
+		moved.Partitions[0].Leader = 2
+		b.metadata(moved)
+		corr, _ := b.open(0)
+		b.publish().want(t, 0, "1")
+		b.ack(corr, 0, 1, 41)
+	})
+}
+
+// After GOAWAY, the client finishes what is in flight on the connection. Everything else waits for the next connection.
 func TestGoaway(t *testing.T) {
 	n, c, p, corr := publishing(t)
 	c.PublishAsync(t.Context(), message("1"), nil)
 	p.publish().want(t, 1, "1")
 	p.send((&wire.Goaway{Code: wire.CodeShutdown, Drain: time.Minute, Address: "b:1"}).AppendTo(nil, 0))
-	eventually(t, "GOAWAY has been taken notice of", func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.current == nil
-	})
+	b := n.accept("b:1") // at once, while the first connection drains
 	pinged := async(func() (time.Duration, error) { return c.Ping(t.Context()) })
-	// The PING is not sent here any more, and neither is this.
+	// The client sends neither the PING nor this record on the first connection.
 	c.PublishAsync(t.Context(), message("2"), nil)
 	done := flush(t, c)
 	n.setDown("a:1", true)
 	p.ack(corr, 1, 1, 41)
 	<-p.gone
-	b := n.accept("b:1")
 	moved := orders(1)
 	moved.Partitions[0].Leader = 2
 	b.metadata(moved)
 	corr, _ = b.open(2)
 	b.publish().want(t, 2, "2")
 	b.ack(corr, 2, 1, 42)
-	flushed(t, done)
+	wantFlushed(t, done)
 	if r := wait(t, pinged); r.err != nil {
 		t.Fatal(r.err)
 	}
 }
 
-// A node that drains answers, and says GOAWAY to whoever comes back. Where there is no other, or all of them go away, the
-// client tries again at growing intervals, and is there when one stays. It does so where connections break as soon as they
-// stand, too: what breaks them, a frame that one side will not have, say, may be there as soon as they are.
-func TestConnectionsEndAgainAndAgain(t *testing.T) {
+// A draining node sends GOAWAY to every client that connects. If there is no other node, or if all of them are
+// draining, the client tries again at growing intervals until a node stays. It does the same if connections
+// break as soon as they are open: the cause, for example a frame that one side refuses, may come back each time.
+func TestConnectionsFailRepeatedly(t *testing.T) {
 	for _, test := range []struct {
 		addresses []string
 		goaway    bool
@@ -139,7 +161,7 @@ func TestConnectionsEndAgainAndAgain(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const least, most, rounds = 20 * time.Millisecond, 2 * time.Second, 12
 			n := newNetwork(t, addresses...)
-			conns := make(chan *peer, 16) // to whichever node
+			conns := make(chan *peer, 16) // of all nodes
 			for _, node := range n.nodes {
 				node.conns = conns
 			}
@@ -148,7 +170,7 @@ func TestConnectionsEndAgainAndAgain(t *testing.T) {
 			var began time.Time
 			for round := range rounds {
 				began = time.Now()
-				for range addresses { // each of them once, without a wait but before the first of a round
+				for range addresses { // once to each address; the client waits only before the first one
 					if test.goaway {
 						p.send((&wire.Goaway{Code: wire.CodeShutdown, Drain: 10 * time.Second}).AppendTo(nil, 0))
 						<-p.gone
@@ -159,7 +181,7 @@ func TestConnectionsEndAgainAndAgain(t *testing.T) {
 				}
 				want := min(least<<round, most) / 2
 				if !test.goaway && len(addresses) == 1 && round == 0 {
-					want = 0 // a connection that broke once is made again at once
+					want = 0 // the client replaces a connection that broke once without waiting
 				}
 				if took := time.Since(began); took < want || took > 2*want+time.Second/10 {
 					t.Errorf("round %d of %d addresses took %s, want %s to %s", round, len(addresses), took, want, 2*want)
@@ -174,7 +196,7 @@ func TestConnectionsEndAgainAndAgain(t *testing.T) {
 	}
 }
 
-// Close while everything waits for something: every call returns, and every goroutine ends.
+// Close is called while calls of every kind wait. Every call returns and every goroutine ends.
 func TestCloseDuringEverything(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	c := n.connect("a:1", WithMaxInFlight(1))
@@ -185,10 +207,7 @@ func TestCloseDuringEverything(t *testing.T) {
 	p.metadata(orders(1))
 	p.open(0)
 	p.publish()
-	sub, err := subscribed(t, c, p)
-	if err != nil {
-		t.Fatal(err)
-	}
+	sub, _ := subscribed(t, c, p)
 	call(func() error { return c.PublishAsync(t.Context(), message("no room"), nil) })
 	call(func() error { return sub.Each(t.Context(), func(Record) error { return nil }) })
 	call(func() error { return c.Flush(t.Context()) })
@@ -218,7 +237,7 @@ func TestCloseDuringEverything(t *testing.T) {
 	}
 }
 
-// Close flushes what it can.
+// Close sends the records that wait and waits for their acks.
 func TestCloseFlushes(t *testing.T) {
 	_, c, p, corr := publishing(t, WithCloseTimeout(time.Minute))
 	o := new(outcomes)
@@ -229,12 +248,12 @@ func TestCloseFlushes(t *testing.T) {
 	p.ack(corr, 1, 1, 41)
 	p.publish().want(t, 2, "2")
 	p.ack(corr, 2, 1, 42)
-	flushed(t, closed)
+	wantFlushed(t, closed)
 	o.want(t, "1@41", "2@42")
 }
 
-// What a node says that will not get better by itself stands in the log, once, while the client goes on trying: somebody may put it right.
-func TestWrongClusterIsSaid(t *testing.T) {
+// The client logs an error that will not go away by itself, once. It continues to try, because somebody may correct the cause.
+func TestWrongClusterIsLogged(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	var hellos atomic.Int32
 	n.nodes["a:1"].hello = func(*wire.Hello) []byte {
@@ -243,7 +262,7 @@ func TestWrongClusterIsSaid(t *testing.T) {
 		}
 		return (&wire.Error{Code: wire.CodeWrongCluster, Bits: wire.ErrorEndsConnection, Message: "this is cluster 2, not 1"}).AppendTo(nil, 0)
 	}
-	var said strings.Builder // the client's one goroutine that dials writes
+	var said strings.Builder // only the goroutine that reconnects writes to it
 	n.connect("a:1", WithLogger(slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 	n.accept("a:1").hangUp()
 	n.accept("a:1")
@@ -267,8 +286,8 @@ func TestConnect(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	for _, tc := range []struct{ addresses, says string }{
-		{"", "empty address"},
-		{"b:1,,", "empty address"},
+		{"", "address is empty"},
+		{"b:1,,", "address is empty"},
 		{"a", "refused"},
 		{"old:1", "UNSUPPORTED"},
 		{"x:y:z", "neither host nor host:port"},

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// positions is what was delivered, by partition.
+// positions says what was delivered, by partition.
 type positions struct {
 	mu sync.Mutex
 	m  map[partitionKey]*position
@@ -22,6 +22,10 @@ type position struct {
 	key    partitionKey
 	stream string
 	next   atomic.Uint64 // offset of the next record to deliver
+
+	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
+	seen     uint64     // offset and time of the run whose records were delivered last; see Position
+	seenTime int64
 }
 
 func (p *positions) get(key partitionKey) *position {
@@ -39,15 +43,16 @@ func (p *positions) add(key partitionKey, stream string, next uint64) *position 
 	return pos
 }
 
-// Positions tells where the iteration stands in each partition it has seen: the offset after the
-// last record delivered, the one being handled included. Save it after handling a record, and
-// FromPositions goes on with the one after.
+// Positions returns the position of the iteration in each partition. This is the offset after the last delivered
+// record, which is the one that the program is handling now. Before the first record, it is the offset where the
+// subscription began. If the program saves the positions after it has handled a record, FromPositions continues
+// with the next record. A partition that is created later is included from its first record on.
 func (s *Subscription) Positions() []Position {
 	s.positions.mu.Lock()
 	defer s.positions.mu.Unlock()
 	out := make([]Position, 0, len(s.positions.m))
 	for _, p := range s.positions.m {
-		out = append(out, Position{Stream: p.stream, StreamID: p.key.stream, Partition: p.key.partition, Offset: p.next.Load()})
+		out = append(out, p.public())
 	}
 	sort.Slice(out, func(i, j int) bool {
 		if out[i].StreamID != out[j].StreamID {
@@ -58,32 +63,32 @@ func (s *Subscription) Positions() []Position {
 	return out
 }
 
-// cursor is where an iteration stands in what has arrived. It outlives a broken-off iteration:
-// the next one goes on behind the last record delivered.
+// cursor is the place of an iteration in the frames that have arrived. If a program
+// leaves an iteration, the next one continues after the last delivered record.
 type cursor struct {
 	s       *Subscription
-	taken   []item // from the queue
-	at      int    // of taken: the next one
-	frame   item   // being read; frame.buf nil: none
+	taken   []item // from Subscription.queue
+	at      int    // index in taken of the next frame
+	frame   item   // the frame being read; frame.buf is nil if there is none
 	header  wire.RecordsHeader
 	pos     *position
-	runs    []byte // not yet read
+	runs    []byte // of frame, not read yet
 	run     wire.Run
 	base    uint64 // offset of the next batch in run
-	batches []byte // of run, not yet read
+	batches []byte // of run, not read yet
 	batch   wire.Batch
 	inBatch bool
 	it      wire.Iterator
 	record  wire.Record
-	scratch []byte // decompressed records
+	scratch []byte // decompressed records, if the records are lent
 	subject subjects
-	damage  struct { // the last found
+	damage  struct { // where the last damage was
 		key    partitionKey
 		offset uint64
 	}
 }
 
-// subjects makes strings of subjects without making the same one twice in a row.
+// subjects converts subjects to strings. It uses the same string again for the same subject.
 type subjects struct {
 	last string
 	seen map[string]string
@@ -109,70 +114,82 @@ func (s *subjects) string(b []byte) string {
 
 var errIterating = errors.New("tidewire: the subscription is being iterated already")
 
-// All yields the records as they come, until ctx ends, the subscription or the client is closed, or
-// the loop breaks off. A later All goes on with the record after the last one yielded. One
-// goroutine at a time may iterate.
+// All yields the records as they arrive. It ends when ctx ends, when the subscription or the client is closed, or when
+// the loop ends. A later All continues after the last record that was yielded. Only one goroutine at a time may iterate.
 //
-// A record's bytes are valid until the next iteration; Clone keeps them.
+// The program may keep the records, unless the subscription has LentRecords.
 //
-// Errors come with a zero Record. After these the iteration goes on if the loop does:
-// ErrOffsetRange (records were removed by retention before they were read; Value is where it goes on; a position above the last
-// record, as after an older copy was put back, ends it),
-// ErrDataLoss (Value is the first offset after the damage), ErrUnknownStream (a stream was deleted: it goes on with what else the
-// filter meets, and there too if it is undeleted), ErrChecksum (a batch arrived damaged more
-// than once; it is asked for again) and ErrMalformed (records their producer made wrong; it goes on
-// behind them). After any other error, ctx's included, it ends.
+// An error comes with an empty Record. After these errors the program can continue the loop:
+//
+//   - ErrOffsetRange: retention removed records before they were read. Value is the offset at which reading continues.
+//   - ErrDataLoss: records are damaged. Value is the first offset after them.
+//   - ErrUnknownStream: a stream was deleted. Reading continues with the other streams that the filter matches, and with
+//     this one if it is undeleted.
+//   - ErrChecksum: a batch arrived damaged more than once. The client requests it again.
+//   - ErrMalformed: the producer of these records encoded them wrongly. Reading continues after them.
+//
+// Any other error ends the iteration, including that of ctx. ErrOffsetRange also ends it if the
+// position is above the last record, for example after an older copy of the data was restored.
 func (s *Subscription) All(ctx context.Context) iter.Seq2[Record, error] {
-	return func(yield func(Record, error) bool) {
-		if !s.reading.TryLock() {
-			yield(Record{}, errIterating)
-			return
-		}
-		defer s.reading.Unlock()
-		c := &s.cursor
-		for {
-			for c.inBatch && c.it.Next(&c.record) {
-				rec := &c.record
-				offset := c.base + uint64(rec.OffsetDelta)
-				if offset < c.pos.next.Load() {
-					continue // the batch begins before the position asked for
-				}
-				c.pos.next.Store(offset + 1)
-				r := Record{
-					Stream:    c.pos.stream,
-					Partition: c.header.Partition,
-					Offset:    offset,
-					Epoch:     c.run.Epoch,
-					Key:       rec.Key,
-					Value:     rec.Value,
-					time:      rec.Time,
-					stored:    int64(c.run.Time),
-					streamID:  c.header.Stream,
-				}
-				if string(rec.Subject) == c.subject.last {
-					r.Subject = c.subject.last
-				} else {
-					r.Subject = c.subject.string(rec.Subject)
-				}
-				if rec.HeaderCount() > 0 {
-					r.raw = rec
-				}
-				if !yield(r, nil) {
-					return
-				}
-				if s.over.Load() {
-					break
+	return func(yield func(Record, error) bool) { s.iterate(ctx, nil, yield) }
+}
+
+// iterate yields records until the iteration ends. If left is not nil, it also ends when the backlog is finished.
+func (s *Subscription) iterate(ctx context.Context, left *backlog, yield func(Record, error) bool) {
+	if !s.reading.TryLock() {
+		yield(Record{}, errIterating)
+		return
+	}
+	defer s.reading.Unlock()
+	c := &s.cursor
+	for {
+		for c.inBatch && c.it.Next(&c.record) {
+			rec := &c.record
+			offset := c.base + uint64(rec.OffsetDelta)
+			if offset < c.pos.next.Load() {
+				continue // the batch begins before the requested position
+			}
+			if c.pos.seen != c.run.Base || c.pos.seenTime != int64(c.run.Time) {
+				c.pos.see(&c.run)
+			}
+			c.pos.next.Store(offset + 1)
+			r := Record{
+				Stream:    c.pos.stream,
+				Partition: c.header.Partition,
+				Offset:    offset,
+				Epoch:     c.run.Epoch,
+				Key:       rec.Key,
+				Value:     rec.Value,
+				time:      rec.Time,
+				stored:    int64(c.run.Time),
+				streamID:  c.header.Stream,
+			}
+			if string(rec.Subject) == c.subject.last {
+				r.Subject = c.subject.last
+			} else {
+				r.Subject = c.subject.string(rec.Subject)
+			}
+			if rec.HeaderCount() > 0 {
+				if r.raw = rec; !s.lent {
+					own := *rec
+					r.raw = &own
 				}
 			}
-			if final, err := c.advance(ctx); err != nil && (!yield(Record{}, err) || final) {
+			if !yield(r, nil) {
 				return
 			}
+			if s.closed.Load() {
+				break
+			}
+		}
+		final, err := c.advance(ctx, left)
+		if err == errCaughtUp || err != nil && (!yield(Record{}, err) || final) {
+			return
 		}
 	}
 }
 
-// Each calls f with every record until f or the iteration returns an error, and returns that. A
-// record's bytes are valid until f returns.
+// Each calls f with every record. It returns the first error of f or of the iteration.
 func (s *Subscription) Each(ctx context.Context, f func(Record) error) error {
 	for rec, err := range s.All(ctx) {
 		if err != nil {
@@ -185,11 +202,11 @@ func (s *Subscription) Each(ctx context.Context, f func(Record) error) error {
 	return nil
 }
 
-// advance moves on to the next batch, in this frame or a later one. An error is to be yielded; with
-// final the iteration ends.
-func (c *cursor) advance(ctx context.Context) (final bool, err error) {
-	if c.s.over.Load() {
-		c.drop()
+// advance moves to the next batch, in this frame or a later one. The
+// caller must yield an error. If final is true, the iteration then ends.
+func (c *cursor) advance(ctx context.Context, left *backlog) (final bool, err error) {
+	if c.s.closed.Load() {
+		c.dropFrame()
 		c.dropTaken()
 		return true, ErrSubscriptionClosed
 	}
@@ -222,15 +239,23 @@ func (c *cursor) advance(ctx context.Context) (final bool, err error) {
 			}
 			c.base, c.batches = c.run.Base, c.run.Batches
 		default:
-			c.release()
+			c.finishFrame()
+			if left != nil {
+				if err := left.check(ctx); err != nil {
+					return true, err
+				}
+			}
 			if final, err := c.nextFrame(ctx); err != nil {
+				if left != nil {
+					left.confirmed = false // the missing records may be part of the backlog
+				}
 				return final, err
 			}
 		}
 	}
 }
 
-// nextBatch begins the next batch of the run, or passes over it if it is all delivered.
+// nextBatch begins the next batch of the run. It skips a batch that was delivered completely.
 func (c *cursor) nextBatch() (err error) {
 	if c.batch, err = wire.ParseBatch(c.batches); err != nil {
 		return err
@@ -247,7 +272,7 @@ func (c *cursor) nextBatch() (err error) {
 	if err != nil {
 		return c.unreadable(err)
 	}
-	if c.batch.Compressed() {
+	if c.batch.Compressed() && c.s.lent {
 		c.scratch = raw
 	}
 	c.it = c.batch.Iterate(raw)
@@ -255,7 +280,7 @@ func (c *cursor) nextBatch() (err error) {
 	return nil
 }
 
-// nextFrame waits for a frame and opens it.
+// nextFrame waits for a frame and begins to read it.
 func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 	it, err := c.take(ctx)
 	if err != nil {
@@ -266,7 +291,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 	}
 	runs, err := c.header.Decode(it.body)
 	if err != nil {
-		panic("client: a RECORDS the reader accepted does not decode: " + err.Error())
+		panic("client: a RECORDS frame that the reader accepted does not decode: " + err.Error())
 	}
 	key := partitionKey{c.header.Stream, c.header.Partition}
 	if c.pos == nil || c.pos.key != key {
@@ -274,53 +299,46 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 		if pos == nil {
 			name, ok := c.s.c.streamName(ctx, key.stream)
 			if !ok && ctx.Err() != nil {
-				c.at-- // for the next iteration
+				c.at-- // the next iteration takes it again
 				c.taken[c.at] = it
 				return true, context.Cause(ctx)
 			}
-			pos = c.s.positions.add(key, name, c.s.first(&c.header))
+			pos = c.s.positions.add(key, name, c.header.First)
 		}
 		c.pos = pos
+	}
+	if c.header.First > c.pos.next.Load() { // a batch may begin before First
+		c.pos.next.Store(c.header.First)
 	}
 	c.frame, c.runs = it, runs
 	return false, nil
 }
 
-// first is the offset below which the records of a partition's first frame are not wanted: a batch may
-// begin before it.
-func (s *Subscription) first(h *wire.RecordsHeader) uint64 {
-	switch s.start.From {
-	case wire.FromOffset:
-		return s.start.Value
-	case wire.FromFirst:
-		return h.LogStart
-	}
-	return 0
-}
-
-// release is done with the frame at hand. It may lead further than its last record: the rest was
-// filtered out.
-func (c *cursor) release() {
+// finishFrame ends the current frame. The frame may cover more
+// offsets than its records have, because the filter left records out.
+func (c *cursor) finishFrame() {
 	if c.frame.buf != nil {
 		if next := c.header.Next; next > c.pos.next.Load() {
 			c.pos.next.Store(next)
 		}
-		c.drop()
+		c.dropFrame()
 	}
 }
 
-// drop gives the frame at hand back.
-func (c *cursor) drop() {
+// dropFrame frees the current frame and counts it as consumed.
+func (c *cursor) dropFrame() {
 	if c.frame.buf == nil {
 		return
 	}
-	c.frame.buf.free()
-	c.s.consumed(c.frame.size)
+	if c.s.lent { // otherwise the records use the buffer
+		c.frame.buf.free()
+	}
+	c.s.consumed(c.frame)
 	c.frame = item{}
 	c.runs, c.batches, c.inBatch = nil, nil, false
 }
 
-// take waits for the next frame or error.
+// take returns the next frame or error. It waits if there is none.
 func (c *cursor) take(ctx context.Context) (item, error) {
 	s := c.s
 	for {
@@ -350,17 +368,17 @@ func (c *cursor) take(ctx context.Context) (item, error) {
 	}
 }
 
-// damaged handles bytes that are not what the node sent, or should have: everything behind what was
-// delivered is asked for again. If the same place fails twice, the error is to be yielded.
+// damaged handles bytes that fail their checksum or do not decode. The client requests everything after the last
+// delivered record again. If the same place fails twice, damaged returns the error that the iteration must yield.
 func (c *cursor) damaged(err error) error {
 	if unreadable, ok := err.(*unreadableError); ok {
 		return unreadable.error
 	}
-	err = fmt.Errorf("tidewire: %s/%d, offset %d and on, arrived damaged: %w", c.pos.stream, c.header.Partition, c.base, refused(err))
+	err = fmt.Errorf("tidewire: records of %s/%d from offset %d on arrived damaged: %w", c.pos.stream, c.header.Partition, c.base, publicError(err))
 	again := c.damage.key == c.pos.key && c.damage.offset == c.base
 	c.damage.key, c.damage.offset = c.pos.key, c.base
-	c.s.c.cfg.logger.Warn("asking again for damaged records", "error", err)
-	c.drop()
+	c.s.c.cfg.logger.Warn("requesting damaged records again", "error", err)
+	c.dropFrame()
 	c.dropTaken()
 	c.s.restart()
 	if again {
@@ -369,12 +387,12 @@ func (c *cursor) damaged(err error) error {
 	return nil
 }
 
-// unreadable handles a batch whose checksum holds and whose records do not decode: its producer made
-// it so. Reading goes on behind it.
+// unreadable handles a batch with a correct checksum whose records do not
+// decode: its producer encoded them wrongly. Reading continues after the batch.
 func (c *cursor) unreadable(err error) error {
 	end := c.base + uint64(c.batch.Span)
-	err = fmt.Errorf("tidewire: %s/%d, offsets %d to %d, were published malformed: %w", c.pos.stream, c.header.Partition,
-		max(c.base, c.pos.next.Load()), end-1, refused(err))
+	err = fmt.Errorf("tidewire: the records of %s/%d from offset %d to %d were published malformed: %w", c.pos.stream, c.header.Partition,
+		max(c.base, c.pos.next.Load()), end-1, publicError(err))
 	c.base = end
 	c.pos.next.Store(max(end, c.pos.next.Load()))
 	return &unreadableError{err}
@@ -389,6 +407,6 @@ func (c *cursor) dropTaken() {
 		it := c.taken[c.at]
 		c.taken[c.at] = item{}
 		it.buf.free()
-		c.s.consumed(it.size)
+		c.s.consumed(it)
 	}
 }

@@ -4,5 +4,5 @@ package client
 
 import "time"
 
-// cpu is not measured on this system.
+// cpu returns 0, because it cannot measure CPU time on this system.
 func cpu() time.Duration { return 0 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// cpu is the CPU time of this process so far.
+// cpu returns the CPU time that this process has used.
 func cpu() time.Duration {
 	var r syscall.Rusage
 	syscall.Getrusage(syscall.RUSAGE_SELF, &r)

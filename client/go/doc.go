@@ -6,21 +6,31 @@
 //	ack, err := c.Publish(ctx, client.Message{Subject: "orders.new", Value: value})
 //	fmt.Println(ack) // orders/0 offset 41, epoch 1, durable on 2 of 3
 //
-// When Publish returns, the record is on stable storage on a majority of its partition's replicas.
-// Callers side by side share batches and syncs, so many goroutines in Publish are fast. One
-// goroutine is fast with PublishAsync, which only waits while too much is in flight:
+// When Publish returns without an error, the record is on stable storage on a majority of its partition's replicas. Calls
+// that run at the same time share batches and disk syncs, so Publish is fast when many goroutines call it. A single goroutine
+// is fast with PublishAsync, which does not wait for the acknowledgement. It waits only while too many bytes are in flight:
 //
 //	for _, o := range orders {
 //		if err := c.PublishAsync(ctx, client.Message{Subject: "orders.new", Key: o.Customer, Value: o.JSON}, nil); err != nil {
 //			return err
 //		}
 //	}
-//	if err := c.Flush(ctx); err != nil { // all of it is durable now, or this says what is not
+//	if err := c.Flush(ctx); err != nil { // the error says what is not stored; without one, all records are durable
 //		return err
 //	}
 //
-// Records of one key (or of one subject, without keys) stay in order. There is nothing to tune: a
-// batch goes out at once if nothing is in flight, and grows with what comes while something is.
+// Records with the same key stay in order. Records without a key stay in order if they have the same subject. If the stream gets more
+// partitions, this order is interrupted once, because the later records of a key may go to another partition.
+//
+// To publish a message again after the program was restarted, give it an ID. The cluster then stores it once:
+//
+//	ack, err := c.Publish(ctx, client.Message{ID: "payment-815", Subject: "payments.new", Value: value})
+//	if ack.Duplicate { // it was stored before, at ack.Offset
+//
+// PublishAt publishes only if nobody else has published to the partition in between.
+//
+// There is nothing to tune. If nothing is in flight, the client sends a batch at once. Otherwise it collects records until
+// the next answer comes, so batches grow with the load.
 //
 // # Reading
 //
@@ -32,30 +42,93 @@
 //		fmt.Println(rec.Subject, rec.Offset, string(rec.Value))
 //	}
 //
-// A subscription covers all streams and partitions its filter matches, and those still to come.
-// Key, Value and headers of a record are lent until the next iteration; rec.Clone() keeps them.
-// To go on where a program stopped, save sub.Positions() with its results and give them to
-// FromPositions. Fetch reads one partition once, without a subscription.
+// A subscription reads all streams and partitions that its filter matches, including those that are created later. The
+// program may keep the records.
 //
-// # What it does by itself
+// To continue after a restart, a program saves sub.Positions() together with its results, and gives them to FromPositions the
+// next time. A second From option says where the first run begins.
 //
-// A lost connection is found again, on any of the addresses given to Connect, with a wait drawn
-// at random. Batches without an answer are sent again with the same bytes, which the node
-// recognises: they are stored once. Subscriptions go on with the exact next record. A partition's
-// leader is followed to where it went. An overloaded node is given the time it asks for. None of
-// that is an error; calls take a context that bounds how long they may wait for it.
+// To load all existing records before it starts work, a program first reads sub.CatchUp(ctx), which ends when there are no
+// more records, and then sub.All(ctx). Fetch reads from one partition once, without a subscription.
+//
+// # Consumers and work queues
+//
+// The cluster can remember how far a program is, under a name. Consumer shares the partitions among all programs that use the same name, and
+// Queue shares the records:
+//
+//	orders, err := c.Consumer(ctx, "billing", "orders.>")
+//	err = orders.Each(ctx, func(order client.Record) error { return bill(order) })
+//
+//	jobs, err := c.Queue(ctx, "workers", "jobs.>")
+//	err = jobs.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
+//
+// Both deliver each record at least once. After a crash or a new leader, some records come again.
+//
+// # Key-value stores
+//
+// A stream that keeps the newest records of each key is a key-value store:
+//
+//	users := c.KV("users")
+//	revision, err := users.Put(ctx, "4711", value)
+//	user, err := users.Get(ctx, "4711")
+//	revision, err = users.Update(ctx, "4711", changed, user.Revision) // only if nobody has changed it meanwhile
+//
+// # Clusters
+//
+// A program is the same for one node and for a cluster. Connect needs only one address: the client learns the other addresses
+// from the cluster. With several addresses, the program can also start while one of the nodes is down.
+//
+// The client sends records to the leader of their partition. It reads from the replicas in turn, and prefers followers. A
+// follower may not have the newest records yet, but the client still guarantees:
+//
+//   - Fetch returns records that this client has published or fetched before, whichever node answers. To also see what another
+//     program has published, use ReadYourWrites with the Ack of that program, or Linearizable.
+//   - A program that calls Fetch in a loop with FromOffset(Next) reads every record once and in order.
+//   - A subscription delivers each record of a partition once and in order, even if the node that it reads from fails.
+//
+// # Security
+//
+// A secure cluster uses TLS, and a client proves who it is with a certificate or a token:
+//
+//	c, err := client.Connect(ctx, "a.example.org", client.WithCertificates("/etc/shop/certs"))
+//	c, err := client.Connect(ctx, "a.example.org", client.WithToken(os.Getenv("TIDEWIRE_TOKEN")))
+//
+// `tidewire cert client shop` makes the directory of certificates, and `tidewire token create` a token. Both also let the client recognise
+// the cluster. The client never sends a token without TLS. WithTLS takes any other configuration.
+//
+// If the program may not do something, the error is ErrDenied. If the nodes do not accept the certificate or the token, it is ErrAuth. When
+// a right is withdrawn, publishing fails at once with one of these errors, and subscriptions end with it.
+//
+// # Failures that the client handles
+//
+// These are not errors. A call waits until the client has dealt with them, or until its context ends.
+//
+//   - A lost connection: the client connects to another node, or to the same one if there is no other. It waits for a random
+//     time between attempts. Subscriptions continue with exactly the next record.
+//   - A silent node: if the cluster has several nodes, the client leaves a node that owes an answer and sends nothing.
+//   - A missing acknowledgement: the client sends the batch again with the same bytes. The cluster recognises the batch and
+//     stores it once.
+//   - A new leader: the client finds it. After a leader has died, publishing continues as soon as there is another leader.
+//   - A rolling restart: no call fails when nodes are restarted one after the other.
+//   - An overloaded node: the client waits for the time that the node asks for.
+//   - A stream that is deleted and created again: records that wait in the client go to the new stream.
 //
 // # Errors
 //
-// Errors match sentinels with errors.Is (ErrUnknownStream, ErrTooLarge, ErrOffsetRange...), and are
-// an *Error with errors.As, which has the node's code and message, and numbers where they help.
-// What the node would refuse for its form is refused here, before it is sent. ErrUnknownOutcome is the
-// one to think about: a record may or may not be stored. It comes when the context of a Publish ends and the record is on its way,
-// when Close runs out of time, and when the node forgot the producer during a long silence.
+// Use errors.Is to compare an error with ErrUnknownStream, ErrTooLarge, ErrOffsetRange and so on. Use errors.As to get an *Error,
+// which has the code and message of the node, and numbers where they help. The client checks names and sizes before it sends
+// anything, and returns the same errors as a node.
 //
-// # Concurrency and bytes
+// ErrUnknownOutcome needs a decision by the program: the record may or may not be stored. The client returns it in these cases:
 //
-// All methods may be called from several goroutines; one at a time iterates over a subscription.
-// PublishAsync keeps the order of each goroutine within a partition. Messages are copied before
-// Publish and PublishAsync return. Close waits for every goroutine the client started.
+//   - The context of a Publish ends after the client has sent the record and before the answer comes.
+//   - Close reaches its timeout.
+//   - The node forgot the producer while the client could not reach it for a long time.
+//   - The stream was deleted after the client had sent the record.
+//
+// # Concurrency and memory
+//
+// All methods are safe for concurrent use, but only one goroutine at a time can iterate over a subscription. PublishAsync keeps
+// the order of each goroutine within a partition. Publish and PublishAsync copy the message before they return. Close waits for
+// every goroutine that the client started.
 package client

@@ -10,18 +10,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Code is the number of an error on the wire; docs/protocol.md lists them.
+// Code is the number of an error in the protocol. docs/protocol.md lists all codes.
 type Code = wire.Code
 
-// Error is a failure with a code: said by a node, or found here with the same code the node
-// would have used. Match one kind with errors.Is and the sentinels below.
+// Error is a failure with a code. Either a node sent it, or the client found the fault itself and uses the
+// code that the node would have used. To recognise a kind of error, use errors.Is with the variables below.
 type Error struct {
 	Code       Code
-	Message    string        // what happened and what to do, for a person
+	Message    string        // what happened and what to do, in words
 	Retriable  bool          // the same call may succeed later
-	RetryAfter time.Duration // when to try again; 0: no advice
-	Value      uint64        // the limit passed, the log start, the first offset after a loss: see the code
-	Err        error         // what lies beneath, or nil
+	RetryAfter time.Duration // how long to wait before trying again; 0: the node did not say
+	Value      uint64        // depends on the code: the limit that was exceeded, the log start, or the first offset after a loss
+	Err        error         // the cause, or nil
 }
 
 func (e *Error) Error() string {
@@ -38,51 +38,62 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap gives what lies beneath.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is matches another *Error of the same code.
+// Is reports whether target is an *Error with the same code.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
 }
 
-func kind(c Code) error { return &Error{Code: c} }
+func sentinel(c Code) error { return &Error{Code: c} }
 
-// The kinds of failure a program may want to tell apart, for errors.Is.
+// The kinds of error that a program may need to tell apart, for errors.Is.
 var (
-	ErrUnknownStream    = kind(wire.CodeUnknownStream)   // no stream captures the subject, or has the name
-	ErrUnknownPartition = kind(wire.CodeUnknownPart)     // the stream has no such partition
-	ErrStreamExists     = kind(wire.CodeStreamExists)    // CreateStream: the name is taken
-	ErrSubjectOverlap   = kind(wire.CodeSubjectOverlap)  // CreateStream: another stream captures a subject of it
-	ErrBadName          = kind(wire.CodeBadName)         // a subject, filter or stream name the grammar refuses
-	ErrTooLarge         = kind(wire.CodeTooLarge)        // a record or header above a limit; Value is the limit
-	ErrOverloaded       = kind(wire.CodeOverloaded)      // the node has no room now; RetryAfter says when
-	ErrLimit            = kind(wire.CodeLimit)           // a configured limit; Value is the limit
-	ErrAuth             = kind(wire.CodeAuth)            // the node does not know who this is
-	ErrDenied           = kind(wire.CodeDenied)          // it knows, and does not allow it
-	ErrWrongCluster     = kind(wire.CodeWrongCluster)    // the node belongs to another cluster
-	ErrNotLeader        = kind(wire.CodeNotLeader)       // nobody leads the partition at present
-	ErrOffsetRange      = kind(wire.CodeOffsetRange)     // below the log start, or above what there is; Value is that end
-	ErrDataLoss         = kind(wire.CodeDataLoss)        // damaged, and no good copy left; Value is the first offset after it
-	ErrChecksum         = kind(wire.CodeBadChecksum)     // a batch arrived damaged
-	ErrMalformed        = kind(wire.CodeMalformed)       // bytes that do not decode
-	ErrUnsupported      = kind(wire.CodeUnsupported)     // the node does not serve that
-	ErrProducerExpired  = kind(wire.CodeProducerExpired) // unacknowledged for so long that the node forgot the producer
-	ErrProducerFenced   = kind(wire.CodeProducerFenced)  // another producer took over the id
-	ErrUnknownOutcome   = kind(wire.CodeUnknownOutcome)  // the record may or may not be stored
+	ErrUnknownStream    = sentinel(wire.CodeUnknownStream)   // no stream captures the subject or has the name
+	ErrUnknownPartition = sentinel(wire.CodeUnknownPart)     // the stream has no such partition
+	ErrStreamExists     = sentinel(wire.CodeStreamExists)    // CreateStream: the name is taken
+	ErrSubjectOverlap   = sentinel(wire.CodeSubjectOverlap)  // CreateStream: another stream captures one of the subjects
+	ErrBadName          = sentinel(wire.CodeBadName)         // the subject, filter or stream name is not valid
+	ErrTooLarge         = sentinel(wire.CodeTooLarge)        // a record or header exceeds a limit; Value is the limit
+	ErrOverloaded       = sentinel(wire.CodeOverloaded)      // the node has no room at the moment; RetryAfter says when to try again
+	ErrLimit            = sentinel(wire.CodeLimit)           // a configured limit is reached; Value is the limit
+	ErrAuth             = sentinel(wire.CodeAuth)            // the node does not know the identity of the client
+	ErrDenied           = sentinel(wire.CodeDenied)          // the client is not allowed to do this
+	ErrWrongCluster     = sentinel(wire.CodeWrongCluster)    // the node belongs to another cluster
+	ErrNotLeader        = sentinel(wire.CodeNotLeader)       // the partition has no leader at the moment
+	ErrOffsetRange      = sentinel(wire.CodeOffsetRange)     // no record has this offset; Value is the log start or the high watermark
+	ErrDataLoss         = sentinel(wire.CodeDataLoss)        // records are damaged in every copy; Value is the first offset after them
+	ErrChecksum         = sentinel(wire.CodeBadChecksum)     // a batch arrived damaged
+	ErrMalformed        = sentinel(wire.CodeMalformed)       // the bytes do not decode
+	ErrUnsupported      = sentinel(wire.CodeUnsupported)     // the node does not support this
+	ErrProducerExpired  = sentinel(wire.CodeProducerExpired) // the records were unacknowledged for so long that the node forgot the producer
+	ErrProducerFenced   = sentinel(wire.CodeProducerFenced)  // another producer took over the producer id
+	ErrConsumerExists   = sentinel(wire.CodeConsumerExists)  // the name belongs to a consumer of the other kind
+	ErrNoDeadLetters    = sentinel(wire.CodeNoDeadLetters)   // no stream captures the subject of DeadLetter: create one first
+	ErrFenced           = sentinel(wire.CodeFenced)          // the consumer was removed
+	ErrNotHeld          = sentinel(wire.CodeNotHeld)         // another member of the consumer has the records by now, and repeats them
+	ErrUnknownOutcome   = sentinel(wire.CodeUnknownOutcome)  // the record may or may not be stored
+	// ErrUnexpectedOffset is the error of PublishAt if the record would get another offset. Value is that offset.
+	ErrUnexpectedOffset = sentinel(wire.CodeWrongOffset)
+	// ErrNewerRecord is the error of PublishIf if the newest record of the key is another one. Value is the offset after it, or 0 if there is none.
+	ErrNewerRecord = sentinel(wire.CodeKeyChanged)
 )
 
 var (
-	// ErrClosed is returned by every call after Close, and to what Close cut short.
+	// ErrClosed is the error of every call after Close, and of calls that Close interrupts.
 	ErrClosed = errors.New("tidewire: the client is closed")
-	// ErrSubscriptionClosed ends an iteration whose subscription was closed.
+	// ErrSubscriptionClosed ends the iteration over a subscription that was closed.
 	ErrSubscriptionClosed = errors.New("tidewire: the subscription is closed")
-	// ErrDisconnected says that the connection was lost before the answer came.
+	// ErrOtherRecords is the error of Subscribe if a stream was restored from a backup without the records before a saved position. It is also an
+	// ErrOffsetRange. To continue, set the Offset of the position to Value, and Seen and SeenTime to 0.
+	ErrOtherRecords = errors.New("the stream has other records there than the program had")
+	// ErrDisconnected means that the connection was lost before the answer came.
 	ErrDisconnected = errors.New("tidewire: the connection was lost")
 )
 
-// fromWire makes the public error of one a node sent.
+// fromWire converts an error that a node sent into the public type.
 func fromWire(e *wire.Error) *Error {
 	return &Error{
 		Code:       e.Code,
@@ -93,8 +104,8 @@ func fromWire(e *wire.Error) *Error {
 	}
 }
 
-// refused makes the public error of a check in proto/wire that failed here, before anything was sent.
-func refused(err error) error {
+// publicError converts an error of proto/wire into the public type. The error comes from a check by the client, not from a node.
+func publicError(err error) error {
 	var large *wire.TooLargeError
 	switch {
 	case errors.As(err, &large):
@@ -113,24 +124,24 @@ func refused(err error) error {
 	return err
 }
 
-// unknown says that ctx ended while a record was on its way.
-func (c *Client) unknown(ctx context.Context) error {
+// unknownOutcome returns the error of a Publish whose ctx ended while the record was in flight.
+func (c *Client) unknownOutcome(ctx context.Context) error {
 	e := &Error{
 		Code:    wire.CodeUnknownOutcome,
-		Message: "stopped waiting; the record may still be stored",
+		Message: "the call stopped waiting; the record may still be stored",
 		Err:     context.Cause(ctx),
 	}
 	if r := c.refusal.Load(); r != nil && time.Since(r.at) < refusalAge {
-		e.Message += ". The node refuses records at present: " + r.message
+		e.Message += ". The node refuses records at the moment: " + r.message
 	}
 	return e
 }
 
-// refusal is the last answer that a batch is to be sent again.
+// refusal is the last answer in which a node said that it is overloaded.
 type refusal struct {
 	message string
 	at      time.Time
 }
 
-// refusalAge is how long a refusal may explain why there is no answer.
+// refusalAge is how old a refusal may be to explain a missing answer.
 const refusalAge = 10 * time.Second

@@ -13,7 +13,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// The address of a node, that of "tidewire dev".
+// The address of the node that "tidewire dev" starts.
 const address = "127.0.0.1:7420"
 
 func Example() {
@@ -45,7 +45,32 @@ func Example() {
 	}
 }
 
-// Many records at full speed: hand them over, then make sure of all of them.
+// Connect to a secure cluster with the certificate in a directory that `tidewire cert client shop` has made.
+func ExampleWithCertificates() {
+	ctx := context.Background()
+	c, err := client.Connect(ctx, address, client.WithCertificates("/etc/shop/certs"))
+	switch {
+	case errors.Is(err, client.ErrAuth):
+		log.Fatal("the cluster does not accept our certificate: ", err)
+	case err != nil:
+		log.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Publish(ctx, client.Message{Subject: "orders.new"}); errors.Is(err, client.ErrDenied) {
+		log.Fatal("ask for the right to publish to orders.new: ", err)
+	}
+}
+
+// Connect to a secure cluster with a token.
+func ExampleWithToken() {
+	c, err := client.Connect(context.Background(), address, client.WithToken(os.Getenv("TIDEWIRE_TOKEN")))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+}
+
+// Publish many records at full speed, then wait until all are durable.
 func ExampleClient_PublishAsync() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)
@@ -64,7 +89,7 @@ func ExampleClient_PublishAsync() {
 	}
 }
 
-// Each record's own fate, told to a callback.
+// A callback gets the result of each record.
 func ExampleClient_PublishAsync_callback() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)
@@ -90,7 +115,7 @@ func ExampleClient_PublishAsync_callback() {
 	}
 }
 
-// A program that stops and goes on: it saves where it stands.
+// A program saves its positions, and continues there after a restart.
 func ExampleFromPositions() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)
@@ -111,7 +136,7 @@ func ExampleFromPositions() {
 	}
 	err = sub.Each(ctx, func(rec client.Record) error {
 		fmt.Println(rec.Subject, string(rec.Value))
-		saved, err := json.Marshal(sub.Positions()) // behind rec
+		saved, err := json.Marshal(sub.Positions()) // after rec
 		if err != nil {
 			return err
 		}
@@ -120,7 +145,35 @@ func ExampleFromPositions() {
 	log.Print(err)
 }
 
-// The last ten records of a partition, without a subscription.
+// A program loads all existing records, reports that it is ready, and continues with new records.
+func ExampleSubscription_CatchUp() {
+	ctx := context.Background()
+	c, err := client.Connect(ctx, address)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	sub, err := c.Subscribe(ctx, "prices.>", client.FromFirst())
+	if err != nil {
+		log.Fatal(err)
+	}
+	prices := make(map[string]string)
+	for rec, err := range sub.CatchUp(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		prices[rec.Subject] = string(rec.Value)
+	}
+	fmt.Println("ready with", len(prices), "prices")
+	for rec, err := range sub.All(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		prices[rec.Subject] = string(rec.Value)
+	}
+}
+
+// Read the last ten records of a partition without a subscription.
 func ExampleClient_Fetch() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)
@@ -145,10 +198,10 @@ func ExampleClient_Fetch() {
 	for _, rec := range got.Records {
 		fmt.Println(rec.Offset, rec.Time().Format(time.RFC3339), string(rec.Value))
 	}
-	fmt.Println("go on at", got.Next)
+	fmt.Println("continue at", got.Next)
 }
 
-// A stream with four partitions that keeps a week.
+// Create a stream with four partitions that keeps records for a week.
 func ExampleClient_CreateStream() {
 	ctx := context.Background()
 	c, err := client.Connect(ctx, address)
@@ -162,7 +215,7 @@ func ExampleClient_CreateStream() {
 	}
 }
 
-// An error says what happened, and what would help.
+// An error says what happened, and has the limit that was exceeded.
 func ExampleError() {
 	err := error(&client.Error{Code: 3, Message: "record of 2000000 bytes, limit 1048576", Value: 1 << 20})
 	var e *client.Error

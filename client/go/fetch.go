@@ -5,25 +5,28 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Fetched is what one Fetch gave. Its records' bytes are its own: they may be kept, and keep
-// each other.
+// Fetched is the result of one Fetch. The program may keep the records. They share memory, so one record keeps the memory of all.
 type Fetched struct {
 	Records       []Record
-	Next          uint64 // go on with FromOffset(Next)
+	Next          uint64 // to continue, call Fetch with FromOffset(Next)
 	HighWatermark uint64 // offset after the last record that can be read now
-	LogStart      uint64 // offset of the first record kept
+	LogStart      uint64 // offset of the first record that is still stored
 }
 
-// Fetch reads records of one partition, by default from its first. It gives what there is, up to
-// MaxBytes, and nothing (not an error) if there is nothing after MaxWait.
+// Fetch reads records of one partition, by default from the first record. It returns the records that exist, up to
+// MaxBytes. If there are none after MaxWait, the result is empty and there is no error.
 //
-// Errors: ErrUnknownStream, ErrUnknownPartition, ErrOffsetRange (Value is the log start, or the high watermark for an offset above it),
-// ErrDataLoss (Value is the first offset after the damage), ErrChecksum.
+// If no replica has all the records that this client has seen before, Fetch asks the replicas again, up to five
+// times. Then it returns what they have.
+//
+// Errors: ErrUnknownStream, ErrUnknownPartition, ErrOffsetRange (Value is the log start, or the high
+// watermark for an offset above it), ErrDataLoss (Value is the first offset after the damage), ErrChecksum.
 func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opts ...FetchOption) (*Fetched, error) {
 	cfg := fetchConfig{maxBytes: wire.MaxBatch}
 	for _, o := range opts {
@@ -32,7 +35,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	if cfg.maxBytes < 1 || cfg.maxWait < 0 || cfg.maxWait.Milliseconds() > math.MaxUint32 {
 		return nil, fmt.Errorf("tidewire: Fetch: MaxBytes %d or MaxWait %v is out of range", cfg.maxBytes, cfg.maxWait)
 	}
-	st, err := c.named(ctx, stream)
+	st, err := c.streamByName(ctx, stream)
 	if err != nil {
 		return nil, err
 	}
@@ -44,52 +47,177 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 		MaxWait:   cfg.maxWait.Round(time.Millisecond),
 		Read:      cfg.read,
 		MinOffset: cfg.min,
+		Filter:    cfg.filter,
 	}
 	if cfg.start.From == wire.FromLast {
-		// The batch that holds the last record may begin before it; so its offset must be known.
-		if m.Start, err = c.lastOf(ctx, stream, partition); err != nil {
+		// The batch with the last record may begin before that record, so
+		// the client needs the record's offset to leave out the others.
+		if m.Start, err = c.lastOf(ctx, stream, partition, cfg.start.Value); err != nil {
 			return nil, err
 		}
 	}
-	hint, forgot := "", false
-	for attempt := 0; ; attempt++ {
-		frames, err := c.fetch(ctx, st, partition, hint, &m)
-		if err == nil {
-			return fetched(st, &m, frames)
-		}
-		hint = ""
-		var r *redirect
-		switch {
-		case errors.Is(err, ErrUnknownStream) && !forgot: // another stream may have the name by now
-			forgot = true
-			c.topology.forget(st.id)
-			if st, err = c.named(ctx, stream); err != nil {
-				return nil, err
-			}
-			m.Stream = st.id
-			continue
-		case errors.As(err, &r) && attempt < 3:
-			hint = r.leader
-			continue
-		}
-		if err = c.retry(ctx, attempt, false, err); err != nil {
+	got, err := c.read(ctx, st, &m)
+	if errors.Is(err, ErrUnknownStream) { // another stream may have the name now
+		c.topology.forget(st.id)
+		if st, err = c.streamByName(ctx, stream); err != nil {
 			return nil, err
 		}
-	}
-}
-
-func (c *Client) fetch(ctx context.Context, st *stream, partition uint32, hint string, m *wire.Fetch) ([]wire.Frame, error) {
-	cn, err := c.main(ctx)
-	if err == nil && hint != "" {
-		cn, err = c.leader(ctx, st, partition, hint)
+		m.Stream = st.id
+		got, err = c.read(ctx, st, &m)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return cn.call(ctx, m.AppendTo)
+	from := uint64(0)
+	switch m.Start.From {
+	case wire.FromOffset:
+		from = m.Start.Value
+	case wire.FromFirst:
+		from = got.LogStart
+	}
+	out, err := got.decode(st, from)
+	if err == nil && m.Filter != "" { // an older node sends all subjects
+		out.Records = slices.DeleteFunc(out.Records, func(r Record) bool { return !wire.Match(m.Filter, r.Subject) })
+	}
+	return out, err
 }
 
-func (c *Client) lastOf(ctx context.Context, stream string, partition uint32) (wire.Start, error) {
+// part is the answer to one FETCH.
+type part struct {
+	wire.RecordsHeader
+	runs []byte
+}
+
+// read calls fetch until it succeeds, or fails with an error that a retry cannot cure.
+func (c *Client) read(ctx context.Context, st *stream, m *wire.Fetch) (*part, error) {
+	for attempt := 0; ; attempt++ {
+		out, behind, err := c.fetch(ctx, st, m)
+		switch {
+		case err == nil && (!behind || attempt >= catchUpAttempts):
+			out.HighWatermark = max(out.HighWatermark, out.Next) // Next may come from a replica that has more records
+			return out, nil
+		case err == nil:
+			c.refreshPlaces(st, m.Partition)
+			if err = c.sleep(ctx, attempt, 0); err == nil {
+				continue
+			}
+		default:
+			err = c.retry(ctx, attempt, false, err)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// catchUpAttempts is how often the client asks all replicas again for
+// records that it has seen before. Then it returns what they have.
+const catchUpAttempts = 5
+
+// fetch asks the replicas of a partition in turn. It returns the first answer that has records, or that shows that the
+// replica has everything that this client has seen. If there is no such answer, behind is true and out is the last answer.
+func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *part, behind bool, err error) {
+	_, at := st.placeOf(m.Partition)
+	nodes := st.readOrder(c, m.Partition)
+	if len(nodes) == 0 { // the cluster does not say where the replicas are
+		cn, err := c.main(ctx)
+		if err == nil {
+			out, err = c.fetchFrom(ctx, cn, m)
+		}
+		return out, false, err
+	}
+	if (m.Start.From == wire.FromNext || m.Latest > 0) && at.leader != 0 { // a replica that is behind would return records that exist already
+		nodes = append([]uint64{at.leader}, nodes...)
+	}
+	var seen *producer
+	need := uint64(0)
+	if all := *st.producers.Load(); int64(m.Partition) < int64(len(all)) {
+		seen = all[m.Partition]
+		need = seen.knownEnd.Load()
+	}
+	ask := *m
+	if m.Read == wire.ReadMinOffset {
+		need = max(need, m.MinOffset+1)
+	}
+	for _, node := range nodes {
+		cn, e := c.connToNode(ctx, node)
+		if e == nil {
+			var got *part
+			if got, e = c.fetchFrom(ctx, cn, &ask); e == nil {
+				if seen != nil {
+					seen.raiseKnownEnd(got.HighWatermark)
+				}
+				if len(got.runs) > 0 || got.HighWatermark >= need {
+					return got, false, nil
+				}
+				out, ask.MaxWait = got, 0 // the first replica has waited
+				continue
+			}
+		}
+		if !anotherMayAnswer(e) || ctx.Err() != nil || c.ctx.Err() != nil {
+			return nil, false, e
+		}
+		err = e
+	}
+	if out != nil {
+		return out, true, nil
+	}
+	c.refreshPlaces(st, m.Partition)
+	return nil, false, err
+}
+
+// anotherMayAnswer reports whether another replica may answer after this error.
+func anotherMayAnswer(err error) bool {
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeDataLoss {
+		return e.Retriable // the records are damaged only on that node
+	}
+	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrNotLeader) || errors.Is(err, sentinel(wire.CodeShutdown))
+}
+
+// fetchFrom asks one node. If that node names another one, it asks that.
+func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part, error) {
+	for attempt := 0; ; attempt++ {
+		ask := *m
+		if cn.welcome.Features&wire.FeatureFilteredFetch == 0 {
+			ask.Filter = "" // an older node sends all records, and the callers ignore those that do not match
+		}
+		if cn.welcome.Features&wire.FeatureNewest == 0 {
+			ask.Newest = false // an older node sends all records, and the callers use the newest ones
+		}
+		if m.Latest > 0 && cn.welcome.Features&wire.FeatureLatest == 0 {
+			return nil, errNoLatest
+		}
+		frames, err := cn.call(ctx, ask.AppendTo)
+		if err == nil {
+			return answered(m, frames)
+		}
+		var r *redirect
+		if !errors.As(err, &r) || attempt == 3 {
+			return nil, err
+		}
+		if cn, err = c.connWithTimeout(ctx, r.leader); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func answered(m *wire.Fetch, frames []wire.Frame) (*part, error) {
+	if err := expect(frames, wire.OpRecords); err != nil {
+		return nil, err
+	}
+	p := new(part)
+	var err error
+	if p.runs, err = p.Decode(frames[0].Body); err != nil {
+		return nil, publicError(err)
+	}
+	if p.Stream != m.Stream || p.Partition != m.Partition {
+		return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", p.Stream, p.Partition, m.Stream, m.Partition)
+	}
+	return p, nil
+}
+
+// lastOf returns where the last n records begin.
+func (c *Client) lastOf(ctx context.Context, stream string, partition uint32, n uint64) (wire.Start, error) {
 	s, err := c.Stream(ctx, stream)
 	if err != nil {
 		return wire.Start{}, err
@@ -102,50 +230,27 @@ func (c *Client) lastOf(ctx context.Context, stream string, partition uint32) (w
 		}
 	}
 	p := s.Partitions[partition]
-	offset := p.HighWatermark
-	if offset > p.LogStart {
-		offset--
-	}
-	return wire.Start{From: wire.FromOffset, Value: offset}, nil
+	return wire.Start{From: wire.FromOffset, Value: p.HighWatermark - min(n, p.HighWatermark-p.LogStart)}, nil
 }
 
-func fetched(st *stream, m *wire.Fetch, frames []wire.Frame) (*Fetched, error) {
-	if err := expect(frames, wire.OpRecords); err != nil {
-		return nil, err
-	}
-	out := &Fetched{}
+// decode returns the records of a part from an offset on.
+func (p *part) decode(st *stream, from uint64) (*Fetched, error) {
+	out := &Fetched{Next: p.Next, HighWatermark: p.HighWatermark, LogStart: p.LogStart}
 	var subject subjects
-	for _, f := range frames {
-		var h wire.RecordsHeader
-		runs, err := h.Decode(f.Body)
+	for rest := p.runs; len(rest) > 0; {
+		run, more, err := wire.NextRun(rest)
 		if err != nil {
-			return nil, refused(err)
+			return nil, publicError(err)
 		}
-		if h.Stream != m.Stream || h.Partition != m.Partition {
-			return nil, protocolError("RECORDS of stream %d, partition %d answer a FETCH of %d, %d", h.Stream, h.Partition, m.Stream, m.Partition)
-		}
-		out.Next, out.HighWatermark, out.LogStart = h.Next, h.HighWatermark, h.LogStart
-		from := uint64(0)
-		switch m.Start.From {
-		case wire.FromOffset:
-			from = m.Start.Value
-		case wire.FromFirst:
-			from = h.LogStart
-		}
-		for len(runs) > 0 {
-			var run wire.Run
-			if run, runs, err = wire.NextRun(runs); err != nil {
-				return nil, refused(err)
-			}
-			if err := out.add(st, m.Partition, &run, from, &subject); err != nil {
-				return nil, fmt.Errorf("tidewire: %s/%d from offset %d: %w", st.name, m.Partition, run.Base, refused(err))
-			}
+		rest = more
+		if err := out.add(st, p.Partition, &run, from, &subject); err != nil {
+			return nil, fmt.Errorf("tidewire: %s/%d from offset %d: %w", st.name, p.Partition, run.Base, publicError(err))
 		}
 	}
 	return out, nil
 }
 
-// add decodes one run.
+// add appends the records of one run.
 func (out *Fetched) add(st *stream, partition uint32, run *wire.Run, from uint64, subject *subjects) error {
 	base := run.Base
 	for rest := run.Batches; len(rest) > 0; {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
 
@@ -34,10 +35,10 @@ func TestFetch(t *testing.T) {
 		Stream: 7, Start: wire.Start{From: wire.FromOffset, Value: 41}, MaxBytes: 1000, MaxWait: 1500 * time.Millisecond,
 		Read: wire.ReadMinOffset, MinOffset: 42,
 	}
-	if m != want {
+	if !reflect.DeepEqual(m, want) {
 		t.Fatalf("FETCH %+v", m)
 	}
-	p.send(recordsFrame(corr, 0, 40, 44, aBatch("40", "41"), aBatch("42", "43")))
+	p.send(recordsFrame(corr, 0, 40, 44, newBatch("40", "41"), newBatch("42", "43")))
 	got := wait(t, r)
 	if got.err != nil {
 		t.Fatal(got.err)
@@ -51,7 +52,7 @@ func TestFetch(t *testing.T) {
 		t.Fatalf("%v %+v", values, f)
 	}
 
-	// The last record: its offset is asked for first, as its batch may hold others.
+	// For the last record, the client first asks for its offset, because its batch may hold other records.
 	r = fetching(t, c, FromLast())
 	s := orders(1)
 	s.Partitions[0].HighWatermark = 44
@@ -60,12 +61,21 @@ func TestFetch(t *testing.T) {
 	if m.Start != (wire.Start{From: wire.FromOffset, Value: 43}) {
 		t.Fatalf("FETCH %+v", m)
 	}
-	p.send(recordsFrame(corr, 0, 42, 44, aBatch("42", "43")))
+	p.send(recordsFrame(corr, 0, 42, 44, newBatch("42", "43")))
 	if got := wait(t, r); got.err != nil || len(got.value.Records) != 1 {
 		t.Fatal(got)
 	}
+	r = fetching(t, c, FromLastN(3))
+	p.metadata(s)
+	if corr, m = p.fetch(); m.Start != (wire.Start{From: wire.FromOffset, Value: 41}) {
+		t.Fatalf("FETCH %+v", m)
+	}
+	p.send(recordsFrame(corr, 0, 40, 44, newBatch("40", "41", "42", "43")))
+	if got := wait(t, r); got.err != nil || len(got.value.Records) != 3 {
+		t.Fatal(got)
+	}
 
-	// Another node has to be asked.
+	// The node names another node.
 	r = fetching(t, c, Linearizable())
 	corr, m = p.fetch()
 	if m.Read != wire.ReadLinearizable || m.MinOffset != 0 || m.Start.From != wire.FromFirst {
@@ -97,14 +107,14 @@ func TestFetchErrors(t *testing.T) {
 
 	r = fetching(t, c)
 	corr, _ = p.fetch()
-	bad := aBatch("x")
+	bad := newBatch("x")
 	bad[len(bad)-1] ^= 1
 	p.send(recordsFrame(corr, 0, 0, 1, bad))
 	if got := wait(t, r); !errors.Is(got.err, ErrChecksum) {
 		t.Fatal(got.err)
 	}
 
-	// Overloaded, then the connection is lost, then it comes.
+	// The node is overloaded, then the connection is lost, then the answer comes.
 	r = fetching(t, c)
 	corr, _ = p.fetch()
 	p.fail(corr, wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Millisecond})
@@ -112,12 +122,12 @@ func TestFetchErrors(t *testing.T) {
 	p.hangUp()
 	p = n.accept("a:1")
 	corr, _ = p.fetch()
-	p.send(recordsFrame(corr, 0, 0, 1, aBatch("x")))
+	p.send(recordsFrame(corr, 0, 0, 1, newBatch("x")))
 	if got := wait(t, r); got.err != nil || len(got.value.Records) != 1 {
 		t.Fatal(got)
 	}
 
-	// The stream was replaced.
+	// Another stream has the name now.
 	r = fetching(t, c)
 	corr, _ = p.fetch()
 	p.fail(corr, wire.Error{Code: wire.CodeUnknownStream, Bits: wire.ErrorEndsCorr})
@@ -164,7 +174,7 @@ func TestStreams(t *testing.T) {
 		t.Fatalf("%+v, %v", got.value, got.err)
 	}
 
-	// An answer in two frames.
+	// The answer has two frames.
 	listed := async(func() ([]Stream, error) { return c.Streams(t.Context()) })
 	f = p.next(wire.OpMetadata)
 	other := orders(1)
@@ -188,7 +198,7 @@ func TestStreams(t *testing.T) {
 		t.Fatal(got.err)
 	}
 
-	// A lost connection leaves open whether it was deleted.
+	// If the connection is lost, the client cannot know whether the stream was deleted.
 	deleted := async(func() (int, error) { return 0, c.DeleteStream(t.Context(), "orders", true) })
 	p.next(wire.OpDelete)
 	p.hangUp()
@@ -202,7 +212,7 @@ func TestStreams(t *testing.T) {
 		t.Fatal(got.err)
 	}
 	if c.topology.byName("orders") != nil {
-		t.Error("the deleted stream is remembered")
+		t.Error("the client still knows the deleted stream")
 	}
 	for _, name := range []string{"", "a/b", ".a"} {
 		if _, err := c.Stream(t.Context(), name); !errors.Is(err, ErrBadName) {

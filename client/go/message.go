@@ -4,74 +4,104 @@ import (
 	"bytes"
 	"fmt"
 	"iter"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Message is one record to publish. The client copies what it needs before PublishAsync or
-// Publish returns: all of it may be changed afterwards.
+// Message is one record to publish. Publish and PublishAsync copy it before they return, so the caller may then change all of it.
 type Message struct {
 	Subject string    // dot-separated tokens, 1 to 255 bytes: "orders.new"
-	Key     []byte    // picks the partition, so that records of one key stay in order; empty: the subject does
-	Value   []byte    // anything, empty too
-	Headers []Header  // kept in order
-	Time    time.Time // the record's own time, in milliseconds; zero: now
+	Key     []byte    // chooses the partition, so records with the same key stay in order; empty: the subject chooses it
+	Value   []byte    // any bytes, or none
+	Headers []Header  // the broker keeps their order
+	Time    time.Time // the time of the record, stored in milliseconds; zero: now
+
+	// ID says which message this is, however often it is published, and by whom. If the partition has a record with the same Subject and
+	// ID, it does not store another one, and the Ack has the offset of the first. So a program that was restarted can publish again what may
+	// not have been stored. It must use the same Key too.
+	//
+	// A partition remembers the IDs of its last 262,144 records that had one, each for at least two minutes. Pauses in which nobody publishes
+	// to the partition do not count. Readers do not get the ID. Empty: none.
+	ID string
+
+	// TTL is how long the record lives, in milliseconds, from when the broker stores it. After that, nobody gets it, and the broker removes it
+	// in the background. Readers see it as the header Tidewire-TTL. Zero: as long as the stream keeps it.
+	TTL time.Duration
 }
 
-// Header is one name (1 to 255 bytes) and value beside a record.
+// expiring gives the message the header for its TTL.
+func (m *Message) expiring() error {
+	if m.TTL < time.Millisecond {
+		return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("a TTL of %s is not at least 1 ms", m.TTL)}
+	}
+	value := strconv.AppendInt(nil, m.TTL.Milliseconds(), 10)
+	own := slices.DeleteFunc(slices.Clone(m.Headers), func(h Header) bool { return h.Name == wire.TTLHeader }) // the caller keeps its slice
+	m.Headers = append(own, Header{wire.TTLHeader, value})
+	return nil
+}
+
+// Header is a name of 1 to 255 bytes and a value, stored with a record.
 type Header struct {
 	Name  string
 	Value []byte
 }
 
-// Ack says where a record stands, and on what that rests: when an Ack is given, the record is on
-// stable storage on Quorum of the partition's Voters.
+// Ack says where a record is stored. When the client returns an Ack,
+// the record is on stable storage on Quorum of the partition's Voters.
 type Ack struct {
 	Stream    string
 	Partition uint32
 	Offset    uint64
-	Epoch     uint64 // leader epoch it was appended under
+	Epoch     uint64 // the leader epoch in which the record was appended
 	Quorum    int
 	Voters    int
+	// Duplicate says that this record was not stored, because one with the same Subject and ID was stored before. Offset is that of the
+	// first record, and Epoch is 0.
+	Duplicate bool
 }
 
-// String gives all of it for a person: orders/0 offset 41, epoch 1, durable on 1 of 1.
+// String returns all fields for people to read, for example: orders/0 offset 41, epoch 1, durable on 1 of 1.
 func (a Ack) String() string {
+	if a.Duplicate {
+		return fmt.Sprintf("%s/%d offset %d, a duplicate, durable on %d of %d", a.Stream, a.Partition, a.Offset, a.Quorum, a.Voters)
+	}
 	return fmt.Sprintf("%s/%d offset %d, epoch %d, durable on %d of %d", a.Stream, a.Partition, a.Offset, a.Epoch, a.Quorum, a.Voters)
 }
 
 // Record is one stored record.
 //
-// From a subscription, Key, Value and headers are borrowed: they are valid until the next
-// iteration (or the return of the function given to Each). Clone keeps them. Records of a Fetch
-// own their bytes together. Strings may always be kept.
+// The program may keep records. Records that arrived together share up to a megabyte of
+// memory, which is freed when the program keeps none of them. To keep a few records of
+// many, keep their Clones. With LentRecords, a record is valid only until the next one.
 type Record struct {
 	Stream    string // name of the stream
 	Subject   string
 	Partition uint32
 	Offset    uint64
-	Epoch     uint64 // leader epoch it was appended under
-	Key       []byte // empty: none
+	Epoch     uint64 // the leader epoch in which the record was appended
+	Key       []byte // empty: the record has no key
 	Value     []byte
 
-	time     int64 // Unix ms, by the producer
-	stored   int64 // Unix ms, by the broker
+	time     int64 // Unix ms, set by the producer
+	stored   int64 // Unix ms, set by the broker
 	streamID uint64
-	raw      *wire.Record // has the headers, if there are any and they are borrowed
+	raw      *wire.Record // has the headers; nil if there are none or if the record is a clone
 	own      []Header     // the headers of a clone
 }
 
-// Time is the time the publisher gave the record, in milliseconds.
+// Time returns the time that the publisher gave the record, in milliseconds.
 func (r Record) Time() time.Time { return time.UnixMilli(r.time) }
 
-// Stored is when the broker took the record, in milliseconds.
+// Stored returns the time when the broker received the record, in milliseconds.
 func (r Record) Stored() time.Time { return time.UnixMilli(r.stored) }
 
-// StreamID is the number of the stream, which no later stream of the same name will have.
+// StreamID returns the number of the stream. A later stream with the same name has another number.
 func (r Record) StreamID() uint64 { return r.streamID }
 
-// HeaderCount is the number of headers.
+// HeaderCount returns the number of headers.
 func (r Record) HeaderCount() int {
 	if r.raw != nil {
 		return r.raw.HeaderCount()
@@ -79,7 +109,7 @@ func (r Record) HeaderCount() int {
 	return len(r.own)
 }
 
-// Header gives the first header of that name, and whether there is one.
+// Header returns the value of the first header with this name, and whether there is one.
 func (r Record) Header(name string) (value []byte, ok bool) {
 	for _, h := range r.own {
 		if h.Name == name {
@@ -97,7 +127,7 @@ func (r Record) Header(name string) (value []byte, ok bool) {
 	return value, ok
 }
 
-// Headers yields the headers in the order the publisher gave them.
+// Headers yields the headers in the order in which the publisher gave them.
 func (r Record) Headers() iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		for _, h := range r.own {
@@ -111,13 +141,26 @@ func (r Record) Headers() iter.Seq2[string, []byte] {
 	}
 }
 
-// Clone gives the record bytes of its own.
+// HeaderList returns the headers in the form that a Message needs: Message{Headers:
+// rec.HeaderList()} passes them on. The values are the bytes of the record, not copies.
+func (r Record) HeaderList() []Header {
+	if r.HeaderCount() == 0 {
+		return nil
+	}
+	list := make([]Header, 0, r.HeaderCount())
+	for name, value := range r.Headers() {
+		list = append(list, Header{name, value})
+	}
+	return list
+}
+
+// Clone returns a copy of the record with its own bytes.
 func (r Record) Clone() Record {
 	r.Key = bytes.Clone(r.Key)
 	r.Value = bytes.Clone(r.Value)
-	own := make([]Header, 0, r.HeaderCount())
-	for name, value := range r.Headers() {
-		own = append(own, Header{name, bytes.Clone(value)})
+	own := r.HeaderList()
+	for i := range own {
+		own[i].Value = bytes.Clone(own[i].Value)
 	}
 	r.own, r.raw = own, nil
 	return r

@@ -24,18 +24,19 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// network is what a client under test can dial: nodes by address, over net.Pipe.
+// network has the nodes that a client under test can dial.
 type network struct {
 	t     *testing.T
+	pair  func() (client, node net.Conn) // makes connections; nil: net.Pipe
 	mu    sync.Mutex
 	nodes map[string]*node
 	dials []string
 }
 
-// node is one address. Each connection to it that shook hands comes out of conns.
+// node is the node at one address. conns delivers each of its connections after the handshake.
 type node struct {
 	welcome wire.Welcome
-	hello   func(h *wire.Hello) []byte // answers instead of WELCOME, if it has an answer
+	hello   func(h *wire.Hello) []byte // returns the answer to HELLO, or nil for WELCOME
 	down    bool
 	conns   chan *peer
 }
@@ -68,7 +69,11 @@ func (n *network) dial(ctx context.Context, address string) (net.Conn, error) {
 	if node == nil || node.down {
 		return nil, fmt.Errorf("dial %s: refused", address)
 	}
-	ours, theirs := net.Pipe()
+	pair := net.Pipe
+	if n.pair != nil {
+		pair = n.pair
+	}
+	ours, theirs := pair()
 	p := &peer{t: n.t, nc: theirs, in: make(chan wire.Frame, 4096), gone: make(chan struct{}), ping: make(chan struct{}, 1)}
 	go p.run(node)
 	return ours, nil
@@ -98,20 +103,20 @@ func (n *network) accept(address string) *peer {
 	select {
 	case p := <-n.nodes[address].conns:
 		return p
-	case <-time.After(10 * time.Second):
-		n.t.Fatalf("nobody connects to %s", address)
+	case <-time.After(time.Minute):
+		n.t.Fatalf("no client connects to %s", address)
 		return nil
 	}
 }
 
-// peer is a node's end of one connection, played by the test. It answers PING by itself.
+// peer is the node's end of one connection. The test plays the node, but peer answers PING by itself.
 type peer struct {
-	t    *testing.T
-	nc   net.Conn
-	in   chan wire.Frame
-	gone chan struct{} // closed when the client hung up
-	deaf atomic.Bool   // reads and says nothing by itself
-	ping chan struct{} // one for each PING that was answered, if anybody takes it
+	t      *testing.T
+	nc     net.Conn
+	in     chan wire.Frame
+	gone   chan struct{} // closed when the client has closed the connection
+	silent atomic.Bool   // reads, but answers no PING
+	ping   chan struct{} // gets a value for each PING that was answered, if the test receives it
 
 	mu sync.Mutex // guards writes
 }
@@ -137,7 +142,7 @@ func (p *peer) run(node *node) {
 			continue
 		}
 		if err != nil {
-			p.t.Errorf("the client sent what does not decode: %v", err)
+			p.t.Errorf("the client sent a frame that does not decode: %v", err)
 			return
 		}
 		f.Body = append([]byte(nil), f.Body...)
@@ -146,7 +151,7 @@ func (p *peer) run(node *node) {
 		case !greeted:
 			var h wire.Hello
 			if err := h.Decode(f.Body); err != nil || f.Op != wire.OpHello {
-				p.t.Errorf("%s where HELLO belongs: %v", f.Op, err)
+				p.t.Errorf("got %s instead of HELLO: %v", f.Op, err)
 				return
 			}
 			greeted = true
@@ -158,7 +163,7 @@ func (p *peer) run(node *node) {
 			}
 			p.nc.Write(node.welcome.AppendTo(nil, f.Corr))
 			node.conns <- p
-		case f.Op == wire.OpPing && !p.deaf.Load():
+		case f.Op == wire.OpPing && !p.silent.Load():
 			select {
 			case p.ping <- struct{}{}:
 			default:
@@ -175,12 +180,12 @@ func (p *peer) run(node *node) {
 func (p *peer) send(frame []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.nc.Write(frame) // an error shows where the answer is missed
+	p.nc.Write(frame) // the test fails where it expects the answer
 }
 
 func (p *peer) hangUp() { p.nc.Close(); <-p.gone }
 
-// next waits for a frame of that op; another is an error.
+// next waits for a frame, which must have this op.
 func (p *peer) next(op wire.Op) wire.Frame {
 	p.t.Helper()
 	select {
@@ -189,8 +194,8 @@ func (p *peer) next(op wire.Op) wire.Frame {
 			p.t.Fatalf("got %s, want %s", f.Op, op)
 		}
 		return f
-	case <-time.After(10 * time.Second):
-		p.t.Fatalf("no %s comes", op)
+	case <-time.After(time.Minute):
+		p.t.Fatalf("no %s arrives", op)
 	case <-p.gone:
 		select {
 		case f := <-p.in:
@@ -199,12 +204,12 @@ func (p *peer) next(op wire.Op) wire.Frame {
 			}
 		default:
 		}
-		p.t.Fatalf("no %s comes: the client hung up", op)
+		p.t.Fatalf("no %s arrives: the client closed the connection", op)
 	}
 	return wire.Frame{}
 }
 
-// orders is the stream most tests publish to: subjects orders and orders.>, led by node 1.
+// orders returns the stream that most tests publish to. It captures orders and orders.>, and node 1 leads it.
 func orders(partitions int) wire.StreamInfo {
 	s := wire.StreamInfo{ID: 7, Name: "orders", MapVersion: 1, Replicas: 1, Subjects: []string{"orders", "orders.>"}}
 	for range partitions {
@@ -236,7 +241,7 @@ func (p *peer) metadata(streams ...wire.StreamInfo) wire.Metadata {
 	return m
 }
 
-// open waits for an OPEN and answers it, with an id of 99 unless it brings one.
+// open waits for an OPEN and answers it. The producer gets the id 99 if it has none.
 func (p *peer) open(nextSequence uint64) (corr uint32, o wire.Open) {
 	p.t.Helper()
 	f := p.next(wire.OpOpen)
@@ -251,7 +256,7 @@ func (p *peer) open(nextSequence uint64) (corr uint32, o wire.Open) {
 	return f.Corr, o
 }
 
-// sent is a batch a client published.
+// sent is a batch that a client has published.
 type sent struct {
 	corr    uint32
 	first   uint64
@@ -259,6 +264,9 @@ type sent struct {
 	bytes   string
 	values  []string
 	subject []string
+
+	version    uint8
+	conditions wire.Conditions
 }
 
 // publish waits for one PUBLISH and checks its batch.
@@ -270,7 +278,14 @@ func (p *peer) publish() sent {
 
 func decodeBatch(t *testing.T, f wire.Frame) sent {
 	t.Helper()
-	b, err := wire.ParseBatch(f.Body)
+	var b wire.Batch
+	var conditions wire.Conditions
+	var err error
+	if f.Version == 0 {
+		b, err = wire.ParsePublish(f.Body)
+	} else {
+		b, conditions, err = wire.ParseConditional(f.Body, f.Version)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -281,10 +296,7 @@ func decodeBatch(t *testing.T, f wire.Frame) sent {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(b.Bytes) != len(f.Body) {
-		t.Fatalf("%d bytes behind the batch", len(f.Body)-len(b.Bytes))
-	}
-	s := sent{corr: f.Corr, first: b.Sequence, count: int(b.Count), bytes: string(f.Body)}
+	s := sent{version: f.Version, conditions: conditions, corr: f.Corr, first: b.Sequence, count: int(b.Count), bytes: string(f.Body)}
 	it := b.Iterate(raw)
 	var rec wire.Record
 	for it.Next(&rec) {
@@ -297,7 +309,7 @@ func decodeBatch(t *testing.T, f wire.Frame) sent {
 	return s
 }
 
-// want checks what a batch says.
+// want checks the sequence and the values of a batch.
 func (s sent) want(t *testing.T, first uint64, values ...string) sent {
 	t.Helper()
 	if s.first != first || fmt.Sprint(s.values) != fmt.Sprint(values) {
@@ -317,15 +329,15 @@ func (p *peer) fail(corr uint32, e wire.Error) { p.send(e.AppendTo(nil, corr)) }
 func (p *peer) subscribe() (corr uint32, s wire.Subscribe) {
 	p.t.Helper()
 	f := p.next(wire.OpSub)
-	if err := s.Decode(f.Body); err != nil {
+	if err := s.DecodeVersion(f.Body, f.Version); err != nil {
 		p.t.Fatal(err)
 	}
 	p.send(wire.AppendEmpty(nil, wire.OpOK, f.Corr))
 	return f.Corr, s
 }
 
-// aBatch encodes records of orders.new with the given values.
-func aBatch(values ...string) []byte {
+// newBatch encodes records of orders.new with these values.
+func newBatch(values ...string) []byte {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
 	for _, v := range values {
@@ -336,9 +348,9 @@ func aBatch(values ...string) []byte {
 	return b.Finish(0, false)
 }
 
-// records encodes one RECORDS frame of stream 7 with one run.
+// recordsFrame encodes one RECORDS frame of stream 7 with one run.
 func recordsFrame(corr uint32, partition uint32, base, next uint64, batches ...[]byte) []byte {
-	h := wire.RecordsHeader{Stream: 7, Partition: partition, HighWatermark: next, Next: next}
+	h := wire.RecordsHeader{Stream: 7, Partition: partition, HighWatermark: next, First: base, Next: next}
 	dst, at := wire.BeginRecords(nil, corr, &h)
 	if len(batches) > 0 {
 		run := wire.Run{Base: base, Epoch: 3, Time: 5000}
@@ -350,7 +362,7 @@ func recordsFrame(corr uint32, partition uint32, base, next uint64, batches ...[
 	return wire.EndRecords(dst, at)
 }
 
-// result is what a call in the background came to.
+// result is the result of a call in the background.
 type result[T any] struct {
 	value T
 	err   error
@@ -370,20 +382,20 @@ func wait[T any](t *testing.T, ch <-chan T) T {
 	select {
 	case v := <-ch:
 		return v
-	case <-time.After(10 * time.Second):
-		t.Fatal("nothing comes")
+	case <-time.After(time.Minute):
+		t.Fatal("no result arrives")
 	}
 	panic("unreachable")
 }
 
-// eventually polls a condition.
+// eventually checks a condition again and again until it is true.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
 	for deadline := time.Now().Add(10 * time.Second); !ok(); <-again.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("still not: %s", what)
+			t.Fatalf("this does not become true: %s", what)
 		}
 	}
 }

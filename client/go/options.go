@@ -2,33 +2,35 @@ package client
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Option changes how Connect makes a client.
+// Option changes a setting of the client that Connect makes.
 type Option func(*config)
 
-// DialFunc opens the byte stream to a node.
+// DialFunc opens a byte stream to a node.
 type DialFunc func(ctx context.Context, address string) (net.Conn, error)
 
-// State is what became of the connection.
+// State says what happened to the connection to the cluster.
 type State int
 
-// The states a callback of WithStateFunc is told.
+// The states that the callback of WithStateFunc receives.
 const (
-	Connected    State = iota + 1 // for the first time
-	Disconnected                  // lost; the error says why. The client tries again by itself
-	Reconnected                   // found again
-	Closed                        // by Close; the last call
+	Connected    State = iota + 1 // the first connection
+	Disconnected                  // the connection was lost, or the node is stopping; the error says why. The client reconnects by itself
+	Reconnected                   // to the same node or another node of the cluster
+	Closed                        // Close was called; this is the last call of the callback
 )
 
-// String gives the name in lower case.
+// String returns the name of the state in lower case.
 func (s State) String() string {
 	switch s {
 	case Connected:
@@ -52,6 +54,10 @@ type config struct {
 	maxBatchBytes   int
 	maxBatchRecords int
 	dial            DialFunc
+	certificates    *string     // WithCertificates
+	token           *string     // WithToken
+	tls             *tls.Config // WithTLS
+	ownTLS          bool        // WithTLS was given
 	dialTimeout     time.Duration
 	backoffMin      time.Duration
 	backoffMax      time.Duration
@@ -96,73 +102,79 @@ func (c *config) validate() error {
 	check(c.dial != nil, "WithDialer: nil")
 	check(c.logger != nil, "WithLogger: nil")
 	check(c.dialTimeout > 0, "WithDialTimeout: %v is not above 0", c.dialTimeout)
-	check(c.backoffMin > 0 && c.backoffMin <= c.backoffMax, "WithBackoff: %v..%v is no range", c.backoffMin, c.backoffMax)
+	check(c.backoffMin > 0 && c.backoffMin <= c.backoffMax, "WithBackoff: min %v must be above 0 and at most max %v", c.backoffMin, c.backoffMax)
 	check(c.closeTimeout >= 0, "WithCloseTimeout: %v is below 0", c.closeTimeout)
 	return errors.Join(errs...)
 }
 
-// WithName says who this is, in the logs of the nodes; at most 200 bytes.
+// WithName sets the name of the program in the logs of the nodes. It has at most 200 bytes.
 func WithName(name string) Option { return func(c *config) { c.name = name } }
 
-// WithoutIdempotence gives up the producer id by which nodes recognise what was sent again. What
-// is in flight when a connection is lost then fails with ErrUnknownOutcome, since sending it again
-// could store it twice. And a batch that a node refuses for the moment, under overload say, is stored
-// behind those it took meanwhile: only with WithMaxInFlightBatches(1) is the order kept.
+// WithoutIdempotence makes the client publish without a producer id. Nodes then cannot
+// recognise a batch that the client sends again. So if a connection is lost, the records
+// in flight fail with ErrUnknownOutcome: sending them again could store them twice.
+//
+// The order of records can change as well. If a node refuses a batch for the moment, for
+// example because it is overloaded, the client sends this batch again after later batches
+// that the node has accepted. To keep the order, also use WithMaxInFlightBatches(1).
 func WithoutIdempotence() Option { return func(c *config) { c.idempotent = false } }
 
-// WithCompression compresses batches with zstd, each unless that would make it longer. They stay
-// compressed on disk and on the way to consumers.
+// WithCompression compresses batches with zstd, except those that would
+// become longer. Batches stay compressed on disk and on the way to consumers.
 func WithCompression() Option { return func(c *config) { c.compress = true } }
 
-// WithMaxInFlight bounds the bytes of records that are not yet acknowledged: at the bound, Publish
-// and PublishAsync wait. Default 64 MiB. A small bound costs throughput, a large one memory.
+// WithMaxInFlight limits the bytes of records that are not yet acknowledged. At the limit, Publish and
+// PublishAsync wait. Default 64 MiB. A small limit reduces throughput, a large one uses more memory.
 func WithMaxInFlight(bytes int) Option { return func(c *config) { c.maxInFlight = bytes } }
 
-// WithMaxInFlightBatches bounds the batches sent to one partition and not yet acknowledged. The
-// node bounds them too, and the lower bound holds. Default 256; 1 sends one after the other.
+// WithMaxInFlightBatches limits the batches that are sent to one partition and not yet acknowledged. The node
+// has a limit too, and the lower limit applies. Default 256. With 1, the client sends one batch after the other.
 func WithMaxInFlightBatches(n int) Option { return func(c *config) { c.inFlightBatches = n } }
 
-// WithMaxBatchBytes bounds a batch, before compression; a single record may be larger, up to what
-// the node takes. Default 256 KiB, at most 1 MiB. Larger batches compress better; smaller ones spread
-// over more frames.
+// WithMaxBatchBytes limits the size of a batch before compression. A single record may be larger, up to the limit
+// of the node. Default 256 KiB, at most 1 MiB. Larger batches compress better. Smaller batches need more frames.
 func WithMaxBatchBytes(n int) Option { return func(c *config) { c.maxBatchBytes = n } }
 
-// WithMaxBatchRecords bounds the records of a batch. Default and most: 65535; 1 sends each record
-// in a frame of its own.
+// WithMaxBatchRecords limits the number of records in a batch. Default 65535, which
+// is also the maximum. With 1, the client sends each record in a frame of its own.
 func WithMaxBatchRecords(n int) Option { return func(c *config) { c.maxBatchRecords = n } }
 
-// WithDialer replaces the TCP dial, for TLS or a tunnel, say. ctx carries the timeout.
+// WithDialer replaces the TCP dial, for example to use a tunnel. The context that dial receives carries the timeout. With
+// WithCertificates, WithToken or WithTLS, the client begins TLS on the connection that dial returns.
 func WithDialer(dial DialFunc) Option { return func(c *config) { c.dial = dial } }
 
-// WithDialTimeout bounds one attempt to reach one address, handshake included. Default 5 s.
+// WithDialTimeout limits the time of one attempt to connect to one address, including the handshake. Default 5
+// s. If a node does not answer within a second, the client tries the other nodes while this attempt continues.
 func WithDialTimeout(d time.Duration) Option { return func(c *config) { c.dialTimeout = d } }
 
-// WithBackoff sets the wait between attempts to reconnect: it begins below min, doubles, and
-// stays below max; each wait is drawn at random so that clients do not return all at once.
-// Default 20 ms and 2 s.
+// WithBackoff sets the wait between attempts, for example to reconnect. The first wait is at most min. The limit then doubles
+// each time, up to max. Each wait is random, so that clients do not all return at the same time. Default 20 ms and 2 s.
 func WithBackoff(min, max time.Duration) Option {
 	return func(c *config) { c.backoffMin, c.backoffMax = min, max }
 }
 
-// WithCloseTimeout bounds how long Close waits for what is unacknowledged. Default 5 s.
+// WithCloseTimeout limits how long Close waits for unacknowledged records. Default 5 s.
 func WithCloseTimeout(d time.Duration) Option { return func(c *config) { c.closeTimeout = d } }
 
-// WithLogger logs what the client does about failures it handles by itself. Default: nothing.
+// WithLogger makes the client log the failures that it handles by itself. By default it logs nothing.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.logger = l } }
 
-// WithStateFunc calls f at each change of the connection, one call after the other. f must not block.
+// WithStateFunc makes the client call f when its connection to the cluster changes, one call after the
+// other. f must not block. The client makes no call for its connections to the leaders of partitions.
 func WithStateFunc(f func(s State, err error)) Option { return func(c *config) { c.state = f } }
 
-// SubscribeOption changes one Subscribe: FromFirst, FromNext, FromPositions, Window...
+// SubscribeOption is an option of Subscribe: FromFirst, FromNext, FromPositions, Window and others.
 type SubscribeOption interface{ subscribe(*subscribeConfig) }
 
-// FetchOption changes one Fetch: FromOffset, MaxBytes, MaxWait...
+// FetchOption is an option of Fetch: FromOffset, MaxBytes, MaxWait and others.
 type FetchOption interface{ fetch(*fetchConfig) }
 
 type subscribeConfig struct {
-	start     wire.Start
+	start     *wire.Start // nil: there is no From option
 	positions []Position
+	saved     bool // FromPositions was given, perhaps with an empty list
 	window    int
+	lent      bool
 }
 
 type fetchConfig struct {
@@ -171,29 +183,45 @@ type fetchConfig struct {
 	maxWait  time.Duration
 	read     wire.Read
 	min      uint64
+	filter   string
 }
 
-// Start is where reading begins; it is an option of both Subscribe and Fetch.
-type Start struct{ at wire.Start }
+// Start says where reading begins. It is an option of both Subscribe and Fetch.
+type Start struct {
+	at wire.Start // for FromLast, Value is the number of records; the client never sends this to a node
+}
 
-func (s Start) subscribe(c *subscribeConfig) { c.start = s.at }
+func (s Start) subscribe(c *subscribeConfig) { c.start = &s.at }
 func (s Start) fetch(c *fetchConfig)         { c.start = s.at }
 
-// FromFirst begins at the oldest record kept.
+// FromFirst begins at the oldest record that is still stored.
 func FromFirst() Start { return Start{wire.Start{From: wire.FromFirst}} }
 
-// FromLast begins at the newest record of each partition.
-func FromLast() Start { return Start{wire.Start{From: wire.FromLast}} }
+// FromLast begins at the last record. It is the same as FromLastN(1).
+func FromLast() Start { return FromLastN(1) }
 
-// FromNext begins with what is published after the call: the default of Subscribe.
+// FromLastN begins with the last n records of each partition. A subscription counts only
+// records that match its filter. If there are fewer than n, reading begins with the first
+// of them. If there are none, or if n is below 1, FromLastN is the same as FromNext.
+//
+// To find these records, Subscribe reads each partition backwards before it returns. This takes a moment if the records are near
+// the end. If a partition has fewer than n, Subscribe reads all of it: five million small records take two or three seconds.
+func FromLastN(n int) Start {
+	if n < 1 {
+		return FromNext()
+	}
+	return Start{wire.Start{From: wire.FromLast, Value: uint64(n)}}
+}
+
+// FromNext begins with the records that are published after the call. This is the default of Subscribe.
 func FromNext() Start { return Start{wire.Start{From: wire.FromNext}} }
 
-// FromOffset begins at an offset; a subscription's filter must then select one partition.
+// FromOffset begins at an offset. For a subscription, the filter must then match exactly one partition.
 func FromOffset(offset uint64) Start {
 	return Start{wire.Start{From: wire.FromOffset, Value: offset}}
 }
 
-// FromTime begins with the first record the broker took at or after t.
+// FromTime begins with the first record that the broker received at t or later.
 func FromTime(t time.Time) Start {
 	return Start{wire.Start{From: wire.FromTime, Value: uint64(max(0, t.UnixMilli()))}}
 }
@@ -202,40 +230,60 @@ type subscribeFunc func(*subscribeConfig)
 
 func (f subscribeFunc) subscribe(c *subscribeConfig) { f(c) }
 
-// FromPositions goes on exactly where Positions of an earlier subscription stood. Partitions not
-// among them begin at their first record, unless another From option says otherwise.
+// FromPositions continues exactly where an earlier subscription was when it returned these
+// Positions. Another From option says where to begin in partitions that are not in the list. It
+// may stand before or after this one. Without it, those partitions begin at their first record.
+//
+//	client.FromPositions(saved), client.FromNext() // the first run begins with new records, later runs continue
+//
+// If a stream was restored from a backup or an older copy, it may have other records at these offsets than the program had. Subscribe then returns
+// ErrOtherRecords, whose Value is the offset from which on all records are new to the program. If a restored stream has another number, but the
+// records that the program had, the program continues there.
 func FromPositions(positions []Position) SubscribeOption {
-	return subscribeFunc(func(c *subscribeConfig) {
-		c.positions = append([]Position{}, positions...)
-		if c.start.From == wire.FromNext {
-			c.start = wire.Start{From: wire.FromFirst}
-		}
-	})
+	return subscribeFunc(func(c *subscribeConfig) { c.positions, c.saved = slices.Clone(positions), true })
 }
 
-// Window bounds the bytes a node may send ahead of what the program has consumed. Default 4 MiB,
-// or what the node allows if that is less.
+// Window limits how many bytes the nodes may send before the program has consumed them. Default
+// 4 MiB, or the node's limit if that is lower. If several nodes serve the subscription, they
+// share the window. When another node joins them, up to twice as much may arrive for a moment.
 func Window(bytes int) SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.window = bytes })
+}
+
+// LentRecords makes records valid only until the next iteration, or until the function given to Each
+// returns. After that, the client overwrites Key, Value and the values of headers. To keep a record,
+// use Record.Clone. The client then reuses its memory instead of leaving it to the garbage collector.
+// A program that does little with millions of small records a second reads them three times as fast.
+func LentRecords() SubscribeOption {
+	return subscribeFunc(func(c *subscribeConfig) { c.lent = true })
 }
 
 type fetchFunc func(*fetchConfig)
 
 func (f fetchFunc) fetch(c *fetchConfig) { f(c) }
 
-// MaxBytes bounds the batches of one Fetch; at least one comes if there is any. Default 1 MiB.
+// Matching makes Fetch return only records whose subject matches filter, for example "orders.eu.>". With it, a program needs the right to
+// read only those subjects, and not all of the stream.
+func Matching(filter string) FetchOption {
+	return fetchFunc(func(c *fetchConfig) { c.filter = filter })
+}
+
+// MaxBytes limits the size of the batches that one Fetch returns.
+// Fetch returns at least one batch if there is any. Default 1 MiB.
 func MaxBytes(n int) FetchOption { return fetchFunc(func(c *fetchConfig) { c.maxBytes = n }) }
 
-// MaxWait is how long the node waits for a first record if there is none. Default 0: it answers at once.
+// MaxWait sets how long the node waits for a first record if there is none. Default 0: the node answers at once.
 func MaxWait(d time.Duration) FetchOption { return fetchFunc(func(c *fetchConfig) { c.maxWait = d }) }
 
-// ReadYourWrites reads from a replica only once it has the record of ack (of this partition), so
-// that what was just published is seen whichever node answers. It may wait up to MaxWait.
+// ReadYourWrites makes Fetch read from a replica only when that replica has the record of ack, which must be
+// of the same partition. So the program sees a record that was just published, whichever node answers. This is
+// needed only for the acks of other clients: Fetch always sees the records that its own client has published.
 func ReadYourWrites(ack Ack) FetchOption {
 	return fetchFunc(func(c *fetchConfig) { c.read, c.min = wire.ReadMinOffset, ack.Offset })
 }
 
-// Linearizable reads everything acknowledged to anyone before the call.
+// Linearizable makes Fetch see every record that was acknowledged to any
+// client before the call. In a cluster this costs a round trip between nodes.
 func Linearizable() FetchOption {
 	return fetchFunc(func(c *fetchConfig) { c.read, c.min = wire.ReadLinearizable, 0 })
 }

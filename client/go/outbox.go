@@ -8,51 +8,51 @@ import (
 )
 
 const (
-	// A frame up to smallFrame bytes is copied behind others of its kind: one more slice in a
-	// writev costs more than the copy.
+	// The outbox copies frames of up to smallFrame bytes together, because the copy costs less than one more slice in a writev.
 	smallFrame   = 4 << 10
 	scratchBytes = 64 << 10
 )
 
-// outbox is the write side of a connection. Many goroutines add frames; at any time at most one
-// writes, and it takes all that is there in one system call.
+// outbox is the write side of a connection. Many goroutines add frames. At most one
+// goroutine at a time writes, and it writes everything in the queue with one system call.
 //
-// Who adds a frame then calls push (write now, from this goroutine, if that needs no waiting) or
-// kick (let the writer goroutine do it, which gathers what is added meanwhile).
+// After adding a frame, a goroutine calls writeNow or writeSoon. writeNow writes in the calling goroutine, unless it would
+// have to wait. writeSoon leaves this to the writer goroutine, which also takes the frames that are added meanwhile.
 //
-// The slices belong to the outbox until they are written. The caller keeps a batch unchanged
-// until it is answered, and an answer cannot come before.
+// The outbox uses the slices until they are written. So a batch must not change until its answer comes, which is always later.
 type outbox struct {
 	nc     net.Conn
-	raw    syscall.RawConn // nil if nc is no socket itself: then the writer goroutine writes everything
-	vector io.Writer       // nc, for several slices
+	raw    syscall.RawConn // nil if nc is not a plain socket; the writer goroutine then writes everything
+	vector io.Writer       // nc, to write several slices at once
+	secure *secureConn     // nc, if it uses TLS
 
-	mu     sync.Mutex
-	queue  [][]byte
-	bytes  int  // in queue
-	busy   bool // somebody writes, or was told to: whoever that is looks at queue again before he leaves
-	closed bool
-	wake   chan struct{} // to the writer goroutine, from whoever made it busy
+	mu      sync.Mutex
+	queue   [][]byte
+	bytes   int  // of the frames in queue
+	writing bool // a goroutine writes or is about to; it checks queue again before it stops
+	closed  bool
+	wake    chan struct{} // tells the writer goroutine to write; sent by the goroutine that set writing
 
-	inline sync.Mutex // held through a write by push; outbox.stop waits for it
+	writeNowMu sync.Mutex // held while writeNow writes; stop waits for it
 
-	// Owned by whoever made it busy.
-	taken   [][]byte
-	rest    []byte // what a write by push left over
-	scratch []byte
-	slices  net.Buffers
-	try     func(fd uintptr) bool // one attempt at writing tryBytes
-	tryFrom []byte
-	tryN    int
-	tryErr  error
+	// Used only by the goroutine that writes.
+	taken     [][]byte
+	unwritten []byte // what writeNow could not write
+	scratch   []byte
+	slices    net.Buffers
+	try       func(fd uintptr) bool // tries once to write tryFrom
+	tryFrom   []byte
+	tryN      int
+	tryErr    error
 }
 
 func (o *outbox) init(nc net.Conn) {
 	o.nc = nc
 	o.wake = make(chan struct{}, 1)
 	o.vector = struct{ io.Writer }{nc}
+	o.secure, _ = nc.(*secureConn)
 	var socket syscall.Conn
-	switch nc := nc.(type) { // what embeds one may have a Write of its own, and passes those off as its own that go round it
+	switch nc := nc.(type) { // no other types: one that embeds a socket may have its own Write, which raw would bypass
 	case *net.TCPConn:
 		socket, o.vector = nc, nc
 	case *net.UnixConn:
@@ -79,31 +79,31 @@ func (o *outbox) add(frame []byte) {
 	o.mu.Unlock()
 }
 
-// kick has what is queued written by the writer goroutine.
-func (o *outbox) kick() {
+// writeSoon makes the writer goroutine write the queue.
+func (o *outbox) writeSoon() {
 	o.mu.Lock()
-	if !o.busy && len(o.queue) > 0 {
-		o.busy = true
-		o.wake <- struct{}{} // never blocks: only who sets busy sends
+	if !o.writing && len(o.queue) > 0 {
+		o.writing = true
+		o.wake <- struct{}{} // never blocks: only the goroutine that sets writing sends
 	}
 	o.mu.Unlock()
 }
 
-// push writes what is queued if the socket takes it at once, and leaves the rest to the writer
-// goroutine. It does not block.
-func (o *outbox) push() {
+// writeNow writes as much of the queue as the socket takes at once,
+// and leaves the rest to the writer goroutine. It does not block.
+func (o *outbox) writeNow() {
 	o.mu.Lock()
-	if o.busy || len(o.queue) == 0 {
+	if o.writing || len(o.queue) == 0 {
 		o.mu.Unlock()
 		return
 	}
-	o.busy = true
+	o.writing = true
 	if o.raw == nil || len(o.queue) > 1 && o.bytes > scratchBytes {
 		o.wake <- struct{}{}
 		o.mu.Unlock()
 		return
 	}
-	o.inline.Lock()
+	o.writeNowMu.Lock()
 	o.takeLocked()
 	o.mu.Unlock()
 
@@ -118,17 +118,17 @@ func (o *outbox) push() {
 	o.tryFrom, o.tryN, o.tryErr = from, 0, nil
 	err := o.raw.Write(o.try)
 	if err == nil && o.tryErr == nil {
-		o.rest = from[o.tryN:]
+		o.unwritten = from[o.tryN:]
 	} else {
-		o.rest = from // the writer goroutine will meet the same error, and report it
+		o.unwritten = from // the writer goroutine will meet the same error, and report it
 	}
 	o.tryFrom = nil
 	clear(o.taken)
-	o.inline.Unlock()
+	o.writeNowMu.Unlock()
 
 	o.mu.Lock()
-	if len(o.rest) == 0 && len(o.queue) == 0 {
-		o.busy = false
+	if len(o.unwritten) == 0 && len(o.queue) == 0 {
+		o.writing = false
 	} else {
 		o.wake <- struct{}{}
 	}
@@ -140,7 +140,7 @@ func (o *outbox) takeLocked() {
 	o.bytes = 0
 }
 
-// run is the writer goroutine. It ends with the first error, or when done is closed.
+// run is the writer goroutine. It ends at the first error, or when done is closed.
 func (o *outbox) run(done <-chan struct{}) error {
 	for {
 		select {
@@ -149,15 +149,15 @@ func (o *outbox) run(done <-chan struct{}) error {
 			return nil
 		}
 		for {
-			if len(o.rest) > 0 {
-				if _, err := o.nc.Write(o.rest); err != nil {
+			if len(o.unwritten) > 0 {
+				if _, err := o.nc.Write(o.unwritten); err != nil {
 					return err
 				}
-				o.rest = nil
+				o.unwritten = nil
 			}
 			o.mu.Lock()
 			if len(o.queue) == 0 {
-				o.busy = false
+				o.writing = false
 				o.mu.Unlock()
 				break
 			}
@@ -170,8 +170,16 @@ func (o *outbox) run(done <-chan struct{}) error {
 	}
 }
 
-// write sends taken: small frames gathered, large ones from where they are.
-func (o *outbox) write() error {
+// write sends the frames in taken. It copies small ones together, and sends large ones from where they are.
+func (o *outbox) write() (err error) {
+	if o.secure != nil {
+		o.secure.hold()
+		defer func() {
+			if flushed := o.secure.flush(); err == nil {
+				err = flushed
+			}
+		}()
+	}
 	if cap(o.scratch) < scratchBytes {
 		o.scratch = make([]byte, 0, scratchBytes)
 	}
@@ -179,7 +187,7 @@ func (o *outbox) write() error {
 	for i := 0; i < len(o.taken); {
 		o.scratch = o.scratch[:0]
 		v := o.slices[:0]
-		gathered := -1 // where in scratch the last slice of v begins, if it is one of scratch
+		gathered := -1 // start of the last slice of v in scratch, or -1 if that slice is not in scratch
 		for ; i < len(o.taken); i++ {
 			f := o.taken[i]
 			if len(f) > smallFrame {
@@ -202,7 +210,7 @@ func (o *outbox) write() error {
 		if len(v) == 1 {
 			_, err = o.nc.Write(v[0])
 		} else {
-			_, err = v.WriteTo(o.vector) // moves v, not o.slices
+			_, err = v.WriteTo(o.vector) // WriteTo changes v, not o.slices
 		}
 		clear(o.slices)
 		if err != nil {
@@ -212,14 +220,14 @@ func (o *outbox) write() error {
 	return nil
 }
 
-// stop drops what is queued, and waits until no push writes. The writer goroutine has ended.
+// stop drops the queue, and waits until writeNow is not running. The writer goroutine has already ended.
 func (o *outbox) stop() {
 	o.mu.Lock()
 	o.closed = true
 	clear(o.queue)
 	o.queue = o.queue[:0]
 	o.mu.Unlock()
-	o.inline.Lock() // a push that began before sees the closed socket and leaves
+	o.writeNowMu.Lock() // a writeNow that began earlier finds the socket closed and returns
 	o.scratch = nil
-	o.inline.Unlock()
+	o.writeNowMu.Unlock()
 }

@@ -1,70 +1,80 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// producer publishes to one partition. Records are encoded straight into the batch being built.
-// A batch goes out at once if nothing of the partition is in flight, otherwise when the last one
-// in flight is answered, or when it is full and the node's bounds allow one more: so batches grow
-// with the load, and no timer is needed.
+// producer publishes to one partition. It encodes records directly into the batch that it is building. If nothing of the
+// partition is in flight, it sends a batch at once. Otherwise it sends the batch when the last one in flight is answered,
+// or when the batch is full and the node's limits allow another one. So batches grow with the load, and no timer is needed.
 //
-// Order of locks: producer, then topology, then client, then connection, then outbox.
+// Order of locks: producer, topology, client, connection, outbox. Of two producers, the one whose stream was deleted comes first.
 type producer struct {
 	c         *Client
 	stream    *stream
 	partition uint32
 
-	mu      sync.Mutex
-	closed  error // why nothing is taken any more
-	open    *batch
-	builder wire.Builder
-	headers []wire.Header // scratch
-	names   []byte        // scratch: what headers' names alias
-	queue   ring          // sealed batches in order of sequence, those that are sent first
-	sent    int           // how many of queue are sent
-	tickets uint64        // the last one given
-	flushTo uint64        // a batch with a ticket up to here does not wait for company
-	flushes []flushWait
-	noted   []told // finished batches whose callbacks are not called yet; empty when mu is not held
+	mu         sync.Mutex
+	closed     error         // why the producer takes no records; nil while it takes them
+	drained    chan struct{} // closed when the stream was deleted and no records are left; made by retire
+	open       *batch
+	builder    wire.Builder
+	headers    []wire.Header // reused by headersOf
+	names      []byte        // reused by headersOf: the names to which headers point
+	queue      ring          // sealed batches that have no answer yet, in order of sequence
+	sent       int           // how many of queue are sent; these come first
+	lastNumber uint64        // number of the last batch that was begun
+	flushTo    uint64        // batches up to this number are sent without waiting for an answer
+	flushes    []flushWait
+	results    []batchResult // of batches whose callbacks are not called yet; empty when mu is not held
 
-	lastBytes int   // size of the last batch: what the next one may need
-	clock     int64 // the last reading, Unix ms
-	clockSkip int   // records that may take it, in this batch
+	lastBytes int   // size of the last batch, as an estimate for the next one
+	clock     int64 // the last time read, Unix ms
+	clockSkip int   // how many more records of this batch use clock
 
-	session  *session // nil: being opened, or not needed yet
-	opening  bool     // establish runs
-	inFlight int      // batches sent and not answered
-	bytes    int      // their size
-	held     bool     // waits in conn.waiting
-	identity identity
-	next     uint64 // sequence of the next record
-	expected uint64 // sequence the partition expects after what it acknowledged
+	session      *session // nil while it is being opened, or not needed yet
+	opening      bool     // openSession runs
+	inFlight     int      // batches sent and not answered
+	bytes        int      // size of the batches in flight
+	waitsForRoom bool     // this producer is in conn.waiting
+	identity     identity
+	next         uint64 // sequence of the next record
+	expected     uint64 // sequence that the partition expects after the last ack
+	epoch        uint64 // leader epoch of the last ack
+	follows      uint64 // sequence after the last batch that was sent; after a pause, like expected
+	gaps         bool   // some sequences were given up, so a batch may begin above follows
 
-	trouble // while inFlight runs down to zero before batches are sent again
+	ids map[wire.ID]struct{} // those of the open batch, if it has conditions
+
+	knownEnd atomic.Uint64 // all records below this offset are committed, as far as this client knows
+
+	recovery // what to do when nothing is in flight any more
 }
 
-// trouble is what answers in flight have said that asks for sending batches again.
-type trouble struct {
-	holding bool // send nothing
-	expired bool // the identity is of no use any more
-	reopen  bool // on a fresh session
-	hint    string
+// recovery collects what the answers to refused batches ask for. The producer acts
+// on it when nothing is in flight any more, and then sends the batches again.
+type recovery struct {
+	paused  bool   // send nothing
+	expired bool   // the producer needs a new identity
+	reopen  bool   // the producer needs a new session
+	hint    string // address of the leader, if a node has named it
 	delay   time.Duration
-	rounds  int // without an ack between
+	rounds  int // how often batches were sent again since the last ack
 }
 
 type flushWait struct {
-	ticket uint64
+	number uint64
 	done   chan struct{}
 }
 
-func (p *producer) append(m *Message, cost int64, w *waiter, done func(Ack, error)) error {
+func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func(Ack, error)) error {
 	p.mu.Lock()
 	if p.closed != nil {
 		p.mu.Unlock()
@@ -73,6 +83,16 @@ func (p *producer) append(m *Message, cost int64, w *waiter, done func(Ack, erro
 	if p.session == nil && !p.opening && !p.startLocked() {
 		p.mu.Unlock()
 		return ErrClosed
+	}
+	if t != nil {
+		if s := p.session; s != nil && !s.cn.conditions() {
+			p.mu.Unlock()
+			return errNoConditions
+		} else if s != nil && t.key != 0 && !s.cn.keyConditions() {
+			p.mu.Unlock()
+			return errNoKeyConditions
+		}
+		p.separateLocked(t)
 	}
 	ms := p.timeOf(m)
 	headers := p.headersOf(m)
@@ -83,7 +103,7 @@ func (p *producer) append(m *Message, cost int64, w *waiter, done func(Ack, erro
 		}
 		err = p.builder.Append(m.Subject, m.Key, m.Value, headers, ms)
 		if _, large := errors.AsType[*wire.TooLargeError](err); large && p.builder.Count() > 0 {
-			err = wire.ErrFull // for this batch; one of its own takes it up to the node's limit
+			err = wire.ErrFull // too large for this batch; in a batch of its own it may be as large as the node allows
 		}
 		if err == wire.ErrFull {
 			p.sealLocked()
@@ -91,12 +111,17 @@ func (p *producer) append(m *Message, cost int64, w *waiter, done func(Ack, erro
 	}
 	if err != nil {
 		p.mu.Unlock()
-		return refused(err)
+		return publicError(err)
 	}
 	b := p.open
+	if t != nil {
+		p.addTermsLocked(t)
+	}
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
 	if w != nil {
+		w.producer.Store(p)
+		w.batch, w.cost = b, cost
 		b.waits = append(b.waits, completion{index: index, wait: w})
 	} else if done != nil {
 		if b.calls == nil {
@@ -104,14 +129,14 @@ func (p *producer) append(m *Message, cost int64, w *waiter, done func(Ack, erro
 		}
 		b.calls = append(b.calls, completion{index: index, call: done})
 	}
-	if p.builder.Count() >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes {
+	if n := p.builder.Count(); n >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes || b.full(n) {
 		p.sealLocked()
 	}
 	var out *outbox
 	alone := false
 	if s := p.session; s != nil {
 		before := s.cn.unacked.Load()
-		if p.pumpLocked() {
+		if p.sendLocked() {
 			out, alone = &s.cn.out, before == 0
 		}
 	}
@@ -119,21 +144,21 @@ func (p *producer) append(m *Message, cost int64, w *waiter, done func(Ack, erro
 	switch {
 	case out == nil:
 	case alone || w != nil:
-		out.push() // somebody may be waiting for this very frame
+		out.writeNow() // a caller may be waiting for this frame
 	default:
-		out.kick() // gathers with what is published meanwhile
+		out.writeSoon() // so that records published meanwhile go out together
 	}
 	return nil
 }
 
-// timeOf gives the record's time. Reading the clock would be a fifth of the cost of a small record, so
-// once two readings of a batch lie in the same millisecond the next few records take the last one.
+// timeOf returns the time of the record. Reading the clock would take a fifth of the time that a small record
+// needs. So after two readings in the same millisecond, the next few records of the batch use the last reading.
 func (p *producer) timeOf(m *Message) int64 {
 	if !m.Time.IsZero() {
 		return m.Time.UnixMilli()
 	}
 	building := p.building()
-	if building && p.clockSkip > 0 && p.session != nil && !p.holding { // otherwise the batch may stay open for long
+	if building && p.clockSkip > 0 && p.session != nil && !p.paused { // otherwise the batch may stay open for a long time
 		p.clockSkip--
 		return p.clock
 	}
@@ -170,12 +195,12 @@ func (p *producer) headersOf(m *Message) []wire.Header {
 func (p *producer) beginLocked(cost int) {
 	if p.open == nil {
 		p.open = p.c.batches.get()
-		p.tickets++
-		p.open.ticket = p.tickets
+		p.lastNumber++
+		p.open.number = p.lastNumber
 	}
 	limit := p.c.cfg.maxBatchBytes
 	most := int(p.c.limit.Load())
-	if cost+64 > limit { // a large record is a batch of its own
+	if cost+64 > limit { // a large record gets a batch of its own
 		limit = most
 	}
 	if cap(p.open.buf) < wire.HeaderBytes {
@@ -184,7 +209,7 @@ func (p *producer) beginLocked(cost int) {
 	p.builder.Reset(p.open.buf[:wire.HeaderBytes], min(limit, most))
 }
 
-// sealLocked finishes the open batch and queues it.
+// sealLocked finishes the open batch and adds it to the queue.
 func (p *producer) sealLocked() {
 	b := p.open
 	p.open = nil
@@ -198,17 +223,17 @@ func (p *producer) sealLocked() {
 
 func (p *producer) building() bool { return p.open != nil && p.builder.Count() > 0 }
 
-// pumpLocked sends what may be sent, and reports whether it queued anything at the outbox, which
-// the caller then pushes or kicks.
-func (p *producer) pumpLocked() (queued bool) {
+// sendLocked gives all batches to the outbox that may be sent now. It reports
+// whether there were any. The caller must then call writeNow or writeSoon.
+func (p *producer) sendLocked() (queued bool) {
 	s := p.session
-	if s == nil || p.holding || p.held || s.cn.retired.Load() {
+	if s == nil || p.paused || p.waitsForRoom || s.cn.retired.Load() {
 		return false
 	}
 	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
 	for {
 		if p.sent == p.queue.len() {
-			if !p.building() || p.inFlight > 0 && p.open.ticket > p.flushTo || p.inFlight >= most {
+			if !p.building() || p.inFlight > 0 && p.open.number > p.flushTo || p.inFlight >= most {
 				return queued
 			}
 			p.sealLocked()
@@ -221,13 +246,26 @@ func (p *producer) pumpLocked() (queued bool) {
 		if p.inFlight >= most {
 			return queued
 		}
+		if !b.wasSent {
+			p.prepareLocked(b)
+		}
+		conditions := p.conditionsLocked(b)
+		b.extra = len(conditions)
 		if !s.cn.admit(p, b.size()) {
-			p.held = true
+			p.waitsForRoom = true
 			return queued
 		}
-		b.again = false
-		wire.PutPublishHeader(b.buf, s.corr, b.size())
-		s.cn.out.add(b.buf)
+		if n := int64(b.size()); n > s.cn.largest.Load() {
+			s.cn.largest.Store(n)
+		}
+		b.wasSent, b.resend = true, false
+		if conditions == nil {
+			wire.PutPublishHeader(b.buf, s.corr, b.size())
+			s.cn.out.add(b.buf)
+		} else {
+			s.cn.out.add(b.conditionalFrame(s.corr, conditions))
+		}
+		p.follows = b.first + uint64(b.count)
 		p.sent++
 		p.inFlight++
 		p.bytes += b.size()
@@ -235,7 +273,8 @@ func (p *producer) pumpLocked() (queued bool) {
 	}
 }
 
-// admit counts n bytes against the node's bound; over it, the producer is pumped again when there is room.
+// admit counts n bytes against the node's limit. If they exceed it,
+// admit returns false, and the producer sends again when there is room.
 func (cn *conn) admit(p *producer, n int) bool {
 	limit := int64(min(cn.welcome.InFlightBytes, 1<<62))
 	if unacked := cn.unacked.Add(int64(n)); unacked <= limit || unacked == int64(n) {
@@ -243,7 +282,7 @@ func (cn *conn) admit(p *producer, n int) bool {
 	}
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	// Once more under the lock: a release before it made room, one after it finds p waiting.
+	// Check again under the lock: a release either came before and made room, or comes later and finds p in waiting.
 	if unacked := cn.unacked.Load(); unacked <= limit || unacked == int64(n) {
 		return true
 	}
@@ -252,22 +291,22 @@ func (cn *conn) admit(p *producer, n int) bool {
 	return false
 }
 
-// answeredLocked takes one batch out of flight.
+// answeredLocked counts one batch as answered.
 func (p *producer) answeredLocked(s *session, b *batch) {
 	p.inFlight--
 	p.bytes -= b.size()
 	s.cn.unacked.Add(-int64(b.size()))
 }
 
-// finishLocked tells everybody what became of a batch. ack is of its first record.
+// finishLocked reports the result of a batch to its callers. ack is that of the first record.
 func (p *producer) finishLocked(b *batch, ack Ack, err error) {
-	p.noteLocked(b, ack, err)
-	p.tellLocked()
+	p.resolveLocked(b, ack, err)
+	p.queueCallbacksLocked()
 }
 
-// noteLocked finishes a batch, but for its callbacks, which tellLocked has called together with those of others: who is called
-// publishes again, perhaps, and would wait for the lock that is held here.
-func (p *producer) noteLocked(b *batch, ack Ack, err error) {
+// resolveLocked finishes a batch except for its callbacks. queueCallbacksLocked passes these on together with those of
+// other batches. A callback may publish again at once, and would otherwise have to wait for the lock that is held here.
+func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	b.finished = true
 	p.c.budget.release(b.cost)
 	if err != nil {
@@ -289,22 +328,22 @@ func (p *producer) noteLocked(b *batch, ack Ack, err error) {
 		if err != nil {
 			ack = Ack{}
 		}
-		p.noted = append(p.noted, told{ack: ack, err: err, calls: b.calls})
+		p.results = append(p.results, batchResult{ack: ack, err: err, calls: b.calls})
 		b.calls = nil
 	}
 }
 
-// tellLocked has the callbacks of all that was noted called.
-func (p *producer) tellLocked() {
-	if len(p.noted) > 0 {
-		p.c.callbacks.add(p.noted...)
-		clear(p.noted)
-		p.noted = p.noted[:0]
+// queueCallbacksLocked passes all results to the goroutine that runs the callbacks.
+func (p *producer) queueCallbacksLocked() {
+	if len(p.results) > 0 {
+		p.c.callbacks.add(p.results...)
+		clear(p.results)
+		p.results = p.results[:0]
 	}
 }
 
-// popLocked lets finished batches leave, and Flush go on.
-func (p *producer) popLocked() {
+// removeFinishedLocked removes the finished batches at the front of the queue, and ends calls of Flush that waited for them.
+func (p *producer) removeFinishedLocked() {
 	for p.queue.len() > 0 && p.queue.at(0).finished {
 		if p.sent > 0 {
 			p.sent--
@@ -318,15 +357,15 @@ func (p *producer) flushedLocked() {
 	if len(p.flushes) == 0 {
 		return
 	}
-	oldest := p.tickets + 1
+	oldest := p.lastNumber + 1
 	if p.queue.len() > 0 {
-		oldest = p.queue.at(0).ticket
+		oldest = p.queue.at(0).number
 	} else if p.building() {
-		oldest = p.open.ticket
+		oldest = p.open.number
 	}
 	kept := p.flushes[:0]
 	for _, f := range p.flushes {
-		if f.ticket < oldest {
+		if f.number < oldest {
 			close(f.done)
 		} else {
 			kept = append(kept, f)
@@ -336,29 +375,29 @@ func (p *producer) flushedLocked() {
 	p.flushes = kept
 }
 
-// flush sends what is being built and returns a channel that closes when everything taken so far
-// is answered; nil if it is already.
+// flush sends the open batch. It returns a channel that is closed when all
+// records taken so far have their answer, or nil if they already have it.
 func (p *producer) flush() <-chan struct{} {
 	p.mu.Lock()
 	if p.queue.len() == 0 && !p.building() {
 		p.mu.Unlock()
 		return nil
 	}
-	p.flushTo = p.tickets
-	f := flushWait{p.tickets, make(chan struct{})}
+	p.flushTo = p.lastNumber
+	f := flushWait{p.lastNumber, make(chan struct{})}
 	p.flushes = append(p.flushes, f)
 	var out *outbox
-	if s := p.session; p.pumpLocked() {
+	if s := p.session; p.sendLocked() {
 		out = &s.cn.out
 	}
 	p.mu.Unlock()
 	if out != nil {
-		out.push()
+		out.writeNow()
 	}
 	return f.done
 }
 
-// acked handles an ACK: sequences from a.Sequence on, batch by batch.
+// acked handles an ACK. It covers one or more whole batches, from sequence a.Sequence on.
 func (p *producer) acked(s *session, a *wire.Ack) error {
 	p.mu.Lock()
 	if p.session != s {
@@ -383,22 +422,32 @@ func (p *producer) acked(s *session, a *wire.Ack) error {
 		done += uint64(b.count)
 		p.expected = max(p.expected, b.first+uint64(b.count))
 		p.answeredLocked(s, b)
-		p.noteLocked(b, ack, nil)
+		p.resolveLocked(b, ack, nil)
 	}
-	p.tellLocked() // before Flush goes on, which promises that all were called
+	p.epoch = max(p.epoch, a.Epoch)
+	p.raiseKnownEnd(a.Offset + a.Count)
+	p.queueCallbacksLocked() // before the end of Flush, which promises that these callbacks have run
 	p.rounds = 0
-	p.popLocked()
-	p.settleLocked(s)
-	p.pumpLocked()
-	if p.stream.gone.Load() {
-		p.retireLocked()
-	}
+	p.removeFinishedLocked()
+	p.resendLocked(s)
+	p.sendLocked()
+	p.retireLocked()
 	p.mu.Unlock()
-	s.cn.roomMade()
+	s.cn.sendWaiting()
 	return nil
 }
 
-// coversLocked reports whether an ACK is of whole batches in flight, the first at i.
+// raiseKnownEnd notes that all records of the partition below end are committed.
+func (p *producer) raiseKnownEnd(end uint64) {
+	for {
+		old := p.knownEnd.Load()
+		if end <= old || p.knownEnd.CompareAndSwap(old, end) {
+			return
+		}
+	}
+}
+
+// coversLocked reports whether an ACK covers whole batches in flight. i is the index of the first one.
 func (p *producer) coversLocked(i int, a *wire.Ack) bool {
 	if i < 0 || a.Count == 0 {
 		return false
@@ -406,7 +455,7 @@ func (p *producer) coversLocked(i int, a *wire.Ack) bool {
 	done := uint64(0)
 	for ; done < a.Count && i < p.sent; i++ {
 		b := p.queue.at(i)
-		if b.finished || b.again || b.first != a.Sequence+done {
+		if b.finished || b.resend || b.first != a.Sequence+done {
 			return false
 		}
 		done += uint64(b.count)
@@ -414,10 +463,10 @@ func (p *producer) coversLocked(i int, a *wire.Ack) bool {
 	return done == a.Count
 }
 
-// findLocked gives the place of the batch in flight that begins with a sequence, or -1.
+// findLocked returns the index of the batch in flight that begins with sequence, or -1.
 func (p *producer) findLocked(sequence uint64) int {
 	for i := range p.sent {
-		if b := p.queue.at(i); b.first == sequence && !b.finished && !b.again {
+		if b := p.queue.at(i); b.first == sequence && !b.finished && !b.resend {
 			return i
 		}
 	}
@@ -426,12 +475,12 @@ func (p *producer) findLocked(sequence uint64) int {
 
 // refused handles an ERROR about one batch.
 //
-// Later batches of an idempotent producer are then refused too (SEQUENCE_GAP), perhaps after
-// earlier ones are acknowledged. So nothing is sent until everything in flight has its answer; then
-// what is left goes out again in order, and no answer can be mistaken for one to an earlier attempt.
+// The node then also refuses the later batches of an idempotent producer (SEQUENCE_GAP), perhaps after ACKs
+// of earlier batches. So the producer sends nothing until every batch in flight has its answer. Then it sends
+// the remaining batches again, in order. This way it cannot mistake an answer for one to an earlier attempt.
 func (p *producer) refused(s *session, e *wire.Error) error {
 	p.mu.Lock()
-	defer s.cn.roomMade()
+	defer s.cn.sendWaiting()
 	defer p.mu.Unlock()
 	if p.session != s {
 		return nil
@@ -442,70 +491,87 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 	}
 	b := p.queue.at(i)
 	p.answeredLocked(s, b)
-	p.holding = true
-	p.delay = max(p.delay, e.RetryAfter)
-	b.again = true
+	p.paused = true
+	if e.Leader == "" {
+		p.delay = max(p.delay, e.RetryAfter)
+	}
+	b.resend = true
 	switch e.Code {
 	case wire.CodeSequenceGap:
 		if e.Value < p.expected {
-			p.expired = true // it has forgotten what it acknowledged
+			p.expired = true // the node has forgotten what it acknowledged
 		}
 	case wire.CodeUnknownOutcome:
-		b.unsure = true
+		b.maybeStored = true
 		if !p.c.cfg.idempotent {
 			p.finishLocked(b, Ack{}, fromWire(e))
-			p.popLocked()
+			p.removeFinishedLocked()
 		}
+	case wire.CodeWrongOffset:
+		if c := b.conditions; c != nil && e.Value < c.Offset && p.rounds < deposedRounds {
+			break // the node may be a deposed leader that lacks the records before this one
+		}
+		// The node looks at the sequence first, so no earlier attempt has stored the batch.
+		b.resend, p.gaps, p.rounds = false, true, 0
+		p.finishLocked(b, Ack{}, fromWire(e))
+		p.removeFinishedLocked()
+	case wire.CodeKeyChanged:
+		// As above. KV decides whether to try again.
+		b.resend, p.gaps, p.rounds = false, true, 0
+		p.finishLocked(b, Ack{}, fromWire(e))
+		p.removeFinishedLocked()
 	case wire.CodeProducerExpired, wire.CodeProducerFenced:
 		p.expired = true
-	case wire.CodeNotLeader, wire.CodeStaleMap, wire.CodeShutdown, wire.CodeUnknownStream: // it may be back by now
-		p.reopen, p.hint = true, e.Leader
+	case wire.CodeNotLeader, wire.CodeStaleMap, wire.CodeShutdown, wire.CodeUnknownStream: // the stream may be back by now
+		p.reopen, p.hint = true, cmp.Or(e.Leader, p.hint)
 	case wire.CodeOverloaded:
 		p.c.refusal.Store(&refusal{e.Message, time.Now()})
 	case wire.CodeInFlight:
 	default:
 		if e.Retriable() || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
-			break // damaged on the way: our bytes are good
+			break // damaged on the way; the client's copy is good
 		}
-		b.again = false
-		if e.Code == wire.CodeBadSequence { // our numbers are of no use
+		b.resend = false
+		if e.Code == wire.CodeBadSequence { // the node cannot use these sequences
 			p.expired = p.c.cfg.idempotent
 		}
 		err := fromWire(e)
 		switch {
 		case !p.c.cfg.idempotent:
-		case b.unsure: // an earlier attempt may have stored it, and what follows must not take its sequence
+		case b.maybeStored: // an earlier attempt may have stored it, so later batches must not use its sequence
 			err.Err = ErrUnknownOutcome
 			p.expired = true
 		default:
-			p.dropLocked(i)
+			// The partition still expects the sequence of this batch, so all later batches need lower ones.
+			p.shiftSequencesLocked(i+1, b.count)
 		}
 		p.finishLocked(b, Ack{}, err)
-		p.popLocked()
+		p.removeFinishedLocked()
 	}
-	p.settleLocked(s)
+	p.resendLocked(s)
+	p.retireLocked()
 	return nil
 }
 
-// settleLocked sends everything again once nothing is in flight any more.
-func (p *producer) settleLocked(s *session) {
-	if !p.holding || p.inFlight > 0 {
+// resendLocked sends all remaining batches again if nothing is in flight any more.
+func (p *producer) resendLocked(s *session) {
+	if !p.paused || p.inFlight > 0 {
 		return
 	}
-	t := p.trouble
-	p.trouble = trouble{rounds: t.rounds + 1}
+	t := p.recovery
+	p.recovery = recovery{rounds: t.rounds + 1}
 	p.compactLocked()
 	if t.delay == 0 && t.rounds > 0 {
 		t.delay = p.c.cfg.backoff(t.rounds - 1)
 	}
 	switch {
 	case t.expired:
-		p.expireLocked(nil)
-		p.restartLocked(s, t.hint, t.delay)
+		p.dropIdentityLocked(nil)
+		p.reopenLocked(s, t.hint, t.delay)
 	case t.reopen:
-		p.restartLocked(s, t.hint, t.delay)
+		p.reopenLocked(s, t.hint, t.delay)
 	case t.delay > 0:
-		p.holding = true
+		p.paused = true
 		p.c.spawn(func() {
 			if p.c.sleep(p.c.ctx, 0, t.delay) == nil {
 				p.resume(s)
@@ -522,35 +588,35 @@ func (p *producer) resume(s *session) {
 	if p.session != s {
 		return
 	}
-	p.holding = false
+	p.paused = false
 	p.resumeLocked()
-	s.cn.out.push()
+	s.cn.out.writeNow()
 }
 
 func (p *producer) resumeLocked() {
 	p.renumberLocked()
-	p.pumpLocked()
+	p.sendLocked()
 }
 
-// compactLocked takes finished batches out and counts none of the others as sent.
+// compactLocked removes the finished batches from the queue, and counts all others as not sent.
 func (p *producer) compactLocked() {
 	p.queue.compact(p.c.batches.put)
 	p.sent, p.inFlight, p.bytes = 0, 0, 0
+	p.follows = p.expected
 	p.flushedLocked()
 }
 
-// dropLocked is told that the batch at i was refused for good and never stored. What comes behind it
-// cannot be stored under its old sequence, as the partition still expects that of the refused one.
-func (p *producer) dropLocked(i int) {
-	count := uint64(p.queue.at(i).count)
-	for i++; i < p.queue.len(); i++ {
-		p.queue.at(i).shift += count
+// shiftSequencesLocked lowers the sequences of all batches from index i on
+// by records, because that many records before them will never be stored.
+func (p *producer) shiftSequencesLocked(i int, records uint32) {
+	for ; i < p.queue.len(); i++ {
+		p.queue.at(i).shift += uint64(records)
 	}
-	p.next -= count
+	p.next -= uint64(records)
 }
 
-// renumberLocked gives the batches behind dropped ones their new sequences. All others keep theirs, and
-// their bytes: they may be stored.
+// renumberLocked gives the batches after dropped records their new sequences.
+// All others keep their sequences and bytes, because they may be stored.
 func (p *producer) renumberLocked() {
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
@@ -559,9 +625,10 @@ func (p *producer) renumberLocked() {
 	}
 }
 
-// restartSequenceLocked numbers everything queued from first on, for a partition that knows none of it.
+// restartSequenceLocked numbers all queued records from first on, for a partition that knows none of them.
 func (p *producer) restartSequenceLocked(first uint64) {
 	p.expected, p.next = first, first
+	p.follows, p.gaps = first, false
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
 		b.renumber(p.next)
@@ -570,9 +637,9 @@ func (p *producer) restartSequenceLocked(first uint64) {
 	}
 }
 
-// expireLocked gives up the identity. Batches that may be stored under it fail: sent under
-// another they could be stored twice. The others will be.
-func (p *producer) expireLocked(cause *Error) {
+// dropIdentityLocked gives up the identity. Batches that may be stored under it fail, because sending
+// them under another identity could store them twice. All others will be sent under the next identity.
+func (p *producer) dropIdentityLocked(cause *Error) {
 	p.c.forgetIdentity(p.identity)
 	p.identity = identity{}
 	if cause == nil {
@@ -581,7 +648,7 @@ func (p *producer) expireLocked(cause *Error) {
 	err := *cause
 	err.Err = ErrUnknownOutcome
 	for i := range p.queue.len() {
-		if b := p.queue.at(i); b.unsure && !b.finished {
+		if b := p.queue.at(i); b.maybeStored && !b.finished {
 			p.finishLocked(b, Ack{}, &err)
 		}
 	}
@@ -589,21 +656,30 @@ func (p *producer) expireLocked(cause *Error) {
 	p.restartSequenceLocked(0)
 }
 
-// failLocked fails everything that is not answered.
-func (p *producer) failLocked(err error) {
+// failMaybeStoredLocked fails the batches that were sent and will get no answer, so they may be stored.
+func (p *producer) failMaybeStoredLocked(err error) {
 	unsure := fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	any := false
 	for i := range p.queue.len() {
-		b := p.queue.at(i)
-		switch {
-		case b.finished:
-		case b.unsure || i < p.sent && !b.again:
+		if b := p.queue.at(i); !b.finished && (b.maybeStored || i < p.sent && !b.resend) {
 			any = true
-			b.buf = nil // an outbox may still know it
+			b.buf = nil // an outbox may still use the bytes
 			p.finishLocked(b, Ack{}, unsure)
-		default:
-			p.finishLocked(b, Ack{}, err)
 		}
+	}
+	p.compactLocked()
+	if any {
+		p.c.forgetIdentity(p.identity)
+		p.identity = identity{}
+		p.expected = 0
+	}
+}
+
+// failLocked fails every record that has no answer.
+func (p *producer) failLocked(err error) {
+	p.failMaybeStoredLocked(err)
+	for i := range p.queue.len() {
+		p.finishLocked(p.queue.at(i), Ack{}, err)
 	}
 	p.compactLocked()
 	if p.building() {
@@ -613,12 +689,7 @@ func (p *producer) failLocked(err error) {
 		b.buf = nil
 		p.finishLocked(b, Ack{}, err)
 	}
-	if any {
-		p.c.forgetIdentity(p.identity)
-		p.identity = identity{}
-		p.expected = 0
-	}
-	p.next = p.expected
+	p.next, p.gaps = p.expected, false
 	p.flushedLocked()
 }
 

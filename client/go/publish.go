@@ -7,48 +7,68 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Publish stores one record and waits until it is durable: fsynced on a majority of the
-// partition's replicas. Records published at the same time, from other goroutines or by
-// PublishAsync, travel and are synced together.
+// Publish stores one record and waits until it is durable, which means that a majority of the partition's replicas has synced it
+// to disk. Records that are published at the same time, by other goroutines or by PublishAsync, travel and are synced together.
 //
-// If ctx ends once the record is handed over, the error matches ErrUnknownOutcome as well as ctx's
-// own: it is on its way and may still be stored. If ctx ends before, for want of a connection or of
-// room, the error is ctx's alone, and nothing was sent. Other errors: ErrBadName, ErrTooLarge, ErrUnknownStream, ErrClosed,
-// and whatever the node refused the record with. Lost connections, elections and overload are not
-// errors: the record is sent again, and stored once.
+// If ctx ends before the client has sent the record, for example because there is no connection, the record is
+// not stored, and the error matches only that of ctx. If ctx ends while the record is in flight, the error
+// matches both ErrUnknownOutcome and that of ctx. The record may then be stored already, or may still be stored.
+//
+// Other errors are ErrBadName, ErrTooLarge, ErrUnknownStream, ErrClosed, and any error with which the node refuses the record.
+// Lost connections, elections and overload are not errors: the client sends the record again, and the cluster stores it once.
+//
+// The subject decides which stream gets the record. If that stream is deleted before it has
+// stored the record, the record goes to the stream that then captures the subject. The client
+// looks for such a stream for about three seconds. After that, the error is ErrUnknownStream.
 func (c *Client) Publish(ctx context.Context, m Message) (Ack, error) {
+	return c.publishAndWait(ctx, &m, termsOf(&m))
+}
+
+func (c *Client) publishAndWait(ctx context.Context, m *Message, t *terms) (Ack, error) {
 	w := waiters.Get().(*waiter)
-	if err := c.publish(ctx, &m, w, nil); err != nil {
+	if err := c.publish(ctx, m, t, w, nil); err != nil {
 		waiters.Put(w)
 		return Ack{}, err
 	}
 	select {
 	case <-w.done:
-		ack, err := w.ack, w.err
-		w.err = nil
-		waiters.Put(w)
-		return ack, err
 	case <-ctx.Done():
-		return Ack{}, c.unknown(ctx) // w is told later, and collected
+		if w.takeBack() {
+			return Ack{}, context.Cause(ctx)
+		}
+		select {
+		case <-w.done: // the answer came at the same moment
+		default:
+			return Ack{}, c.unknownOutcome(ctx) // the producer still uses w, so w must not be reused
+		}
 	}
+	ack, err := w.ack, w.err
+	w.err, w.batch = nil, nil
+	waiters.Put(w)
+	return ack, err
 }
 
-// PublishAsync hands over one record to be stored and returns; done is told what became of it.
-// done may be nil: then, and also otherwise, Flush tells of failures.
+// PublishAsync gives one record to the client and returns without waiting for the acknowledgement.
+// The client calls done with the result. done may be nil. Flush reports failures in both cases.
 //
-// Calls from one goroutine keep their order within a partition. PublishAsync waits only while the
-// bytes in flight are at their bound (WithMaxInFlight), and to find the stream of a subject that no
-// stream seen so far captures; ctx bounds that wait and nothing else. If PublishAsync returns an
-// error the record was not taken, and done is not called.
+// Records that one goroutine publishes stay in order within a partition. PublishAsync waits in two cases: while
+// the bytes in flight are at their limit (WithMaxInFlight), and while the client asks the cluster for the
+// stream of a subject, because it knows none or because that stream was deleted. ctx limits these waits and
+// nothing else. If PublishAsync returns an error, the client has not taken the record and does not call done.
 //
-// Callbacks run one after the other, on a goroutine of their own, in order within a partition. They
-// may call PublishAsync, but neither Publish, Flush nor Close, and should not block: what other
-// callbacks are to be told waits in memory meanwhile.
+// One goroutine runs all callbacks, one after the other. Callbacks for the same partition
+// run in order, but those of duplicates (Message.ID) may run earlier. A callback may call PublishAsync, but not Publish, Flush or Close. It
+// should not block, because the results for the other callbacks wait in memory meanwhile.
 func (c *Client) PublishAsync(ctx context.Context, m Message, done func(Ack, error)) error {
-	return c.publish(ctx, &m, nil, done)
+	return c.publish(ctx, &m, termsOf(&m), nil, done)
 }
 
-func (c *Client) publish(ctx context.Context, m *Message, w *waiter, done func(Ack, error)) error {
+func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, done func(Ack, error)) error {
+	if m.TTL != 0 {
+		if err := m.expiring(); err != nil {
+			return err
+		}
+	}
 	cost := c.cost(m)
 	for {
 		if ctx.Err() != nil {
@@ -58,34 +78,42 @@ func (c *Client) publish(ctx context.Context, m *Message, w *waiter, done func(A
 		if err != nil {
 			return err
 		}
-		producers := *r.stream.producers.Load()
-		if len(producers) == 0 {
-			return unknownStream("stream %s has no partitions", r.stream.name)
+		key := m.Key
+		if len(key) == 0 {
+			key = r.key // gives the same partition as the subject, without a conversion
 		}
-		p := producers[0]
-		if len(producers) > 1 {
-			key := m.Key
-			if len(key) == 0 {
-				key = r.key // the same result as with the subject, and nothing to convert
-			}
-			p = producers[wire.PartitionOf(m.Subject, key, uint32(len(producers)))]
+		p, err := r.stream.producer(m.Subject, key)
+		if err != nil {
+			return err
 		}
 		if err := c.budget.acquire(ctx, cost); err != nil {
 			return err
 		}
-		err = p.append(m, cost, w, done)
+		err = p.append(m, t, cost, w, done)
 		if err == nil {
 			return nil
 		}
 		c.budget.release(cost)
-		if !errors.Is(err, errGone) { // otherwise: a stream of another id may capture the subject by now
+		if !errors.Is(err, errStreamGone) { // errStreamGone: another stream may capture the subject now
 			return err
 		}
 	}
 }
 
-// cost is the bytes a record holds of the budget: what it takes in the batch, at most, and its
-// share of what a batch takes besides.
+// producer returns the producer of the partition to which a record belongs. It uses the subject if the key is empty.
+func (st *stream) producer(subject string, key []byte) (*producer, error) {
+	producers := *st.producers.Load()
+	switch len(producers) {
+	case 0:
+		return nil, unknownStream("stream %s has no partitions", st.name)
+	case 1:
+		return producers[0], nil
+	}
+	return producers[wire.PartitionOf(subject, key, uint32(len(producers)))], nil
+}
+
+// cost returns how many bytes of the budget a record uses: an upper bound
+// of its space in the batch, plus its share of the batch's other bytes.
 func (c *Client) cost(m *Message) int64 {
 	n := len(m.Subject) + len(m.Key) + len(m.Value) + 24 + 1024/c.cfg.maxBatchRecords
 	for i := range m.Headers {
@@ -94,9 +122,9 @@ func (c *Client) cost(m *Message) int64 {
 	return int64(n)
 }
 
-// Flush waits until everything published before is acknowledged and its callbacks have returned.
-// It sends what is still being gathered at once. The error is the first one of PublishAsync's
-// records since the last Flush (matched by errors.Is), or ctx's.
+// Flush waits until every record that was published before the call is acknowledged or has failed,
+// and until its callbacks have returned. It sends unfinished batches at once. Flush returns the
+// first error of a record of PublishAsync since the last Flush, for errors.Is, or the error of ctx.
 func (c *Client) Flush(ctx context.Context) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
@@ -105,27 +133,31 @@ func (c *Client) Flush(ctx context.Context) error {
 }
 
 func (c *Client) flushAll(ctx context.Context) error {
-	c.mu.Lock()
-	producers := make([]*producer, 0, len(c.producers))
-	for p := range c.producers {
-		producers = append(producers, p)
-	}
-	c.mu.Unlock()
-	var waits []<-chan struct{}
-	for _, p := range producers {
-		if w := p.flush(); w != nil {
-			waits = append(waits, w)
+	for again := true; again; {
+		moves := c.moves.Load()
+		c.mu.Lock()
+		producers := make([]*producer, 0, len(c.producers))
+		for p := range c.producers {
+			producers = append(producers, p)
 		}
+		c.mu.Unlock()
+		var waits []<-chan struct{}
+		for _, p := range producers {
+			if w := p.flush(); w != nil {
+				waits = append(waits, w)
+			}
+		}
+		for _, w := range waits {
+			select {
+			case <-w:
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
+		}
+		again = c.moves.Load() != moves // records went to another producer, which may not have been flushed
 	}
 	mark := make(chan struct{})
-	for _, w := range waits {
-		select {
-		case <-w:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	c.callbacks.add(told{mark: mark})
+	c.callbacks.add(batchResult{mark: mark})
 	select {
 	case <-mark:
 	case <-c.closed:

@@ -17,10 +17,13 @@ import (
 
 func message(value string) Message { return Message{Subject: "orders.new", Value: []byte(value)} }
 
-// publishing gives a client with a session to orders/0, and everything async it published noted.
+// publishing returns a client that has a session for partition 0 of orders. Record 0 is acknowledged at offset 40.
 func publishing(t *testing.T, opts ...Option) (*network, *Client, *peer, uint32) {
 	t.Helper()
 	n := newNetwork(t, "a:1", "b:1")
+	for _, node := range n.nodes {
+		node.welcome.Features = wire.FeatureConditions
+	}
 	c := n.connect("a:1", opts...)
 	p := n.accept("a:1")
 	first := async(func() (Ack, error) { return c.Publish(t.Context(), message("0")) })
@@ -52,7 +55,7 @@ func TestPublish(t *testing.T) {
 	}
 }
 
-// What is published while a batch is in flight goes in the next one, together.
+// Records that are published while a batch is in flight travel together in the next batch.
 func TestBatchesGrowWithoutTimer(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	var acks []Ack
@@ -121,8 +124,8 @@ func TestFullBatchesPipelineAndRangedAcks(t *testing.T) {
 	}
 }
 
-// Flush sends what is being gathered without waiting for the ack of what is in flight.
-func TestFlushDoesNotWaitForCompany(t *testing.T) {
+// Flush sends the open batch without waiting for the ack of the batch in flight.
+func TestFlushSendsOpenBatch(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	c.PublishAsync(t.Context(), message("1"), nil)
 	c.PublishAsync(t.Context(), message("2"), nil)
@@ -159,7 +162,7 @@ func TestNodeBoundsInFlight(t *testing.T) {
 	}
 }
 
-// Two partitions share the node's bound of bytes: the one held back goes on when the other is answered.
+// Two partitions share the node's limit for bytes in flight. The second one sends when the first one has its answer.
 func TestNodeBoundsBytes(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	n.nodes["a:1"].welcome.InFlightBytes = wire.MaxBatch
@@ -199,7 +202,7 @@ func TestNodeBoundsBytes(t *testing.T) {
 	}
 }
 
-func TestRefusedHere(t *testing.T) {
+func TestRefusedByClient(t *testing.T) {
 	_, c, _, _ := publishing(t)
 	for _, tc := range []struct {
 		name string
@@ -225,11 +228,11 @@ func TestRefusedHere(t *testing.T) {
 		})
 	}
 	if err := c.Flush(t.Context()); err != nil {
-		t.Fatal("what PublishAsync refused itself came out of Flush:", err)
+		t.Fatal("Flush returned an error that Publish had already returned:", err)
 	}
 }
 
-// A large record makes a batch of its own, whatever WithMaxBatchBytes says.
+// A large record gets a batch of its own, whatever WithMaxBatchBytes says.
 func TestLargeRecord(t *testing.T) {
 	_, c, p, corr := publishing(t, WithMaxBatchBytes(1000))
 	large := strings.Repeat("x", 5000)
@@ -259,8 +262,8 @@ func TestUnknownStream(t *testing.T) {
 	}
 }
 
-// Who is told of an error is told of no offset.
-func TestNoAckBesideAnError(t *testing.T) {
+// A callback with an error gets an empty Ack.
+func TestNoAckWithError(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	var acks []Ack
 	var errs []error
@@ -282,18 +285,18 @@ func TestNoAckBesideAnError(t *testing.T) {
 	}
 }
 
-// sealing is a connection with a Write of its own, in which a socket is embedded.
-type sealing struct {
+// countingConn embeds a socket and has its own Write.
+type countingConn struct {
 	*net.TCPConn
-	sealed atomic.Int64
+	written atomic.Int64
 }
 
-func (s *sealing) Write(b []byte) (int, error) {
-	s.sealed.Add(int64(len(b)))
+func (s *countingConn) Write(b []byte) (int, error) {
+	s.written.Add(int64(len(b)))
 	return s.TCPConn.Write(b)
 }
 
-// Nothing is written past the Write of what a dialer returns, though a socket may be inside.
+// If a dialer returns a type that embeds a socket, the client uses the Write of this type for everything.
 func TestWrappedSocket(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -310,7 +313,7 @@ func TestWrappedSocket(t *testing.T) {
 	}
 	defer theirs.Close()
 	_ = theirs.SetReadDeadline(time.Now().Add(10 * time.Second))
-	s := &sealing{TCPConn: nc.(*net.TCPConn)}
+	s := &countingConn{TCPConn: nc.(*net.TCPConn)}
 	var o outbox
 	o.init(s)
 	done := make(chan struct{})
@@ -321,17 +324,17 @@ func TestWrappedSocket(t *testing.T) {
 		o.add(f)
 		want += int64(len(f))
 	}
-	o.push()
+	o.writeNow()
 	if _, err := io.CopyN(io.Discard, theirs, want); err != nil {
 		t.Fatal(err)
 	}
-	o.add(frames[0]) // alone: what push could write by itself
-	o.push()
+	o.add(frames[0]) // a single frame, which writeNow could write by itself
+	o.writeNow()
 	if _, err := io.CopyN(io.Discard, theirs, int64(len(frames[0]))); err != nil {
 		t.Fatal(err)
 	}
-	if want += int64(len(frames[0])); s.sealed.Load() != want {
-		t.Errorf("%d of %d bytes went through Write", s.sealed.Load(), want)
+	if want += int64(len(frames[0])); s.written.Load() != want {
+		t.Errorf("%d of %d bytes went through Write", s.written.Load(), want)
 	}
 	close(done)
 	wait(t, ran)
@@ -339,7 +342,7 @@ func TestWrappedSocket(t *testing.T) {
 	o.stop()
 }
 
-// A full budget holds PublishAsync until its context ends, or until there is an ack.
+// If the budget is used up, PublishAsync waits until its context ends or an ack makes room.
 func TestPublishAsyncWaitsForRoom(t *testing.T) {
 	_, c, p, corr := publishing(t, WithMaxInFlight(100))
 	if err := c.PublishAsync(t.Context(), message(strings.Repeat("x", 60)), nil); err != nil {
@@ -370,7 +373,7 @@ func TestPublishAsyncWaitsForRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	if used := c.budget.used.Load(); used != 0 {
-		t.Errorf("%d bytes held with nothing in flight", used)
+		t.Errorf("the budget counts %d bytes, but nothing is in flight", used)
 	}
 }
 
@@ -395,7 +398,7 @@ func TestCompressionAndMixedSubjects(t *testing.T) {
 	}
 }
 
-// A deadline ends the wait, not the record: the error says both.
+// If the context ends while the record is in flight, the record may still be stored. The error says both.
 func TestPublishContext(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	ctx, cancel := context.WithCancel(t.Context())

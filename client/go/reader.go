@@ -10,26 +10,26 @@ import (
 )
 
 const (
-	// readBytes is the size of the read buffer. Frames that lie in it whole are handled in place. It
-	// holds thousands of ACKs, and is a quarter of the RECORDS frames that nodes aim at, so that most
-	// of those is read where it stays.
+	// readBytes is the size of the read buffer. The client handles frames in place if they
+	// fit into it completely. It has room for thousands of ACKs. Nodes aim at RECORDS frames
+	// of four times this size, so the client reads most of them into a buffer of their own.
 	readBytes = 64 << 10
-	// A frame of directBytes or more that is not there whole is read straight into a buffer of
-	// its own, so that the bulk of RECORDS is copied by the kernel alone.
+	// If a frame of directBytes or more has not arrived completely, the client reads the rest
+	// directly into a buffer of its own. So most RECORDS bytes are copied only by the kernel.
 	directBytes = 16 << 10
 )
 
-// frameReader cuts the bytes of a connection into frames.
+// frameReader splits the bytes of a connection into frames.
 type frameReader struct {
 	nc    net.Conn
 	limit int
 	buf   []byte
-	r, w  int    // buf[r:w] is read and not yet handed out
+	r, w  int    // buf[r:w] is read and not returned yet
 	idle  func() // called before a read that may block
-	got   func() // called after one that brought something
+	got   func() // called after a read that returned bytes
 }
 
-// next gives the next frame. It is valid until the call after; with own, until that is freed.
+// next returns the next frame. The frame is valid until the following call. If own is not nil, it is valid until own is freed.
 func (r *frameReader) next() (f wire.Frame, own *buffer, err error) {
 	for {
 		f, n, err := wire.Decode(r.buf[r.r:r.w], r.limit)

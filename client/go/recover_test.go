@@ -11,10 +11,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// outcomes notes what callbacks are told.
+// outcomes collects the results that callbacks get.
 type outcomes struct {
-	mu   sync.Mutex
-	said []string
+	mu  sync.Mutex
+	got []string
 }
 
 func (o *outcomes) of(name string) func(Ack, error) {
@@ -24,15 +24,15 @@ func (o *outcomes) of(name string) func(Ack, error) {
 		var e *Error
 		switch {
 		case err == nil:
-			o.said = append(o.said, fmt.Sprintf("%s@%d", name, a.Offset))
+			o.got = append(o.got, fmt.Sprintf("%s@%d", name, a.Offset))
 		case errors.As(err, &e):
 			s := name + ":" + e.Code.String()
 			if e.Code != wire.CodeUnknownOutcome && errors.Is(err, ErrUnknownOutcome) {
 				s += "?"
 			}
-			o.said = append(o.said, s)
+			o.got = append(o.got, s)
 		default:
-			o.said = append(o.said, name+":"+err.Error())
+			o.got = append(o.got, name+":"+err.Error())
 		}
 	}
 }
@@ -41,13 +41,13 @@ func (o *outcomes) want(t *testing.T, says ...string) {
 	t.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if fmt.Sprint(o.said) != fmt.Sprint(says) {
-		t.Fatalf("callbacks were told %v, want %v", o.said, says)
+	if fmt.Sprint(o.got) != fmt.Sprint(says) {
+		t.Fatalf("callbacks got %v, want %v", o.got, says)
 	}
 }
 
-// three publishes "1", "2", "3", each in a batch of its own, in flight, at sequences 1 to 3.
-func three(t *testing.T, opts ...Option) (n *network, c *Client, p *peer, corr uint32, o *outcomes, batches [3]sent) {
+// publishThree publishes "1", "2" and "3" in batches of their own. They are in flight at the sequences 1 to 3.
+func publishThree(t *testing.T, opts ...Option) (n *network, c *Client, p *peer, corr uint32, o *outcomes, batches [3]sent) {
 	t.Helper()
 	n, c, p, corr = publishing(t, append(opts, WithMaxBatchRecords(1))...)
 	o = new(outcomes)
@@ -67,23 +67,23 @@ func flush(t *testing.T, c *Client) <-chan result[int] {
 	return async(func() (int, error) { return 0, c.Flush(t.Context()) })
 }
 
-func flushed(t *testing.T, ch <-chan result[int]) {
+func wantFlushed(t *testing.T, ch <-chan result[int]) {
 	t.Helper()
 	if r := wait(t, ch); r.err != nil {
 		t.Fatal(r.err)
 	}
 }
 
-// A connection lost with batches in flight: they are sent again with the same id and the same
-// bytes, and an answer that covers what was stored the first time is as good as any.
+// If a connection is lost with batches in flight, the client sends them again with the same
+// producer id and bytes. It accepts the ack for a batch that was stored the first time.
 func TestReconnectSendsAgain(t *testing.T) {
-	n, c, p, corr, o, batches := three(t)
+	n, c, p, corr, o, batches := publishThree(t)
 	p.ack(corr, 1, 1, 41)
 	done := flush(t, c)
 	p.hangUp()
 
 	p = n.accept("a:1")
-	corr, opened := p.open(3) // "2" was stored, its ACK lost
+	corr, opened := p.open(3) // the node stored "2", but its ACK was lost
 	if opened.Producer != 99 || opened.Epoch != 1 || !opened.Idempotent {
 		t.Fatalf("OPEN %+v", opened)
 	}
@@ -94,11 +94,11 @@ func TestReconnectSendsAgain(t *testing.T) {
 	}
 	p.ack(corr, 2, 1, 42)
 	p.ack(corr, 3, 1, 43)
-	flushed(t, done)
+	wantFlushed(t, done)
 	o.want(t, "1@41", "2@42", "3@43")
 }
 
-// A connection lost in each state before a batch is in flight costs nothing but time.
+// A connection that is lost before a batch is in flight costs only time.
 func TestReconnectInEachState(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")
@@ -111,7 +111,7 @@ func TestReconnectInEachState(t *testing.T) {
 	p.next(wire.OpOpen)
 	p.hangUp()
 	p = n.accept("a:1")
-	p.metadata(orders(1)) // where the partition is by now
+	p.metadata(orders(1)) // the client asks where the partition is now
 	corr, _ := p.open(0)
 	p.publish().want(t, 0, "x")
 	p.ack(corr, 0, 1, 5)
@@ -120,7 +120,7 @@ func TestReconnectInEachState(t *testing.T) {
 	}
 }
 
-// Records published while there is no connection are sent when there is one.
+// Records that are published while there is no connection are sent when there is one.
 func TestPublishWhileDisconnected(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	states := make(chan State, 10)
@@ -171,13 +171,13 @@ func TestPublishWhileDisconnected(t *testing.T) {
 }
 
 func TestRefusedBatch(t *testing.T) {
-	_, c, p, corr, o, _ := three(t)
+	_, c, p, corr, o, _ := publishThree(t)
 	done := flush(t, c)
-	// The second is refused for good, the third because of it; the ACK of the first comes last.
+	// The node refuses the second batch for good, and therefore the third one. The ACK of the first one comes last.
 	p.fail(corr, wire.Error{Code: wire.CodeSubjectMismatch, Bits: wire.ErrorOneBatch, Sequence: 2, Message: "no"})
 	p.fail(corr, wire.Error{Code: wire.CodeSequenceGap, Bits: wire.ErrorOneBatch | wire.ErrorRetriable, Sequence: 3, Value: 2})
 	p.ack(corr, 1, 1, 41)
-	p.publish().want(t, 2, "3") // numbered anew
+	p.publish().want(t, 2, "3") // with a new sequence
 	p.ack(corr, 2, 1, 42)
 	r := wait(t, done)
 	var e *Error
@@ -186,7 +186,7 @@ func TestRefusedBatch(t *testing.T) {
 	}
 	o.want(t, "2:SUBJECT_MISMATCH", "1@41", "3@42")
 	if err := c.Flush(t.Context()); err != nil {
-		t.Fatal("told twice:", err)
+		t.Fatal("Flush returns the same error again:", err)
 	}
 	again := async(func() (Ack, error) { return c.Publish(t.Context(), message("4")) })
 	p.publish().want(t, 3, "4")
@@ -197,7 +197,7 @@ func TestRefusedBatch(t *testing.T) {
 }
 
 func TestOverloaded(t *testing.T) {
-	_, c, p, corr, o, batches := three(t)
+	_, c, p, corr, o, batches := publishThree(t)
 	done := flush(t, c)
 	p.fail(corr, wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorOneBatch | wire.ErrorRetriable, Sequence: 1, RetryAfter: 5 * time.Millisecond})
 	start := time.Now()
@@ -212,12 +212,12 @@ func TestOverloaded(t *testing.T) {
 		t.Errorf("sent again after %v, asked for 5 ms", waited)
 	}
 	p.ack(corr, 1, 3, 41)
-	flushed(t, done)
+	wantFlushed(t, done)
 	o.want(t, "1@41", "2@42", "3@43")
 }
 
 func TestUnknownOutcomeIsSentAgain(t *testing.T) {
-	_, c, p, corr, o, batches := three(t)
+	_, c, p, corr, o, batches := publishThree(t)
 	done := flush(t, c)
 	p.ack(corr, 1, 1, 41)
 	for _, b := range batches[1:] {
@@ -229,14 +229,14 @@ func TestUnknownOutcomeIsSentAgain(t *testing.T) {
 		}
 	}
 	p.ack(corr, 2, 2, 42)
-	flushed(t, done)
+	wantFlushed(t, done)
 	o.want(t, "1@41", "2@42", "3@43")
 }
 
-// Later batches may be acknowledged while the outcome of an earlier one is unknown: it keeps its
-// sequence all the same, or it would be stored twice.
+// The node may acknowledge later batches while the result of an earlier one is unknown.
+// The earlier batch keeps its sequence, because it could otherwise be stored twice.
 func TestUnknownOutcomeBeforeAcks(t *testing.T) {
-	_, c, p, corr, o, batches := three(t)
+	_, c, p, corr, o, batches := publishThree(t)
 	done := flush(t, c)
 	p.fail(corr, wire.Error{Code: wire.CodeUnknownOutcome, Bits: wire.ErrorOneBatch | wire.ErrorRetriable, Sequence: 1})
 	p.ack(corr, 2, 2, 42)
@@ -244,12 +244,12 @@ func TestUnknownOutcomeBeforeAcks(t *testing.T) {
 		t.Fatalf("other bytes: sequence %d", again.first)
 	}
 	p.ack(corr, 1, 1, 41)
-	flushed(t, done)
+	wantFlushed(t, done)
 	o.want(t, "2@42", "3@43", "1@41")
 }
 
-// Elsewhere: the partition's leader moved to node b while batches were in flight.
-// A stream that was deleted and is back when the producer opens again has all that was refused meanwhile; one that is gone fails it.
+// If a deleted stream is back when the producer opens a new session, the
+// stream gets all refused batches. If it is still deleted, they fail.
 func TestDeletedStreamComesBack(t *testing.T) {
 	unknown := wire.Error{Code: wire.CodeUnknownStream, Message: "was deleted"}
 	for name, back := range map[string]bool{"back": true, "gone": false} {
@@ -262,10 +262,12 @@ func TestDeletedStreamComesBack(t *testing.T) {
 			p.fail(corr, one)
 			p.next(wire.OpClose)
 			if !back {
-				f := p.next(wire.OpOpen)
 				gone := unknown
 				gone.Bits = wire.ErrorEndsCorr
-				p.fail(f.Corr, gone)
+				p.fail(p.next(wire.OpOpen).Corr, gone)
+				for range remakeAttempts + 1 {
+					p.fail(p.next(wire.OpMetadata).Corr, gone)
+				}
 				if got := wait(t, r); !errors.Is(got.err, ErrUnknownStream) || errors.Is(got.err, ErrUnknownOutcome) {
 					t.Fatal(got.err)
 				}
@@ -281,10 +283,11 @@ func TestDeletedStreamComesBack(t *testing.T) {
 	}
 }
 
+// The leader of the partition moves to node b while batches are in flight.
 func TestNotLeader(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		t.Run(fmt.Sprintf("producer=%t", whole), func(t *testing.T) {
-			n, c, p, corr, o, batches := three(t)
+			n, c, p, corr, o, batches := publishThree(t)
 			done := flush(t, c)
 			notLeader := wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Leader: "b:1"}
 			if whole {
@@ -309,10 +312,10 @@ func TestNotLeader(t *testing.T) {
 				}
 			}
 			b.ack(corr, 1, 3, 41)
-			flushed(t, done)
+			wantFlushed(t, done)
 			o.want(t, "1@41", "2@42", "3@43")
 
-			// The node that leads dies: node a says who leads now, which is a itself.
+			// The leader dies. Node a says that it leads the partition now.
 			r := async(func() (Ack, error) { return c.Publish(t.Context(), message("4")) })
 			b.publish().want(t, 4, "4")
 			n.setDown("b:1", true)
@@ -334,7 +337,7 @@ func TestNotLeader(t *testing.T) {
 	}
 }
 
-// METADATA names another leader from the start.
+// METADATA names another node as the leader from the start.
 func TestLeaderElsewhere(t *testing.T) {
 	n := newNetwork(t, "a:1", "b:1")
 	c := n.connect("a:1")
@@ -374,14 +377,15 @@ func TestStaleMap(t *testing.T) {
 	}
 }
 
-// The node forgot the producer over a lost connection: nobody knows what became of what was in
-// flight, and its callbacks hear so. What was not sent yet goes on with a new id.
+// The node forgets the producer while the connection is lost. Nobody knows whether the batches in flight
+// are stored, so their callbacks get this error. The client sends the other records with a new producer id.
 func TestProducerExpired(t *testing.T) {
 	for _, how := range []string{"error", "sequence", "batch"} {
 		t.Run(how, func(t *testing.T) {
-			n, c, p, _, o, batches := three(t, WithMaxInFlightBatches(3))
+			n, c, p, _, o, batches := publishThree(t, WithMaxInFlightBatches(3))
 			c.PublishAsync(t.Context(), message("4"), o.of("4"))
 			done := flush(t, c)
+			n.setDown("b:1", true)
 			p.hangUp()
 			p = n.accept("a:1")
 			switch how {
@@ -415,8 +419,8 @@ func TestProducerExpired(t *testing.T) {
 	}
 }
 
-// A batch that may be stored is refused for good when it is sent again: the next one must not take
-// its sequence, or the node would answer it with the first one's offset.
+// A batch that may be stored is refused for good when the client sends it again. The next batch
+// must not use its sequence, because the node would then answer with the offset of the first batch.
 func TestRefusedWhenSentAgain(t *testing.T) {
 	n, c, p, _ := publishing(t, WithMaxBatchRecords(1), WithMaxInFlightBatches(1))
 	o := new(outcomes)
@@ -443,7 +447,7 @@ func TestRefusedWhenSentAgain(t *testing.T) {
 }
 
 func TestWithoutIdempotence(t *testing.T) {
-	n, c, p, _, o, _ := three(t, WithoutIdempotence())
+	n, c, p, _, o, _ := publishThree(t, WithoutIdempotence())
 	done := flush(t, c)
 	p.hangUp()
 	if r := wait(t, done); !errors.Is(r.err, ErrUnknownOutcome) {
@@ -463,20 +467,20 @@ func TestWithoutIdempotence(t *testing.T) {
 	}
 }
 
-// Of a stream that is forgotten meanwhile no route is left that would be followed for ever.
-func TestForgottenWhileAsked(t *testing.T) {
+// The client keeps no route to a stream that it has forgotten, because it would follow that route for ever.
+func TestNoRouteToForgottenStream(t *testing.T) {
 	c := newNetwork(t, "a:1").connect("a:1")
 	c.topology.learn(topologyOf(orders(1)))
 	c.topology.forget(7)
 	if r := c.topology.add("orders.new", 7); r != nil {
-		t.Errorf("a route to a stream that is gone: %+v", r)
+		t.Errorf("there is a route to a deleted stream: %+v", r)
 	}
-	if r := c.topology.known("orders.new"); r != nil {
-		t.Errorf("known: %+v", r)
+	if r, _ := c.topology.cached("orders.new"); r != nil {
+		t.Errorf("the route is still cached: %+v", r)
 	}
 }
 
-// The stream is deleted and another one captures the subject.
+// The stream is deleted, and another stream captures the subject.
 func TestStreamReplaced(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	r := async(func() (Ack, error) { return c.Publish(t.Context(), message("x")) })
@@ -500,8 +504,8 @@ func TestStreamReplaced(t *testing.T) {
 	}
 }
 
-// A deleted stream leaves nothing behind here, nor in the node.
-func TestDeletedStreamIsLetGo(t *testing.T) {
+// After a stream is deleted, neither the client nor the node keeps a producer for it.
+func TestDeletedStreamIsReleased(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	deleted := async(func() (int, error) { return 0, c.DeleteStream(t.Context(), "orders", true) })
 	p.send(wire.AppendEmpty(nil, wire.OpOK, p.next(wire.OpDelete).Corr))
@@ -511,15 +515,15 @@ func TestDeletedStreamIsLetGo(t *testing.T) {
 	if f := p.next(wire.OpClose); f.Corr != corr {
 		t.Errorf("CLOSE on %d, want %d", f.Corr, corr)
 	}
-	eventually(t, "the client knows of no producer", func() bool {
+	eventually(t, "the client has no producer", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return len(c.producers) == 0
 	})
 }
 
-// Flush must find a producer whose stream is gone for as long as its records have not failed.
-func TestFlushWhileStreamGoes(t *testing.T) {
+// Flush waits for a producer whose stream was deleted until all of its records have failed.
+func TestFlushWhileStreamIsDeleted(t *testing.T) {
 	_, c, p, corr := publishing(t)
 	c.PublishAsync(t.Context(), message("x"), nil)
 	p.publish()
@@ -528,24 +532,24 @@ func TestFlushWhileStreamGoes(t *testing.T) {
 	for known = range c.producers {
 	}
 	c.mu.Unlock()
-	c.failures.mu.Lock() // they fail no further than here
+	c.failures.mu.Lock() // the records cannot fail completely before this is unlocked
 	goOn := sync.OnceFunc(c.failures.mu.Unlock)
 	defer goOn()
 	p.fail(corr, wire.Error{Code: wire.CodeUnknownStream, Bits: wire.ErrorEndsCorr, Message: "deleted"})
-	eventually(t, "its records fail", func() bool { return known.stream.gone.Load() && !known.mu.TryLock() })
+	eventually(t, "its records fail", func() bool { return known.stream.deleted.Load() && !known.mu.TryLock() })
 	c.mu.Lock()
 	_, found := c.producers[known]
 	c.mu.Unlock()
 	goOn()
 	if !found {
-		t.Error("Flush would not wait for what is about to fail")
+		t.Error("Flush would not wait for records that are about to fail")
 	}
 	if err := c.Flush(t.Context()); !errors.Is(err, ErrUnknownStream) {
 		t.Errorf("Flush: %v", err)
 	}
 }
 
-// OPEN is refused for good: what is queued fails, and the next record tries again.
+// If OPEN is refused for good, the queued records fail. The next record tries again.
 func TestOpenDenied(t *testing.T) {
 	n := newNetwork(t, "a:1")
 	c := n.connect("a:1")

@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -10,13 +9,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// session is a producer's conversation on one connection, from OPEN on.
+// session is the conversation of a producer on one connection, from OPEN on.
 type session struct {
 	p      *producer
 	cn     *conn
 	corr   uint32
-	ready  bool       // OPENED came; only the reader goroutine looks
-	result chan error // of OPEN; buffered
+	ready  bool       // OPENED arrived; only the reader goroutine uses this
+	result chan error // the answer to OPEN; buffered
 }
 
 func (s *session) frame(cn *conn, f wire.Frame, _ *buffer) error {
@@ -41,16 +40,25 @@ func (s *session) frame(cn *conn, f wire.Frame, _ *buffer) error {
 			return err
 		}
 		return s.p.acked(s, &a)
+	case f.Op == wire.OpDups && s.ready:
+		var d wire.Duplicates
+		if err := d.Decode(f.Body); err != nil {
+			return err
+		}
+		return s.p.duplicates(s, &d)
 	}
 	return protocolError("%s to a producer", f.Op)
 }
 
 func (s *session) error(e *wire.Error) error {
+	if e.Code == wire.CodeNotLeader {
+		s.p.stream.clearLeader(s.p.partition, s.cn.welcome.Node)
+	}
 	switch {
 	case e.Bits&wire.ErrorEndsConnection != 0:
 		if !s.ready {
 			s.result <- fmt.Errorf("%w: %w", ErrDisconnected, fromWire(e))
-			s.ready = true // lost has nothing to tell any more
+			s.ready = true // so that lost does not send another result
 		}
 		return fromWire(e)
 	case !s.ready:
@@ -81,7 +89,7 @@ func (s *session) lost(_ *conn, err error) {
 	s.p.lost(s, err)
 }
 
-// ignored is a conversation nobody listens to any more; it lasts until the node ends it.
+// ignored handles a conversation that the client has ended, until the node ends it too.
 type ignored struct{ corr uint32 }
 
 func (i ignored) frame(cn *conn, f wire.Frame, _ *buffer) error {
@@ -102,51 +110,52 @@ func (i ignored) frame(cn *conn, f wire.Frame, _ *buffer) error {
 
 func (ignored) lost(*conn, error) {}
 
-// leave ends a conversation from this side with CLOSE or UNSUBSCRIBE.
-func (cn *conn) leave(op wire.Op, corr uint32) {
+// sendClose ends a conversation from this side. op is CLOSE or UNSUBSCRIBE.
+func (cn *conn) sendClose(op wire.Op, corr uint32) {
 	cn.mu.Lock()
 	if _, there := cn.table[corr]; there {
 		cn.table[corr] = ignored{corr}
 	}
 	cn.mu.Unlock()
 	cn.out.add(wire.AppendEmpty(nil, op, corr))
-	cn.out.kick()
+	cn.out.writeSoon()
 }
 
-// startLocked begins to open a session. false: the client is closed.
+// startLocked begins to open a session. It returns false if the client is closed.
 func (p *producer) startLocked() bool {
-	return p.c.register(p) && p.establishLocked("", 0)
+	return p.c.register(p) && p.openSessionLocked("", 0)
 }
 
-func (p *producer) establishLocked(hint string, delay time.Duration) bool {
+func (p *producer) openSessionLocked(hint string, delay time.Duration) bool {
 	if p.opening {
 		return true
 	}
-	p.opening = p.c.spawn(func() { p.establish(hint, delay) })
+	p.opening = p.c.spawn(func() { p.openSession(hint, delay) })
 	return p.opening
 }
 
-// lost is told when the connection of a session is gone.
+// lost handles the loss of the connection of a session.
 func (p *producer) lost(s *session, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.session != s {
 		return
 	}
-	p.unsureLocked(err)
-	p.trouble = trouble{rounds: p.rounds}
+	p.markMaybeStoredLocked(err)
+	p.recovery = recovery{rounds: p.rounds}
 	p.detachLocked(s)
 	if p.queue.len() > 0 || p.building() {
-		p.establishLocked("", 0)
+		p.openSessionLocked("", 0)
 	}
+	p.retireLocked()
 }
 
-// unsureLocked marks what is in flight: nobody will say whether it is stored. Without idempotence
-// it cannot be sent again either.
-func (p *producer) unsureLocked(err error) {
+// markMaybeStoredLocked marks the batches in flight, because no answer will say whether
+// they are stored. Without idempotence they fail, because they cannot be sent again.
+func (p *producer) markMaybeStoredLocked(err error) {
 	for i := range p.sent {
-		if b := p.queue.at(i); !b.finished && !b.again {
-			b.unsure = true
+		if b := p.queue.at(i); !b.finished && !b.resend {
+			b.maybeStored = true
 			if !p.c.cfg.idempotent {
 				p.finishLocked(b, Ack{}, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
 			}
@@ -154,55 +163,61 @@ func (p *producer) unsureLocked(err error) {
 	}
 }
 
-// detachLocked takes the session off; batches keep their sequences.
+// detachLocked removes the session. The batches keep their sequences.
 func (p *producer) detachLocked(s *session) {
 	s.cn.unacked.Add(-int64(p.bytes))
 	p.session = nil
-	p.held = false
+	p.waitsForRoom = false
 	p.compactLocked()
 }
 
-// ended is told when the node ended the conversation.
+// ended handles an ERROR that ends the conversation.
 func (p *producer) ended(s *session, e *wire.Error) {
 	p.mu.Lock()
-	defer s.cn.roomMade()
+	defer s.cn.sendWaiting()
 	defer p.mu.Unlock()
 	if p.session != s {
 		return
 	}
-	// The outbox may still know the bytes of what is in flight, and sending again changes them.
+	// The outbox may still use the bytes of the batches in flight, and sending them again can change these bytes.
 	for i := range p.sent {
-		if b := p.queue.at(i); !b.finished && !b.again {
+		if b := p.queue.at(i); !b.finished && !b.resend {
 			b.buf = bytes.Clone(b.buf)
 		}
 	}
-	p.unsureLocked(fromWire(e))
-	p.trouble = trouble{rounds: p.rounds + 1}
+	p.markMaybeStoredLocked(fromWire(e))
+	p.recovery = recovery{rounds: p.rounds + 1}
 	p.detachLocked(s)
 	if delay, hint, ok := p.openFailedLocked(s.redirected(e)); ok && (p.queue.len() > 0 || p.building()) {
-		p.establishLocked(hint, delay)
+		p.openSessionLocked(hint, delay)
 	}
 }
 
-// restartLocked leaves a session, on which nothing is in flight, for a new one.
-func (p *producer) restartLocked(s *session, hint string, delay time.Duration) {
+// reopenLocked replaces a session by a new one. Nothing may be in flight on it.
+func (p *producer) reopenLocked(s *session, hint string, delay time.Duration) {
 	p.detachLocked(s)
-	s.cn.leave(wire.OpClose, s.corr)
+	s.cn.sendClose(wire.OpClose, s.corr)
 	if p.queue.len() > 0 || p.building() {
-		p.establishLocked(hint, delay)
+		p.openSessionLocked(hint, delay)
 	}
 }
 
-// establish opens a session, as often as it takes.
-func (p *producer) establish(hint string, delay time.Duration) {
+// openSession opens a session. It tries again until it succeeds, or until openFailedLocked says that it is of no use.
+func (p *producer) openSession(hint string, delay time.Duration) {
 	for attempt := 0; ; attempt++ {
+		_, at := p.stream.placeOf(p.partition)
+		replicated := len(at.replicas) > 1
 		if delay > 0 || attempt > 0 && (hint == "" || attempt > 3) {
-			if p.c.sleep(p.c.ctx, max(attempt-1, 0), delay) != nil {
+			rounds := max(attempt-1, 0)
+			if replicated {
+				rounds /= 4 // an election takes less than a second, so the wait must be short
+			}
+			if p.c.sleep(p.c.ctx, rounds, delay) != nil {
 				return
 			}
 		}
-		if attempt > 0 && hint == "" {
-			p.refresh()
+		if hint == "" && (attempt > 0 || replicated && at.leader == 0) {
+			p.c.refreshPlaces(p.stream, p.partition)
 		}
 		cn, err := p.c.leader(p.c.ctx, p.stream, p.partition, hint)
 		if err == nil {
@@ -223,16 +238,6 @@ func (p *producer) establish(hint string, delay time.Duration) {
 	}
 }
 
-// refresh asks again where the partition is.
-func (p *producer) refresh() {
-	ctx, cancel := context.WithTimeout(p.c.ctx, p.c.cfg.dialTimeout)
-	defer cancel()
-	_, err := p.c.metadata(ctx, wire.Metadata{Select: wire.SelectStream, Name: p.stream.name})
-	if errors.Is(err, ErrUnknownStream) {
-		p.c.topology.forget(p.stream.id)
-	}
-}
-
 func (p *producer) openOn(cn *conn) error {
 	s := &session{p: p, cn: cn, result: make(chan error, 1)}
 	p.mu.Lock()
@@ -241,7 +246,7 @@ func (p *producer) openOn(cn *conn) error {
 	if id.id == 0 {
 		id = p.c.sharedIdentity()
 	}
-	mapVersion, _ := p.stream.where(p.partition)
+	mapVersion, _ := p.stream.placeOf(p.partition)
 	o := wire.Open{
 		Stream:     p.stream.id,
 		Partition:  p.partition,
@@ -251,35 +256,52 @@ func (p *producer) openOn(cn *conn) error {
 		Epoch:      id.epoch,
 	}
 	cn.mu.Lock()
-	corr, err := cn.openLocked(s)
-	s.corr = corr // before the reader can meet it
+	corr, err := cn.openLocked(s) // must be set before the reader goroutine uses s
+	s.corr = corr                 // before the reader can meet it
 	cn.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	cn.out.add(o.AppendTo(nil, corr))
-	cn.out.push()
-	return <-s.result // always comes: an answer, or lost
+	cn.out.writeNow()
+	return <-s.result // always comes, from an answer or from lost
 }
+
+// errDeposed is the result of an OPENED from a node that led the partition before the node that sent the last
+// ack. The old leader does not know yet that it was replaced, and does not know what was acknowledged since.
+var errDeposed = &Error{Code: wire.CodeNotLeader, Retriable: true, Message: "the node led the partition in the past"}
 
 var errExpired = &Error{Code: wire.CodeProducerExpired, Message: "the node does not remember what this producer published"}
 
-// opened takes a session into use and sends everything that is not acknowledged.
+// opened starts to use a session, and sends everything that is not acknowledged.
 func (p *producer) opened(s *session, o *wire.Opened) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed != nil {
 		return ErrClosed
 	}
-	if p.stream.gone.Load() { // and back, perhaps: then another producer of the same identity publishes to it
-		s.cn.leave(wire.OpClose, s.corr)
-		return errGone
+	if p.stream.deleted.Load() { // if the stream is back, another producer with the same identity publishes to it
+		s.cn.sendClose(wire.OpClose, s.corr)
+		return errStreamGone
 	}
+	if _, at := p.stream.placeOf(p.partition); o.LeaderEpoch < p.epoch && len(at.replicas) > 1 {
+		s.cn.sendClose(wire.OpClose, s.corr)
+		p.stream.clearLeader(p.partition, s.cn.welcome.Node)
+		return errDeposed
+	}
+	if !s.cn.conditions() && p.needsConditionsLocked() {
+		s.cn.sendClose(wire.OpClose, s.corr)
+		return errNoConditions
+	}
+	if !s.cn.keyConditions() {
+		p.dropKeyConditionsLocked()
+	}
+	p.stream.setLeader(p.partition, s.cn.welcome.Node, o.LeaderEpoch)
 	if p.c.cfg.idempotent {
 		got := identity{o.Producer, o.Epoch}
 		if p.identity.id == got.id && got.id != 0 {
 			if o.NextSequence < p.expected || o.NextSequence > p.next {
-				s.cn.leave(wire.OpClose, s.corr)
+				s.cn.sendClose(wire.OpClose, s.corr)
 				return errExpired
 			}
 		} else {
@@ -290,20 +312,21 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 	}
 	p.session = s
 	p.opening = false
-	p.trouble = trouble{rounds: p.rounds}
+	p.recovery = recovery{rounds: p.rounds}
 	p.compactLocked()
 	p.resumeLocked()
 	return nil
 }
 
-// openFailedLocked decides what follows when a session could not be opened, or ended: another attempt
-// (after delay, at hint), or, with again false, failure of everything queued.
+// openFailedLocked decides what to do after a session could not be opened, or has ended.
+// If again is true, the producer must try again after delay, at the address hint if there
+// is one. Otherwise the queued records have failed or are moving to another stream.
 func (p *producer) openFailedLocked(err error) (delay time.Duration, hint string, again bool) {
 	if p.closed != nil {
 		return 0, "", false
 	}
-	if p.stream.gone.Load() {
-		p.goneLocked(unknownStream("stream %s was deleted", p.stream.name))
+	if p.stream.deleted.Load() {
+		p.streamGoneLocked(unknownStream("stream %s was deleted", p.stream.name))
 		return 0, "", false
 	}
 	var e *Error
@@ -317,13 +340,16 @@ func (p *producer) openFailedLocked(err error) (delay time.Duration, hint string
 	why := fmt.Errorf("stream %s, partition %d: %w", p.stream.name, p.partition, err)
 	switch e.Code {
 	case wire.CodeNotLeader, wire.CodeStaleMap:
-		return e.RetryAfter, hint, true
+		if hint != "" {
+			return 0, hint, true
+		}
+		return e.RetryAfter, "", true
 	case wire.CodeProducerExpired, wire.CodeProducerFenced:
-		p.expireLocked(e)
+		p.dropIdentityLocked(e)
 		return 0, "", true
 	case wire.CodeUnknownStream:
 		p.c.topology.forget(p.stream.id)
-		p.goneLocked(why)
+		p.streamGoneLocked(why)
 	default:
 		if e.Retriable {
 			return e.RetryAfter, "", true
@@ -333,34 +359,32 @@ func (p *producer) openFailedLocked(err error) (delay time.Duration, hint string
 	return 0, "", false
 }
 
-// retire ends a producer whose stream is gone, if it has nothing to say any more. Otherwise the last answer does.
-func (p *producer) retire() {
+// retire ends a producer whose stream was deleted, at once or after its last
+// answer. The returned channel is closed when the producer has no records left.
+func (p *producer) retire() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.drained = make(chan struct{})
+	if p.closed != nil && p.queue.len() == 0 {
+		close(p.drained)
+	}
 	p.retireLocked()
+	return p.drained
 }
 
+// retireLocked ends the producer if its stream was deleted and it has no records left.
 func (p *producer) retireLocked() {
-	if p.closed != nil || p.opening || p.queue.len() > 0 || p.building() {
+	if !p.stream.deleted.Load() || p.closed != nil || p.opening || p.queue.len() > 0 || p.building() {
 		return
 	}
 	if s := p.session; s != nil {
 		p.detachLocked(s)
-		s.cn.leave(wire.OpClose, s.corr)
+		s.cn.sendClose(wire.OpClose, s.corr)
 	}
-	p.goneLocked(errGone)
+	p.streamGoneLocked(errStreamGone)
 }
 
-// goneLocked ends the producer with its stream. Flush and Close know of it until all it has is answered.
-func (p *producer) goneLocked(err error) {
-	p.closed = errGone
-	p.failLocked(err)
-	p.c.mu.Lock()
-	delete(p.c.producers, p)
-	p.c.mu.Unlock()
-}
-
-// register makes a producer one that Flush and Close know of. false: the client is closed.
+// register adds a producer to those that Flush and Close handle. It returns false if the client is closed.
 func (c *Client) register(p *producer) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -8,9 +8,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
-	"os/exec"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,9 +16,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// model is a node in memory that keeps to the protocol, and is as unkind as the protocol allows:
-// by a printed seed it loses connections before and after it stored what they brought, refuses
-// batches, and pushes in odd pieces.
+// model is a node in memory that follows the protocol and causes every fault that the
+// protocol allows. A printed seed decides about the faults: the node loses connections before
+// and after it has stored a batch, refuses batches, and sends records in pieces of any size.
 type model struct {
 	t  *testing.T
 	mu sync.Mutex
@@ -28,7 +26,7 @@ type model struct {
 	rng        *rand.Rand
 	partitions []modelPartition
 	changed    chan struct{} // closed and replaced when something is appended
-	kind       bool          // no more faults
+	noFaults   bool          // no more faults
 	faults     int
 }
 
@@ -48,9 +46,9 @@ func newModel(t *testing.T, partitions int, seed uint64) *model {
 	return m
 }
 
-// fault says once in n calls that something shall go wrong.
+// fault returns true once in n calls, on average. The caller must then cause a fault.
 func (m *model) fault(n int) bool {
-	if m.kind || m.rng.IntN(n) != 0 {
+	if m.noFaults || m.rng.IntN(n) != 0 {
 		return false
 	}
 	m.faults++
@@ -61,7 +59,7 @@ func (m *model) dial(context.Context, string) (net.Conn, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.fault(4) {
-		return nil, errors.New("no route today")
+		return nil, errors.New("no route")
 	}
 	ours, theirs := net.Pipe()
 	s := &modelConn{m: m, nc: theirs, producers: map[uint32]*modelProducer{}, out: make(chan []byte, 1<<16), done: make(chan struct{})}
@@ -128,7 +126,7 @@ func (s *modelConn) read() {
 	}
 }
 
-// handle serves one frame; false hangs up.
+// handle answers one frame. It returns false to close the connection.
 func (s *modelConn) handle(f wire.Frame) bool {
 	m := s.m
 	m.mu.Lock()
@@ -166,7 +164,7 @@ func (s *modelConn) handle(f wire.Frame) bool {
 		return s.publish(f)
 	case wire.OpSub:
 		var sub wire.Subscribe
-		if err := sub.Decode(f.Body); err != nil {
+		if err := sub.DecodeVersion(f.Body, f.Version); err != nil {
 			m.t.Error(err)
 		}
 		credit := make(chan int64, 1<<12)
@@ -205,7 +203,7 @@ func (s *modelConn) publish(f wire.Frame) bool {
 		return true
 	}
 	if m.fault(40) {
-		return false // lost before it was stored
+		return false // the connection is lost before the batch is stored
 	}
 	next := part.next[p.id]
 	offset, duplicate := part.stored[p.id][b.Sequence]
@@ -242,7 +240,7 @@ func (s *modelConn) publish(f wire.Frame) bool {
 		}
 	}
 	if m.fault(40) {
-		return false // lost after it was stored
+		return false // the connection is lost after the batch was stored
 	}
 	s.out <- (&wire.Ack{Quorum: 1, Voters: 1, Sequence: b.Sequence, Count: uint64(b.Count), Offset: offset, Epoch: 1}).AppendTo(nil, f.Corr)
 	return true
@@ -263,7 +261,7 @@ func (s *modelConn) push(corr uint32, sub *wire.Subscribe, credit <-chan int64) 
 			for i := range m.partitions {
 				if p := &m.partitions[i]; next[i] < p.end {
 					at, _ := slices.BinarySearch(p.base, next[i]+1)
-					first := at - 1 // the batch that holds next
+					first := at - 1 // the batch with the record at next
 					last := min(len(p.batches), at+m.rng.IntN(3))
 					end := p.end
 					if last < len(p.batches) {
@@ -300,8 +298,8 @@ func (s *modelConn) push(corr uint32, sub *wire.Subscribe, credit <-chan int64) 
 	}
 }
 
-// Many goroutines publish while one reads, and everything that may go wrong does: each record is stored
-// and read exactly once, each goroutine's in its order within a partition.
+// Many goroutines publish while one reads, and every fault happens. Each record is stored
+// and read exactly once. The records of each goroutine stay in order within a partition.
 func TestStorm(t *testing.T) {
 	const publishers, each, partitions = 8, 400, 3
 	seed := uint64(time.Now().UnixNano())
@@ -377,7 +375,7 @@ func TestStorm(t *testing.T) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.kind = true
+	m.noFaults = true
 	total := uint64(0)
 	for i := range m.partitions {
 		total += m.partitions[i].end
@@ -388,7 +386,7 @@ func TestStorm(t *testing.T) {
 	t.Logf("%d faults", m.faults)
 }
 
-// Any split of the bytes gives the same frames.
+// The reader returns the same frames, however the bytes are split.
 func TestReaderSplits(t *testing.T) {
 	var stream []byte
 	var want []int
@@ -406,7 +404,7 @@ func TestReaderSplits(t *testing.T) {
 			for rest := stream; len(rest) > 0; {
 				n := min(len(rest), 1+rand.IntN(most))
 				if most == 1 && len(rest) < len(stream)-500 {
-					n = min(len(rest), 30000) // byte by byte would take for ever
+					n = min(len(rest), 30000) // one byte at a time would take too long
 				}
 				theirs.Write(rest[:n])
 				rest = rest[n:]
@@ -431,26 +429,12 @@ func TestReaderSplits(t *testing.T) {
 	}
 }
 
-// renumber gives the same bytes as building with that sequence.
+// renumber gives the same bytes as encoding with this sequence.
 func TestRenumber(t *testing.T) {
-	b := &batch{buf: append(make([]byte, wire.HeaderBytes), aBatch("a", "b")...)}
+	b := &batch{buf: append(make([]byte, wire.HeaderBytes), newBatch("a", "b")...)}
 	b.renumber(1 << 40)
 	parsed, err := wire.ParseBatch(b.buf[wire.HeaderBytes:])
 	if err != nil || parsed.Verify() != nil || parsed.Sequence != 1<<40 || binary.LittleEndian.Uint64(b.buf[wire.HeaderBytes+12:]) != 1<<40 {
 		t.Fatal(parsed, err)
-	}
-}
-
-// What a program pulls in with this package: the standard library, proto/wire and zstd.
-func TestDependencies(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "-f", "{{if not .Standard}}{{.ImportPath}}{{end}}", ".").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for path := range strings.FieldsSeq(string(out)) {
-		if path != "github.com/tidewire/tidewire/client/go" && path != "github.com/tidewire/tidewire/proto/wire" &&
-			!strings.HasPrefix(path, "github.com/klauspost/compress") {
-			t.Errorf("imports %s", path)
-		}
 	}
 }

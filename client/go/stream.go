@@ -4,18 +4,20 @@ import (
 	"time"
 )
 
-// StreamConfig is what CreateStream makes. Only Name is needed.
+// StreamConfig describes the stream that CreateStream creates. Only Name is required.
 type StreamConfig struct {
-	Name       string        // 1 to 128 of A-Z a-z 0-9 _ - and dot
-	Subjects   []string      // filters of the subjects it captures; none: Name and Name.>
+	Name       string        // 1 to 128 characters of A-Z a-z 0-9 _ - and dot
+	Subjects   []string      // filters for the subjects that the stream captures; none: Name and Name.>
 	Partitions int           // default 1
-	Replicas   int           // default: the cluster's
+	Replicas   int           // default: that of the cluster
 	MaxAge     time.Duration // how long records are kept; 0: for ever
 	MaxBytes   uint64        // kept in each partition; 0: no limit
 	MaxRecords uint64        // kept in each partition; 0: no limit
+	KeepLatest int           // how many of the newest records of each key are kept, at most 64; 0: all
 }
 
-// Stream is one stream and where its partitions stand, as the node that answered sees it.
+// Stream describes one stream and its partitions. The state of a partition comes from its
+// leader. If the leader does not answer, it comes from the node that answered the request.
 type Stream struct {
 	ID         uint64
 	Name       string
@@ -25,22 +27,22 @@ type Stream struct {
 	MaxAge     time.Duration
 	MaxBytes   uint64
 	MaxRecords uint64
-	Deleted    bool // its data is kept for a grace time
+	Deleted    bool // the data are kept for a grace time
 	Partitions []Partition
 }
 
 // Partition is one log of a stream.
 type Partition struct {
 	Number        uint32
-	Leader        uint64 // node id; 0: none known
+	Leader        uint64 // node id; 0: no leader answers, and the fields below may be 0 or out of date
 	LeaderAddress string // empty: not known
 	Epoch         uint64
-	LogStart      uint64 // offset of the first record kept
-	HighWatermark uint64 // offset the next record will get: readers see what is below
-	Bytes         uint64 // on the disk of the node that answered
+	LogStart      uint64 // offset of the first record that is still stored
+	HighWatermark uint64 // offset that the next record will get; readers see the records below it
+	Bytes         uint64 // disk space on the node that answered; each replica uses about as much
 }
 
-// Records is how many records the stream holds.
+// Records returns the number of records in the stream.
 func (s *Stream) Records() uint64 {
 	var n uint64
 	for _, p := range s.Partitions {
@@ -49,7 +51,7 @@ func (s *Stream) Records() uint64 {
 	return n
 }
 
-// Bytes is what the stream holds on the disk of the node that answered.
+// Bytes returns the disk space of the stream, counting one replica of each partition.
 func (s *Stream) Bytes() uint64 {
 	var n uint64
 	for _, p := range s.Partitions {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,16 +12,21 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// defaultWindow is what a node may send ahead of the program.
+// defaultWindow is how many bytes the nodes may send ahead of the program.
 const defaultWindow = 4 << 20
 
-// Position is where reading goes on in one partition. Saved and given to FromPositions, it
-// resumes there exactly.
+// Position says where reading continues in one partition. A program
+// saves it and gives it to FromPositions, to continue exactly there.
 type Position struct {
 	Stream    string `json:"stream"`
-	StreamID  uint64 `json:"stream_id"` // what counts: no later stream of that name has it
+	StreamID  uint64 `json:"stream_id"` // identifies the stream: a later stream with the same name has another id
 	Partition uint32 `json:"partition"`
 	Offset    uint64 `json:"offset"` // of the next record
+
+	// Seen and SeenTime describe a record that the program has had before. With them, FromPositions notices if the stream was restored from an
+	// older copy and has other records there now. They may be 0.
+	Seen     uint64 `json:"seen,omitempty"`      // offset of that record
+	SeenTime int64  `json:"seen_time,omitempty"` // when the broker stored it, Unix ms
 }
 
 type partitionKey struct {
@@ -28,56 +34,58 @@ type partitionKey struct {
 	partition uint32
 }
 
-// Subscription delivers the records of every stream and partition that its filter matches, also
-// of those that come later. Records of one partition come in order, each once; there is no order
-// between partitions.
+// Subscription delivers the records of every stream and partition that its filter matches, including those that
+// are created later. The records of one partition come in order, each once. There is no order between partitions.
 //
-// It survives lost connections: what is iterated goes on with the exact next record.
+// A subscription continues after a lost connection, with exactly the next record.
 type Subscription struct {
 	c      *Client
 	filter string
 	window int64
+	lent   bool // a record is valid only until the next one
 
-	mu       sync.Mutex
-	start    wire.Start
-	received map[partitionKey]uint64 // next offset to arrive, by partition
-	queue    []item                  // arrived, not yet taken by the iterating goroutine
-	held     int64                   // bytes arrived and not consumed
-	owed     int64                   // bytes consumed whose credit is not given back
-	granted  int64                   // the window of this session
-	credit   int64                   // what the node may still send, as it knows it at best
-	session  *subscriber
-	opening  bool
-	err      error       // final; comes after what is queued
-	over     atomic.Bool // Close was called: what is queued is void
-	wake     chan struct{}
-	done     chan struct{} // closed with err
+	mu             sync.Mutex
+	start          wire.Start
+	received       map[partitionKey]uint64 // by partition: the offset that the node sends next
+	queue          []item                  // frames that the iterating goroutine has not taken yet
+	unconsumed     int64                   // bytes of frames that arrived and are not consumed
+	main           *readSession            // reads all partitions that its node has; nil while it is being opened
+	extra          []*readSession          // read the partitions that the node of main does not have
+	opening        bool                    // reopenLocked runs
+	findingMissing bool                    // readMissing runs
+	findAgain      bool                    // readMissing must look again
+	findDelay      time.Duration           // the wait before it does
+	err            error                   // the final error; comes after the frames in queue
+	closed         atomic.Bool             // Close was called: queue is not delivered
+	wake           chan struct{}
+	done           chan struct{} // closed with err
 
-	reading sync.Mutex // held by the one that iterates
+	reading sync.Mutex // held by the goroutine that iterates
 	cursor  cursor     // guarded by reading
 
 	positions positions
 }
 
-// item is one RECORDS frame, or an error in its place.
+// item is one RECORDS frame, or an error that came instead.
 type item struct {
 	buf  *buffer
-	body []byte // of the frame, in buf
-	size int64  // of the frame: what it costs of the window
+	body []byte // the body of the frame, in buf
+	size int64  // the size of the frame, which counts against the window
+	from *readSession
 	err  error
 }
 
-// Subscribe begins to receive the records whose subject filter matches: a subject in which a token
-// may be *, which stands for any one token, and the last may be >, which stands for one or more.
-// Without an option it begins with what is published from now on.
+// Subscribe begins to receive the records whose subject matches filter. A filter is a subject in which a
+// token may be *, which stands for any one token, and in which the last token may be >, which stands for one
+// or more. Without a From option, the subscription begins with the records that are published from now on.
 //
-// Records flow at once, up to the window, and wait for All or Each. Errors: ErrBadName,
-// ErrLimit (the node's bound on windows is used up), ErrClosed, ctx's.
+// The nodes send records at once, up to the window. The records wait in the client until the program calls All or Each.
+// Errors: ErrBadName, ErrClosed, ErrLimit if other subscriptions use up the node's limit for windows, and the error of ctx.
 func (c *Client) Subscribe(ctx context.Context, filter string, opts ...SubscribeOption) (*Subscription, error) {
 	if err := wire.ValidFilter(filter); err != nil {
-		return nil, refused(err)
+		return nil, publicError(err)
 	}
-	cfg := subscribeConfig{start: wire.Start{From: wire.FromNext}, window: defaultWindow}
+	cfg := subscribeConfig{window: defaultWindow}
 	for _, o := range opts {
 		o.subscribe(&cfg)
 	}
@@ -88,26 +96,28 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		c:        c,
 		filter:   filter,
 		window:   int64(cfg.window),
-		start:    cfg.start,
+		lent:     cfg.lent,
+		start:    cfg.from(),
 		received: make(map[partitionKey]uint64),
 		wake:     make(chan struct{}, 1),
 		done:     make(chan struct{}),
 	}
 	s.cursor.s = s
 	s.positions.m = make(map[partitionKey]*position)
-	for _, p := range cfg.positions {
-		s.beginAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
+	saved, err := c.checkPositions(ctx, filter, cfg.positions)
+	if err != nil {
+		return nil, err
 	}
-	switch cfg.start.From {
-	case wire.FromNext, wire.FromLast, wire.FromOffset:
-		for attempt := 0; ; attempt++ {
-			err := s.resolve(ctx)
-			if err == nil {
-				break
-			}
-			if err = c.retry(ctx, attempt, false, err); err != nil {
-				return nil, err
-			}
+	for _, p := range saved {
+		s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
+	}
+	for attempt := 0; ; attempt++ {
+		err := s.resolveStart(ctx)
+		if err == nil {
+			break
+		}
+		if err = c.retry(ctx, attempt, false, err); err != nil {
+			return nil, err
 		}
 	}
 	c.mu.Lock()
@@ -129,91 +139,63 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 	}
 }
 
-func (s *Subscription) beginAt(key partitionKey, stream string, offset uint64) {
-	s.received[key] = offset
-	s.positions.add(key, stream, offset)
-}
-
-// resolve turns FromNext, FromLast and FromOffset into offsets, once: a subscription that begins again after
-// a lost connection must not begin with what is next by then, and an offset is meant for the one partition
-// there is now. Partitions that come later are then read from their first record.
-func (s *Subscription) resolve(ctx context.Context) error {
-	top, err := s.c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
-	if errors.Is(err, ErrUnknownStream) {
-		top, err = new(wire.Topology), nil // none yet: what comes is read from its first record
-	}
-	if err != nil {
-		return err
-	}
-	start := s.start
-	type place struct {
-		key    partitionKey
-		stream string
-		offset uint64
-	}
-	var begin []place // in those that no position was given for
-	partitions := 0
-	for i := range top.Streams {
-		info := &top.Streams[i]
-		if info.Bits&wire.StreamDeleted != 0 {
-			continue
-		}
-		partitions += len(info.Partitions)
-		for n, p := range info.Partitions {
-			key := partitionKey{info.ID, uint32(n)}
-			if _, given := s.received[key]; given {
-				continue
-			}
-			offset := p.HighWatermark
-			switch {
-			case start.From == wire.FromOffset:
-				offset = start.Value
-			case p.Leader == 0: // nobody knows where it ends
-				return &Error{Code: wire.CodeNotLeader, Retriable: true,
-					Message: fmt.Sprintf("stream %s, partition %d is not served at present", info.Name, n)}
-			case start.From == wire.FromLast && offset > p.Start:
-				offset--
-			}
-			begin = append(begin, place{key, info.Name, offset})
-		}
-	}
-	if start.From == wire.FromOffset && partitions > 1 && len(begin) > 0 {
-		return nil // an offset belongs to one: the node says so
-	}
-	s.start = wire.Start{From: wire.FromFirst}
-	for _, p := range begin {
-		s.beginAt(p.key, p.stream, p.offset)
-	}
-	return nil
-}
-
-// subscriber is a subscription's conversation on one connection.
-type subscriber struct {
+// readSession is the conversation of a subscription with one node.
+type readSession struct {
 	s      *Subscription
 	cn     *conn
 	corr   uint32
-	ready  bool       // OK came; only the reader goroutine looks
-	result chan error // of SUBSCRIBE; buffered
+	parts  map[partitionKey]bool // the partitions to read; nil: all that the node has
+	ready  bool                  // OK arrived; only the reader goroutine uses this
+	result chan error            // the answer to SUBSCRIBE; buffered
+
+	// Guarded by Subscription.mu.
+	live       bool                  // neither side has ended the conversation
+	reserved   int64                 // its part of the node's limit for the connection
+	granted    int64                 // its part of the window
+	uncredited int64                 // consumed bytes for which the node has no new credit yet; below 0 while more bytes wait than granted allows
+	credit     int64                 // what the node may still send, at most
+	skipped    map[partitionKey]bool // partitions whose records were dropped, because another session reads them
 }
 
-// openOnce sends SUBSCRIBE on the current connection and waits for its answer.
+// openOnce subscribes to everything that one node has, and waits for the answer.
 func (s *Subscription) openOnce(ctx context.Context) error {
-	cn, err := s.c.main(ctx)
+	cn, err := s.chooseNode(ctx)
 	if err != nil {
 		return err
 	}
-	sub := &subscriber{s: s, cn: cn, result: make(chan error, 1)}
+	if err = s.openOn(ctx, cn, nil); err == nil {
+		s.mu.Lock()
+		s.readMissingLocked(0)
+		s.mu.Unlock()
+	}
+	return err
+}
+
+// openOn subscribes on a connection: to parts, or to all partitions that the node has if parts is nil.
+func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partitionKey]bool) error {
+	sub := &readSession{s: s, cn: cn, parts: parts, result: make(chan error, 1)}
 	s.mu.Lock()
-	if s.err != nil {
+	switch {
+	case s.err != nil:
 		s.mu.Unlock()
 		return s.err
+	case parts == nil:
+		s.unsubscribeLocked() // this node may have the partitions that other nodes were asked for
+	case s.main == nil:
+		s.mu.Unlock()
+		return errUnsubscribed
+	}
+	share := s.window
+	if parts != nil {
+		share = max(1, s.window/int64(2+len(s.extra)))
 	}
 	cn.mu.Lock()
-	granted := s.window
+	granted := share
 	if limit := int64(min(cn.welcome.CreditLimit, 1<<62)); cn.credit+granted > limit {
 		granted = limit - cn.credit
 	}
 	var corr uint32
+	var err error
 	if granted < 1 {
 		err = &Error{
 			Code:    wire.CodeLimit,
@@ -232,68 +214,98 @@ func (s *Subscription) openOnce(ctx context.Context) error {
 		}
 		return err
 	}
-	s.session = sub
-	s.granted = granted
-	m := wire.Subscribe{
-		Filter: s.filter,
-		Start:  s.start,
-		Credit: uint64(max(1, granted-s.held)),
+	sub.live, sub.reserved, sub.granted = true, granted, granted
+	m := wire.Subscribe{Filter: s.filter, Start: s.start}
+	if parts == nil {
+		s.main = sub
+		sub.credit = max(1, granted-s.unconsumed)
+		sub.uncredited = granted - s.unconsumed - sub.credit // below 0 if more bytes wait than this window allows
+	} else {
+		for _, other := range s.sessionsLocked() {
+			if less := other.granted - share; less > 0 {
+				other.granted -= less
+				other.uncredited -= less
+			}
+		}
+		s.extra = append(s.extra, sub)
+		sub.credit = granted
+		for key := range parts {
+			m.Partitions = append(m.Partitions, wire.PartitionRef{Stream: key.stream, Partition: key.partition})
+		}
 	}
+	m.Credit = uint64(sub.credit)
 	for key, next := range s.received {
-		m.Positions = append(m.Positions, wire.Position{Stream: key.stream, Partition: key.partition, Offset: next})
+		if parts == nil || parts[key] {
+			m.Positions = append(m.Positions, wire.Position{Stream: key.stream, Partition: key.partition, Offset: next})
+		}
 	}
-	s.credit = int64(m.Credit)
-	s.owed = granted - s.held - s.credit // below 0 if more had arrived than this window holds
-	cn.out.add(m.AppendTo(nil, corr))    // under the lock: leaveLocked must come behind it
+	cn.out.add(m.AppendTo(nil, corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	s.mu.Unlock()
-	cn.out.push()
+	cn.out.writeNow()
 	select {
 	case err := <-sub.result:
 		return err
 	case <-ctx.Done():
-		s.abandon(sub)
+		s.mu.Lock()
+		sub.unsubscribeLocked()
+		s.mu.Unlock()
 		return context.Cause(ctx)
 	case <-s.done:
 		return s.err
 	}
 }
 
-// abandon leaves a session.
-func (s *Subscription) abandon(sub *subscriber) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.session == sub {
-		s.leaveLocked()
+// sessionsLocked returns all sessions, the main one first.
+func (s *Subscription) sessionsLocked() []*readSession {
+	if s.main == nil {
+		return slices.Clone(s.extra)
+	}
+	return append([]*readSession{s.main}, s.extra...)
+}
+
+// unsubscribeLocked ends all sessions.
+func (s *Subscription) unsubscribeLocked() {
+	for _, sub := range s.sessionsLocked() {
+		sub.unsubscribeLocked()
 	}
 }
 
-func (s *Subscription) leaveLocked() {
-	if sub := s.session; sub != nil {
-		s.session = nil
-		sub.cn.leave(wire.OpUnsub, sub.corr)
-		sub.cn.ungrant(s.granted) // behind it: who takes the credit must come later at the node
-		sub.answer(errLeft)
+func (b *readSession) unsubscribeLocked() {
+	if b.live {
+		b.detachLocked()
+		b.cn.sendClose(wire.OpUnsub, b.corr)
+		b.cn.releaseCredit(b.reserved) // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
+		b.answer(errUnsubscribed)
 	}
 }
 
-// answer tells openOnce, which waits for one answer and may have left with another.
-func (b *subscriber) answer(err error) {
+// detachLocked removes a session from the subscription.
+func (b *readSession) detachLocked() {
+	b.live = false
+	if b.s.main == b {
+		b.s.main = nil
+	}
+	b.s.extra = slices.DeleteFunc(b.s.extra, func(other *readSession) bool { return other == b })
+}
+
+// answer passes the result to openOn. openOn takes only one result, and may have returned already.
+func (b *readSession) answer(err error) {
 	select {
 	case b.result <- err:
 	default:
 	}
 }
 
-// errLeft ends the wait for the answer to a SUBSCRIBE that is no longer wanted.
-var errLeft = fmt.Errorf("%w: subscribing again", ErrDisconnected)
+// errUnsubscribed ends the wait for the answer to a SUBSCRIBE if the client has unsubscribed meanwhile.
+var errUnsubscribed = fmt.Errorf("%w: subscribing again", ErrDisconnected)
 
-func (cn *conn) ungrant(n int64) {
+func (cn *conn) releaseCredit(n int64) {
 	cn.mu.Lock()
 	cn.credit -= n
 	cn.mu.Unlock()
 }
 
-func (b *subscriber) frame(cn *conn, f wire.Frame, own *buffer) error {
+func (b *readSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	switch {
 	case f.Op == wire.OpRecords && b.ready:
 		return b.s.records(b, f, own)
@@ -311,22 +323,25 @@ func (b *subscriber) frame(cn *conn, f wire.Frame, own *buffer) error {
 	return protocolError("%s to a subscription", f.Op)
 }
 
-func (b *subscriber) error(e *wire.Error) error {
+func (b *readSession) error(e *wire.Error) error {
 	err := fromWire(e)
 	if e.Bits&wire.ErrorEndsConnection != 0 {
-		return err // lost tells the rest
+		return err // lost handles the rest
 	}
 	if b.ready && e.Bits&wire.ErrorEndsCorr == 0 {
 		return b.s.add(b, item{err: err})
 	}
 	b.cn.end(b.corr)
+	if err.Retriable {
+		b.cn.c.avoid(b.cn)
+	}
 	b.s.mu.Lock()
 	defer b.s.mu.Unlock()
-	if b.s.session == b {
-		b.s.session = nil
-		b.cn.ungrant(b.s.granted)
+	if b.live {
+		b.detachLocked()
+		b.cn.releaseCredit(b.reserved)
 		if b.ready {
-			b.s.endedLocked(err)
+			b.endedLocked(err)
 		}
 	}
 	if !b.ready {
@@ -335,31 +350,34 @@ func (b *subscriber) error(e *wire.Error) error {
 	return nil
 }
 
-func (b *subscriber) lost(cn *conn, err error) {
+func (b *readSession) lost(cn *conn, err error) {
 	b.s.mu.Lock()
 	defer b.s.mu.Unlock()
-	current := b.s.session == b
-	if current {
-		b.s.session = nil
-	}
-	if !b.ready {
+	live := b.live
+	b.detachLocked()
+	switch {
+	case !b.ready:
 		b.answer(err)
-	} else if current {
+	case live && b.parts != nil:
+		b.s.readMissingLocked(0)
+	case live:
 		b.s.reopenLocked(0)
 	}
 }
 
-// endedLocked decides what follows when the node ended the conversation.
-func (s *Subscription) endedLocked(err *Error) {
+// endedLocked decides what to do after the node has ended the conversation.
+func (b *readSession) endedLocked(err *Error) {
 	switch {
+	case b.parts != nil && servedElsewhere(err):
+		b.s.readMissingLocked(max(err.RetryAfter, b.s.c.cfg.backoffMin))
 	case err.Retriable || err.Code == wire.CodeNotLeader || err.Code == wire.CodeStaleMap:
-		s.reopenLocked(err.RetryAfter)
+		b.s.reopenLocked(err.RetryAfter)
 	default:
-		s.endLocked(err)
+		b.s.endLocked(err)
 	}
 }
 
-// reopenLocked subscribes again in the background.
+// reopenLocked subscribes again in the background, after delay.
 func (s *Subscription) reopenLocked(delay time.Duration) {
 	if s.opening || s.err != nil {
 		return
@@ -383,21 +401,21 @@ func (s *Subscription) reopenLocked(delay time.Duration) {
 			s.endLocked(ErrClosed)
 		case err != nil:
 			s.endLocked(err)
-		case s.session == nil: // lost again before we came to say so
+		case s.main == nil: // the connection was lost again meanwhile
 			s.reopenLocked(0)
 		}
 	})
 }
 
-// records takes one RECORDS frame, on the reader goroutine.
-func (s *Subscription) records(b *subscriber, f wire.Frame, own *buffer) error {
+// records handles one RECORDS frame, on the reader goroutine.
+func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error {
 	var h wire.RecordsHeader
 	if _, err := h.Decode(f.Body); err != nil {
 		return err
 	}
-	it := item{size: int64(wire.HeaderBytes + len(f.Body))}
+	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b}
 	if own != nil {
-		b.cn.kept = true
+		b.cn.bufferKept = true
 		it.buf, it.body = own, f.Body
 	} else {
 		it.buf = getBuffer(len(f.Body))
@@ -405,35 +423,46 @@ func (s *Subscription) records(b *subscriber, f wire.Frame, own *buffer) error {
 		it.body = it.buf.b
 	}
 	s.mu.Lock()
-	if s.session != b || s.err != nil {
+	if !b.live || s.err != nil {
 		s.mu.Unlock()
 		it.buf.free()
 		return nil
 	}
-	if s.credit <= 0 {
+	if b.credit <= 0 {
 		s.mu.Unlock()
 		it.buf.free()
-		return protocolError("RECORDS without credit: the window is %d bytes", s.granted)
+		return protocolError("RECORDS without credit: the window is %d bytes", b.granted)
 	}
-	s.credit -= it.size
+	b.credit -= it.size
 	key := partitionKey{h.Stream, h.Partition}
+	if b.parts == nil && s.hasOwnSessionLocked(key) { // the node has a replica now, but another node already serves the partition
+		if b.skipped == nil {
+			b.skipped = make(map[partitionKey]bool)
+		}
+		b.skipped[key] = true
+		s.unconsumed += it.size
+		s.mu.Unlock()
+		it.buf.free()
+		s.consumed(it)
+		return nil
+	}
 	s.received[key] = max(s.received[key], h.Next)
 	s.addLocked(it)
 	s.mu.Unlock()
 	return nil
 }
 
-func (s *Subscription) add(b *subscriber, it item) error {
+func (s *Subscription) add(b *readSession, it item) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.session == b && s.err == nil {
+	if b.live && s.err == nil {
 		s.addLocked(it)
 	}
 	return nil
 }
 
 func (s *Subscription) addLocked(it item) {
-	s.held += it.size
+	s.unconsumed += it.size
 	s.queue = append(s.queue, it)
 	if len(s.queue) == 1 {
 		select {
@@ -443,25 +472,32 @@ func (s *Subscription) addLocked(it item) {
 	}
 }
 
-// consumed gives the node credit for a frame the program is done with, half a window at a time.
-func (s *Subscription) consumed(size int64) {
+// consumed counts a frame as consumed. When half of the window is consumed, it gives the node new credit.
+func (s *Subscription) consumed(it item) {
 	s.mu.Lock()
-	s.held -= size
-	s.owed += size
-	sub := s.session
-	if sub == nil || s.owed*2 < s.granted {
+	s.unconsumed -= it.size
+	sub := it.from
+	if sub == nil || !sub.live {
+		sub = s.main // it got less credit because this frame was still waiting
+	}
+	if sub == nil {
 		s.mu.Unlock()
 		return
 	}
-	give := s.owed
-	s.owed = 0
-	s.credit += give
+	sub.uncredited += it.size
+	if sub.uncredited*2 < sub.granted {
+		s.mu.Unlock()
+		return
+	}
+	give := sub.uncredited
+	sub.uncredited = 0
+	sub.credit += give
 	s.mu.Unlock()
 	sub.cn.out.add(wire.Credit{Bytes: uint64(give)}.AppendTo(nil, sub.corr))
-	sub.cn.out.push()
+	sub.cn.out.writeNow()
 }
 
-// end ends the subscription with an error, after what has arrived is delivered.
+// end ends the subscription with an error, which comes after everything that has arrived.
 func (s *Subscription) end(err error) {
 	s.mu.Lock()
 	s.endLocked(err)
@@ -474,16 +510,16 @@ func (s *Subscription) endLocked(err error) {
 	}
 	s.err = err
 	close(s.done)
-	s.leaveLocked()
+	s.unsubscribeLocked()
 }
 
-// Close ends the subscription: an iteration ends with ErrSubscriptionClosed, and what has arrived
-// is dropped. Positions still tells where it stood.
+// Close ends the subscription. The iteration ends with ErrSubscriptionClosed, and records
+// that have arrived are dropped. Positions still returns where the iteration was.
 func (s *Subscription) Close() error {
-	s.over.Store(true)
+	s.closed.Store(true)
 	s.mu.Lock()
 	s.endLocked(ErrSubscriptionClosed)
-	s.clearLocked()
+	s.clearQueueLocked()
 	s.mu.Unlock()
 	s.c.mu.Lock()
 	delete(s.c.subs, s)
@@ -491,25 +527,28 @@ func (s *Subscription) Close() error {
 	return nil
 }
 
-// clearLocked drops what has arrived and was not taken.
-func (s *Subscription) clearLocked() {
+// clearQueueLocked drops the frames that nobody has taken.
+func (s *Subscription) clearQueueLocked() {
 	for _, it := range s.queue {
-		s.held -= it.size
+		s.unconsumed -= it.size
 		it.buf.free()
 	}
 	clear(s.queue)
 	s.queue = s.queue[:0]
 }
 
-// restart subscribes anew behind what was delivered. The iterating goroutine calls it.
+// restart subscribes again, after the last delivered record. The iterating goroutine calls it.
 func (s *Subscription) restart() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.clearLocked()
-	clear(s.received)
-	for _, p := range s.Positions() {
-		s.received[partitionKey{p.StreamID, p.Partition}] = p.Offset
+	s.clearQueueLocked()
+	for key := range s.received {
+		if pos := s.positions.get(key); pos != nil {
+			s.received[key] = pos.next.Load()
+		} else {
+			delete(s.received, key)
+		}
 	}
-	s.leaveLocked()
+	s.unsubscribeLocked()
 	s.reopenLocked(s.c.cfg.backoff(0))
 }

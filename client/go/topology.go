@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -12,40 +14,52 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// maxRoutes bounds the subjects remembered; past it they are all forgotten and asked for again.
+// maxRoutes limits how many subjects the client remembers. At the limit it forgets them all, and asks for them again.
 const maxRoutes = 1 << 16
 
-// topology is what the client knows of streams, partitions and nodes. It is a cache: what it says
-// may be old, and a node that is asked on its word says so.
+// topology is what the client knows about streams, partitions and nodes. It is a cache
+// and may be out of date. If the client therefore asks the wrong node, that node says so.
 type topology struct {
 	c    *Client
-	last atomic.Pointer[route] // of the last subject asked for: most programs publish long runs of one
+	last atomic.Pointer[route] // of the last subject: most programs publish many records in a row to one subject
 
-	mu      sync.RWMutex
-	nodes   map[uint64]string // addresses
-	streams map[uint64]*stream
-	names   map[string]*stream
-	routes  map[string]*route
+	mu       sync.RWMutex
+	nodes    map[uint64]string // addresses
+	streams  map[uint64]*stream
+	names    map[string]*stream
+	routes   map[string]*route
+	draining []*stream // deleted streams whose producers still have records
 }
 
-// route is where a subject goes.
+// route says to which stream a subject belongs.
 type route struct {
 	subject string
-	key     []byte // the subject: what picks the partition of a record without a key
+	key     []byte // the subject as bytes, which chooses the partition of a record without a key
 	stream  *stream
 }
 
-// stream is what publishing and reading need to know of a stream.
+// stream is what the client needs to publish to a stream and to read it.
 type stream struct {
 	id      uint64
 	name    string
 	filters []string
-	gone    atomic.Bool // deleted: ask again
+	deleted atomic.Bool   // deleted: the client must ask the cluster again
+	drained chan struct{} // closed when the stream was deleted and its producers have no records left
 
 	mu         sync.Mutex
 	mapVersion uint64
-	leaders    []uint64                    // node ids, by partition
-	producers  atomic.Pointer[[]*producer] // by partition; made when first published to
+	places     []place                     // by partition
+	producers  atomic.Pointer[[]*producer] // by partition; a producer opens no session before its first record
+	turn       int                         // counts reads, so that they use the replicas in turn
+
+	lookup chan struct{} // not nil while refreshPlaces asks the cluster; closed when the answer is there
+}
+
+// place says which nodes have a partition.
+type place struct {
+	leader   uint64 // node id; 0: no leader is known
+	epoch    uint64 // leader epoch of that leader
+	replicas []uint64
 }
 
 func (t *topology) init(c *Client) {
@@ -56,7 +70,7 @@ func (t *topology) init(c *Client) {
 	t.routes = make(map[string]*route)
 }
 
-// learn takes in what a node said.
+// learn stores what a node has reported.
 func (t *topology) learn(top *wire.Topology) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,9 +90,12 @@ func (t *topology) learn(top *wire.Topology) {
 			if old := t.names[info.Name]; old != nil {
 				t.forgetLocked(old.id)
 			}
-			st = &stream{id: info.ID, name: info.Name, filters: info.Subjects}
+			st = &stream{id: info.ID, name: info.Name, filters: info.Subjects, drained: make(chan struct{})}
 			t.streams[info.ID] = st
 			t.names[info.Name] = st
+		}
+		if len(info.Subjects) > len(st.filters) { // an existing stream can only get more subjects
+			st.filters = info.Subjects
 		}
 		st.learn(t.c, info)
 	}
@@ -87,31 +104,91 @@ func (t *topology) learn(top *wire.Topology) {
 func (st *stream) learn(c *Client, info *wire.StreamInfo) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if info.MapVersion < st.mapVersion || len(info.Partitions) < len(st.leaders) {
-		return // older than what we know
+	for i, p := range info.Partitions {
+		if i == len(st.places) {
+			st.places = append(st.places, place{})
+		}
+		at := &st.places[i]
+		// Nodes do not all know the same. A deposed leader, or a node that is behind, reports
+		// an older epoch. A node that knows no leader cannot tell that there is none.
+		if p.Leader != 0 && p.Epoch >= at.epoch {
+			at.leader, at.epoch = p.Leader, p.Epoch
+		}
+		if len(p.Replicas) > 0 && info.MapVersion >= st.mapVersion {
+			at.replicas = p.Replicas
+		}
 	}
-	st.mapVersion = info.MapVersion
-	st.leaders = st.leaders[:0]
-	for _, p := range info.Partitions {
-		st.leaders = append(st.leaders, p.Leader)
-	}
+	st.mapVersion = max(st.mapVersion, info.MapVersion)
 	var producers []*producer
 	if old := st.producers.Load(); old != nil {
-		producers = append(producers, *old...)
+		producers = *old
 	}
-	for len(producers) < len(info.Partitions) {
+	if len(producers) == len(st.places) && producers != nil {
+		return
+	}
+	// Records that are published from now on use the new partitions. What an existing producer has stays with it, because its partition may
+	// have stored some of that.
+	producers = slices.Clone(producers)
+	for len(producers) < len(st.places) {
 		producers = append(producers, &producer{c: c, stream: st, partition: uint32(len(producers))})
 	}
 	st.producers.Store(&producers)
 }
 
-func (st *stream) where(partition uint32) (mapVersion, leader uint64) {
+func (st *stream) placeOf(partition uint32) (mapVersion uint64, at place) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if int(partition) < len(st.leaders) {
-		leader = st.leaders[partition]
+	if int(partition) < len(st.places) {
+		at = st.places[partition]
 	}
-	return st.mapVersion, leader
+	return st.mapVersion, at
+}
+
+// setLeader notes that a node leads a partition.
+func (st *stream) setLeader(partition uint32, node, epoch uint64) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if int(partition) < len(st.places) && epoch >= st.places[partition].epoch {
+		st.places[partition].leader, st.places[partition].epoch = node, epoch
+	}
+}
+
+// clearLeader forgets the leader of a partition if it is this node, which has said that it does not lead.
+func (st *stream) clearLeader(partition uint32, node uint64) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if int(partition) < len(st.places) && st.places[partition].leader == node {
+		st.places[partition].leader, st.places[partition].epoch = 0, 0
+	}
+}
+
+// readOrder returns the nodes that have a replica of a partition, in the order in which
+// to ask them. Followers come first, because the leader is busy with publishers. Another
+// follower is the first each time. Nodes that could not be reached recently come last.
+func (st *stream) readOrder(c *Client, partition uint32) []uint64 {
+	_, at := st.placeOf(partition)
+	if len(at.replicas) < 2 {
+		return at.replicas
+	}
+	st.mu.Lock()
+	st.turn++
+	turn := st.turn
+	st.mu.Unlock()
+	nodes := slices.DeleteFunc(slices.Clone(at.replicas), func(id uint64) bool { return id == at.leader })
+	turn %= len(nodes)
+	nodes = append(nodes[turn:len(nodes):len(nodes)], nodes[:turn]...)
+	if at.leader != 0 {
+		nodes = append(nodes, at.leader)
+	}
+	slices.SortStableFunc(nodes, func(a, b uint64) int { return boolInt(c.avoided(a)) - boolInt(c.avoided(b)) })
+	return nodes
+}
+
+func boolInt(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 func (t *topology) forget(id uint64) {
@@ -125,14 +202,9 @@ func (t *topology) forgetLocked(id uint64) {
 	if st == nil {
 		return
 	}
-	st.gone.Store(true)
-	if producers := st.producers.Load(); producers != nil {
-		t.c.spawn(func() { // who forgets a stream may hold the lock of one
-			for _, p := range *producers {
-				p.retire()
-			}
-		})
-	}
+	st.deleted.Store(true)
+	t.draining = append(t.draining, st)
+	t.c.spawn(func() { t.drain(st) }) // in a goroutine, because the caller may hold the lock of a producer
 	delete(t.streams, id)
 	if t.names[st.name] == st {
 		delete(t.names, st.name)
@@ -145,41 +217,93 @@ func (t *topology) forgetLocked(id uint64) {
 	t.last.Store(nil)
 }
 
-// known gives the route of a subject without asking anybody, or nil.
-func (t *topology) known(subject string) *route {
-	if r := t.last.Load(); r != nil && r.subject == subject && !r.stream.gone.Load() {
-		return r
+// drain ends the producers of a deleted stream. It returns when they have no records left.
+func (t *topology) drain(st *stream) {
+	producers := *st.producers.Load()
+	waits := make([]<-chan struct{}, len(producers))
+	for i, p := range producers {
+		waits[i] = p.retire()
 	}
-	t.mu.RLock()
-	r := t.routes[subject]
-	t.mu.RUnlock()
-	if r != nil {
-		t.last.Store(r)
-		return r
+	for _, left := range waits {
+		select {
+		case <-left:
+		case <-t.c.ctx.Done():
+			return
+		}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, st := range t.streams {
-		for _, filter := range st.filters {
-			if wire.Match(filter, subject) {
-				return t.addLocked(subject, st)
-			}
+	t.draining = slices.DeleteFunc(t.draining, func(other *stream) bool { return other == st })
+	close(st.drained)
+}
+
+// drainingLocked returns a deleted stream that captured the subject
+// and whose producers still have records. These records must go first.
+func (t *topology) drainingLocked(subject string) *stream {
+	for _, st := range t.draining {
+		if st.captures(subject) {
+			return st
 		}
 	}
 	return nil
 }
 
-// add has a subject go to a stream, or gives nil if that is gone.
+func (st *stream) captures(subject string) bool {
+	return slices.ContainsFunc(st.filters, func(f string) bool { return wire.Match(f, subject) })
+}
+
+// capturing returns the stream that captures a subject, or nil if the client knows none.
+func (t *topology) capturing(subject string) *stream {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.capturingLocked(subject)
+}
+
+func (t *topology) capturingLocked(subject string) *stream {
+	for _, st := range t.streams {
+		if st.captures(subject) {
+			return st
+		}
+	}
+	return nil
+}
+
+// cached returns the route of a subject without asking the cluster, or nil. If a deleted stream
+// still has records of the subject, there is no route yet, and cached returns that stream.
+func (t *topology) cached(subject string) (r *route, leaving *stream) {
+	if r := t.last.Load(); r != nil && r.subject == subject && !r.stream.deleted.Load() {
+		return r, nil
+	}
+	t.mu.RLock()
+	r = t.routes[subject]
+	t.mu.RUnlock()
+	if r != nil {
+		t.last.Store(r)
+		return r, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if st := t.capturingLocked(subject); st != nil {
+		r = t.addLocked(subject, st)
+	}
+	return r, t.drainingLocked(subject)
+}
+
+// add creates the route from a subject to a stream. It returns nil if the
+// stream was deleted, or if a deleted stream still has records of the subject.
 func (t *topology) add(subject string, stream uint64) *route {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if st := t.streams[stream]; st != nil { // forgetting it takes its routes along: none may be added later
+	if st := t.streams[stream]; st != nil { // forgetLocked removes the routes of a stream, so none may be added after that
 		return t.addLocked(subject, st)
 	}
 	return nil
 }
 
 func (t *topology) addLocked(subject string, st *stream) *route {
+	if t.drainingLocked(subject) != nil {
+		return nil
+	}
 	if len(t.routes) >= maxRoutes {
 		clear(t.routes)
 	}
@@ -207,7 +331,33 @@ func (t *topology) address(node uint64) string {
 	return t.nodes[node]
 }
 
-// metadata asks the cluster, and remembers what it says.
+// several reports whether the cluster has more than one node.
+func (t *topology) hasSeveralNodes() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.nodes) > 1
+}
+
+// addresses returns the addresses of all nodes.
+func (t *topology) addresses() map[uint64]string {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return maps.Clone(t.nodes)
+}
+
+// nodeAt returns the node that has an address, or 0.
+func (t *topology) nodeAt(address string) uint64 {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for id, a := range t.nodes {
+		if a == address {
+			return id
+		}
+	}
+	return 0
+}
+
+// metadata asks the cluster and stores the answer in the topology.
 func (c *Client) metadata(ctx context.Context, m wire.Metadata) (*wire.Topology, error) {
 	frames, err := c.request(ctx, false, m.AppendTo)
 	if err != nil {
@@ -222,11 +372,11 @@ func (c *Client) learn(frames []wire.Frame) (*wire.Topology, error) {
 	}
 	var all wire.Topology
 	for _, f := range frames {
-		var t wire.Topology
+		t := wire.Topology{Version: f.Version}
 		if err := t.Decode(f.Body); err != nil {
-			return nil, refused(err)
+			return nil, publicError(err)
 		}
-		all.MapVersion = t.MapVersion
+		all.Version, all.MapVersion = t.Version, t.MapVersion
 		all.Nodes = append(all.Nodes, t.Nodes...)
 		all.Streams = append(all.Streams, t.Streams...)
 	}
@@ -234,28 +384,53 @@ func (c *Client) learn(frames []wire.Frame) (*wire.Topology, error) {
 	return &all, nil
 }
 
-// route finds the stream of a subject, and asks the cluster if it is new.
+// route returns the route of a subject. If the subject is new, it asks the cluster.
 func (c *Client) route(ctx context.Context, subject string) (*route, error) {
-	if r := c.topology.known(subject); r != nil {
-		return r, nil
+	for {
+		r, leaving := c.topology.cached(subject)
+		if r != nil {
+			return r, nil
+		}
+		if err := wire.ValidSubject(subject); err != nil {
+			return nil, publicError(err)
+		}
+		if leaving != nil {
+			select {
+			case <-leaving.drained:
+				continue
+			case <-ctx.Done():
+				return nil, context.Cause(ctx)
+			case <-c.ctx.Done():
+				return nil, ErrClosed
+			}
+		}
+		st, err := c.askStreamOf(ctx, subject, true)
+		if err != nil {
+			return nil, err
+		}
+		if r := c.topology.add(subject, st.id); r != nil {
+			return r, nil
+		}
 	}
-	if err := wire.ValidSubject(subject); err != nil {
-		return nil, refused(err)
-	}
-	top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectSubject, Name: subject, Create: true})
+}
+
+// askStreamOf asks the cluster which stream captures a subject. If
+// there is none and create is true, a node in dev mode creates one.
+func (c *Client) askStreamOf(ctx context.Context, subject string, create bool) (*stream, error) {
+	top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectSubject, Name: subject, Create: create})
 	if err != nil {
 		return nil, err
 	}
 	for i := range top.Streams {
-		if r := c.topology.add(subject, top.Streams[i].ID); r != nil {
-			return r, nil
+		if st := c.topology.byID(top.Streams[i].ID); st != nil {
+			return st, nil
 		}
 	}
 	return nil, unknownStream("no stream captures subject %s; create one with CreateStream", strconv.Quote(subject))
 }
 
-// named finds a stream by its name.
-func (c *Client) named(ctx context.Context, name string) (*stream, error) {
+// streamByName finds a stream by its name.
+func (c *Client) streamByName(ctx context.Context, name string) (*stream, error) {
 	if st := c.topology.byName(name); st != nil {
 		return st, nil
 	}
@@ -268,7 +443,7 @@ func (c *Client) named(ctx context.Context, name string) (*stream, error) {
 	return nil, unknownStream("stream %s is deleted", name)
 }
 
-// streamName gives the name of a stream that records came from.
+// streamName returns the name of a stream from which records came.
 func (c *Client) streamName(ctx context.Context, id uint64) (name string, ok bool) {
 	st := c.topology.byID(id)
 	if st == nil {
@@ -277,34 +452,147 @@ func (c *Client) streamName(ctx context.Context, id uint64) (name string, ok boo
 		}
 	}
 	if st == nil {
-		return "#" + strconv.FormatUint(id, 10), false // deleted since
+		return "#" + strconv.FormatUint(id, 10), false // the stream was deleted meanwhile
 	}
 	return st.name, true
 }
 
-// leader gives the connection to the node that leads a partition; hint is an address it was said to have.
+// leader returns the connection to the node that leads a partition.
+// hint is the address that a node has named for the leader, or empty.
 func (c *Client) leader(ctx context.Context, st *stream, partition uint32, hint string) (*conn, error) {
+	if hint != "" {
+		return c.connWithTimeout(ctx, hint)
+	}
+	_, at := st.placeOf(partition)
+	if cn := c.connected(at.leader); cn != nil {
+		return cn, nil
+	}
 	cn, err := c.main(ctx)
+	if err != nil || at.leader == 0 || at.leader == cn.welcome.Node {
+		return cn, err // if this node does not lead the partition, it names the leader
+	}
+	return c.connToNode(ctx, at.leader)
+}
+
+// refreshPlaces asks where the partitions of a stream are now. Each time it begins with
+// another replica of this partition, because a node that is cut off from the others
+// does not learn of a new leader. Callers that ask at the same time share the answer.
+func (c *Client) refreshPlaces(st *stream, partition uint32) {
+	st.mu.Lock()
+	if asking := st.lookup; asking != nil {
+		st.mu.Unlock()
+		<-asking // the request has a timeout
+		return
+	}
+	asking := make(chan struct{})
+	st.lookup = asking
+	st.mu.Unlock()
+	defer func() {
+		st.mu.Lock()
+		st.lookup = nil
+		st.mu.Unlock()
+		close(asking)
+	}()
+	ctx, cancel := context.WithTimeout(c.ctx, c.cfg.dialTimeout)
+	defer cancel()
+	m := wire.Metadata{Select: wire.SelectStream, Name: st.name}
+	err := errNoReplica
+	for _, node := range st.readOrder(c, partition) {
+		if _, err = c.metadataOf(ctx, node, m); err == nil || errors.Is(err, ErrUnknownStream) {
+			break
+		}
+	}
+	if err != nil && !errors.Is(err, ErrUnknownStream) {
+		_, err = c.metadata(ctx, m)
+	}
+	if errors.Is(err, ErrUnknownStream) {
+		c.topology.forget(st.id)
+	}
+}
+
+var errNoReplica = fmt.Errorf("%w: no node is known to have the partition", ErrDisconnected)
+
+// metadataOf asks one node and stores the answer in the topology.
+func (c *Client) metadataOf(ctx context.Context, node uint64, m wire.Metadata) (*wire.Topology, error) {
+	cn, err := c.connToNode(ctx, node)
 	if err != nil {
 		return nil, err
 	}
-	if hint != "" {
-		return c.connTo(ctx, hint)
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	frames, err := cn.call(ctx, m.AppendTo)
+	if err != nil {
+		return nil, err
 	}
-	_, leader := st.where(partition)
-	if leader == 0 || leader == cn.welcome.Node {
-		return cn, nil // or it says who leads
-	}
-	if addr := c.topology.address(leader); addr != "" {
-		return c.connTo(ctx, addr)
-	}
-	return cn, nil
+	return c.learn(frames)
 }
 
-// Streams lists every stream.
-func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
-	top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectAll})
+// describe is metadata with the state of each partition from its leader. Only the leader knows everything
+// that is committed, and the node that answers may have no replica at all. If a leader does not answer,
+// describe returns an error and also the topology, which then has the answer of the first node, and no leader for that leader's partitions.
+func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology, error) {
+	top, err := c.metadata(ctx, m)
 	if err != nil {
+		return nil, err
+	}
+	m.Create = false
+	seen := map[uint64]bool{0: true}
+	for _, n := range top.Nodes {
+		if n.Bits&wire.NodeSelf != 0 {
+			seen[n.ID] = true
+		}
+	}
+	for i := range top.Streams {
+		for _, p := range top.Streams[i].Partitions {
+			if seen[p.Leader] {
+				continue
+			}
+			seen[p.Leader] = true
+			of, e := c.metadataOf(ctx, p.Leader, m)
+			if e != nil {
+				of = new(wire.Topology)
+			}
+			if changing := replaceLed(top, of, p.Leader); e == nil {
+				e = changing
+			}
+			if e != nil {
+				err = e
+			}
+		}
+	}
+	return top, err
+}
+
+// replaceLed replaces the partitions in top that leader leads by what leader has said. Those of which it has not said that it leads them get
+// no leader: where they end is not known.
+func replaceLed(top, said *wire.Topology, leader uint64) (err error) {
+	streams := make(map[uint64][]wire.PartitionInfo)
+	for i := range said.Streams {
+		streams[said.Streams[i].ID] = said.Streams[i].Partitions
+	}
+	for i := range top.Streams {
+		of := streams[top.Streams[i].ID]
+		for n := range top.Streams[i].Partitions {
+			p := &top.Streams[i].Partitions[n]
+			if p.Leader != leader {
+				continue
+			}
+			if n >= len(of) || of[n].Leader != leader {
+				err = &Error{Code: wire.CodeNotLeader, Retriable: true,
+					Message: fmt.Sprintf("stream %s, partition %d is changing its leader", top.Streams[i].Name, n)}
+				p.Leader = 0
+				continue
+			}
+			*p = of[n]
+		}
+	}
+	return err
+}
+
+// Streams returns all streams.
+func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
+	top, err := c.describe(ctx, wire.Metadata{Select: wire.SelectAll})
+	if top == nil {
 		return nil, err
 	}
 	out := make([]Stream, len(top.Streams))
@@ -314,25 +602,25 @@ func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
 	return out, nil
 }
 
-// Stream describes one stream. Errors: ErrUnknownStream, ErrBadName.
+// Stream returns one stream. Errors: ErrUnknownStream, ErrBadName.
 func (c *Client) Stream(ctx context.Context, name string) (Stream, error) {
 	if err := wire.ValidStreamName(name); err != nil {
-		return Stream{}, refused(err)
+		return Stream{}, publicError(err)
 	}
-	return c.one(ctx, wire.Metadata{Select: wire.SelectStream, Name: name})
+	return c.describeOne(ctx, wire.Metadata{Select: wire.SelectStream, Name: name})
 }
 
-// StreamOf describes the stream that captures a subject. Errors: ErrUnknownStream, ErrBadName.
+// StreamOf returns the stream that captures a subject. Errors: ErrUnknownStream, ErrBadName.
 func (c *Client) StreamOf(ctx context.Context, subject string) (Stream, error) {
 	if err := wire.ValidSubject(subject); err != nil {
-		return Stream{}, refused(err)
+		return Stream{}, publicError(err)
 	}
-	return c.one(ctx, wire.Metadata{Select: wire.SelectSubject, Name: subject})
+	return c.describeOne(ctx, wire.Metadata{Select: wire.SelectSubject, Name: subject})
 }
 
-func (c *Client) one(ctx context.Context, m wire.Metadata) (Stream, error) {
-	top, err := c.metadata(ctx, m)
-	if err != nil {
+func (c *Client) describeOne(ctx context.Context, m wire.Metadata) (Stream, error) {
+	top, err := c.describe(ctx, m)
+	if top == nil {
 		return Stream{}, err
 	}
 	if len(top.Streams) == 0 {
@@ -341,21 +629,25 @@ func (c *Client) one(ctx context.Context, m wire.Metadata) (Stream, error) {
 	return c.stream(&top.Streams[0]), nil
 }
 
-// CreateStream makes a stream.
+// CreateStream creates a stream.
 //
-// Errors: ErrStreamExists, whatever its configuration; ErrSubjectOverlap, ErrBadName, ErrLimit; ErrUnknownOutcome if the
-// connection was lost before the answer, or the node stopped or took too long meanwhile: the stream may be there, ask with Stream.
+// Errors: ErrStreamExists if there is a stream with this name, even with the same configuration;
+// ErrSubjectOverlap; ErrBadName; ErrLimit. ErrUnknownOutcome means that the connection was lost before
+// the answer came, or that the node stopped or took too long. The stream may then exist: ask with Stream.
 func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, error) {
 	if err := wire.ValidStreamName(cfg.Name); err != nil {
-		return Stream{}, refused(err)
+		return Stream{}, publicError(err)
 	}
 	for _, s := range cfg.Subjects {
 		if err := wire.ValidFilter(s); err != nil {
-			return Stream{}, refused(err)
+			return Stream{}, publicError(err)
 		}
 	}
 	if cfg.Partitions < 0 || cfg.Partitions > 1<<31-1 || cfg.Replicas < 0 || cfg.Replicas > 255 || cfg.MaxAge < 0 {
-		return Stream{}, &Error{Code: wire.CodeLimit, Message: "partitions, replicas (at most 255) and max age are 0 or more"}
+		return Stream{}, &Error{Code: wire.CodeLimit, Message: "partitions, replicas and max age must be 0 or more, and replicas at most 255"}
+	}
+	if cfg.KeepLatest < 0 || cfg.KeepLatest > wire.MaxKeepLatest {
+		return Stream{}, &Error{Code: wire.CodeLimit, Message: fmt.Sprintf("KeepLatest is %d, not 0 to %d", cfg.KeepLatest, wire.MaxKeepLatest)}
 	}
 	m := wire.CreateStream{
 		Name:       cfg.Name,
@@ -363,6 +655,7 @@ func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, er
 		Replicas:   uint8(cfg.Replicas),
 		Retention:  wire.Retention{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords},
 		Subjects:   cfg.Subjects,
+		KeepLatest: uint32(cfg.KeepLatest),
 	}
 	frames, err := c.request(ctx, true, m.AppendTo)
 	if err != nil {
@@ -380,12 +673,13 @@ func (c *Client) CreateStream(ctx context.Context, cfg StreamConfig) (Stream, er
 	return Stream{}, protocolError("the answer to STREAM_CREATE lacks the stream")
 }
 
-// DeleteStream deletes a stream: with purge its data at once, otherwise after the cluster's grace time.
+// DeleteStream deletes a stream. With purge, the cluster deletes the data at once, otherwise after its grace time.
 //
-// Errors: ErrUnknownStream; ErrUnknownOutcome as CreateStream's: it may be deleted, and a new one of that name may be there.
+// Errors: ErrUnknownStream. ErrUnknownOutcome has the same causes as for CreateStream.
+// The stream may then be deleted, and a new stream may already have its name.
 func (c *Client) DeleteStream(ctx context.Context, name string, purge bool) error {
 	if err := wire.ValidStreamName(name); err != nil {
-		return refused(err)
+		return publicError(err)
 	}
 	m := wire.DeleteStream{Name: name, Purge: purge}
 	frames, err := c.request(ctx, true, m.AppendTo)
@@ -432,4 +726,4 @@ func unknownStream(format string, args ...any) error {
 	return &Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(format, args...)}
 }
 
-var errGone = errors.New("client: the stream was deleted")
+var errStreamGone = errors.New("client: the stream was deleted")

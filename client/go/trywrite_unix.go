@@ -1,7 +1,7 @@
 //go:build unix && !race
 
-// Not under the race detector: syscall.Write tells it only behind the system call that it has read
-// the buffer, and by then an ack may have given that to somebody else.
+// The race detector cannot be used with this file: when syscall.Write reads a buffer, the detector learns
+// of it only after the system call. By then an ack may have arrived, and the buffer may be in use again.
 
 package client
 
@@ -9,7 +9,7 @@ import "syscall"
 
 const canTryWrite = true
 
-// tryWrite writes what the socket takes without waiting; it is non-blocking already.
+// tryWrite writes as much as the socket takes without waiting. The socket is already non-blocking.
 func tryWrite(fd uintptr, b []byte) (int, error) {
 	n, err := syscall.Write(int(fd), b)
 	switch err {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"time"
@@ -10,7 +11,6 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -29,32 +29,94 @@ func (cn *connection) admin(ctx context.Context, what string, f func(context.Con
 // It connects as other verbs do first: what is wrong with a connection is then said in the same words. id is of an error that tells none.
 func (cn *connection) adminCall(ctx context.Context, id explain.ID, what string, f func(context.Context, *grpc.ClientConn) error) error {
 	cl, err := cn.connect(ctx)
-	if err != nil {
+	if err == nil {
+		_ = cl.Close()
+	} else if !errors.Is(err, errAdminPort) {
 		return err
 	}
-	_ = cl.Close()
 	ctx, cancel := cn.request(ctx)
 	defer cancel()
-	for _, address := range hostPorts(cn.address()) {
-		if err = dialAdmin(ctx, address, f); status.Code(err) != codes.Unavailable {
-			break
+	err = cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		if err := cn.sameCluster(ctx, conn); err != nil {
+			return err
 		}
-		if other := adminAddress(ctx, address); other != "" {
-			if err = dialAdmin(ctx, other, f); status.Code(err) != codes.Unavailable {
-				break
-			}
-			err = &problem{id: explain.NotConnected, what: "no answer of the admin API at " + other + ", which " + address + " names", err: errors.New(status.Convert(err).Message())}
-		}
-	}
+		return f(ctx, conn)
+	})
 	if err == nil {
 		return nil
+	}
+	if status.Code(err) == codes.DeadlineExceeded {
+		if why := cn.trouble(); why != nil {
+			return &problem{id: id, what: what, err: why}
+		}
 	}
 	return adminProblem(id, what, err)
 }
 
+// askAdmin makes a request at the first address that serves the admin API. It tries the addresses that the user gave, and then those that
+// the nodes there name for it (admin.listen). Behind a port mapping a named address may lead nowhere, or to another node.
+func (cn *connection) askAdmin(ctx context.Context, f func(context.Context, *grpc.ClientConn) error) error {
+	return cn.askAdminAt(ctx, hostPorts(cn.address()), f)
+}
+
+// askAdminAt is askAdmin for other addresses than those that the user gave.
+func (cn *connection) askAdminAt(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) (err error) {
+	for _, address := range addresses {
+		if err = cn.proof.admin(ctx, address, f); status.Code(err) != codes.Unavailable {
+			return err
+		}
+	}
+	for _, address := range addresses {
+		other := cn.proof.adminAddress(ctx, address)
+		if other == "" {
+			continue
+		}
+		dialing, cancel := context.WithTimeout(ctx, cn.timeout/4)
+		c, lost := (&net.Dialer{}).DialContext(dialing, "tcp", other)
+		cancel()
+		if lost != nil {
+			err = &namedError{address, other, reason(lost)}
+			continue
+		}
+		_ = c.Close()
+		if err = cn.proof.admin(ctx, other, f); errors.Is(err, errOtherCluster) {
+			err = &namedError{address, other, err.Error()}
+		}
+		return err
+	}
+	return err
+}
+
+// namedError says why the address that a node names for its admin API is of no use.
+type namedError struct{ address, other, why string }
+
+func (e *namedError) Error() string {
+	return fmt.Sprintf("%s serves only clients, and names %s for the admin API, metrics and health: %s", e.address, e.other, e.why)
+}
+
+var errOtherCluster = errors.New("a node of another cluster answers there")
+
+// sameCluster refuses a node of another cluster than the one that connect found. If connect found only an admin port, it learns the cluster.
+func (cn *connection) sameCluster(ctx context.Context, conn *grpc.ClientConn) error {
+	got, err := adminv1.NewNodeServiceClient(conn).GetNode(ctx, &adminv1.GetNodeRequest{})
+	if status.Code(err) == codes.PermissionDenied && cn.cluster != "" {
+		return nil // access control may let this user change streams, but not see the node
+	}
+	if err != nil {
+		return err
+	}
+	if cn.cluster == "" {
+		cn.learn(got.Node.GetClusterId())
+	}
+	if got.Node.GetClusterId() != cn.cluster {
+		return errOtherCluster
+	}
+	return nil
+}
+
 // adminAddress is where the node at address serves HTTP and gRPC if it is not there, as it says to who asks; "" if it says nothing.
-func adminAddress(ctx context.Context, address string) string {
-	_, answer, err := getText(ctx, "http://"+address+"/version")
+func (p *proof) adminAddress(ctx context.Context, address string) string {
+	_, answer, err := p.get(ctx, address, "/version")
 	if err != nil || answer.StatusCode != http.StatusMisdirectedRequest {
 		return ""
 	}
@@ -68,25 +130,13 @@ func adminAddress(ctx context.Context, address string) string {
 	return net.JoinHostPort(host, port)
 }
 
-func ask(ctx context.Context, address string, f func(context.Context, adminv1.StreamServiceClient) error) error {
-	return dialAdmin(ctx, address, func(ctx context.Context, conn *grpc.ClientConn) error {
-		return f(ctx, adminv1.NewStreamServiceClient(conn))
-	})
-}
-
-func dialAdmin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error) error {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	return f(ctx, conn)
-}
-
 // adminProblem is an error of the admin API as all others are shown: its number stands in the details.
 func adminProblem(id explain.ID, what string, err error) error {
 	if _, ok := errors.AsType[*problem](err); ok {
 		return err
+	}
+	if _, ok := errors.AsType[*namedError](err); ok {
+		return &problem{id: explain.AdminElsewhere, what: what, err: err}
 	}
 	st, _ := status.FromError(err)
 	p := &problem{id: id, what: what, err: errors.New(st.Message())}
@@ -150,6 +200,8 @@ func fromAdmin(s *adminv1.Stream) client.Stream {
 func adminJSON(s *adminv1.Stream) streamJSON {
 	st := fromAdmin(s)
 	out := toJSON(&st)
+	out.KeepLatest = s.KeepLatest
+	out.setTiering(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
 		out.DeletedAt, out.PurgeAt = timeOf(s.DeleteTime.AsTime()), timeOf(s.PurgeTime.AsTime())

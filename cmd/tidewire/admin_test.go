@@ -180,7 +180,7 @@ func TestDeletedOfOneName(t *testing.T) {
 	c.ok("stream", "purge", "--id", first, "--yes=s")
 	c.fails(exitError, []string{"stream", "purge", "--id", first, "--yes=s"}, "TW-1020", "stream ls --deleted")
 	c.ok("stream", "undelete", "s")
-	c.fails(exitError, []string{"stream", "undelete", "--id", second}, "TW-4104", "nothing: it is there")
+	c.fails(exitError, []string{"stream", "undelete", "--id", second}, "TW-4104", "nothing: the stream exists")
 	c.fails(exitError, []string{"stream", "purge", "--id", second, "--yes=s"}, "TW-4104", "stream rm s --purge")
 }
 

@@ -105,8 +105,10 @@ func (r *benchRun) run(c *cobra.Command, expected func(done uint64, took time.Du
 		func() { r.print(res, disk) })
 }
 
-// benchOptions are of every client of a benchmark: what is to be acknowledged is, before it is closed, or was waited for.
-var benchOptions = []client.Option{client.WithCloseTimeout(100 * time.Millisecond)}
+// options are of every client of a benchmark: what is to be acknowledged is, before it is closed, or was waited for.
+func (r *benchRun) options() []client.Option {
+	return append(r.proof.options(), client.WithCloseTimeout(100*time.Millisecond))
+}
 
 // nothing says why an interrupted run has nothing to show, though records may have been answered.
 func (r *benchRun) nothing(answered uint64, took time.Duration) error {
@@ -116,8 +118,8 @@ func (r *benchRun) nothing(answered uint64, took time.Duration) error {
 		return p
 	}
 	p.err, p.todo = errors.New("nothing was acknowledged or read"), "if it was longer than --warmup, see with `tidewire health` what keeps the node from it"
-	if full := r.diskFull(); full != nil {
-		p.err, p.todo = fmt.Errorf("nothing was acknowledged: %w", full), ""
+	if why := r.trouble(); why != nil {
+		p.err, p.todo = fmt.Errorf("nothing was acknowledged: %w", why), ""
 	}
 	return p
 }

@@ -15,6 +15,7 @@ import (
 
 func (a *app) benchPubCommand() *cobra.Command {
 	var cfg bench.PublishConfig
+	size := byteCount(128)
 	var r *benchRun
 	c := &cobra.Command{
 		Use:   "pub",
@@ -27,7 +28,11 @@ func (a *app) benchPubCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			f := c.Flags()
-			for _, name := range []string{"connections", "in-flight", "batch", "size"} {
+			cfg.Size = int(min(size, 1<<30))
+			if size == 0 {
+				return usage(c, errors.New("--size 0 is below 1"))
+			}
+			for _, name := range []string{"connections", "in-flight", "batch"} {
 				if n, err := f.GetInt(name); err == nil && n < 1 {
 					return usage(c, fmt.Errorf("--%s %d is below 1", name, n))
 				}
@@ -38,7 +43,7 @@ func (a *app) benchPubCommand() *cobra.Command {
 			if f.Changed("records") && !f.Changed("duration") {
 				cfg.Duration = 0
 			}
-			if cfg.Warmup == 0 {
+			if cfg.Warmup == 0 || f.Changed("records") && !f.Changed("warmup") { // --records 1000 stores 1000
 				cfg.Warmup = -1
 			}
 			if err := cfg.Validate(); err != nil {
@@ -53,7 +58,7 @@ func (a *app) benchPubCommand() *cobra.Command {
 				expected = byCount(cfg.Records)
 			}
 			return r.run(c, expected, func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
-				cfg.Progress, cfg.Timeout, cfg.Options = done, r.timeout, benchOptions
+				cfg.Progress, cfg.Timeout, cfg.Options = done, r.timeout, r.options()
 				return bench.Publish(ctx, cfg)
 			})
 		},
@@ -65,10 +70,10 @@ func (a *app) benchPubCommand() *cobra.Command {
 	f.IntVar(&cfg.Connections, "connections", 1, "each sends from a goroutine of its own")
 	f.IntVar(&cfg.InFlight, "in-flight", 20_000, "calls without an answer, on each connection; 1 waits for each ack")
 	f.IntVar(&cfg.Batch, "batch", 500, "most records in a batch; 1 sends each in a frame of its own")
-	f.IntVar(&cfg.Size, "size", 128, "`BYTES` of a value")
+	f.Var(&size, "size", "`BYTES` of a value")
 	f.Uint64Var(&cfg.Records, "records", 0, "measure `N` records instead of a time")
 	f.DurationVar(&cfg.Duration, "duration", 10*time.Second, "how long to measure")
-	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "how long to run before that")
+	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "how long to publish before that; with --records only if it is given")
 	f.Float64Var(&cfg.Rate, "rate", 0, "records a second, over all connections (default flat out)")
 	return c
 }

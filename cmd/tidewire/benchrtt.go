@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 func (a *app) benchRttCommand() *cobra.Command {
 	var cfg bench.RoundTripConfig
+	size := byteCount(128)
 	var r *benchRun
 	c := &cobra.Command{
 		Use:     "rtt",
@@ -24,6 +26,9 @@ func (a *app) benchRttCommand() *cobra.Command {
 			if cfg.Rate <= 0 {
 				return usage(c, fmt.Errorf("--rate %v is not above 0: a round trip is timed at a fixed rate", cfg.Rate))
 			}
+			if cfg.Size = int(min(size, 1<<30)); size == 0 {
+				return usage(c, errors.New("--size 0 is below 16"))
+			}
 			if cfg.Warmup == 0 {
 				cfg.Warmup = -1
 			}
@@ -32,7 +37,7 @@ func (a *app) benchRttCommand() *cobra.Command {
 			}
 			cfg.Server = r.address()
 			return r.run(c, byTime(cfg.Duration+max(cfg.Warmup, 0)), func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
-				cfg.Progress, cfg.Timeout, cfg.Options = done, r.timeout, benchOptions
+				cfg.Progress, cfg.Timeout, cfg.Options = done, r.timeout, r.options()
 				return bench.RoundTrip(ctx, cfg)
 			})
 		},
@@ -40,7 +45,7 @@ func (a *app) benchRttCommand() *cobra.Command {
 	r = a.benchRun(c)
 	f := c.Flags()
 	f.StringVar(&cfg.Subject, "subject", "bench-rtt", "`SUBJECT` to use; a stream is made if none captures it, and stays")
-	f.IntVar(&cfg.Size, "size", 128, "`BYTES` of a value, at least 16")
+	f.Var(&size, "size", "`BYTES` of a value, at least 16")
 	f.Float64Var(&cfg.Rate, "rate", 1000, "records a second")
 	f.DurationVar(&cfg.Duration, "duration", 10*time.Second, "how long to measure")
 	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "how long to run before that")

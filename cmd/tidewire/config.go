@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -10,41 +11,45 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 )
 
-const configLong = `Try out, show and reload the configuration of a node. docs/reference/configuration.md
-has every setting.`
+const configLong = `Check, show and reload the configuration of a node. docs/reference/configuration.md
+lists all settings.`
 
 const configExample = `  tidewire config example > tidewire.yaml    # every setting, commented out
   tidewire config check tidewire.yaml
   tidewire server --config tidewire.yaml --data ./data
-  tidewire config reload                     # by a node that runs`
+  tidewire config reload                     # a running node reads its file again`
 
 func (a *app) configCommand() *cobra.Command {
-	c := &cobra.Command{Use: "config", Short: "Try out, show and reload a node's configuration", Long: configLong, Example: configExample}
+	c := &cobra.Command{Use: "config", Short: "Check, show and reload a node's configuration", Long: configLong, Example: configExample}
 	c.AddCommand(a.configCheckCommand(), a.configShowCommand(), a.configReloadCommand(), a.configExampleCommand(), a.configSchemaCommand())
 	return c
 }
 
-// configOptions are the sources of a configuration: file, environment, and the flags of c.
+// configOptions returns the sources of a configuration: the file, the environment and the flags of c.
 func (a *app) configOptions(c *cobra.Command, file string) config.Options {
 	o := config.Options{File: config.FileFrom(file, a.getenv), Flags: config.Flags(c.Flags())}
 	if a.environ != nil {
 		o.Environ = a.environ()
 	}
+	if dir, _, _ := strings.Cut(a.getenv("STATE_DIRECTORY"), ":"); dir != "" { // systemd has made it for the service
+		o.Defaults = map[string]string{"data": dir}
+	}
 	return o
 }
 
-// wrongConfig is what to say of what Load found.
+// wrongConfig turns an error of config.Load into a problem for the user.
 func wrongConfig(c *cobra.Command, err error) error {
 	problems, ok := errors.AsType[config.Problems](err)
 	if !ok {
 		return err
 	}
 	p := &problem{id: problems[0].ID, what: "the configuration is wrong", err: err, code: exitUsage,
-		todo: fmt.Sprintf("correct that, then try it with `tidewire config check FILE`; `tidewire explain %v` says more", problems[0].ID)}
-	if len(problems) > 1 {
-		p.what = fmt.Sprintf("the configuration is wrong in %d places", len(problems))
+		todo: fmt.Sprintf("correct the configuration and check it with `tidewire config check FILE`; `tidewire explain %v` says more", problems[0].ID)}
+	wrong := slices.DeleteFunc(slices.Clone(problems), func(one *config.Problem) bool { return one.Warning })
+	if len(wrong) > 1 {
+		p.what = fmt.Sprintf("the configuration is wrong in %d places", len(wrong))
 	}
-	for _, one := range problems {
+	for _, one := range wrong {
 		if !strings.HasPrefix(one.Where, "--") && one.Where != "configuration" {
 			p.code = exitConfig
 		}
@@ -55,21 +60,31 @@ func wrongConfig(c *cobra.Command, err error) error {
 	return p
 }
 
-const configCheckLong = `Read a file as a node would, with the environment, and say everything that is wrong, or ok.
-Without FILE the one named by TIDEWIRE_CONFIG is read, or only the environment.
+// warn prints which parts of a configuration the node ignores. loaded may be nil.
+func (a *app) warn(loaded *config.Loaded) {
+	if loaded != nil {
+		for _, w := range loaded.Warnings {
+			fmt.Fprintln(a.err, "warning:", w)
+		}
+	}
+}
 
-Exit codes: 0 ok, 78 something is wrong.`
+const configCheckLong = `Read a file and the environment as a node does. Print every mistake, or "ok" if there is none.
+Without FILE, the command reads the file that TIDEWIRE_CONFIG names, or only the environment.
+
+Exit codes: 0 no mistakes, 78 mistakes.`
 
 func (a *app) configCheckCommand() *cobra.Command {
 	var v *view
 	c := &cobra.Command{
-		Use: "check [FILE]", Short: "Say everything that is wrong with a configuration", Long: configCheckLong,
+		Use: "check [FILE]", Short: "List every mistake in a configuration", Long: configCheckLong,
 		Example: "  tidewire config check /etc/tidewire/tidewire.yaml", Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			o := a.configOptions(c, strings.Join(args, ""))
 			o.Partial = true
 			found := configChecked{OK: true, Problems: []configProblem{}}
-			_, err := config.Load(o)
+			loaded, err := config.Load(o)
+			a.warn(loaded)
 			if problems, ok := errors.AsType[config.Problems](err); ok {
 				found.OK = false
 				for _, p := range problems {
@@ -93,22 +108,22 @@ func (a *app) configCheckCommand() *cobra.Command {
 	return c
 }
 
-// configChecked is what check found.
+// configChecked is the result of config check, as --json prints it.
 type configChecked struct {
-	OK       bool            `json:"ok" doc:"nothing is wrong"`
-	Problems []configProblem `json:"problems" doc:"everything that is; none if nothing is"`
+	OK       bool            `json:"ok" doc:"the configuration has no mistakes"`
+	Problems []configProblem `json:"problems" doc:"mistakes in the configuration; empty if there are none"`
 }
 
 type configProblem struct {
-	ID    string `json:"id" doc:"the number, for tidewire explain and docs/reference/errors.md"`
+	ID    string `json:"id" doc:"error number, for tidewire explain and docs/reference/errors.md"`
 	Where string `json:"where" doc:"file:line:column, environment variable or flag"`
-	What  string `json:"what" doc:"what is wrong with it, with the value, the limit and what to do"`
+	What  string `json:"what" doc:"description with the value, the limit and what to do"`
 }
 
 func (a *app) configExampleCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "example", Aliases: []string{"init"}, Short: "Print a file with every setting, commented out",
-		Long:    "Print a configuration file with every setting in it, commented out at its default.",
+		Long:    "Print a configuration file that lists every setting with its default, commented out.",
 		Example: "  tidewire config example > tidewire.yaml", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprint(a.out, config.Example())
@@ -120,7 +135,7 @@ func (a *app) configExampleCommand() *cobra.Command {
 func (a *app) configSchemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "schema", Short: "Print the JSON schema of a configuration file",
-		Long:    "Print the JSON schema of a configuration file, with which editors complete and check one.",
+		Long:    "Print the JSON schema of a configuration file. Editors use it to complete and check the file.",
 		Example: "  tidewire config schema > tidewire.schema.json", Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprint(a.out, config.Schema())

@@ -57,7 +57,7 @@ func TestConfigCommands(t *testing.T) {
 	for name, meant := range map[string]string{"TIDEWIRE_MAX_CURSORS": "TIDEWIRE_LIMITS_MAX_CURSORS", "TIDEWIRE_LOG_LEVL": "TIDEWIRE_LOG_LEVEL", "TIDEWIRE_SERVR": "TIDEWIRE_SERVER",
 		"TIDEWIRE_TIMEOUT_DRAIN": "TIDEWIRE_TIMEOUTS_DRAIN"} {
 		c.env[name] = "1"
-		c.fails(exitConfig, []string{"config", "check"}, name+": it is no setting: did you mean "+meant+"?")
+		c.fails(exitConfig, []string{"config", "check"}, name+": it is not a setting: did you mean "+meant+"?")
 		delete(c.env, name)
 	}
 	c.env["TIDEWIRE_FOO"] = "1" // of somebody else
@@ -127,7 +127,7 @@ func TestReloadBySignal(t *testing.T) {
 	}
 	said := func(words ...string) {
 		t.Helper()
-		late := time.After(20 * time.Second) // the log comes through a pipe of its own
+		late := time.After(time.Minute) // the log comes through a pipe of its own
 		for _, w := range words {
 			if !p.err.await(w, late) {
 				t.Fatalf("the log lacks %q:\n%s", w, p.err.String())
@@ -136,7 +136,7 @@ func TestReloadBySignal(t *testing.T) {
 	}
 	writeFile(t, file, "data: "+dir+"/other\nlisten: 127.0.0.1:0\nlimits: {max-requests: 10}\n")
 	reload()
-	said(`"key":"limits.max-requests","from":"9","to":"10"`, `"setting needs a restart; the old value holds","key":"data"`)
+	said(`"key":"limits.max-requests","from":"9","to":"10"`, `"setting needs a restart; the node keeps the old value","key":"data"`)
 	writeFile(t, file, "data: "+dir+"/data\nlimts: {}\nlimits: {max-requests: 0}\n")
 	reload()
 	said("did you mean limits?", `max-requests: \"0\" is below 1`)
@@ -226,14 +226,15 @@ func TestLogIsBounded(t *testing.T) {
 	if e != nil {
 		t.Fatal(e)
 	}
+	began := time.Now()
 	for range 100_000 {
 		log.Warn("a frame that does not decode")
 	}
 	_ = log.Sync()
-	if n := strings.Count(err.String(), "\n"); n < logFirst || n > 3*logFirst+2*100_000/logThereafter {
-		t.Errorf("%d of 100,000 equal lines", n)
+	if n, seconds := strings.Count(err.String(), "\n"), int(time.Since(began)/time.Second)+2; n < logFirst || n > seconds*logFirst+2*100_000/logThereafter {
+		t.Errorf("%d of 100,000 equal lines in at most %d s", n, seconds)
 	}
-	began := time.Now()
+	began = time.Now()
 	for i := range 20_000 {
 		log.Info(fmt.Sprintf("message %d", i))
 	}

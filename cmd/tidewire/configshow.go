@@ -14,16 +14,16 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-const configShowLong = `Show the settings a node would have with this file, environment and flags; with --node
-those of a node that runs. Secrets are not shown.`
+const configShowLong = `Show the settings that a node would have with this file, environment and flags. With --node,
+show the settings of a running node. The command does not show secrets.`
 
-// shownSetting is a setting in JSON and YAML.
+// shownSetting is a setting as --json prints it.
 type shownSetting struct {
-	Key     string          `json:"key" doc:"its name in a file"`
-	Value   json.RawMessage `json:"value" doc:"true or false, a number, or text: words, and durations and bytes with their unit, as in a file"`
+	Key     string          `json:"key" doc:"name of the setting in a file"`
+	Value   json.RawMessage `json:"value" doc:"true or false, a number, or text; durations and bytes are text with a unit, as in a file"`
 	Origin  string          `json:"origin,omitempty" doc:"with --origin: file and line, variable, flag or default"`
-	Default json.RawMessage `json:"default" doc:"what it is where nobody sets it, or in words what that depends on"`
-	Change  string          `json:"change" doc:"reload or restart: what takes over a change"`
+	Default json.RawMessage `json:"default" doc:"default value, or a description if the default depends on the machine"`
+	Change  string          `json:"change" doc:"how a node applies a change: reload or restart"`
 
 	value, byDefault string // as text
 }
@@ -34,7 +34,7 @@ func (a *app) configShowCommand() *cobra.Command {
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
-		Use: "show", Short: "Show what a node would be set to, or is, and why", Long: configShowLong,
+		Use: "show", Short: "Show the settings of a node and where they come from", Long: configShowLong,
 		Example: "  tidewire config show --origin\n  tidewire config show --config tidewire.yaml --output yaml\n  tidewire config show --node --origin",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -50,52 +50,57 @@ func (a *app) configShowCommand() *cobra.Command {
 			return a.showSettings(v, settings, origin)
 		},
 	}
-	c.Flags().BoolVar(&origin, "origin", false, "say where each value comes from: file and line, variable, flag or default")
-	c.Flags().BoolVar(&running, "node", false, "ask a node that runs, instead of reading file, environment and flags here")
+	c.Flags().BoolVar(&origin, "origin", false, "show where each value comes from: file and line, variable, flag or default")
+	c.Flags().BoolVar(&running, "node", false, "ask a running node, instead of reading the file, environment and flags")
 	c.Flags().StringVar(&file, "config", "", "`FILE` of settings (default: TIDEWIRE_CONFIG, or none)")
 	cn = a.connection(c)
 	v = a.view(c, []shownSetting{})
-	a.settingFlags(c, nil)
+	a.settingFlags(c, nil, "certs") // connection has that flag
+	c.Flags().Lookup("certs").Usage = "`DIR` with the node's certificates; with --node, the directory with yours"
 	return c
 }
 
-// settingFlags gives c a flag for each setting but those in except, and completes those that take one of a few words.
+// settingFlags adds a flag to c for each setting, except those in except. The shell completes flags that accept only a few words.
 func (a *app) settingFlags(c *cobra.Command, own map[string]string, except ...string) {
 	config.AddFlags(c.Flags(), own, except...)
 	for _, s := range config.Table() {
 		if len(s.OneOf) > 0 && c.Flags().Lookup(s.Flag()) != nil {
-			_ = c.RegisterFlagCompletionFunc(s.Flag(), cobra.FixedCompletions(s.OneOf, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
+			_ = c.RegisterFlagCompletionFunc(s.Flag(), cobra.FixedCompletions(s.OneOf, cobra.ShellCompDirectiveNoFileComp)) // fails only for unknown flags
 		}
 	}
 }
 
-// settingsHere are those of a node that would be started with c's flags.
+// settingsHere returns the settings of a node started here with the flags of c.
 func (a *app) settingsHere(c *cobra.Command, file string) (out []shownSetting, err error) {
-	for _, flag := range []string{"server", "context", "timeout"} {
+	for _, flag := range []string{"server", "context", "timeout", "token-file"} {
 		if c.Flags().Changed(flag) {
-			return nil, usage(c, errors.New("--"+flag+" goes with --node"))
+			return nil, usage(c, errors.New("--"+flag+" needs --node"))
 		}
 	}
 	o := a.configOptions(c, file)
+	if f := c.Flags().Lookup("certs"); f.Changed {
+		o.Flags = append(o.Flags, config.Given{Key: "certs", Value: f.Value.String(), Origin: "--certs"})
+	}
 	o.Partial = true
 	loaded, err := config.Load(o)
 	if err != nil {
 		return nil, wrongConfig(c, err)
 	}
+	a.warn(loaded)
 	for _, s := range loaded.Settings() {
 		out = append(out, shown(s.Key, s.Value, s.Origin, s.DefaultText(), s.Reloadable, s.Secret))
 	}
 	return out, nil
 }
 
-// settingsOfNode are those that a running node has.
+// settingsOfNode returns the settings of a running node.
 func (a *app) settingsOfNode(c *cobra.Command, cn *connection) (out []shownSetting, err error) {
 	if given := config.Flags(c.Flags()); len(given) > 0 || c.Flags().Changed("config") {
 		which := "--config"
 		if len(given) > 0 {
 			which = given[0].Origin
 		}
-		return nil, usage(c, errors.New("--node and "+which+" exclude each other: a node that runs has its own"))
+		return nil, usage(c, errors.New("--node and "+which+" exclude each other: a running node has its own settings"))
 	}
 	err = cn.adminCall(c.Context(), explain.NodeRequest, "the node's configuration cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := adminv1.NewConfigServiceClient(conn).GetConfig(ctx, &adminv1.GetConfigRequest{})
@@ -119,7 +124,7 @@ func shown(key, value, origin, byDefault string, reload, secret bool) shownSetti
 	return s
 }
 
-// typed is the JSON of a setting's value: of the type that it has in a file. What is no value, as a default in words, is text.
+// typed returns a setting's value as JSON, with the type that the value has in a file. A default that is described in words is text.
 func typed(key, text string) json.RawMessage {
 	for _, s := range config.Table() {
 		if s.Key != key {
@@ -154,21 +159,22 @@ func (a *app) showSettings(v *view, settings []shownSetting, origin bool) error 
 	return v.print(settings, func() { a.columns(rows, v.wide()) })
 }
 
-const configReloadLong = `Have a node that runs read its configuration again: its file, beside the environment and
-flags of its start. It takes over what can change while it runs, all of it, or nothing if
-anything is wrong. SIGHUP does the same. Of several addresses the first that answers is asked.`
+const configReloadLong = `Tell a running node to read its configuration file again. The node keeps the environment and
+flags from its start. It applies all changed settings that can change while it runs, or none
+if the configuration has a mistake. SIGHUP does the same. If you give several addresses, the
+command asks the first node that answers.`
 
-// reloadedJSON is what a reload came to.
+// reloadedJSON is the result of a reload, as --json prints it.
 type reloadedJSON struct {
-	Changed       []string `json:"changed" doc:"settings that changed and hold now"`
-	RestartNeeded []string `json:"restart_needed" doc:"settings that changed and wait for a restart of the node"`
+	Changed       []string `json:"changed" doc:"changed settings that the node has applied"`
+	RestartNeeded []string `json:"restart_needed" doc:"changed settings that need a restart of the node"`
 }
 
 func (a *app) configReloadCommand() *cobra.Command {
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
-		Use: "reload", Short: "Have a running node read its configuration again", Long: configReloadLong,
+		Use: "reload", Short: "Tell a running node to read its configuration again", Long: configReloadLong,
 		Example: "  tidewire config check /etc/tidewire/tidewire.yaml && tidewire config reload", Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			out := reloadedJSON{Changed: []string{}, RestartNeeded: []string{}}
@@ -181,7 +187,7 @@ func (a *app) configReloadCommand() *cobra.Command {
 				}
 				out.Changed, out.RestartNeeded = append(out.Changed, got.Changed...), append(out.RestartNeeded, got.RestartNeeded...)
 				now = map[string]string{}
-				settings, _ := service.GetConfig(ctx, &adminv1.GetConfigRequest{}) // it is reloaded all the same
+				settings, _ := service.GetConfig(ctx, &adminv1.GetConfigRequest{}) // the reload succeeded even if this fails
 				for _, s := range settings.GetSettings() {
 					now[s.Key] = s.Value
 				}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -20,46 +21,62 @@ func (y *answer) String() string     { return string(*y) }
 func (y *answer) Type() string       { return "NAME" }
 func (y *answer) Set(s string) error { *y = answer(s); return nil }
 
-func (y *answer) flag(c *cobra.Command) {
-	c.Flags().VarPF(y, "yes", "y", "do not ask; on a protected context --yes=`NAME` must name the stream").NoOptDefVal = string(anyStream)
+func (y *answer) flag(c *cobra.Command) { y.flagFor(c, "stream") }
+
+// flagFor adds --yes to a command that changes a thing of that kind.
+func (y *answer) flagFor(c *cobra.Command, kind string) {
+	c.Flags().VarPF(y, "yes", "y", "do not ask; a protected context needs the "+kind+"'s name: --yes=`NAME`").NoOptDefVal = string(anyStream)
 }
 
-// confirm asks whether to remove data; without a terminal there is nobody to ask. A protected context wants the stream's name.
-// It comes after connect, which finds out what cluster this is.
+// protected names the protected context that the node belongs to; "" if it belongs to none.
+func (cn *connection) protected(ctx context.Context) (string, error) {
+	all, err := cn.app.contexts() // also when it was not needed to find the node: unreadable protection is none
+	if err != nil {
+		return "", err
+	}
+	return all.protects(ctx, cn.address(), cn.cluster), nil
+}
+
+// confirm asks the user whether to remove data. Without a terminal, --yes must answer. On a protected context, the answer must be the
+// stream's name. Call connect first, because it finds out the id of the cluster.
 func (cn *connection) confirm(c *cobra.Command, stream, question string, yes answer) error {
+	return cn.confirmChange(c, "stream", stream, question, yes)
+}
+
+// confirmChange asks whether to change the thing of that kind and name, as confirm does.
+func (cn *connection) confirmChange(c *cobra.Command, kind, thing, question string, yes answer) error {
 	a := cn.app
-	all, err := a.contexts() // also when it was not needed to find the node: unreadable protection is none
+	name, err := cn.protected(c.Context())
 	if err != nil {
 		return err
 	}
-	name := all.protects(c.Context(), cn.address(), cn.cluster)
 	switch {
-	case name == "" && yes != "" && yes != anyStream && string(yes) != stream:
-		return &problem{id: explain.NotConfirmed, what: "stream " + stream + " was not touched", err: fmt.Errorf("--yes names %s", yes), code: exitUsage,
-			todo: "give --yes=" + stream + ", if that is the one"}
-	case name == "" && yes != "" || string(yes) == stream:
+	case name == "" && yes != "" && yes != anyStream && string(yes) != thing:
+		return &problem{id: explain.NotConfirmed, what: kind + " " + thing + " was not touched", err: fmt.Errorf("--yes names %s", yes), code: exitUsage,
+			todo: "give --yes=" + thing + ", if that is the one"}
+	case name == "" && yes != "" || string(yes) == thing:
 		return nil
 	case name == "" && a.typed:
 		if s := a.ask(question + " [y/N] "); strings.EqualFold(s, "y") || strings.EqualFold(s, "yes") {
 			return nil
 		}
-		return &problem{id: explain.NotConfirmed, what: "stream " + stream + " was not touched: the answer was not yes"}
+		return &problem{id: explain.NotConfirmed, what: kind + " " + thing + " was not touched: the answer was not yes"}
 	case name == "":
 		return usage(c, errors.New("there is no terminal to ask on: give --yes to do it without a question"))
-	case yes == "" && a.typed && a.ask(fmt.Sprintf("%s\n%s is a node of the protected context %s. Type the stream's name: ", question, cn.address(), name)) == stream:
+	case yes == "" && a.typed && a.ask(fmt.Sprintf("%s\n%s is a node of the protected context %s. Type the %s's name: ", question, cn.address(), name, kind)) == thing:
 		return nil
 	}
-	return &problem{id: explain.Protected, what: "stream " + stream + " was not touched", err: fmt.Errorf("%s is a node of the protected context %s", cn.address(), name),
-		todo: "type the stream's name when asked, or give --yes=" + stream, code: exitUsage}
+	return &problem{id: explain.Protected, what: kind + " " + thing + " was not touched", err: fmt.Errorf("%s is a node of the protected context %s", cn.address(), name),
+		todo: "type the " + kind + "'s name when asked, or give --yes=" + thing, code: exitUsage}
 }
 
-// confirmUnprotected wants the name of a protected context before it is forgotten.
+// confirmUnprotected asks for the name of a protected context before the command removes the context.
 func (a *app) confirmUnprotected(e *contextEntry, yes answer) error {
 	if !e.Protected || string(yes) == e.Name ||
-		yes == "" && a.typed && a.ask(fmt.Sprintf("Context %s is protected, and its nodes (%s) will be no more. Type its name: ", e.Name, e.Server)) == e.Name {
+		yes == "" && a.typed && a.ask(fmt.Sprintf("Context %s is protected. Without it, its nodes (%s) are not protected. Type its name: ", e.Name, e.Server)) == e.Name {
 		return nil
 	}
-	return &problem{id: explain.Protected, what: "context " + e.Name + " was not forgotten", err: errors.New("it is protected, and without it its nodes are not"),
+	return &problem{id: explain.Protected, what: "context " + e.Name + " was not removed", err: errors.New("the context protects its nodes"),
 		todo: "type its name when asked, or give --yes=" + e.Name, code: exitUsage}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tidewire/tidewire/bench"
+	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 )
@@ -27,12 +28,15 @@ const defaultServer = "127.0.0.1:7420"
 
 // connection is the flags of every verb that talks to a node.
 type connection struct {
-	app     *app
-	server  string
-	context string
-	flag    *pflag.Flag // --server
-	timeout time.Duration
+	app       *app
+	server    string
+	context   string
+	certs     string
+	tokenFile string
+	flag      *pflag.Flag // --server
+	timeout   time.Duration
 
+	proof    *proof // set by check
 	cluster  string // id of the one that connect found; before, empty
 	reminded bool   // remind has spoken
 }
@@ -44,6 +48,8 @@ func (a *app) connection(c *cobra.Command) *connection {
 	_ = c.RegisterFlagCompletionFunc("context", func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
 		return a.contextNames(c, nil, s)
 	})
+	c.Flags().StringVar(&cn.certs, "certs", "", "`DIR` with your certificates, for nodes with TLS (see tidewire context --help)")
+	c.Flags().StringVar(&cn.tokenFile, "token-file", "", "`FILE` with your token, for nodes with TLS")
 	cn.flag = c.Flags().Lookup("server")
 	c.Flags().DurationVar(&cn.timeout, "timeout", 10*time.Second, "how long to wait for the node's answer")
 	return cn
@@ -107,9 +113,8 @@ func (cn *connection) remind() {
 }
 
 // learn keeps the cluster's id, also in the protected context that led to it, unless that knows another: then it says so.
-func (cn *connection) learn(cl *client.Client) {
-	id := cl.Server().Cluster
-	cn.cluster = hex.EncodeToString(id[:])
+func (cn *connection) learn(cluster string) {
+	cn.cluster = cluster
 	if cn.flag.Changed || cn.context == "" && cn.app.getenv("TIDEWIRE_SERVER") != "" {
 		return
 	}
@@ -135,7 +140,7 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// check refuses an address that can be no node's.
+// check refuses an address that can be no node's, and certificates or a token that cannot be used.
 func (cn *connection) check() error {
 	bad := func(why string) error {
 		return &problem{id: explain.BadAddress, what: why, code: exitUsage}
@@ -150,11 +155,22 @@ func (cn *connection) check() error {
 	if err := checkServers(address); err != nil {
 		return bad(err.Error())
 	}
-	return nil
+	source := cn.proofSource(address)
+	cn.proof, err = source.open()
+	if files := source.exposed(cn.proof); len(files) > 0 {
+		for i := range files {
+			files[i] = quoteArg(files[i])
+		}
+		fmt.Fprintf(cn.app.err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n", strings.Join(files, " "))
+	}
+	return err
 }
 
 // checkServers refuses addresses that can be no node's. The port may be left out.
 func checkServers(addresses string) error {
+	if _, err := config.ParseText(addresses); err != nil {
+		return fmt.Errorf("the address %w", err)
+	}
 	for address := range strings.SplitSeq(addresses, ",") {
 		address = strings.TrimSpace(address)
 		if address == "" {
@@ -187,7 +203,7 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 	defer giveUp(nil)
 	addresses := hostPorts(cn.address())
 	defer time.AfterFunc(silentAfter, func() {
-		if said := httpOf(addresses[0], silentAfter); said != "" && len(addresses) == 1 {
+		if said := cn.proof.httpOf(addresses[0], silentAfter); said != "" && len(addresses) == 1 {
 			giveUp(notANode(said))
 		}
 	}).Stop()
@@ -205,7 +221,7 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 				fmt.Fprintf(cn.app.err, "connected again after %s\n", span(time.Since(lost)))
 			}
 		}),
-	}, opts...)
+	}, append(cn.proof.options(), opts...)...)
 	cn.remind()
 	c, err := client.Connect(ctx, cn.address(), opts...)
 	if cause := context.Cause(ctx); errors.Is(cause, errNotANode) {
@@ -214,7 +230,8 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 	if err != nil {
 		return nil, cn.notConnected(err)
 	}
-	cn.learn(c)
+	id := c.Server().Cluster
+	cn.learn(hex.EncodeToString(id[:]))
 	return c, nil
 }
 
@@ -230,30 +247,52 @@ func (cn *connection) notConnected(err error) error {
 		p.id = explain.NotTidewire
 	case errors.Is(err, client.ErrUnsupported):
 		p.id = explain.VersionGap
-	case errors.Is(err, client.ErrMalformed), errors.Is(err, client.ErrTooLarge), strings.Contains(err.Error(), "closed before the handshake"), errors.Is(err, syscall.ECONNRESET):
+	case errors.Is(err, client.ErrAuth) && cn.proof == nil:
+		p.err, p.todo = errWantsTLS, adviseProof()
+	case errors.Is(err, client.ErrUntrusted):
+	case errors.Is(err, client.ErrNoTLS):
+		if (*proof)(nil).health(context.Background(), address, patience).err == nil {
+			p.err, p.todo = errNoTLS, "give the address of a node with TLS, or leave out the certificates or token, which come from "+cn.proof.origin
+		} else {
+			p.id, p.err = explain.NotTidewire, notANode(saysOf(address, patience))
+		}
+	case otherProtocol(err):
 		p.id, p.err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
-		if speaksTLS(address, patience) {
-			p.id, p.err = explain.TLSOnPlain, errors.New("what answers there wants TLS, which a Tidewire node does not speak yet")
-		} else if askHealth(context.Background(), address, patience).err == nil {
-			p.err, p.todo = errors.New("that is a node's port for its admin API, metrics and health"), "give the address that its clients use: `listen` in its configuration, and not `admin.listen`"
+		if cn.proof == nil && speaksTLS(address, patience) {
+			p.id, p.err, p.todo = explain.TLSOnPlain, errors.New("what answers there wants TLS"), adviseProof()
+		} else if cn.proof.health(context.Background(), address, patience).err == nil {
+			p.err, p.todo = errAdminPort, "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
 		}
 	case errors.Is(err, context.DeadlineExceeded):
-		if said := httpOf(address, patience); said != "" {
+		if said := cn.proof.httpOf(address, patience); said != "" {
 			p.id, p.err = explain.NotTidewire, notANode(said)
 		}
 	}
 	return p
 }
 
+// otherProtocol reports whether the peer was reached, and answered the handshake with what is not of our protocol, or not at all.
+func otherProtocol(err error) bool {
+	if errors.Is(err, client.ErrMalformed) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, syscall.ECONNRESET) {
+		return true
+	}
+	_, said := errors.AsType[*client.Error](err)
+	_, unreached := errors.AsType[*net.OpError](err)
+	return !said && !unreached && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
+}
+
 // httpOf is the first line that an HTTP server says that is no node; otherwise empty. Such a one says nothing to a client: it waits
 // for the end of what it takes for a line. A node speaks HTTP too.
-func httpOf(address string, patience time.Duration) string {
+func (p *proof) httpOf(address string, patience time.Duration) string {
 	said := saysOf(address, patience)
-	if strings.HasPrefix(said, "HTTP/") && !strings.Contains(said, " 421 ") && errors.Is(askHealth(context.Background(), address, patience).err, errNoHealth) {
+	if strings.HasPrefix(said, "HTTP/") && !strings.Contains(said, " 421 ") && errors.Is(p.health(context.Background(), address, patience).err, errNoHealth) {
 		return said
 	}
 	return ""
 }
+
+// errAdminPort is why a client cannot use a node's admin.listen.
+var errAdminPort = errors.New("that is a node's port for its admin API, metrics and health")
 
 // errNotANode is what an address unwraps to at which something else answers.
 var errNotANode = errors.New("what answers there is not a Tidewire node")
@@ -297,36 +336,38 @@ func speaksTLS(address string, patience time.Duration) bool {
 	return alert || strings.Contains(err.Error(), "remote error: tls:")
 }
 
-// diskFullError is what a node says of a disk that has no room for anything new.
-type diskFullError string
+// troubleError is a check of a node's health that fails.
+type troubleError struct{ check, reason string }
 
-func (e diskFullError) Error() string { return string(e) }
+func (e *troubleError) Error() string { return e.reason }
 
-// diskFull is what a node's health says of its disk if nothing can be stored there; nil if there is room, or nobody answers.
-func (cn *connection) diskFull() error {
+// trouble is what a node's health says of why nothing can be stored: its disk has no room, or there is no leader. It is nil if
+// all is well, or nobody answers.
+func (cn *connection) trouble() error {
 	for _, address := range hostPorts(cn.address()) {
-		for _, c := range askHealth(context.Background(), address, min(cn.timeout, silentAfter)).Checks {
-			if c.Name == "disk" && !c.OK {
-				return diskFullError(c.Reason)
+		checks := cn.proof.health(context.Background(), address, min(cn.timeout, silentAfter)).Checks
+		for _, name := range []string{"disk", "catalog", "partitions"} {
+			if i := slices.IndexFunc(checks, func(c checkJSON) bool { return c.Name == name && !c.OK }); i >= 0 {
+				return &troubleError{name, checks[i].Reason}
 			}
 		}
 	}
 	return nil
 }
 
-// blamed names a full disk if err says only that there was no answer, or that the node has no room.
+// blamed says what keeps the node from storing anything if err says only that there was no answer, or that the node has no room.
 func (cn *connection) blamed(err error) error {
 	noAnswer := errors.Is(err, errNoAck) || errors.Is(err, bench.ErrNoAnswer)
 	if !noAnswer && !errors.Is(err, client.ErrOverloaded) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	switch full := cn.diskFull(); {
-	case full == nil:
+	switch why := cn.trouble(); {
+	case why == nil:
 		return err
 	case noAnswer:
-		return fmt.Errorf("%w: %w", err, full)
+		return fmt.Errorf("%w: %w", err, why)
 	default:
-		return full
+		return why
 	}
 }
 

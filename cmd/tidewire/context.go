@@ -7,19 +7,21 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
-const contextLong = `A context is a node's address under a name, so that it need not be given each time.
+const contextLong = `A context is a name for the address of a node, so that you need not type the address.
 
-Which node a command talks to, the first that is given:
+A command talks to the node that the first of these gives:
   --server ADDRESS
   --context NAME
   TIDEWIRE_SERVER
@@ -27,34 +29,44 @@ Which node a command talks to, the first that is given:
   the selected context
   ` + defaultServer + `
 
-A protected context is for what must not be hit by accident: whatever removes data there
-must be confirmed by typing the stream's name, or by --yes=NAME. It protects its
-addresses in any spelling, also when they are given with --server, and at every other
-address the cluster that they led to.
+A protected context prevents accidents. Commands that remove data there ask you to type the
+stream's name, or need --yes=NAME. This protects the addresses of the context in any
+spelling, also if you give them with --server. It also protects the cluster behind these
+addresses at all its other addresses.
 
-Contexts are kept in contexts.json in XDG_CONFIG_HOME/tidewire (~/.config/tidewire).
+For nodes with TLS, a command needs your certificates or your token. It takes what the first of
+these gives:
+  --certs DIR, --token-file FILE
+  the context that --context names
+  TIDEWIRE_CERTS, with a directory, and TIDEWIRE_TOKEN, with a token or the path of its file
+  the context in use, for the addresses of this context
+A directory ./certs counts only if one of them names it. A context keeps the paths, not the
+certificates and not the token.
 
-tidewire context lists them, tidewire context NAME selects one, tidewire context - goes
-back to the one before.`
+The contexts are in contexts.json in XDG_CONFIG_HOME/tidewire (~/.config/tidewire).
+
+tidewire context lists the contexts, tidewire context NAME selects one, and tidewire
+context - selects the previous one again.`
 
 const contextExample = `  tidewire context add staging --server staging.example.org:7420
   tidewire context add prod --server a.example.org,b.example.org --protected
+  tidewire context add prod --server a.example.org --certs ./clients/shop
   tidewire context select staging
   tidewire ctx prod && tidewire ctx -
   PS1='$(tidewire context show --short) $ '`
 
-// contextJSON is a context as it is shown.
+// contextJSON is a context as --json prints it.
 type contextJSON struct {
 	contextEntry
-	Selected bool `json:"selected" doc:"commands use it unless told otherwise"`
-	InForce  bool `json:"in_force" doc:"commands use it now: neither TIDEWIRE_SERVER nor TIDEWIRE_CONTEXT says otherwise"`
+	Selected bool `json:"selected" doc:"the context is selected"`
+	InForce  bool `json:"in_force" doc:"commands use the context, unless --server or --context gives another node"`
 }
 
 func (a *app) contextCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:               "context [NAME | -]",
 		Aliases:           []string{"ctx", "contexts"},
-		Short:             "Keep addresses of nodes under names",
+		Short:             "Give names to the addresses of nodes",
 		Long:              contextLong,
 		Example:           contextExample,
 		ValidArgsFunction: a.contextNames,
@@ -73,7 +85,7 @@ func (a *app) contextCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if all.index(args[0]) < 0 && len(c.SuggestionsFor(args[0])) > 0 {
+		if all.index(all.spelt(args[0])) < 0 && len(c.SuggestionsFor(args[0])) > 0 {
 			return verbs(c, args)
 		}
 		return a.selectContext(args[0])
@@ -90,11 +102,13 @@ func (a *app) contextNames(_ *cobra.Command, args []string, _ string) ([]string,
 	return all.names(), cobra.ShellCompDirectiveNoFileComp
 }
 
-// contextFlags are the fields of a context as flags.
+// contextFlags adds a flag to c for each field of a context.
 func contextFlags(c *cobra.Command, e *contextEntry) {
-	c.Flags().StringVar(&e.Server, "server", "", "`ADDRESS` of a node, or several with commas")
-	c.Flags().StringVar(&e.Description, "description", "", "what it is for")
-	c.Flags().BoolVar(&e.Protected, "protected", false, "what removes data must be confirmed by the stream's name")
+	c.Flags().StringVar(&e.Server, "server", "", "`ADDRESS` of a node, or several separated by commas")
+	c.Flags().StringVar(&e.Certs, "certs", "", "`DIR` with your certificates; the context keeps the path, not the files")
+	c.Flags().StringVar(&e.TokenFile, "token-file", "", "`FILE` with your token; the context keeps the path, not the token")
+	c.Flags().StringVar(&e.Description, "description", "", "what the context is for")
+	c.Flags().BoolVar(&e.Protected, "protected", false, "ask for the stream's name before removing data")
 }
 
 func (a *app) contextAddCommand() *cobra.Command {
@@ -108,12 +122,15 @@ func (a *app) contextAddCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if e.Name = args[0]; e.Server == "" {
-				return usage(c, errors.New("--server is missing: a context is a node's address under a name"))
+				return usage(c, errors.New("--server is missing: give the address of a node"))
 			}
-			if err := errors.Join(e.check(), notAVerb(c, e.Name)); err != nil {
+			if err := errors.Join(e.absolute(), e.check(), notAVerb(c, e.Name)); err != nil {
 				return usage(c, err)
 			}
-			if _, err := a.contexts(); err != nil { // before anybody is asked
+			if _, err := e.proof().open(); err != nil {
+				return err
+			}
+			if _, err := a.contexts(); err != nil { // fail early, before identify asks a node
 				return err
 			}
 			note := a.identify(c.Context(), &e)
@@ -137,7 +154,7 @@ func (a *app) contextAddCommand() *cobra.Command {
 		},
 	}
 	contextFlags(c, &e)
-	c.Flags().BoolVar(&chosen, "select", false, "select it too; the first context is selected anyhow")
+	c.Flags().BoolVar(&chosen, "select", false, "also select the context; the first context is always selected")
 	return c
 }
 
@@ -157,7 +174,7 @@ func (a *app) contextLsCommand() *cobra.Command {
 	return c
 }
 
-// listContexts prints them, as v says or else as text, and then which is in force and why.
+// listContexts prints the contexts in the format of v, or as text if v is nil. Text also says which node commands use, and why.
 func (a *app) listContexts(v *view) error {
 	all, err := a.contexts()
 	if err != nil {
@@ -174,7 +191,7 @@ func (a *app) listContexts(v *view) error {
 		if len(out) > 0 {
 			a.headed(rows)
 		} else {
-			fmt.Fprintln(a.err, "there are no contexts; make one with `tidewire context add NAME --server ADDRESS`")
+			fmt.Fprintln(a.err, "there are no contexts; add one with `tidewire context add NAME --server ADDRESS`")
 		}
 		fmt.Fprintln(a.err, a.inForce(all))
 	}
@@ -189,26 +206,28 @@ func (a *app) contextJSON(all *contexts, e *contextEntry) contextJSON {
 	return contextJSON{*e, e.Name == all.Selected, a.getenv("TIDEWIRE_SERVER") == "" && e.Name == a.currentContext(all)}
 }
 
-// inForce says what commands talk to that are told nothing else, and why.
+// inForce says which node commands use without --server and --context, and why.
 func (a *app) inForce(all *contexts) string {
 	name := a.currentContext(all)
 	e, err := all.find(name)
 	switch address := a.getenv("TIDEWIRE_SERVER"); {
 	case address != "" && name != "":
-		return fmt.Sprintf("in force: %s, which TIDEWIRE_SERVER says; it goes before context %s", address, name)
+		return fmt.Sprintf("in use: %s, from TIDEWIRE_SERVER, which overrides context %s", address, name)
 	case address != "":
-		return fmt.Sprintf("in force: %s, which TIDEWIRE_SERVER says", address)
+		return fmt.Sprintf("in use: %s, from TIDEWIRE_SERVER", address)
 	case name == "":
-		return fmt.Sprintf("in force: %s, as nothing is selected", defaultServer)
+		return fmt.Sprintf("in use: %s, because no context is selected", defaultServer)
+	case err != nil && a.getenv("TIDEWIRE_CONTEXT") == "":
+		return fmt.Sprintf("in use: none, because the selected context %s does not exist", name)
 	case err != nil:
-		return fmt.Sprintf("in force: none, as TIDEWIRE_CONTEXT says %s, which is not there", name)
+		return fmt.Sprintf("in use: none, because context %s, from TIDEWIRE_CONTEXT, does not exist", name)
 	case a.getenv("TIDEWIRE_CONTEXT") != "":
-		return fmt.Sprintf("in force: context %s (%s), which TIDEWIRE_CONTEXT says", name, e.Server)
+		return fmt.Sprintf("in use: context %s (%s), from TIDEWIRE_CONTEXT", name, e.Server)
 	}
-	return fmt.Sprintf("in force: context %s (%s), which is selected", name, e.Server)
+	return fmt.Sprintf("in use: context %s (%s), which is selected", name, e.Server)
 }
 
-// notAVerb refuses a context that `+"`tidewire context NAME`"+` could not select, as there is a command of that name.
+// notAVerb refuses the name of a subcommand as the name of a context, because `tidewire context NAME` would run the subcommand.
 func notAVerb(c *cobra.Command, name string) error {
 	for _, verb := range c.Parent().Commands() {
 		if verb.Name() == name || verb.HasAlias(name) {
@@ -218,10 +237,11 @@ func notAVerb(c *cobra.Command, name string) error {
 	return nil
 }
 
-// identifyPatience bounds how long a node is waited for whose cluster a context is to remember.
+// identifyPatience is how long identify waits for a node.
 const identifyPatience = 2 * time.Second
 
-// identify finds out which cluster a protected context is, and says what follows if nobody answers.
+// identify asks a node for the id of its cluster and stores the id in a protected context. If no node answers, it returns a note for
+// the user.
 func (a *app) identify(ctx context.Context, e *contextEntry) (note string) {
 	if !e.Protected {
 		e.Cluster = ""
@@ -229,9 +249,20 @@ func (a *app) identify(ctx context.Context, e *contextEntry) (note string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, identifyPatience)
 	defer cancel()
-	cl, err := client.Connect(ctx, e.Server, client.WithName("tidewire"), client.WithDialTimeout(identifyPatience))
+	source := e.proof()
+	if !source.given() {
+		source = a.environmentProof()
+	}
+	p, err := source.open()
+	var cl *client.Client
+	if err == nil {
+		cl, err = client.Connect(ctx, e.Server, append(p.options(), client.WithName("tidewire"), client.WithDialTimeout(identifyPatience))...)
+	}
+	if errors.Is(err, client.ErrAuth) || errors.Is(err, client.ErrNoTLS) || errors.Is(err, client.ErrUntrusted) {
+		return fmt.Sprintf("the cluster at %s cannot be identified (%s): until it is, only these addresses are protected, not its other addresses\n", e.Server, reason(err))
+	}
 	if err != nil {
-		return fmt.Sprintf("no node answers at %s now: until one has, only these addresses are protected, not the cluster at others\n", e.Server)
+		return fmt.Sprintf("no node answers at %s: until one does, only these addresses are protected, not the other addresses of the cluster\n", e.Server)
 	}
 	defer cl.Close()
 	id := cl.Server().Cluster
@@ -239,8 +270,8 @@ func (a *app) identify(ctx context.Context, e *contextEntry) (note string) {
 	return ""
 }
 
-// rememberCluster keeps the id of the cluster that the context's addresses led to, unless the context was changed
-// meanwhile, or knows one. What cannot be written is found out again the next time.
+// rememberCluster stores the id of the cluster in the context, unless the context has changed or already has an id. It ignores write
+// errors, because the next command tries again.
 func (a *app) rememberCluster(of *contextEntry, cluster string) {
 	_ = a.changeContexts(func(all *contexts) error {
 		if i := all.index(of.Name); i >= 0 && all.Contexts[i].Server == of.Server && all.Contexts[i].Cluster == "" {
@@ -263,8 +294,8 @@ func (a *app) contextShowCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:               "show [NAME]",
 		Aliases:           []string{"info"},
-		Short:             "Show a context, the selected one if none is named",
-		Long:              "Show a context, the selected one if none is named. --short prints its name alone, and\nnothing if none is selected: for a shell's prompt.",
+		Short:             "Show a context, by default the one in use",
+		Long:              "Show a context, by default the one in use. --short prints only its name, or nothing if no\ncontext is in use. Use this in the prompt of a shell.",
 		Example:           "  tidewire context show\n  PS1='$(tidewire context show --short) $ '",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.contextNames,
@@ -293,23 +324,30 @@ func (a *app) contextShowCommand() *cobra.Command {
 			}
 			j := a.contextJSON(all, e)
 			return v.print(j, func() {
-				rows := [][]string{{"name", e.Name}, {"server", e.Server}, {"description", orDash(e.Description)}, {"protected", yesNo(e.Protected)}}
+				rows := [][]string{{"name", e.Name}, {"server", e.Server}, {"description", orDash(e.Description)}}
+				if e.Certs != "" {
+					rows = append(rows, []string{"certificates", e.Certs})
+				}
+				if e.TokenFile != "" {
+					rows = append(rows, []string{"token in", e.TokenFile})
+				}
+				rows = append(rows, []string{"protected", yesNo(e.Protected)})
 				if e.Protected {
 					rows = append(rows, []string{"cluster", orDash(e.Cluster)})
 				}
-				a.details(append(rows, []string{"selected", yesNo(j.Selected)}, []string{"in force", yesNo(j.InForce)}))
+				a.details(append(rows, []string{"selected", yesNo(j.Selected)}, []string{"in use", yesNo(j.InForce)}))
 			})
 		},
 	}
 	v = a.view(c, contextJSON{})
-	c.Flags().BoolVar(&short, "short", false, "print the name alone")
+	c.Flags().BoolVar(&short, "short", false, "print only the name")
 	return c
 }
 
-// currentContext is what a command uses that is told nothing else.
+// currentContext returns the context that commands use without --context: that of TIDEWIRE_CONTEXT, or else the selected one.
 func (a *app) currentContext(all *contexts) string {
 	if name := a.getenv("TIDEWIRE_CONTEXT"); name != "" {
-		return name
+		return all.spelt(name)
 	}
 	return all.Selected
 }
@@ -319,7 +357,7 @@ func (a *app) contextSelectCommand() *cobra.Command {
 		Use:               "select NAME | -",
 		Aliases:           []string{"use"},
 		Short:             "Select the context that commands use",
-		Long:              "Select the context that commands use; - is the one that was selected before.",
+		Long:              "Select the context that commands use. - selects the previous context again.",
 		Example:           "  tidewire context select staging\n  tidewire ctx select -",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.contextNames,
@@ -362,7 +400,7 @@ func (a *app) selecting(which func(*contexts) (*contextEntry, error)) error {
 	fmt.Fprintf(a.out, "context %s is selected: %s\n", e.Name, e.Server)
 	for _, name := range []string{"TIDEWIRE_SERVER", "TIDEWIRE_CONTEXT"} {
 		if a.getenv(name) != "" {
-			fmt.Fprintf(a.err, "but %s is set, and goes before it\n", name)
+			fmt.Fprintf(a.err, "but %s is set and overrides it\n", name)
 		}
 	}
 	return nil
@@ -373,8 +411,8 @@ func (a *app) contextRmCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:               "rm NAME",
 		Aliases:           []string{"delete"},
-		Short:             "Forget a context",
-		Long:              "Forget a context. One that is protected must be named again: its nodes are protected no more.",
+		Short:             "Remove a context",
+		Long:              "Remove a context. For a protected context, the command asks for its name, because this also\nremoves the protection of its nodes.",
 		Example:           "  tidewire context rm staging\n  tidewire context rm prod --yes=prod",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.contextNames,
@@ -404,13 +442,13 @@ func (a *app) contextRmCommand() *cobra.Command {
 				return nil
 			})
 			if err == nil {
-				fmt.Fprintf(a.out, "context %s is forgotten\n", args[0])
+				fmt.Fprintf(a.out, "context %s is removed\n", args[0])
 			}
 			return err
 		},
 	}
 	yes.flag(c)
-	c.Flags().Lookup("yes").Usage = "do not ask; of a protected context --yes=`NAME` must name it"
+	c.Flags().Lookup("yes").Usage = "do not ask; a protected context needs its name: --yes=`NAME`"
 	return c
 }
 
@@ -419,8 +457,8 @@ func (a *app) contextEditCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "edit NAME",
 		Short: "Change a context",
-		Long: `Change a context, by flags; or without one in the editor that VISUAL or EDITOR names, as
-JSON.`,
+		Long: `Change a context with flags. Without flags, the command opens the context as JSON in the
+editor that VISUAL or EDITOR names.`,
 		Example:           "  tidewire context edit staging --server staging2.example.org\n  tidewire context edit prod --protected=false",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.contextNames,
@@ -442,10 +480,14 @@ func (a *app) editContext(c *cobra.Command, name string, with *contextEntry) err
 		return err
 	}
 	after := *before
+	name = before.Name
 	f := c.Flags()
-	byFlags := f.Changed("server") || f.Changed("description") || f.Changed("protected")
+	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "description", "protected"}, f.Changed)
 	switch {
 	case byFlags:
+		if err := with.absolute(); err != nil {
+			return usage(c, err)
+		}
 		after.merge(f.Changed, with)
 	case !a.typed:
 		return usage(c, errors.New("there is no terminal for an editor: give --server, --description or --protected"))
@@ -460,6 +502,11 @@ func (a *app) editContext(c *cobra.Command, name string, with *contextEntry) err
 	}
 	if err != nil {
 		return usage(c, err)
+	}
+	if after.Certs != before.Certs || after.TokenFile != before.TokenFile {
+		if _, err := after.proof().open(); err != nil {
+			return err
+		}
 	}
 	note := ""
 	if after.Server != before.Server || after.Protected != before.Protected {
@@ -502,12 +549,35 @@ func (e *contextEntry) merge(given func(string) bool, with *contextEntry) {
 	if given("server") {
 		e.Server = with.Server
 	}
+	if given("certs") {
+		e.Certs = with.Certs
+	}
+	if given("token-file") {
+		e.TokenFile = with.TokenFile
+	}
 	if given("description") {
 		e.Description = with.Description
 	}
 	if given("protected") {
 		e.Protected = with.Protected
 	}
+}
+
+// absolute makes the paths of flags independent of the current directory.
+func (e *contextEntry) absolute() error {
+	for _, path := range []*string{&e.Certs, &e.TokenFile} {
+		if *path == "" {
+			continue
+		}
+		given, err := config.ParsePath(*path)
+		if err == nil {
+			*path, err = filepath.Abs(given)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // inEditor lets somebody change e as JSON.
@@ -539,7 +609,7 @@ func (a *app) inEditor(e *contextEntry) (out contextEntry, err error) {
 	if err := cmd.Run(); err != nil {
 		return out, failed(fmt.Errorf("%s: %w", editor, err))
 	}
-	b, err := os.ReadFile(f.Name())
+	b, err := readText(f.Name())
 	if err == nil {
 		err = strictJSON(b, &out)
 	}

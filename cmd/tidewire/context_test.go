@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/tidewire/tidewire/internal/deaf"
 )
 
 func TestContexts(t *testing.T) {
@@ -143,6 +145,33 @@ func TestWhichNode(t *testing.T) {
 	}
 	c.env["TIDEWIRE_CONTEXT"] = "nope"
 	c.fails(exitUsage, []string{"stream", "ls"}, "TW-6026")
+}
+
+// The file of contexts may have been saved by an editor that marks it, and a name be typed in another case.
+func TestContextsByHand(t *testing.T) {
+	c := newCLI(t, nil)
+	dir := filepath.Join(c.env["XDG_CONFIG_HOME"], "tidewire")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	text := "\uFEFF" + `{"version":1,"selected":" DEV","contexts":[{"name":"dev","server":"a.example.org"},{"name":"x","server":"b"},{"name":"X","server":"c"}]}` + "\r\n"
+	if err := os.WriteFile(filepath.Join(dir, "contexts.json"), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := c.ok("context", "show", "--short"); got != "dev\n" {
+		t.Errorf("selected is %q", got)
+	}
+	if got := c.ok("context", "show", "Dev", "--short"); got != "dev\n" {
+		t.Errorf("Dev is %q", got)
+	}
+	if got := c.ok("context", "show", "X", "--short"); got != "X\n" {
+		t.Errorf("X is %q", got)
+	}
+	c.fails(exitUsage, []string{"context", "show", "dew"}, "did you mean dev?")
+	if err := os.WriteFile(filepath.Join(dir, "contexts.json"), []byte(strings.Replace(text, " DEV", "gone", 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.fails(0, []string{"context", "ls"}, "in use: none, because the selected context gone does not exist")
 }
 
 // On a protected context what removes data must be confirmed by name, however its address was given.
@@ -314,10 +343,10 @@ func TestServerBeatsContext(t *testing.T) {
 	}
 	c.watched = false
 	for _, x := range []struct{ server, context, want, inForce string }{
-		{"x:1", "", "in force: x:1, which TIDEWIRE_SERVER says; it goes before context near\n", ""},
-		{"", "far", "in force: context far (far.invalid), which TIDEWIRE_CONTEXT says\n", "far"},
-		{"", "nope", "in force: none, as TIDEWIRE_CONTEXT says nope, which is not there\n", ""},
-		{"", "", "in force: context near (", "near"},
+		{"x:1", "", "in use: x:1, from TIDEWIRE_SERVER, which overrides context near\n", ""},
+		{"", "far", "in use: context far (far.invalid), from TIDEWIRE_CONTEXT\n", "far"},
+		{"", "nope", "in use: none, because context nope, from TIDEWIRE_CONTEXT, does not exist\n", ""},
+		{"", "", "in use: context near (", "near"},
 	} {
 		c.env["TIDEWIRE_SERVER"], c.env["TIDEWIRE_CONTEXT"] = x.server, x.context
 		for _, args := range []string{"context ls", "ctx"} {
@@ -383,7 +412,7 @@ func TestNotANode(t *testing.T) {
 		{plain.Listener.Addr().String(), "TW-5004", `why: what answers there is not a Tidewire node: it says "HTTP/1.0 404 Not Found"`},
 		{secure.Listener.Addr().String(), "TW-5005", "why: what answers there wants TLS"},
 		{silent.Addr().String(), "TW-5003", "no answer in time"},
-		{"127.0.0.1:1", "TW-5001", ""},
+		{deaf.Address(t), "TW-5001", ""},
 		{"nosuch.invalid", "TW-5002", ""},
 	} {
 		c.fails(exitError, []string{"stream", "ls", "--server", x.address, "--timeout", "1s"}, "error "+x.id+": no connection to "+x.address, "do:  ", x.why)

@@ -20,16 +20,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
-// contextEntry is a node, or several of one cluster, under a name.
+// contextEntry gives a name to the addresses of one or several nodes of a cluster.
 type contextEntry struct {
-	Name        string `json:"name" doc:"what it is called"`
-	Server      string `json:"server" doc:"address of a node, or several with commas"`
-	Description string `json:"description,omitempty" doc:"what it is for"`
-	Protected   bool   `json:"protected,omitempty" doc:"what removes data must be confirmed by the stream's name"`
-	Cluster     string `json:"cluster,omitempty" doc:"of a protected one: id of the cluster that its addresses led to first; it is protected at every address"`
+	Name        string `json:"name" doc:"name of the context"`
+	Server      string `json:"server" doc:"address of a node, or several separated by commas"`
+	Description string `json:"description,omitempty" doc:"what the context is for"`
+	Certs       string `json:"certs,omitempty" doc:"directory with the certificates that commands use for this context"`
+	TokenFile   string `json:"token_file,omitempty" doc:"file with the token that commands use for this context"`
+	Protected   bool   `json:"protected,omitempty" doc:"commands ask for the stream's name before they remove data"`
+	Cluster     string `json:"cluster,omitempty" doc:"id of the cluster that a protected context protects at all its addresses"`
 }
 
 // contexts is the file of contexts, contexts.json in the user's directory of configuration.
@@ -64,7 +67,7 @@ func (a *app) contexts() (*contexts, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := os.ReadFile(path)
+	b, err := readText(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
 		return &contexts{Version: contextsVersion, Contexts: []contextEntry{}, path: path}, nil
 	}
@@ -77,6 +80,15 @@ func (a *app) contexts() (*contexts, error) {
 	}
 	return nil, &problem{id: explain.ContextFile, what: "the contexts in " + path + " cannot be read", err: err,
 		todo: "mend the file by hand, or move it away and add the contexts anew: no command changes it as it is; --server ADDRESS does without"}
+}
+
+// readText reads a file that may have been edited by hand: also with a byte-order mark, or in UTF-16.
+func readText(path string) ([]byte, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return plaintext.Decode(b)
 }
 
 func parseContexts(b []byte) (*contexts, error) {
@@ -107,6 +119,7 @@ func parseContexts(b []byte) (*contexts, error) {
 		}
 		seen[e.Name] = true
 	}
+	all.Selected, all.Previous = all.spelt(all.Selected), all.spelt(all.Previous)
 	return all, nil
 }
 
@@ -130,11 +143,16 @@ func (e *contextEntry) check() error {
 	if err := checkServers(e.Server); err != nil {
 		return fmt.Errorf("context %s: %w", e.Name, err)
 	}
+	for _, path := range []string{e.Certs, e.TokenFile} {
+		if path != "" && !filepath.IsAbs(path) {
+			return fmt.Errorf("context %s: %s is not an absolute path, so it would depend on the current directory", e.Name, path)
+		}
+	}
 	return nil
 }
 
-// changeContexts lets f change the contexts and writes them. Under a lock, so that of two processes at once
-// none loses what the other wrote; the file is replaced as a whole.
+// changeContexts calls f to change the contexts, and then replaces the file. It holds a lock, so that two processes do not overwrite
+// each other's changes.
 func (a *app) changeContexts(f func(*contexts) error) error {
 	path, err := a.contextsPath()
 	if err != nil {
@@ -158,7 +176,7 @@ func (a *app) changeContexts(f func(*contexts) error) error {
 	return nil
 }
 
-// lockContexts waits for its turn. The lock is a file of its own, as the other one is replaced.
+// lockContexts waits for the lock. The lock is a separate file, because write replaces the file of contexts.
 func lockContexts(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
@@ -211,7 +229,7 @@ func (all *contexts) write() (err error) {
 
 // find gives the context of a name.
 func (all *contexts) find(name string) (*contextEntry, error) {
-	if i := all.index(name); i >= 0 {
+	if i := all.index(all.spelt(name)); i >= 0 {
 		return &all.Contexts[i], nil
 	}
 	p := &problem{id: explain.UnknownContext, what: fmt.Sprintf("there is no context %q", name), code: exitUsage}
@@ -223,6 +241,19 @@ func (all *contexts) find(name string) (*contextEntry, error) {
 
 func (all *contexts) index(name string) int {
 	return slices.IndexFunc(all.Contexts, func(e contextEntry) bool { return e.Name == name })
+}
+
+// spelt returns the exact name of the context that name means. That is the context with this name, or else the only one whose name
+// differs just in case or in surrounding space. If there is none, spelt returns name.
+func (all *contexts) spelt(name string) string {
+	if all.index(name) >= 0 {
+		return name
+	}
+	like := slices.DeleteFunc(all.names(), func(other string) bool { return !strings.EqualFold(other, strings.TrimSpace(name)) })
+	if len(like) == 1 {
+		return like[0]
+	}
+	return name
 }
 
 func (all *contexts) names() (out []string) {
@@ -239,8 +270,8 @@ func (all *contexts) choose(name string) {
 	}
 }
 
-// protects names a protected context that the addresses, or the cluster they led to, belong to; however they were given.
-// cluster is empty if it is not known.
+// protects returns the name of a protected context that has one of the addresses or the cluster, or "" if there is none. cluster is
+// empty if it is not known.
 func (all *contexts) protects(ctx context.Context, addresses, cluster string) string {
 	var mine []string
 	for i := range all.Contexts {

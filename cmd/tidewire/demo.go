@@ -17,12 +17,16 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
-const demoLong = `Show what Tidewire promises, with real processes and a real text: start a node, publish
-every line, kill the node with SIGKILL, start it again on the same directory, read everything
-back in another process and compare it byte for byte.
+const demoLong = `Show that Tidewire keeps acknowledged records when a node is killed. The demo starts a node,
+publishes each line of a text, kills the node with SIGKILL and starts it again on the same
+directory. Then another process reads all records and compares them with the text.
 
-The text is every text file that git tracks here (without git: every text file here), repeated
-until it makes a million records or five seconds have passed; or the file given, once.`
+With --nodes 3, the demo runs three nodes and kills the leader while it publishes. It shows
+how long no record was acknowledged, and reads the records from every node.
+
+The text is every text file in this directory that git tracks, or every text file if there is
+no git repository. The demo repeats the text until it has published a million records or five
+seconds have passed. With --file, it publishes that file once.`
 
 const (
 	demoRecords = 1_000_000
@@ -32,15 +36,17 @@ const (
 
 // demo is one run of the demonstration.
 type demo struct {
-	app  *app
-	file string
-	keep bool
+	app   *app
+	file  string
+	keep  bool
+	count int // of nodes
 
-	self string // this binary
-	dir  string // temporary
-	text *demoText
-	node *demoNode
-	kept bool // node and dir stay
+	self  string // this binary
+	dir   string // temporary
+	text  *demoText
+	node  *childNode    // if there is one
+	nodes *localCluster // if there are several
+	kept  bool          // the nodes and dir stay
 
 	cancel  context.CancelFunc // ends all of it
 	unheard error              // why stdout could not be written
@@ -52,9 +58,12 @@ func (a *app) demoCommand() *cobra.Command {
 		Use:     "demo",
 		Short:   "Publish, kill -9, start again, read back and compare",
 		Long:    demoLong,
-		Example: "  tidewire demo\n  tidewire demo --file /usr/share/dict/words\n  tidewire demo --keep",
+		Example: "  tidewire demo\n  tidewire demo --file /usr/share/dict/words\n  tidewire demo --keep\n  tidewire demo --nodes 3",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
+			if d.count != 1 && (d.count < 3 || d.count > maxDevNodes) {
+				return usage(c, fmt.Errorf("--nodes %d is neither 1 nor 3 to %d: with two, either is needed", d.count, maxDevNodes))
+			}
 			// Whatever comes, the node is stopped and the files are removed; so a second signal ends nothing early. To
 			// ask for SIGPIPE makes a write to a closed stdout an error, which say looks at.
 			ctx, stop := signal.NotifyContext(c.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE)
@@ -66,7 +75,8 @@ func (a *app) demoCommand() *cobra.Command {
 			return d.run(ctx)
 		},
 	}
-	c.Flags().StringVar(&d.file, "file", "", "publish the lines of `FILE` instead")
+	c.Flags().StringVar(&d.file, "file", "", "publish the lines of `FILE`, once")
+	c.Flags().IntVar(&d.count, "nodes", 1, "number of nodes to run; with several, the demo kills the leader")
 	c.Flags().BoolVar(&d.keep, "keep", false, "leave the node running at the end")
 	c.AddCommand(a.demoCheckCommand())
 	return c
@@ -83,8 +93,17 @@ func (d *demo) run(ctx context.Context) (err error) {
 	if d.text, err = collectText(d.file, filepath.Join(d.dir, "text")); err != nil {
 		return &problem{id: explain.DemoFailed, what: "there is no text to publish", err: err, todo: "run it in a directory with text files, or name one with --file"}
 	}
+	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN"} { // the child processes use neither: the demo's nodes are only for it
+		if err := os.Unsetenv(name); err != nil {
+			return err
+		}
+	}
 	d.say("Tidewire demo: %s\n", d.text)
-	for _, step := range []func(context.Context) error{d.start, d.publish, d.kill, d.restart, d.compare} {
+	steps := []func(context.Context) error{d.start, d.publish, d.kill, d.restart, d.compare}
+	if d.count > 1 {
+		steps = (&clusterDemo{demo: d}).steps()
+	}
+	for _, step := range steps {
 		err := step(ctx)
 		if ctx.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return &problem{id: explain.DemoInterrupted, what: "the demo was interrupted", err: d.unheard, todo: "nothing: its node is stopped and its files are removed"}
@@ -121,7 +140,8 @@ func (d *demo) launch(ctx context.Context, listen string) error {
 	d.say("   $ tidewire server --dev --data %s --listen %s\n", data, listen)
 	began := time.Now()
 	var err error
-	d.node, err = startDemoNode(ctx, d.keep, d.self, filepath.Join(d.dir, "node.log"), "server", "--dev", "--data", data, "--listen", listen)
+	d.node, err = startChild(ctx, childConfig{self: d.self, args: []string{"server", "--dev", "--data", data, "--listen", listen},
+		log: filepath.Join(d.dir, "node.log"), outlives: d.keep})
 	if err != nil {
 		return &problem{id: explain.DemoFailed, what: "the node did not start", err: err}
 	}
@@ -183,14 +203,22 @@ func (d *demo) restart(ctx context.Context) error {
 // compare reads everything back in a process of its own.
 func (d *demo) compare(ctx context.Context) error {
 	d.say("\n5. Read everything back, in another process, and compare.\n")
-	cmd := d.command(ctx, "demo", "check", d.text.path, "--passes", fmt.Sprint(d.text.passes), "--server", d.node.address)
+	said, err := d.check(ctx, d.node.address)
+	if err == nil {
+		d.say("   %s", said)
+	}
+	return err
+}
+
+// check compares what the node at address has with the text, and returns what it found.
+func (d *demo) check(ctx context.Context, address string) (string, error) {
+	cmd := d.command(ctx, "demo", "check", d.text.path, "--passes", fmt.Sprint(d.text.passes), "--server", address)
 	var out, stderr tail
 	cmd.Stdout, cmd.Stderr = &out, &stderr
 	if err := cmd.Run(); err != nil {
-		return &problem{id: explain.DemoFailed, what: "what came back is not what was acknowledged", err: fmt.Errorf("%w\n%s", err, stderr)}
+		return "", &problem{id: explain.DemoFailed, what: "what came back from " + address + " is not what was acknowledged", err: fmt.Errorf("%w\n%s", err, stderr)}
 	}
-	d.say("   %s", out.String())
-	return nil
+	return out.String(), nil
 }
 
 func (d *demo) command(ctx context.Context, args ...string) *exec.Cmd {
@@ -201,21 +229,31 @@ func (d *demo) command(ctx context.Context, args ...string) *exec.Cmd {
 
 // failed shows what the node had to say, and keeps its data to be looked at.
 func (d *demo) failed(err error) error {
-	fmt.Fprintf(d.app.err, "\nthe node's log ends so:\n%s\n", lastLines(filepath.Join(d.dir, "node.log"), 20))
+	logs, _ := filepath.Glob(filepath.Join(d.dir, "*.log")) // fails for bad patterns alone
+	for _, log := range logs {
+		fmt.Fprintf(d.app.err, "\n%s ends so:\n%s\n", log, lastLines(log, 20))
+	}
 	d.kept = true
 	p := &problem{id: explain.DemoFailed, what: "the demo failed", err: err}
 	if inner, ok := errors.AsType[*problem](err); ok {
 		p = inner
 	}
-	p.todo = "this should not happen; the node's data and log are kept in " + d.dir + ": `tidewire log verify " + filepath.Join(d.dir, "data") + "` looks at them"
+	p.todo = "this should not happen; data and logs are kept in " + d.dir + ": `tidewire log verify` looks at the data of a node"
 	if d.node != nil {
 		_ = d.node.kill()
+	}
+	if d.nodes != nil {
+		_ = d.nodes.kill()
 	}
 	return p
 }
 
 // leave lets the node run on.
 func (d *demo) leave() {
+	if d.nodes != nil {
+		d.leaveNodes()
+		return
+	}
 	d.say(`
 The node is still running at %[1]s, process %[2]d. Try:
 
@@ -236,12 +274,17 @@ func (d *demo) clean() error {
 	if d.kept {
 		return nil
 	}
+	var err error
 	if d.node != nil {
-		if err := d.node.stop(); err != nil {
-			return errors.Join(err, os.RemoveAll(d.dir))
-		}
+		err = d.node.stop()
 	}
-	return os.RemoveAll(d.dir)
+	if d.nodes != nil {
+		err = d.nodes.stop()
+	}
+	if err != nil {
+		err = &problem{id: explain.DemoFailed, what: "a node did not stop as it should", err: err}
+	}
+	return errors.Join(err, os.RemoveAll(d.dir))
 }
 
 // tail keeps the end of what a child process says.

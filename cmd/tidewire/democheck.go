@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,7 +28,7 @@ func (a *app) demoCheckCommand() *cobra.Command {
 		Args:   cobra.ExactArgs(1),
 		Hidden: true,
 		RunE: func(c *cobra.Command, args []string) error {
-			cl, err := cn.connect(c.Context())
+			cl, err := cn.connect(c.Context(), client.WithDialer(cn.only))
 			if err != nil {
 				return err
 			}
@@ -37,6 +39,14 @@ func (a *app) demoCheckCommand() *cobra.Command {
 	cn = a.connection(c)
 	c.Flags().Uint64Var(&passes, "passes", 1, "how often the text was published")
 	return c
+}
+
+// only dials the node that is to be looked at: what another one has proves nothing of it.
+func (cn *connection) only(ctx context.Context, address string) (net.Conn, error) {
+	if !slices.Contains(hostPorts(cn.address()), address) {
+		return nil, errors.New("this is about another node")
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
 func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, text string, passes uint64) error {

@@ -15,39 +15,54 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
-const devLong = `Run a node to try things on: on loopback, with its data in ./tidewire-data (or DIR), and
-streams made as soon as somebody publishes. It is as durable as any other node. Ctrl-C
-ends it, and so does the end of its terminal; started again on the same directory it goes
-on where it was.
+const devLong = `Run a node for experiments. It listens on a loopback address, keeps its data in
+./tidewire-data (or DIR), and creates a stream when a client publishes to a new subject. It
+is as durable as any other node. Ctrl-C stops the node, and so does closing its terminal. If
+you start it again with the same directory, it continues with the same data.
 
-What is a flag of tidewire server is one here too.`
+With --nodes, the command runs a cluster of several nodes, each as its own process. The
+nodes use consecutive ports, beginning with that of --listen, and keep their data in
+./tidewire-cluster (or DIR). You can kill a node and start it again while the others
+continue; the command prints how.
+
+With --tls, the nodes use TLS. The command makes a CA and certificates in certs in the data
+directory, and prints how other commands use them. Later starts with this directory use them
+too, also without --tls.
+
+The flags of tidewire server work here too, except --dev and --insecure.`
 
 const devExample = `  tidewire dev
-  tidewire dev --temp                    # leaves nothing behind
+  tidewire dev --temp                    # removes its data at the end
+  tidewire dev --nodes 3                 # a cluster, on ports 7420, 7421 and 7422
+  tidewire dev --tls                     # clients need a certificate or a token
   tidewire dev ./playground --listen 127.0.0.1:7421`
 
 func (a *app) devCommand() *cobra.Command {
-	v := &server{app: a, attended: true, defaults: map[string]string{"data": "tidewire-data", "log.level": "warn", "dev": "true"}}
-	var temp bool
+	v := &server{app: a, attended: true, defaults: map[string]string{"data": "tidewire-data", "log.level": "warn", "dev": "true", "nats.listen": "127.0.0.1:4222"}}
+	var temp, secure bool
+	var nodes int
 	c := &cobra.Command{
 		Use:     "dev [DIR]",
-		Short:   "Run a node to try things on",
+		Short:   "Run a node for experiments",
 		Long:    devLong,
 		Example: devExample,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) (errOut error) {
+			if nodes > 1 {
+				v.defaults["data"] = "tidewire-cluster"
+			}
 			named := c.Flags().Changed("data")
 			switch {
 			case temp && (named || len(args) > 0):
-				return usage(c, errors.New("--temp makes a directory of its own: name none"))
+				return usage(c, errors.New("--temp creates its own directory: leave out DIR and --data"))
 			case named && len(args) > 0:
-				return usage(c, errors.New("the directory is named twice, by --data and as DIR"))
+				return usage(c, errors.New("--data and DIR both name the directory: give one of them"))
 			case len(args) > 0:
 				v.fixed = append(v.fixed, config.Given{Key: "data", Value: args[0], Origin: "DIR"})
 			case temp:
 				dir, err := os.MkdirTemp("", "tidewire-dev-*")
 				if err != nil {
-					return &problem{id: explain.NoTemporary, what: "there is no temporary directory", err: err}
+					return &problem{id: explain.NoTemporary, what: "cannot create a temporary directory", err: err}
 				}
 				v.fixed = append(v.fixed, config.Given{Key: "data", Value: dir, Origin: "--temp"})
 				defer func() { errOut = errors.Join(errOut, os.RemoveAll(dir)) }()
@@ -60,12 +75,20 @@ func (a *app) devCommand() *cobra.Command {
 					fmt.Fprintf(a.out, "stopped; data kept in %s\n", v.data)
 				}
 			}()
+			if c.Flags().Changed("nodes") && nodes != 1 {
+				return v.runNodes(c, nodes, temp, secure)
+			}
+			if err := v.secureDev(c, secure); err != nil {
+				return err
+			}
 			return v.run(c, func(n *broker.Node) { v.welcome(n, temp) })
 		},
 	}
-	c.Flags().BoolVar(&temp, "temp", false, "keep the data in a temporary directory, removed at the end")
+	c.Flags().BoolVar(&temp, "temp", false, "keep the data in a temporary directory, and remove it at the end")
+	c.Flags().BoolVar(&secure, "tls", false, "use TLS, with certificates that the command makes in the data directory")
+	c.Flags().IntVar(&nodes, "nodes", 1, "number of nodes to run as one cluster")
 	v.flags(c, "dev", "insecure")
-	c.Flags().VisitAll(func(f *pflag.Flag) { // they work; who only tries things has no use for a page of them
+	c.Flags().VisitAll(func(f *pflag.Flag) { // these flags work, but would fill a page of help that few users of dev need
 		for _, section := range []string{"limits-", "memory-", "timeouts-", "streams-", "storage-", "telemetry-"} {
 			if strings.HasPrefix(f.Name, section) {
 				f.Hidden = true
@@ -75,7 +98,7 @@ func (a *app) devCommand() *cobra.Command {
 	return c
 }
 
-// welcome says what there is now and what to try.
+// welcome prints the address and data directory of the node, and commands to try.
 func (v *server) welcome(n *broker.Node, temp bool) {
 	dir, err := filepath.Abs(v.data)
 	if err != nil {
@@ -85,6 +108,12 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	if temp {
 		fate = "removed at the end"
 	}
+	nats := ""
+	if a := n.NATSAddr(); a != nil {
+		nats = fmt.Sprintf("  nats     %s, for programs written for NATS\n", a)
+	} else if v.nats != "" {
+		nats = fmt.Sprintf("  nats     not served: %s is in use\n", v.nats)
+	}
 	at := v.app.self
 	if addr := n.Addr().String(); addr != defaultServer {
 		at += " --server " + addr
@@ -92,16 +121,16 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	fmt.Fprintf(v.app.out, `Tidewire is ready.
 
   address  %s
-  data     %s (%s)
+%[6]s  data     %[2]s (%[3]s)
   acks     after fsync on 1 of 1
 
-Try, in another terminal:
+Try these commands in another terminal:
 
-  %[4]s pub orders.new 'hello'       publish a record; the stream is made by that
-  %[4]s sub 'orders.>'               read it, and what follows
-  %[4]s stream ls                    what there is
-  %[4]s bench pub                    how fast it is
+%[5]s  %[4]s pub orders.new 'hello'       publish a record, which also creates the stream
+  %[4]s sub 'orders.>'               read this record and all later ones
+  %[4]s stream ls                    list the streams
+  %[4]s bench pub                    measure how fast the node is
 
-Ctrl-C stops it.
-`, n.Addr(), dir, fate, at)
+Ctrl-C stops the node.
+`, n.Addr(), dir, fate, at, v.certsAdvice(), nats)
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -104,7 +105,7 @@ func TestNoUnusedEntries(t *testing.T) {
 			return true
 		})
 	}
-	for _, name := range []string{"connection.go", "command.go"} {
+	for _, name := range []string{"connection.go", "command.go", "cert.go"} {
 		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join("..", "..", "internal", "explain", name), nil, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -147,12 +148,13 @@ Every error that Tidewire shows to a person has a number, which never means anyt
 func TestErrorOutput(t *testing.T) {
 	n := startNode(t, t.TempDir(), false)
 	c := newCLI(t, n)
+	nobody := deaf.Address(t)
 	var story strings.Builder
 	for _, args := range []string{
 		"stream show nope",
 		"stream show nope -o json",
-		"stream show nope --server 127.0.0.1:1 --timeout 5s -o json",
-		"stream show nope --server 127.0.0.1:1 --timeout 5s",
+		"stream show nope --server " + nobody + " --timeout 5s -o json",
+		"stream show nope --server " + nobody + " --timeout 5s",
 		"stream show nope --context nope",
 		"pub nowhere.x y",
 		"stream lx",
@@ -171,7 +173,7 @@ func TestErrorOutput(t *testing.T) {
 		}
 		fmt.Fprintf(&story, "$ tidewire %s\n%sexit code %d\n", args, r.err, r.code)
 	}
-	golden(t, "errors.txt", story.String())
+	golden(t, "errors.txt", strings.ReplaceAll(story.String(), nobody, "ADDRESS"))
 }
 
 // A code of the wire protocol is explained by its name as by its number.

@@ -10,11 +10,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// explained is an entry of the catalogue as it is shown.
+// explained is an error of the catalogue, as --json prints it.
 type explained struct {
-	ID     string `json:"id" doc:"the number"`
-	Name   string `json:"name" doc:"a few words"`
-	Cause  string `json:"cause" doc:"why it happens"`
+	ID     string `json:"id" doc:"error number"`
+	Name   string `json:"name" doc:"short name of the error"`
+	Cause  string `json:"cause" doc:"why the error happens"`
 	Remedy string `json:"remedy" doc:"what to do"`
 }
 
@@ -27,7 +27,7 @@ func (a *app) explainCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:     "explain ID",
 		Short:   "Explain an error by its number",
-		Long:    "Explain an error by its number, as errors have it: TW-1020, or 1020. A code of the wire\nprotocol may be given by its name too: UNKNOWN_STREAM, or unknown-stream.",
+		Long:    "Explain an error. Give its number, such as TW-1020 or 1020. For an error of the wire protocol,\nyou can also give its name, such as UNKNOWN_STREAM or unknown-stream.",
 		Example: "  tidewire explain TW-1020\n  tidewire explain UNKNOWN_STREAM\n  tidewire explain ls",
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(_ *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -14,11 +13,13 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
-const healthLong = `Say whether a node can serve: each of its checks by name, with the reason of one that
-fails. Of several addresses all are asked, and all must be ready.
+const healthLong = `Show whether a node is ready, with the result of each of its checks. If you give several
+addresses, the command asks all of them, and all must be ready.
 
-Exit codes: 0 ready, 1 not ready or no answer, 2 wrong usage. For scripts: --quiet prints
-nothing, --wait asks again until it is ready or the time is over.`
+For scripts, --quiet prints nothing, and --wait asks again until the node is ready or the
+time is over.
+
+Exit codes: 0 ready, 1 not ready or no answer, 2 wrong usage.`
 
 const healthExample = `  tidewire health
   tidewire health --quiet || echo 'not ready'
@@ -26,24 +27,24 @@ const healthExample = `  tidewire health
 
 const (
 	healthAgain = 200 * time.Millisecond // how soon --wait asks again
-	healthBytes = 1 << 20                // of an answer, at most
+	healthBytes = 1 << 20                // largest part of an answer that is read
 )
 
-// healthJSON is how one node is.
+// healthJSON is the health of one node, as --json prints it.
 type healthJSON struct {
-	Address string      `json:"address" doc:"that was asked"`
-	Ready   bool        `json:"ready" doc:"it can serve"`
-	Error   string      `json:"error,omitempty" doc:"why there is no answer of a node"`
-	Checks  []checkJSON `json:"checks" doc:"its checks; none if it did not answer"`
+	Address string      `json:"address" doc:"address of the node"`
+	Ready   bool        `json:"ready" doc:"the node can serve clients"`
+	Error   string      `json:"error,omitempty" doc:"why the node did not answer"`
+	Checks  []checkJSON `json:"checks" doc:"checks of the node; empty if it did not answer"`
 
-	err error // behind Error
+	err error // the error that Error describes
 }
 
 type checkJSON struct {
-	Name   string `json:"name" doc:"of the check"`
-	OK     bool   `json:"ok" doc:"it holds"`
-	Reason string `json:"reason,omitempty" doc:"why it does not"`
-	Note   string `json:"note,omitempty" doc:"what to know though it does: records that are damaged on disk, a catalog that is older than the data"`
+	Name   string `json:"name" doc:"name of the check"`
+	OK     bool   `json:"ok" doc:"the check passes"`
+	Reason string `json:"reason,omitempty" doc:"why the check fails"`
+	Note   string `json:"note,omitempty" doc:"a warning although the check passes: damaged records on disk, or a catalog older than the data"`
 }
 
 func (a *app) healthCommand() *cobra.Command {
@@ -52,7 +53,7 @@ func (a *app) healthCommand() *cobra.Command {
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
-		Use: "health", Short: "Say whether a node can serve", Long: healthLong, Example: healthExample, Args: cobra.NoArgs,
+		Use: "health", Short: "Show whether a node is ready", Long: healthLong, Example: healthExample, Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if wait < 0 || cn.timeout <= 0 {
 				return usage(c, errors.New("--wait must not be below 0, and --timeout must be above it"))
@@ -65,7 +66,7 @@ func (a *app) healthCommand() *cobra.Command {
 			if !quiet {
 				cn.remind()
 			}
-			nodes, err := waitReady(ctx, hostPorts(cn.address()), cn.timeout, wait)
+			nodes, err := cn.proof.waitReady(ctx, hostPorts(cn.address()), cn.timeout, wait)
 			if quiet {
 				if err != nil {
 					return errSilent(exitError)
@@ -79,20 +80,21 @@ func (a *app) healthCommand() *cobra.Command {
 		},
 	}
 	cn = a.connection(c)
-	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "print nothing: the exit code says it")
+	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "print nothing; the exit code has the result")
 	c.Flags().DurationVar(&wait, "wait", 0, "ask again until the node is ready, for at most `DURATION`")
 	v = a.view(c, []healthJSON{})
 	return c
 }
 
-// waitReady asks all addresses until all are ready or wait is over, once at least. The error is of the first that is not.
-func waitReady(ctx context.Context, addresses []string, timeout, wait time.Duration) ([]healthJSON, error) {
+// waitReady asks all nodes, at least once, until all are ready or the time wait is over. The error is that of the first node that is
+// not ready.
+func (p *proof) waitReady(ctx context.Context, addresses []string, timeout, wait time.Duration) ([]healthJSON, error) {
 	deadline := time.Now().Add(wait)
 	for {
 		var nodes []healthJSON
 		var first error
 		for _, address := range addresses {
-			h := askHealth(ctx, address, timeout)
+			h := p.health(ctx, address, timeout)
 			if first == nil {
 				first = h.problem()
 			}
@@ -114,7 +116,11 @@ func waitReady(ctx context.Context, addresses []string, timeout, wait time.Durat
 func (h *healthJSON) problem() error {
 	switch {
 	case h.err != nil:
-		return &problem{id: explain.NotConnected, what: "no answer from " + h.Address, err: h.err}
+		p := &problem{id: explain.NotConnected, what: "no answer from " + h.Address, err: h.err}
+		if errors.Is(h.err, errWantsTLS) {
+			p.todo = adviseProof()
+		}
+		return p
 	case h.Ready:
 		return nil
 	}
@@ -127,22 +133,26 @@ func (h *healthJSON) problem() error {
 	return &problem{id: explain.NotReady, what: h.Address + " is not ready", err: errors.New(strings.Join(why, "\n"))}
 }
 
-// errNoHealth says that what answered is no node.
-var errNoHealth = errors.New("what answers there is not what a node says of its health")
+// errNoHealth is the error for an answer that does not come from a node.
+var errNoHealth = errors.New("the answer is not the health report of a node")
 
-// askHealth asks one node over HTTP, on the port of its clients or where that says.
-func askHealth(ctx context.Context, address string, timeout time.Duration) healthJSON {
+// health asks one node over HTTP, at the address for clients. If the node refers to a separate admin address, health asks there.
+func (p *proof) health(ctx context.Context, address string, timeout time.Duration) healthJSON {
 	h := healthJSON{Address: address, Checks: []checkJSON{}}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	text, answer, err := getText(ctx, "http://"+address+"/readyz?verbose")
+	text, answer, err := p.get(ctx, address, "/readyz?verbose")
 	if err == nil && answer.StatusCode == http.StatusMisdirectedRequest {
-		if other := adminAddress(ctx, address); other != "" {
-			text, answer, err = getText(ctx, "http://"+other+"/readyz?verbose")
+		if other := p.adminAddress(ctx, address); other != "" {
+			if text, answer, err = p.get(ctx, other, "/readyz?verbose"); err != nil {
+				err = &namedError{address, other, reason(err)}
+			}
 		}
 	}
 	if err == nil {
-		h.Checks, err = parseHealth(text)
+		if h.Checks, err = parseHealth(text); err != nil && p == nil && speaksTLS(address, timeout) {
+			err = errWantsTLS
+		}
 	}
 	if err != nil {
 		h.err, h.Error = err, reason(err)
@@ -150,22 +160,6 @@ func askHealth(ctx context.Context, address string, timeout time.Duration) healt
 	}
 	h.Ready = answer.StatusCode == http.StatusOK
 	return h
-}
-
-// getText gives the body of an answer, and the answer, whose body is closed.
-func getText(ctx context.Context, url string) (string, *http.Response, error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return "", nil, err
-	}
-	transport := &http.Transport{DisableKeepAlives: true} // and no proxy: a node is asked as a client reaches it
-	answer, err := transport.RoundTrip(r)
-	if err != nil {
-		return "", nil, err
-	}
-	defer answer.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(answer.Body, healthBytes))
-	return string(b), answer, err
 }
 
 // parseHealth reads what /readyz?verbose says: "[+] name", "[+] name: note" or "[-] name: reason" a line, and at last ok or not ok.

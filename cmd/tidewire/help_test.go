@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // Every command has a help of its own, with a summary and examples, kept as a golden file.
@@ -62,21 +63,31 @@ func TestUsageErrors(t *testing.T) {
 		{"quux", []string{`there is no command "quux"`, "see tidewire --help"}},
 		{"stream lx", []string{`there is no stream command "lx"`, "did you mean tidewire stream ls"}},
 		{"log veryfy d", []string{"did you mean tidewire log verify"}},
+		{"strem ls --names", []string{`there is no command "strem"`, "did you mean tidewire stream"}},
+		{"stream lst --names", []string{`there is no stream command "lst"`, "did you mean tidewire stream ls"}},
 		{"--nope", []string{"unknown flag: --nope", "see tidewire --help"}},
 		{"pub", []string{"an argument is missing: it is called as tidewire pub SUBJECT [DATA | -]", "see tidewire pub --help"}},
+		{"pub -", []string{"SUBJECT is missing before -"}},
+		{"bench pub --size 0", []string{"--size 0 is below 1"}},
+		{"bench rtt --size 0", []string{"--size 0 is below 16"}},
+		{"bench pub --size 2MiB", []string{"size 2097152 is not 1 to 1,048,576 bytes"}},
+		{"pub a b --from-json", []string{"DATA and --from-json exclude each other"}},
+		{"pub --from-json --whole", []string{"--whole and --from-json exclude each other"}},
+		{"pub a..b --from-json", []string{"empty token"}},
 		{"pub a b --kye c", []string{"unknown flag: --kye; did you mean --key?"}},
-		{"pub a b c", []string{"3 arguments: it is called as tidewire pub SUBJECT"}},
+		{"pub a b c", []string{"3 arguments: the usage is tidewire pub SUBJECT"}},
 		{"pub a b --header x", []string{`--header "x" is not NAME=VALUE`}},
 		{"pub a b --header =x", []string{"is not NAME=VALUE"}},
 		{"pub a b --batch-records 0", []string{"--batch-records 0 is not 1 to 65535"}},
 		{"pub a b --batch-bytes 2MiB", []string{"is not 1KiB to 1MiB"}},
-		{"pub a b --batch-bytes lots", []string{`"lots" is no number of bytes`}},
+		{"pub a b --batch-bytes lots", []string{`"lots" is not a number of bytes`}},
 		{"pub a b --timeout 0s", []string{"--timeout 0s is not above 0"}},
-		{"pub a b --timeout soon", []string{"invalid argument", "soon"}},
+		{"pub a b --timeout soon", []string{`--timeout: "soon" is not a duration`}},
 		{"sub", []string{"an argument is missing"}},
-		{"sub a --from yesterday", []string{`--from "yesterday" is no place to begin`, "first, last, next"}},
+		{"sub a --from tomorrow", []string{`--from "tomorrow" is not a position to start from`, "first, last, next"}},
+		{"sub a --from 20261217", []string{"--from 20261217 looks like a date: write 2026-12-17, or offset:20261217 if it is an offset"}},
 		{"sub a --format %q", []string{`unknown %q`, "%v value"}},
-		{"sub a --count -1", []string{`"-1" for "--count" flag: it is no whole number from 0 on`, "do:  "}},
+		{"sub a --count -1", []string{`--count: "-1" is not a whole number`, "do:  "}},
 		{"sub a..b", []string{"empty token"}},
 		{"pub a..b x", []string{"empty token"}},
 		{"pub a.* x", []string{"wildcard"}},
@@ -86,14 +97,19 @@ func TestUsageErrors(t *testing.T) {
 		{"bench sub --subject a..b", []string{"empty token"}},
 		{"bench rtt --subject a..b", []string{"empty token"}},
 		{"server --data d --listen 127.0.0.1:99999", []string{"is no address"}},
+		{"sub a --last 0", []string{"--last 0 begins with no record", "--from next"}},
+		{"sub a --last 3 --from 10m", []string{"--last and --from exclude each other"}},
+		{"sub a --last 9999999999", []string{"--last 9999999999 is above 2147483647"}},
 		{"sub a --count 0", []string{"--count 0 would print nothing"}},
 		{"sub a --json --format %v", []string{"--format and --output exclude each other"}},
 		{"stream ls --json -n", []string{"--names and --output exclude each other"}},
 		{"stream create", []string{"an argument is missing"}},
 		{"stream create a --partitions 0", []string{"--partitions 0 is below 1"}},
-		{"stream create a --max-age tomorrow", []string{`"tomorrow" is no duration`}},
+		{"stream edit a --max-records 500.000", []string{`--max-records: "500.000" may mean 500000 or 500: write it without the point`}},
+		{"stream edit a --max-bytes 500.000", []string{`--max-bytes: "500.000" may mean 500000 or 500: write it without the point`}},
+		{"stream create a --max-age tomorrow", []string{`"tomorrow" is not a duration`}},
 		{"stream create a --max-age -1h", []string{"not above 0"}},
-		{"stream create a --max-age 0", []string{"not above 0; leave the flag out to keep records for ever"}},
+		{"stream create a --max-age 0", []string{"not above 0; to keep records for ever, leave out the flag"}},
 		{"bench pub --records 0", []string{"--records 0 measures nothing"}},
 		{"help nosuch", []string{`there is no command "nosuch"`}},
 		{"help strem", []string{"did you mean tidewire stream?"}},
@@ -106,15 +122,44 @@ func TestUsageErrors(t *testing.T) {
 		{"server --data d --listen here", []string{`--listen: address "here"`}},
 		{"server --data d --log-level loud", []string{`--log-level: log.level: "loud" is not debug`}},
 		{"server --data d --log-format xml", []string{`--log-format: log.format: "xml" is not text or json`}},
-		{"dev a --temp", []string{"--temp makes a directory of its own"}},
-		{"dev a --data b", []string{"named twice"}},
-		{"version now", []string{"1 argument: it is called as tidewire version"}},
+		{"dev a --temp", []string{"--temp creates its own directory"}},
+		{"dev a --data b", []string{"--data and DIR both name the directory"}},
+		{"version now", []string{"1 argument: the usage is tidewire version"}},
 	} {
 		c.fails(exitUsage, strings.Fields(x.args), x.words...)
 	}
 	typed := newCLI(t, nil)
 	typed.typed = true
 	typed.fails(exitUsage, []string{"pub", "a"}, "there is nothing to publish")
+	typed.fails(exitUsage, []string{"pub", "--from-json"}, "there is nothing to publish")
+}
+
+// Every flag that takes a number or a duration reads it as settings are read, whatever its command.
+func TestFlagsReadAlike(t *testing.T) {
+	root := (&app{getenv: func(string) string { return "" }}).root()
+	seen := 0
+	var look func(*cobra.Command)
+	look = func(c *cobra.Command) {
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			given, want := "0_100", "100"
+			switch kind := f.Value.Type(); {
+			case kind == "duration":
+				given, want = "1 day", "24h0m0s"
+			case !strings.HasPrefix(kind, "int") && !strings.HasPrefix(kind, "uint") && !strings.HasPrefix(kind, "float"):
+				return
+			}
+			seen++
+			if err := f.Value.Set(given); err != nil || f.Value.String() != want {
+				t.Errorf("%s --%s %q: %s, %v; want %s", c.CommandPath(), f.Name, given, f.Value, err, want)
+			}
+		})
+		for _, sub := range c.Commands() {
+			look(sub)
+		}
+	}
+	if look(root); seen < 20 {
+		t.Errorf("only %d flags", seen)
+	}
 }
 
 func TestVersionAndCompletion(t *testing.T) {
@@ -131,7 +176,7 @@ func TestVersionAndCompletion(t *testing.T) {
 	if out := c.ok("help", "stream", "ls"); out != c.ok("stream", "ls", "--help") {
 		t.Errorf("help stream ls says %q", out)
 	}
-	if out := c.ok("__complete", "server", "--data"); !strings.HasPrefix(out, "--data\tDIR of the node's data") {
+	if out := c.ok("__complete", "server", "--data"); !strings.HasPrefix(out, "--data\tDIR for the node's data") {
 		t.Errorf("completion says %q", out)
 	}
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {

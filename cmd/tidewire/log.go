@@ -13,17 +13,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-const logLong = `Look at the logs on disk, without a node. DIR is a node's data directory, or the
-directory of one log in it: DIR/catalog, DIR/partitions/1. Files are opened for reading
-only; nothing is changed. No node may be running on the directory.`
+const logLong = `Examine the logs of a stopped node. DIR is the node's data directory, or the directory of one
+log in it, such as DIR/catalog or DIR/partitions/1. The command only reads the files and
+changes nothing. It refuses a directory that a running node uses.`
 
 const logExitCodes = `
 
 Exit codes:
-  0   all is well
-  1   damage was found, or something is missing
+  0   no damage
+  1   data are damaged or missing
   2   wrong usage
-  66  could not look: there is no such directory, it is not a data directory, no permission
+  66  cannot read DIR: it does not exist, is not a data directory, or needs other permissions
   75  a node runs on the directory`
 
 func (a *app) logCommand() *cobra.Command {
@@ -77,8 +77,8 @@ func entryKind(e *storage.Entry, catalog bool) string {
 	return fmt.Sprintf("type %d", e.Type)
 }
 
-// eachBatch visits the batches of an entry with records and checks each: its CRC, its records, and that
-// the entry tells of it what it holds. An error says what is wrong.
+// eachBatch calls visit for each batch of an entry. Before that, it checks the CRC and the records of the batch, and that the entry
+// describes the batch correctly. An error says what is wrong.
 func eachBatch(e *storage.Entry, visit func(d raft.Descriptor, b *wire.Batch, raw []byte) error) error {
 	descriptors, err := raft.Descriptors(*e)
 	if err != nil {
@@ -92,7 +92,7 @@ func eachBatch(e *storage.Entry, visit func(d raft.Descriptor, b *wire.Batch, ra
 		}
 		rest = rest[len(b.Bytes):]
 		raw, err := checkBatch(&b)
-		if err == nil && (b.Count != d.Count || d.Producer != 0 && b.Sequence != d.Sequence) {
+		if err == nil && (b.Span != d.Count || d.Producer != 0 && b.Sequence != d.Sequence) {
 			err = fmt.Errorf("it holds %d records from sequence %d, its entry tells %d from %d", b.Count, b.Sequence, d.Count, d.Sequence)
 		}
 		if err != nil {
@@ -129,7 +129,7 @@ func offsetsText(start, end storage.Offset) string {
 	return fmt.Sprintf("offsets [%s, %s)", count(uint64(start)), count(uint64(end)))
 }
 
-// unreadable words why a log could not be opened.
+// unreadable describes why a log could not be opened.
 func unreadable(err error) string {
 	switch {
 	case errors.Is(err, storage.ErrRemoved):

@@ -20,8 +20,8 @@ import (
 
 const dumpLong = logLong + `
 
-dump prints entries, the batches in them and their records. Damaged ranges are named in
-their place and passed over. With --json each item is an object on a line of its own:
+dump prints the entries, their batches and the records of these. It reports a damaged range
+where it occurs, and continues after it. With --json, each line is one object:
 {"log": …}, {"entry": …}, {"batch": …}, {"record": …}, {"damage": …}.` + logExitCodes
 
 func (a *app) logDumpCommand() *cobra.Command {
@@ -41,9 +41,9 @@ func (a *app) logDumpCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.Uint64Var(&d.from, "from", 0, "begin with the record at `OFFSET`; an error if no log there holds it")
-	f.Uint64Var(&d.limit, "limit", 0, "end each log after `N` records, or entries without records")
-	f.BoolVar(&d.full, "full", false, "print whole values; without it they are cut at 80 bytes")
+	f.Uint64Var(&d.from, "from", 0, "begin with the record at `OFFSET`; it is an error if no log has this record")
+	f.Uint64Var(&d.limit, "limit", 0, "print at most `N` records and entries without records from each log")
+	f.BoolVar(&d.full, "full", false, "print whole values, not only their first 80 bytes")
 	a.progressFlags(c)
 	d.view = a.view(c, dumpItem{}, formatText, formatJSON)
 	return c
@@ -117,64 +117,64 @@ func (d *dump) run(dir string) error {
 
 // dumpItem is one line of JSON.
 type dumpItem struct {
-	Log    *dumpLog    `json:"log,omitempty" doc:"the log at hand"`
-	Entry  *dumpEntry  `json:"entry,omitempty" doc:"an entry of Raft"`
-	Batch  *dumpBatch  `json:"batch,omitempty" doc:"a batch in it"`
-	Record *dumpRecord `json:"record,omitempty" doc:"a record in that"`
-	Damage *damageItem `json:"damage,omitempty" doc:"what cannot be read"`
+	Log    *dumpLog    `json:"log,omitempty" doc:"a log; the lines after it describe its content"`
+	Entry  *dumpEntry  `json:"entry,omitempty" doc:"a Raft entry of the log"`
+	Batch  *dumpBatch  `json:"batch,omitempty" doc:"a batch of the entry"`
+	Record *dumpRecord `json:"record,omitempty" doc:"a record of the batch"`
+	Damage *damageItem `json:"damage,omitempty" doc:"a range that cannot be read"`
 }
 
 type dumpLog struct {
-	Name      string  `json:"name" doc:"directory"`
-	Stream    string  `json:"stream,omitempty" doc:"whose partition this is"`
-	Number    *uint32 `json:"stream_partition,omitempty" doc:"which partition of it"`
-	Error     string  `json:"error,omitempty" doc:"why it cannot be read"`
+	Name      string  `json:"name" doc:"directory of the log"`
+	Stream    string  `json:"stream,omitempty" doc:"stream that the log belongs to"`
+	Number    *uint32 `json:"stream_partition,omitempty" doc:"number of the partition in its stream"`
+	Error     string  `json:"error,omitempty" doc:"why the log cannot be read"`
 	Cluster   string  `json:"cluster,omitempty" doc:"id of the cluster"`
 	Partition uint64  `json:"partition" doc:"number of the log; 0 is the catalog"`
-	First     uint64  `json:"first_offset" doc:"of the first record"`
-	Next      uint64  `json:"next_offset" doc:"what the next record would get"`
-	Segments  int     `json:"segments" doc:"files"`
-	Bytes     int64   `json:"bytes" doc:"of it"`
-	Clean     bool    `json:"closed_in_good_order" doc:"false after a crash"`
+	First     uint64  `json:"first_offset" doc:"offset of the first record"`
+	Next      uint64  `json:"next_offset" doc:"offset that the next record would get"`
+	Segments  int     `json:"segments" doc:"number of segment files"`
+	Bytes     int64   `json:"bytes" doc:"size of the log"`
+	Clean     bool    `json:"closed_in_good_order" doc:"the node closed the log; false after a crash"`
 }
 
 type dumpEntry struct {
-	Index   uint64          `json:"index" doc:"of Raft"`
-	Term    uint64          `json:"term" doc:"of Raft"`
+	Index   uint64          `json:"index" doc:"Raft index"`
+	Term    uint64          `json:"term" doc:"Raft term"`
 	Kind    string          `json:"kind" doc:"records, command, no-op, barrier or configuration"`
-	Base    uint64          `json:"first_offset" doc:"of the first record"`
-	Records uint32          `json:"records" doc:"in it"`
-	Time    string          `json:"time,omitempty" doc:"of the leader"`
-	Bytes   int             `json:"bytes" doc:"of it"`
-	Command json.RawMessage `json:"command,omitempty" doc:"of the catalog"`
+	Base    uint64          `json:"first_offset" doc:"offset of the first record"`
+	Records uint32          `json:"records" doc:"number of records"`
+	Time    string          `json:"time,omitempty" doc:"time of the entry, from the leader's clock"`
+	Bytes   int             `json:"bytes" doc:"size of the entry"`
+	Command json.RawMessage `json:"command,omitempty" doc:"command of the catalog"`
 }
 
 type dumpBatch struct {
-	Offset     uint64 `json:"first_offset" doc:"of the first record"`
-	Records    uint32 `json:"records" doc:"in it"`
-	Bytes      int    `json:"bytes" doc:"of it"`
-	Compressed bool   `json:"compressed" doc:"with zstd"`
-	Producer   uint64 `json:"producer" doc:"0: duplicates are not detected"`
-	Epoch      uint16 `json:"producer_epoch" doc:"of the producer"`
-	Sequence   uint64 `json:"sequence" doc:"of the first record"`
+	Offset     uint64 `json:"first_offset" doc:"offset of the first record"`
+	Records    uint32 `json:"records" doc:"number of records"`
+	Bytes      int    `json:"bytes" doc:"size of the batch"`
+	Compressed bool   `json:"compressed" doc:"the batch is compressed with zstd"`
+	Producer   uint64 `json:"producer" doc:"id of the producer; with 0, the node does not detect duplicates"`
+	Epoch      uint16 `json:"producer_epoch" doc:"epoch of the producer"`
+	Sequence   uint64 `json:"sequence" doc:"sequence number of the first record"`
 }
 
 type dumpRecord struct {
-	Offset   uint64       `json:"offset" doc:"of the record"`
-	Time     string       `json:"time" doc:"of the record"`
-	Subject  string       `json:"subject" doc:"what it was published to"`
-	Key      *dumpBytes   `json:"key,omitempty" doc:"its key"`
-	Headers  []dumpHeader `json:"headers,omitempty" doc:"beside the value"`
-	Value    dumpBytes    `json:"value" doc:"as encoding says"`
+	Offset   uint64       `json:"offset" doc:"offset of the record"`
+	Time     string       `json:"time" doc:"time of the record"`
+	Subject  string       `json:"subject" doc:"subject that the record was published to"`
+	Key      *dumpBytes   `json:"key,omitempty" doc:"key of the record; base64 if it is not UTF-8"`
+	Headers  []dumpHeader `json:"headers,omitempty" doc:"headers of the record"`
+	Value    dumpBytes    `json:"value" doc:"value of the record, in the form that encoding names"`
 	Encoding string       `json:"encoding" doc:"utf8 or base64"`
 }
 
 type dumpHeader struct {
-	Name  string    `json:"name" doc:"may come more than once"`
-	Value dumpBytes `json:"value" doc:"as encoding says"`
+	Name  string    `json:"name" doc:"name of the header; several headers may have the same name"`
+	Value dumpBytes `json:"value" doc:"value of the header; base64 if it is not UTF-8"`
 }
 
-// dumpBytes is a JSON string: as it is if it is UTF-8, else base64.
+// dumpBytes is a JSON string: the text itself if it is UTF-8, otherwise base64.
 type dumpBytes []byte
 
 func (b dumpBytes) MarshalJSON() ([]byte, error) {
@@ -220,6 +220,10 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 		if index, err = d.find(l, storage.Offset(d.from)); err != nil {
 			return err
 		}
+		index = max(index, b.First)
+	}
+	if err := d.settled(l, max(b.Start, storage.Offset(d.from)), b.Settled); err != nil {
+		return err
 	}
 	for index <= b.Last {
 		e, err := l.Entry(index)
@@ -237,6 +241,31 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 			return err
 		}
 		index++
+	}
+	return nil
+}
+
+// settled prints the records that can only be read by offset.
+func (d *dump) settled(l *storage.Log, from, end storage.Offset) error {
+	reader := l.Reader(from)
+	defer reader.Close()
+	for reader.Position() < end {
+		entries, err := reader.Next(end, 1<<20)
+		if c, ok := errors.AsType[*storage.CorruptError](err); ok && c.End > reader.Position() {
+			if err := d.damage(c); err != nil {
+				return err
+			}
+			reader.Seek(c.End)
+			continue
+		}
+		if err != nil {
+			return &problem{id: explain.LookingStopped, what: fmt.Sprintf("the records from offset %d cannot be read", reader.Position()), err: err}
+		}
+		for i := range entries {
+			if err := d.entry(&entries[i]); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
@@ -307,7 +336,7 @@ func (d *dump) batch(desc raft.Descriptor, b *wire.Batch, raw []byte) error {
 	if desc.Producer != 0 {
 		text += fmt.Sprintf(", producer %d epoch %d sequence %d", desc.Producer, desc.Epoch, b.Sequence)
 	}
-	err := d.print(dumpItem{Batch: item}, "  batch: %s, %s, %s%s\n", plural(b.Count, "record"), offsetsText(desc.Offset, desc.Offset+storage.Offset(b.Count)),
+	err := d.print(dumpItem{Batch: item}, "  batch: %s, %s, %s%s\n", plural(b.Count, "record"), offsetsText(desc.Offset, desc.Offset+storage.Offset(b.Span)),
 		size(len(b.Bytes)), text)
 	if err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// A client must not fill a disk with lines about it: of one message logFirst lines each logPeriod are written, and
-// one in logThereafter of the rest; of all together logRate a second for each of errors and what is less.
+// These limits prevent a client from filling a disk with log lines. In each logPeriod, the log has the first logFirst lines of the same
+// message, and then one in logThereafter. In total it has at most logRate error lines a second, and logRate other lines.
 const (
 	logPeriod     = 10 * time.Second
 	logFirst      = 20
@@ -52,14 +52,13 @@ func (a *app) logger(level, format string) (*zap.Logger, zap.AtomicLevel, error)
 	return zap.New(bounded(zapcore.NewCore(enc, &lines{out: a.err, dropped: &f.dropped}, at), f)), at, nil
 }
 
-// What waits to be read of the log, and how long who ends the process waits for that.
 const (
-	logQueue   = 1024 // lines
-	logPatient = time.Second
+	logQueue   = 1024        // lines that may wait to be written
+	logPatient = time.Second // how long Sync waits for these lines
 )
 
-// lines writes log lines on a goroutine of its own. Who logs, an event loop or what ends the process for a failed disk, never waits
-// for whoever reads them: a terminal that was stopped, a pipe that is full. What is too much is left out and counted.
+// lines writes log lines on its own goroutine. So an event loop that logs never waits for a stopped terminal or a full pipe. If too many
+// lines wait, Write drops and counts the new ones.
 type lines struct {
 	out     io.Writer
 	dropped *atomic.Int64
@@ -103,7 +102,7 @@ func (l *lines) write() {
 	}
 }
 
-// Sync waits until all lines are written, but not for long.
+// Sync waits until all lines are written, at most for logPatient.
 func (l *lines) Sync() error {
 	l.mu.Lock()
 	done := l.done
@@ -164,7 +163,7 @@ func (c *floodCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Ch
 	}
 	if told, now := f.told.Load(), e.Time.UnixNano(); now-told >= logTally && f.told.CompareAndSwap(told, now) {
 		if n := f.dropped.Swap(0); n > 0 {
-			_ = c.Write(zapcore.Entry{Level: zapcore.WarnLevel, Time: e.Time, Message: "log lines were left out: too many came, or nobody has read them"},
+			_ = c.Write(zapcore.Entry{Level: zapcore.WarnLevel, Time: e.Time, Message: "log lines were left out: there were too many, or nothing read them"},
 				[]zapcore.Field{zap.Int64("lines", n)})
 		}
 	}

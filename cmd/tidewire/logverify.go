@@ -17,40 +17,41 @@ import (
 
 const verifyLong = logLong + `
 
-verify reads all of it, and checks the checksum of every frame, batch and snapshot, the
-chain from frame to frame, and that offsets follow one another without a gap. Damage is
-reported by file, byte and exact range of offsets.
+verify reads all data. It checks the checksum of every frame, batch and snapshot, the chain
+from frame to frame, and that the offsets have no gaps. It reports damage with the file, the
+byte and the exact range of offsets.
 
-A torn tail is not damage: it is what a crash in the middle of a write leaves, holds
-nothing that was acknowledged, and is cut when the node starts.
+A torn tail is not damage. A crash in the middle of a write leaves one. It contains no
+acknowledged record, and the node removes it at the next start.
 
-A line says of each log: its directory, whose partition it is (stream/number), ok or what
-is wrong, the records in batches that can be read, the half-open range of offsets kept,
-Raft's entries (batches, changes of leadership and commands), files (segments), bytes on
-disk, and whether it was closed in good order, as a node that is stopped does.
+The output has one line for each log: its directory, its partition (stream/number), ok or
+the problem, the readable records and batches, the half-open range of offsets, the number of
+Raft entries (batches, changes of leadership and commands) and segments, and the bytes on
+disk. The line also says if the log was not closed in good order, as after a crash.
 
-Of a whole data directory the catalog is read as well: what it says there is and what the
-votes prove to have held records must be there, or is MISSING. A partition that the
-catalog does not know is named as a stray; that is no damage.` + logExitCodes
+If DIR is a whole data directory, verify also reads the catalog and the Raft votes. If a log
+has no data, although the catalog lists it and the votes prove that it had entries, verify
+reports it as MISSING. A partition that the catalog does not know is a stray, which is not
+damage.` + logExitCodes
 
-// logReport is what verify found in one log.
+// logReport is the result of verify for one log, as --json prints it.
 type logReport struct {
-	Log      string       `json:"log" doc:"directory"`
-	Stream   string       `json:"stream,omitempty" doc:"whose partition this is"`
-	Number   *uint32      `json:"stream_partition,omitempty" doc:"which partition of it"`
-	Stray    bool         `json:"stray,omitempty" doc:"the catalog does not know it"`
+	Log      string       `json:"log" doc:"directory of the log"`
+	Stream   string       `json:"stream,omitempty" doc:"stream that the log belongs to"`
+	Number   *uint32      `json:"stream_partition,omitempty" doc:"number of the partition in its stream"`
+	Stray    bool         `json:"stray,omitempty" doc:"the catalog does not know the log"`
 	State    string       `json:"state" doc:"ok, damaged, unreadable or missing"`
-	Error    string       `json:"error,omitempty" doc:"why it is not ok"`
-	Clean    bool         `json:"closed_in_good_order" doc:"false after a crash"`
-	Segments int          `json:"segments" doc:"files"`
-	Bytes    int64        `json:"bytes" doc:"of them"`
-	First    uint64       `json:"first_offset" doc:"of the oldest record"`
-	Next     uint64       `json:"next_offset" doc:"what the next record would get"`
-	Entries  uint64       `json:"entries" doc:"of Raft"`
-	Batches  uint64       `json:"batches" doc:"that can be read"`
-	Records  uint64       `json:"records" doc:"that can be read"`
-	Torn     *tornTail    `json:"torn_tail,omitempty" doc:"what a crash left half written; the next start cuts it"`
-	Damage   []damageItem `json:"damage,omitempty" doc:"what cannot be read"`
+	Error    string       `json:"error,omitempty" doc:"why the log cannot be read, or has nothing to read"`
+	Clean    bool         `json:"closed_in_good_order" doc:"the node closed the log; false after a crash"`
+	Segments int          `json:"segments" doc:"number of segment files"`
+	Bytes    int64        `json:"bytes" doc:"size of the log"`
+	First    uint64       `json:"first_offset" doc:"offset of the oldest record"`
+	Next     uint64       `json:"next_offset" doc:"offset that the next record would get"`
+	Entries  uint64       `json:"entries" doc:"number of Raft entries"`
+	Batches  uint64       `json:"batches" doc:"number of readable batches"`
+	Records  uint64       `json:"records" doc:"number of readable records"`
+	Torn     *tornTail    `json:"torn_tail,omitempty" doc:"an incomplete write after a crash; the node removes it at the next start"`
+	Damage   []damageItem `json:"damage,omitempty" doc:"ranges that cannot be read"`
 
 	owner *owner
 }
@@ -58,15 +59,15 @@ type logReport struct {
 type tornTail struct {
 	Path     string `json:"path" doc:"file"`
 	Position int64  `json:"position" doc:"byte in the file"`
-	Bytes    int64  `json:"bytes" doc:"that are no whole write"`
-	Offset   uint64 `json:"offset" doc:"that the next record would get"`
+	Bytes    int64  `json:"bytes" doc:"size of the incomplete write"`
+	Offset   uint64 `json:"offset" doc:"offset that the next record would get"`
 }
 
 type damageItem struct {
 	Path     string `json:"path,omitempty" doc:"file"`
 	Position int64  `json:"position" doc:"byte in the file"`
-	Start    uint64 `json:"start_offset" doc:"the first that cannot be read"`
-	End      uint64 `json:"end_offset" doc:"the first behind it"`
+	Start    uint64 `json:"start_offset" doc:"first offset that cannot be read"`
+	End      uint64 `json:"end_offset" doc:"first offset after the damage"`
 	Reason   string `json:"reason" doc:"what is wrong"`
 }
 
@@ -189,7 +190,12 @@ func (r *logReport) damaged(d damageItem) {
 func (r *logReport) batches(l *storage.Log, bounds storage.Bounds) error {
 	reader := l.Reader(bounds.Start)
 	defer reader.Close()
-	next := bounds.Start
+	next, compacted := bounds.Start, l.Settled()
+	missing := func(end storage.Offset, reason string) {
+		if !compactedAway(compacted, next, end) {
+			r.damaged(damageItem{Start: uint64(next), End: uint64(end), Reason: reason})
+		}
+	}
 	for next < bounds.End {
 		entries, err := reader.Next(bounds.End, 4<<20)
 		if c, ok := errors.AsType[*storage.CorruptError](err); ok && c.End > next {
@@ -202,25 +208,40 @@ func (r *logReport) batches(l *storage.Log, bounds storage.Bounds) error {
 			return err
 		}
 		if len(entries) == 0 {
-			r.damaged(damageItem{Start: uint64(next), End: uint64(bounds.End), Reason: "nothing is stored here"})
+			missing(bounds.End, "nothing is stored here")
 			return nil
 		}
 		for i := range entries {
 			e := &entries[i]
 			if e.Base > next {
-				r.damaged(damageItem{Start: uint64(next), End: uint64(e.Base), Reason: "offsets are missing"})
+				missing(e.Base, "offsets are missing")
 			}
 			end := e.Base + storage.Offset(e.Records)
-			err := eachBatch(e, func(raft.Descriptor, *wire.Batch, []byte) error { r.Batches++; return nil })
+			var records uint64
+			err := eachBatch(e, func(_ raft.Descriptor, b *wire.Batch, _ []byte) error {
+				r.Batches++
+				records += uint64(b.Count)
+				return nil
+			})
 			if err != nil {
 				r.damaged(damageItem{Start: uint64(e.Base), End: uint64(end), Reason: fmt.Sprintf("entry %d: %v", e.Index, err)})
 			} else {
-				r.Records += uint64(end - max(e.Base, bounds.Start))
+				r.Records += min(records, uint64(end-max(e.Base, bounds.Start)))
 			}
 			next = end
 		}
 	}
 	return nil
+}
+
+// compactedAway reports whether all offsets of [from, to) lie in segments from which the node removes records that are not the newest of their key.
+func compactedAway(settled []storage.SettledSegment, from, to storage.Offset) bool {
+	for _, s := range settled {
+		if s.Compacted && s.Base <= from && from < s.End {
+			from = s.End
+		}
+	}
+	return from >= to
 }
 
 func (a *app) sayVerified(r *logReport) {

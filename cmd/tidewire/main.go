@@ -1,21 +1,26 @@
-// Command tidewire is the whole of Tidewire in one binary: the node, and the tools to use and
-// examine one. A file a verb; flags become a Config of the package that does the work, and errors
-// become words (problem.go) and an exit code.
+// Command tidewire runs a node, and has the commands to use and examine one.
+//
+// Each command has its own file. It turns its flags into a Config of the package that does the work. problem.go turns errors into
+// messages and exit codes.
 package main
 
 import (
 	"os"
+	"strings"
 
 	"golang.org/x/term"
+
+	"github.com/tidewire/tidewire/broker"
 )
 
 func main() {
+	broker.Version = currentVersion().Version
 	a := &app{
 		self:     os.Args[0],
 		in:       os.Stdin,
 		out:      os.Stdout,
 		err:      os.Stderr,
-		getenv:   os.Getenv,
+		getenv:   getenv,
 		environ:  os.Environ,
 		exit:     os.Exit,
 		typed:    term.IsTerminal(int(os.Stdin.Fd())),
@@ -32,3 +37,6 @@ func main() {
 	a.color = a.terminal && !plain
 	os.Exit(a.run(os.Args[1:]))
 }
+
+// getenv is os.Getenv, but removes white space around the value, such as the carriage return from a file with Windows line ends.
+func getenv(name string) string { return strings.TrimSpace(os.Getenv(name)) }

@@ -25,6 +25,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 const asBinary = "TIDEWIRE_TEST_AS_BINARY"
 
 func TestMain(m *testing.M) {
+	knowNoNames()
 	if os.Getenv(asBinary) != "" {
 		main()
 		return
@@ -220,5 +221,20 @@ func golden(t *testing.T, name, got string) {
 	}
 	if got != string(want) {
 		t.Errorf("%s differs (go test ./cmd/tidewire -update, if that is meant)\ngot:\n%s\nwant:\n%s", path, got, want)
+	}
+}
+
+// waitFor waits for what another goroutine or process brings about.
+func waitFor(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	tick := time.NewTicker(2 * time.Millisecond)
+	defer tick.Stop()
+	deadline := time.After(time.Minute)
+	for !ok() {
+		select {
+		case <-tick.C:
+		case <-deadline:
+			t.Fatalf("waited for %s in vain", what)
+		}
 	}
 }

@@ -115,15 +115,30 @@ func TestAdminElsewhere(t *testing.T) {
 		t.Errorf("health says %q", out)
 	}
 	c.ok("node", "show")
-	_, version, err := getText(t.Context(), "http://"+c.env["TIDEWIRE_SERVER"]+"/version")
+	_, version, err := (*proof)(nil).get(t.Context(), c.env["TIDEWIRE_SERVER"], "/version")
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin := adminAddress(t.Context(), c.env["TIDEWIRE_SERVER"])
+	admin := (*proof)(nil).adminAddress(t.Context(), c.env["TIDEWIRE_SERVER"])
 	if version.StatusCode != http.StatusMisdirectedRequest || admin == "" {
 		t.Fatalf("%s, %q", version.Status, admin)
 	}
 	c.fails(exitError, []string{"pub", "orders", "x", "--server", admin}, "TW-5004", "that is a node's port for its admin API", "give the address that its clients use")
+	c.ok("node", "show", "--server", admin)
+	c.ok("node", "show", "--server", newDetour(t, admin, "").address) // it ends the connection in another way
+
+	// Behind a port mapping the address that the node names leads nowhere, or to another cluster.
+	other := newCLI(t, startNode(t, t.TempDir(), false))
+	other.ok("stream", "create", "orders")
+	for named, why := range map[string]string{"127.0.0.1:00001": "connection refused", other.env["TIDEWIRE_SERVER"]: "a node of another cluster answers there"} {
+		mapped := newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, named).address
+		c.fails(exitError, []string{"node", "show", "--server", mapped}, "error TW-5012: the node cannot be shown", mapped+" serves only clients, and names "+named, why, "--server ADDRESS")
+		c.fails(exitError, []string{"stream", "rm", "orders", "--yes", "--server", mapped}, "error TW-5012: stream orders was not deleted")
+		c.ok("stream", "rm", "orders", "--yes", "--server", mapped+","+admin)
+		c.ok("stream", "undelete", "orders", "--server", admin+","+mapped)
+	}
+	c.fails(exitError, []string{"health", "--server", newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, "127.0.0.1:00001").address}, "error TW-5012: ", "names 127.0.0.1:00001")
+	other.ok("stream", "show", "orders")
 	gone := healthServer(t, func() (int, string) { return http.StatusMisdirectedRequest, "" })
 	c.fails(exitError, []string{"health", "--server", gone}, errNoHealth.Error())
 }

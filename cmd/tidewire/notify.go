@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// supervisor is who started the process, if it wants to be told how it goes: systemd's sd_notify(3).
+// supervisor reports the state of the process to systemd, or another program that supports sd_notify(3).
 type supervisor struct {
-	address string // NOTIFY_SOCKET: a path, or @ and an abstract name; empty: nobody
+	address string // NOTIFY_SOCKET: a path, or @ and an abstract name; empty: there is no supervisor
 	log     *zap.Logger
 }
 
-// send tells one state. One that cannot be told is logged, and harms nothing else.
+// send reports one state. If that fails, send only logs a warning.
 func (s *supervisor) send(state string) {
 	if s.address == "" {
 		return
@@ -30,7 +30,7 @@ func (s *supervisor) send(state string) {
 	}
 }
 
-// reloading says that a reload begins; Type=notify-reload wants the time with it.
+// reloading reports that a reload begins. Type=notify-reload requires the monotonic time with it.
 func (s *supervisor) reloading() {
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {

@@ -7,11 +7,11 @@ import (
 
 const outputBytes = 1 << 20
 
-// output writes what is appended, on a goroutine of its own: while one write is under way the next
-// one gathers. So nothing waits in a buffer while there is nothing else to do, and under load
-// writes are large, without a timer.
+// output writes appended bytes on its own goroutine. While one write runs, output collects the bytes of the next. So bytes never wait
+// for a timer, and under load the writes are large.
 type output struct {
-	w io.Writer
+	w      io.Writer
+	direct bool // append writes by itself, and returns when the bytes are written
 
 	mu     sync.Mutex
 	work   sync.Cond // bytes to write, or closed
@@ -60,6 +60,12 @@ func (o *output) append(f func([]byte) []byte) error {
 		o.room.Wait()
 	}
 	o.buf = f(o.buf)
+	if o.direct {
+		if o.err == nil {
+			_, o.err = o.w.Write(o.buf)
+		}
+		o.buf = o.buf[:0]
+	}
 	if len(o.buf) > 0 {
 		o.work.Signal()
 	}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/mattn/go-runewidth"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/tidewire/tidewire/internal/deaf"
 )
 
 // Every verb that shows things, in every format.
@@ -142,21 +144,23 @@ func TestCompletion(t *testing.T) {
 	c.ok("stream", "create", "beta", "--subject", "b.>")
 	c.ok("context", "add", "prod", "--server", "x")
 	for args, want := range map[string]string{
-		"stream show |":             "alpha\nbeta\n:4\n",
-		"stream rm |":               "alpha\nbeta\n:4\n",
-		"stream show alpha |":       ":4\n",
-		"sub |":                     "alpha\nalpha.>\nb.>\n:4\n",
-		"context select |":          "prod\n:4\n",
-		"context rm |":              "prod\n:4\n",
-		"stream ls --context |":     "prod\n:4\n",
-		"stream ls -o |":            "text\nwide\njson\nyaml\nhelp\n:4\n",
-		"sub x --output |":          "text\nwide\njson\nhelp\n:4\n",
-		"stream ls --color |":       "auto\nalways\nnever\n:4\n",
-		"server --log-level |":      "debug\ninfo\nwarn\nerror\n:4\n",
-		"dev --log-format |":        "text\njson\n:4\n",
-		"config show --log-level |": "debug\ninfo\nwarn\nerror\n:4\n",
-		"explain TW-102|":           "TW-1020\tunknown stream\n",
-		"stream show --server x:1|": ":",
+		"stream show |":              "alpha\nbeta\n:4\n",
+		"stream rm |":                "alpha\nbeta\n:4\n",
+		"stream show alpha |":        ":4\n",
+		"cluster drain |":            "1\t127.0.0.1:",
+		"cluster replace 2 --with |": "1\t127.0.0.1:",
+		"sub |":                      "alpha\nalpha.>\nb.>\n:4\n",
+		"context select |":           "prod\n:4\n",
+		"context rm |":               "prod\n:4\n",
+		"stream ls --context |":      "prod\n:4\n",
+		"stream ls -o |":             "text\nwide\njson\nyaml\nhelp\n:4\n",
+		"sub x --output |":           "text\nwide\njson\nhelp\n:4\n",
+		"stream ls --color |":        "auto\nalways\nnever\n:4\n",
+		"server --log-level |":       "debug\ninfo\nwarn\nerror\n:4\n",
+		"dev --log-format |":         "text\njson\n:4\n",
+		"config show --log-level |":  "debug\ninfo\nwarn\nerror\n:4\n",
+		"explain TW-102|":            "TW-1020\tunknown stream\n",
+		"stream show --server x:1|":  ":",
 	} {
 		words := strings.Fields(strings.TrimSuffix(args, "|"))
 		if strings.HasSuffix(args, " |") {
@@ -167,7 +171,7 @@ func TestCompletion(t *testing.T) {
 		}
 	}
 	// Without a node, or a way to find one, nothing is completed and nothing fails.
-	c.env["TIDEWIRE_SERVER"] = "127.0.0.1:1"
+	c.env["TIDEWIRE_SERVER"] = deaf.Address(t)
 	if got := c.ok("__complete", "stream", "show", ""); got != ":4\n" {
 		t.Errorf("without a node: %q", got)
 	}

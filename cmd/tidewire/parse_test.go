@@ -29,19 +29,34 @@ func TestParseFrom(t *testing.T) {
 		{"10m", client.FromTime(now.Add(-10 * time.Minute))},
 		{"1h30m", client.FromTime(now.Add(-90 * time.Minute))},
 		{"7d", client.FromTime(now.Add(-7 * 24 * time.Hour))},
+		{"-1h", client.FromTime(now.Add(-time.Hour))},
+		{"1h ago", client.FromTime(now.Add(-time.Hour))},
+		{"2 days ago", client.FromTime(now.Add(-48 * time.Hour))},
+		{"@1795336245", client.FromTime(time.Unix(1795336245, 0))},
+		{"today", client.FromTime(time.Date(2026, 11, 22, 0, 0, 0, 0, zone))},
+		{"Yesterday 18:30", client.FromTime(time.Date(2026, 11, 21, 18, 30, 0, 0, zone))},
+		{"FIRST", client.FromFirst()},
+		{"offset:20261122", client.FromOffset(20261122)},
+		{"20261322", client.FromOffset(20261322)}, // no date
+		{"2026", client.FromOffset(2026)},
 		{"2w", client.FromTime(now.Add(-14 * 24 * time.Hour))},
 		{"2026-11-22T08:00:00Z", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, time.UTC))},
 		{"2026-11-22T08:00:00.25+01:00", client.FromTime(time.Date(2026, 11, 22, 7, 0, 0, 250e6, time.UTC))},
 		{"2026-11-22T08:00:00", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, zone))},
 		{"2026-11-22 08:00:00", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, zone))},
+		{"2026-11-22 08:00", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, zone))},
+		{"2026-11-22T08:00Z", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, time.UTC))},
+		{"2026-11-22 08:00 UTC", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, time.UTC))},
+		{"2026-11-22 08:00:00 +0100", client.FromTime(time.Date(2026, 11, 22, 7, 0, 0, 0, time.UTC))},
+		{"2026-11-22Z", client.FromTime(time.Date(2026, 11, 22, 0, 0, 0, 0, time.UTC))},
 		{"2026-11-22", client.FromTime(time.Date(2026, 11, 22, 0, 0, 0, 0, zone))},
 	} {
 		got, err := parseFrom(x.s, now)
-		if err != nil || got != x.want {
+		if err != nil || got.Start != x.want {
 			t.Errorf("%q: %v, %v; want %v", x.s, got, err, x.want)
 		}
 	}
-	for _, s := range []string{"", "-1", "-10m", "yesterday", "18446744073709551616", "2026-13-01", "d", "NaNd", "1e300d"} {
+	for _, s := range []string{"", "-1", "--10m", "tomorrow", "20261122", "202611220800", "@", "@1795336245000", "2026-11-22 08:00 CET", "18446744073709551616", "2026-13-01", "d", "NaNd", "1e300d"} {
 		if got, err := parseFrom(s, now); err == nil {
 			t.Errorf("%q is taken for %v", s, got)
 		}
@@ -127,6 +142,62 @@ func TestRecordJSON(t *testing.T) {
 	}
 }
 
+// What appendRecordJSON writes is read back; what is like it and would lose something is refused.
+func TestParseRecordJSON(t *testing.T) {
+	for _, r := range []client.Record{
+		{Stream: "S", Subject: "s.t", Partition: 3, Offset: 4711, Epoch: 2, Key: []byte("k\xff"), Value: []byte("a\"b\n")},
+		{Subject: "s", Key: []byte("grün"), Value: []byte("\xff\xfe\x00")},
+		{Subject: "s"},
+	} {
+		var m client.Message
+		if err := parseRecordJSON(appendRecordJSON(nil, &r), &client.Message{}, &m); err != nil || m.Subject != r.Subject || !bytes.Equal(m.Key, r.Key) ||
+			!bytes.Equal(m.Value, r.Value) || !m.Time.Equal(r.Time()) {
+			t.Errorf("%+v is read as %+v, %v", r, m, err)
+		}
+	}
+	m := client.Message{Headers: []client.Header{{Name: "of the last line"}}}
+	given := client.Message{Subject: "b", Key: []byte("K"), Headers: []client.Header{{Name: "more", Value: []byte("2")}}}
+	if err := parseRecordJSON([]byte(` {"value":"v","headers":[{"name":"n","value_base64":"/w=="}],"key":"k"} `+"\r"), &given, &m); err != nil ||
+		!reflect.DeepEqual(m, client.Message{Subject: "b", Key: []byte("K"), Value: []byte("v"), Headers: []client.Header{{Name: "n", Value: []byte("\xff")}, {Name: "more", Value: []byte("2")}}}) {
+		t.Errorf("%+v, %v", m, err)
+	}
+	for line, want := range map[string]string{
+		`hello`:                                                "invalid character 'h'",
+		`{"subject":"s","value":"v"`:                           "does not end on this line",
+		`{"subject":"s","value":"v"}{}`:                        `after the object comes "{}"`,
+		`{"subject":"s","value":"v","kye":"k"}`:                `unknown field "kye"`,
+		`{"subject":"s","value":7}`:                            "its value has type number",
+		`{"subject":"s","value":"","headers":[{"value":"v"}]}`: "the name of a header has 0 bytes",
+		`["s"]`:                        "it is JSON of type array, not an object",
+		`{"subject":"s"}`:              "it has no value",
+		`{"subject":"s.*","value":""}`: "wildcard",
+		`{"value":""}`:                 "is empty",
+		`{"subject":"s","value":"?","encoding":"base64"}`: "its value is not base64",
+		`{"subject":"s","value":"","encoding":"utf16"}`:   `its encoding is "utf16"`,
+		`{"subject":"s","value":"","time":"yesterday"}`:   "its time \"yesterday\" is not like 2026-",
+		"{\"subject\":\"s\",\"value\":\"caf\xe9\"}":       "it is not UTF-8",
+	} {
+		if err := parseRecordJSON([]byte(line), &client.Message{}, &m); !errors.Is(err, errNoRecord) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+}
+
+func FuzzParseRecordJSON(f *testing.F) {
+	f.Add(appendRecordJSON(nil, &client.Record{Subject: "s", Key: []byte("k\xff"), Value: []byte("\xff")}))
+	f.Add([]byte(`{"subject":"s","value":"v","headers":[{"name":"n","value":"v"}],"time":"2026-01-02T15:04:05Z"}`))
+	f.Fuzz(func(t *testing.T, line []byte) {
+		var m, again client.Message
+		if parseRecordJSON(line, &client.Message{}, &m) != nil {
+			return
+		}
+		written := appendRecordJSON(nil, &client.Record{Subject: m.Subject, Key: m.Key, Value: m.Value})
+		if err := parseRecordJSON(written, &client.Message{}, &again); err != nil || again.Subject != m.Subject || !bytes.Equal(again.Key, m.Key) || !bytes.Equal(again.Value, m.Value) {
+			t.Fatalf("%q becomes %q, which becomes %+v, %v", line, written, again, err)
+		}
+	})
+}
+
 func BenchmarkFormat(b *testing.B) {
 	f, err := parseFormat(defaultFormat)
 	if err != nil {
@@ -146,6 +217,17 @@ func BenchmarkRecordJSON(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		dst = appendRecordJSON(dst[:0], r)
+	}
+}
+
+func BenchmarkParseRecordJSON(b *testing.B) {
+	line := appendRecordJSON(nil, &client.Record{Stream: "S", Subject: "s.t", Value: bytes.Repeat([]byte("x"), 128)})
+	var m client.Message
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := parseRecordJSON(line, &client.Message{}, &m); err != nil {
+			b.Fatal(err)
+		}
 	}
 }
 

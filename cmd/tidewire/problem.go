@@ -25,18 +25,19 @@ const (
 	exitReadOnly = 77 // the file system became read-only
 	exitConfig   = 78 // EX_CONFIG: the configuration is wrong
 	exitLost     = 79 // the data directory is gone
+	exitRemoved  = 80 // the node was removed from its cluster
 
 	exitInterrupted = 130 // as a shell says it of Ctrl-C
 )
 
-// problem is an error as a person reads it: what happened, why, what to do.
+// problem is an error for the user: what happened, why, and what to do.
 type problem struct {
-	id   explain.ID // of the catalogue, unless err tells a narrower one
+	id   explain.ID // error number; a more specific number in err takes precedence
 	what string
 	err  error  // why; may be nil
-	todo string // default: what the catalogue says
-	code int    // default exitError
-	fate *fate  // of lines that were published; may be nil
+	todo string // default: the advice of internal/explain
+	code int    // exit code; default exitError
+	fate *fate  // which published lines are stored; may be nil
 }
 
 func (p *problem) Error() string {
@@ -84,18 +85,18 @@ func (a *app) report(err error) int {
 	return cmp.Or(p.code, exitError)
 }
 
-// problemJSON is an error as it stands on stderr with -o json.
+// problemJSON is an error as -o json prints it to stderr.
 type problemJSON struct {
-	ID   string `json:"id" doc:"the number, for tidewire explain and docs/reference/errors.md"`
-	Name string `json:"name" doc:"what the catalogue calls it"`
+	ID   string `json:"id" doc:"error number, for tidewire explain and docs/reference/errors.md"`
+	Name string `json:"name" doc:"short name of the error"`
 	What string `json:"what" doc:"what happened"`
-	Why  string `json:"why,omitempty" doc:"why, if more is known"`
+	Why  string `json:"why,omitempty" doc:"the cause, if it is known"`
 	Do   string `json:"do,omitempty" doc:"what to do"`
 
 	*fate
 }
 
-// said is p in words: what its place did not say, the catalogue does.
+// said returns p as text. If p has no advice of its own, said takes it from internal/explain.
 func (p *problem) said() problemJSON {
 	id := p.id
 	if narrower, ok := causeID(p.err); ok {
@@ -160,8 +161,14 @@ func causeID(err error) (explain.ID, bool) {
 	if err == nil {
 		return 0, false
 	}
-	if _, ok := errors.AsType[diskFullError](err); ok {
-		return explain.DiskAlmostFull, true
+	if e, ok := errors.AsType[*troubleError](err); ok {
+		if e.check == "disk" {
+			return explain.DiskAlmostFull, true
+		}
+		return explain.NotReady, true
+	}
+	if _, ok := errors.AsType[*namedError](err); ok {
+		return explain.AdminElsewhere, true
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		if id := explain.Wire(uint16(e.Code)); known(id) {
@@ -175,6 +182,9 @@ func causeID(err error) (explain.ID, bool) {
 		err error
 		id  explain.ID
 	}{
+		{errWantsTLS, explain.TLSOnPlain},
+		{errNoTLS, explain.NoTLS},
+		{client.ErrUntrusted, explain.Untrusted},
 		{errNoAck, explain.NoAck},
 		{bench.ErrNoAnswer, explain.NoAck},
 		{syscall.ECONNREFUSED, explain.Refused},

@@ -221,7 +221,7 @@ func TestServerRefusedDirectory(t *testing.T) {
 	letter := filepath.Join(foreign, "letter.txt")
 	spawn(t, "", "server", "--data", letter, "--listen", "127.0.0.1:0").ends(exitDataDir, "the node did not start", "do:  name a directory: "+letter+" is a file")
 	spawn(t, "", "dev", filepath.Join(letter, "below"), "--listen", "127.0.0.1:0").ends(exitDataDir, "do:  name a directory: ")
-	spawn(t, "", "server", "--data", "/proc/x", "--listen", "127.0.0.1:0").ends(exitDataDir, "TW-3006", "the data directory /proc/x cannot be made")
+	spawn(t, "", "server", "--data", "/proc/x", "--listen", "127.0.0.1:0").ends(exitDataDir, "TW-3006", "cannot create the data directory /proc/x")
 	spawn(t, "", "server", "--data", free, "--listen", "0.0.0.0:0").ends(exitUsage, "can be reached by others", "--insecure")
 }
 
@@ -246,7 +246,9 @@ func TestServerFailedWrite(t *testing.T) {
 func TestServerRefusedContents(t *testing.T) {
 	for name, harm := range map[string]func(dir string) error{
 		"a partition is gone": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "partitions", "1")) },
-		"the votes are gone":  func(dir string) error { return os.Remove(filepath.Join(dir, "stable.db")) },
+		"the votes are gone": func(dir string) error {
+			return errors.Join(os.Remove(filepath.Join(dir, "stable.db")), os.Remove(filepath.Join(dir, "stable.copy.db")))
+		},
 		"the catalog is gone": func(dir string) error { return os.RemoveAll(filepath.Join(dir, "catalog")) },
 		"the catalog is damaged": func(dir string) error {
 			return os.WriteFile(filepath.Join(dir, "catalog", "manifest"), []byte("TWMANFST damaged damaged"), 0o640)
@@ -267,7 +269,7 @@ func TestServerRefusedContents(t *testing.T) {
 // A node to try things on ends with its terminal.
 func TestDevHangsUp(t *testing.T) {
 	p := spawn(t, "", "dev", "--temp", "--listen", "127.0.0.1:0")
-	for line := ""; !strings.Contains(line, "Ctrl-C stops it."); line = p.line() {
+	for line := ""; !strings.Contains(line, "Ctrl-C stops the node."); line = p.line() {
 		if line == "" && p.cmd.ProcessState != nil {
 			t.Fatal(p.err.String())
 		}
@@ -277,10 +279,10 @@ func TestDevHangsUp(t *testing.T) {
 }
 
 func TestDev(t *testing.T) {
-	p := spawn(t, "", "dev", "--temp", "--listen", "127.0.0.1:0")
+	p := spawn(t, "", "dev", "--temp", "--listen", "127.0.0.1:0", "--nats-listen", "127.0.0.1:0")
 	var story strings.Builder
 	var address, dir string
-	for !strings.HasPrefix(story.String(), "Tidewire is ready.") || !strings.Contains(story.String(), "Ctrl-C stops it.") {
+	for !strings.HasPrefix(story.String(), "Tidewire is ready.") || !strings.Contains(story.String(), "Ctrl-C stops the node.") {
 		line := p.line()
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "address" {
 			address = f[1]
@@ -308,6 +310,35 @@ func TestDev(t *testing.T) {
 	p.ends(0)
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("--temp leaves %s behind: %v", dir, err)
+	}
+}
+
+// TestDevTLS: the command that dev prints is all that other commands need.
+func TestDevTLS(t *testing.T) {
+	for _, args := range [][]string{{"dev", "--temp", "--tls", "--listen", "127.0.0.1:0"}, {"dev", "--temp", "--tls", "--nodes", "3", "--listen", "127.0.0.1:0"}} {
+		t.Run(strings.Join(args[3:5], " "), func(t *testing.T) {
+			p := spawn(t, "", args...)
+			c := newCLI(t, nil)
+			for line := ""; !strings.Contains(line, "Ctrl-C stops"); line = p.line() {
+				if line == "" && p.cmd.ProcessState != nil {
+					t.Fatal(p.err.String())
+				}
+				if name, value, ok := strings.Cut(strings.TrimPrefix(line, "  export "), "="); ok && name == "TIDEWIRE_CERTS" {
+					c.env[name] = value
+				} else if _, after, ok := strings.Cut(line, " --server "); ok && strings.Contains(after, "pub orders.new") {
+					c.env["TIDEWIRE_SERVER"], _, _ = strings.Cut(after, " ")
+				}
+			}
+			c.ok("pub", "orders.new", "hello")
+			if got := c.ok("sub", "orders.new", "--count", "1"); got != "hello\n" {
+				t.Errorf("read back: %q", got)
+			}
+			c.ok("cluster", "status")
+			delete(c.env, "TIDEWIRE_CERTS")
+			c.fails(exitError, []string{"pub", "orders.new", "hello"}, "TW-5005")
+			p.signal(os.Interrupt)
+			p.ends(0)
+		})
 	}
 }
 

@@ -21,8 +21,8 @@ type barFlags struct{ always, never bool }
 
 // progressFlags gives c the flags of work that may take long.
 func (a *app) progressFlags(c *cobra.Command) {
-	c.Flags().BoolVar(&a.bars.always, "progress", false, "say every 5 s on stderr how far it is, also if nobody knows how much there is")
-	c.Flags().BoolVar(&a.bars.never, "no-progress", false, "do not say how far it is")
+	c.Flags().BoolVar(&a.bars.always, "progress", false, "print the progress to stderr every 5 s, even if the total is not known")
+	c.Flags().BoolVar(&a.bars.never, "no-progress", false, "do not show the progress")
 	c.MarkFlagsMutuallyExclusive("progress", "no-progress")
 }
 
@@ -34,8 +34,8 @@ type progress struct {
 	done chan struct{}
 }
 
-// progress shows how far something is. look says how much is done and in words; total 0 means that nobody knows
-// how much there is: then there are lines only if asked for, as a pipe may be open for days.
+// progress shows the progress of a long operation. look returns how much is done, as a number and as text. total is 0 if it is not known.
+// Without a terminal, progress then prints lines only with --progress, because a pipe may stay open for days.
 func (a *app) progress(verb string, total int64, look func() (done int64, text string)) *progress {
 	if a.bars.never || !a.terminal && total == 0 && !a.bars.always {
 		return nil

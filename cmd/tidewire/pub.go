@@ -1,20 +1,25 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"reflect"
+	"slices"
 	"sort"
+	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,18 +29,29 @@ const pubLong = `Publish DATA as one record, or each line of standard input as a
 A record counts as published when it is acknowledged: fsynced on a majority of its
 replicas. Lines go out as they are read, in batches made of whatever came while the
 last batch was on its way; their order is kept. The newline that ends a line is not
-part of the record; everything else is, to the byte.
+part of the record; everything else is, to the byte. Input that begins with a byte-order
+mark is text: it is stored in UTF-8, without the mark.
 
 A record has room in 1 MiB, with its subject, key, headers and some 50 bytes around it.
 A line that is longer ends it: the lines before it are stored, no line behind it is.
 Whatever else ends it early, it says which lines are stored. Ctrl-C while it waits for a
-line ends it as the end of the input does, but for a line that has not ended: all others are stored.`
+line ends it as the end of the input does, but for a line that has not ended: all others are stored.
+
+--from-json publishes the records that "tidewire sub --json" printed, with their subjects,
+keys, headers and times. SUBJECT and --key replace those of the records, and --header adds a
+header. Publishing stops at a line that is not such a record; earlier lines are stored.
+
+With --id, you can publish the same again after a failure: what is stored already is not stored
+twice. Each partition remembers an id for two minutes or longer. Use the same subject and key. A
+line has the id ID-N, where N is its number.`
 
 const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub orders.new '{"id": 7}' --key customer-9 --header trace=4bf92f
   journalctl -f -o json | tidewire pub logs.host1 -
   tidewire pub pictures.cat --whole < cat.png
-  tidewire pub logs.host1 - --compress < access.log`
+  tidewire pub logs.host1 - --compress < access.log
+  tidewire pub payments.new "$payment" --id payment-815
+  tidewire sub 'orders.>' --no-follow --json | tidewire pub --from-json --server 10.0.0.7`
 
 type pub struct {
 	*connection
@@ -46,10 +62,16 @@ type pub struct {
 	inFlight     byteCount
 	compress     bool
 	whole        bool
+	fromJSON     bool
 	view         *view
 	quiet        bool
+	id           string
+	ttl          age
+	offset       uint64 // --expect-offset
+	atOffset     bool   // it was given
 
 	subject string
+	noted   bool // note has spoken
 }
 
 func (a *app) pubCommand() *cobra.Command {
@@ -59,7 +81,7 @@ func (a *app) pubCommand() *cobra.Command {
 		Short:   "Publish a record, or a record for each line of standard input",
 		Long:    pubLong,
 		Example: pubExample,
-		Args:    cobra.RangeArgs(1, 2),
+		Args:    cobra.MaximumNArgs(2),
 		RunE:    func(c *cobra.Command, args []string) error { return v.run(c, args) },
 	}
 	v.connection = a.connection(c)
@@ -69,7 +91,11 @@ func (a *app) pubCommand() *cobra.Command {
 	f.IntVar(&v.batchRecords, "batch-records", 0, "most records in a batch, 1 to 65535 (default 65535)")
 	f.Var(&v.batchBytes, "batch-bytes", "most bytes in a batch, up to 1MiB (default 256KiB)")
 	f.Var(&v.inFlight, "in-flight", "most bytes without an ack; beyond that, reading waits (default 4MiB)")
+	f.StringVar(&v.id, "id", "", "`ID` of the record: the partition stores only the first one with it")
+	f.Var(&v.ttl, "ttl", "nobody gets the records after that time, and the node removes them: 90s, 36h, 7d")
+	f.Uint64Var(&v.offset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")
 	f.BoolVar(&v.whole, "whole", false, "publish standard input as one record, to the byte")
+	f.BoolVar(&v.fromJSON, "from-json", false, "publish the records that sub --json printed; SUBJECT may be left out")
 	f.BoolVar(&v.compress, "compress", false, "compress batches with zstd; they stay so on disk and on the way to readers")
 	a.progressFlags(c)
 	v.completeSubjects(c, true)
@@ -80,18 +106,35 @@ func (a *app) pubCommand() *cobra.Command {
 }
 
 func (v *pub) run(c *cobra.Command, args []string) error {
-	fromInput := len(args) == 1 || args[1] == "-"
-	if v.whole && !fromInput {
-		return usage(c, errors.New("DATA and --whole exclude each other: --whole reads standard input"))
-	}
-	if len(args) == 1 && v.app.typed {
+	dash := len(args) == 2 && args[1] == "-" || v.fromJSON && len(args) == 1 && args[0] == "-"
+	fromInput := len(args) < 2 || dash
+	switch {
+	case len(args) == 0 && !v.fromJSON:
+		return usage(c, fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, --from-json publishes what `tidewire sub --json` printed", c.UseLine()))
+	case len(args) == 1 && args[0] == "-" && !v.fromJSON:
+		return usage(c, errors.New("SUBJECT is missing before -"))
+	case v.whole && v.fromJSON:
+		return usage(c, errors.New("--whole and --from-json exclude each other"))
+	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
+		return usage(c, errors.New("--expect-offset is for one record: give DATA, or --whole"))
+	case v.whole && !fromInput:
+		return usage(c, errors.New("DATA and --whole exclude each other: --whole reads standard input, as in --whole < FILE"))
+	case v.fromJSON && !fromInput:
+		return usage(c, errors.New("DATA and --from-json exclude each other: --from-json reads standard input"))
+	case fromInput && !dash && v.app.typed:
 		return usage(c, errors.New("there is nothing to publish: give DATA, or pipe lines in (- reads the terminal)"))
 	}
-	if err := wire.ValidSubject(args[0]); err != nil {
-		return usage(c, err)
+	if dash {
+		args = args[:len(args)-1]
 	}
-	v.subject = args[0]
-	m := client.Message{Subject: args[0], Key: []byte(v.key)}
+	if len(args) > 0 {
+		v.subject = args[0]
+		if err := wire.ValidSubject(v.subject); err != nil {
+			return usage(c, err)
+		}
+	}
+	v.atOffset = c.Flags().Changed("expect-offset")
+	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl)}
 	for _, h := range v.headers {
 		name, value, ok := strings.Cut(h, "=")
 		if !ok || name == "" {
@@ -162,6 +205,27 @@ func (v *pub) noteFile(data string) {
 	}
 }
 
+// note says what somebody may not expect of the lines that are published, once.
+func (v *pub) note(number int, line []byte) {
+	said := ""
+	switch {
+	case v.quiet || v.noted:
+		return
+	case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
+		said = "line " + count(number) + " is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
+	case number > 1:
+		return
+	case bytes.HasSuffix(line, []byte("\r")):
+		said = "the lines end in CR LF, and each record keeps its CR"
+	case bytes.HasPrefix(line, []byte(`{"stream":`)) && parseRecordJSON(line, &client.Message{}, &client.Message{}) == nil:
+		said = "each line is stored as it is; --from-json publishes the records that `tidewire sub --json` printed"
+	default:
+		return
+	}
+	v.noted = true
+	fmt.Fprintln(v.app.err, said)
+}
+
 func (v *pub) options(c *cobra.Command) ([]client.Option, error) {
 	inFlight := 4 << 20
 	if c.Flags().Changed("in-flight") {
@@ -199,6 +263,7 @@ type oneAck struct {
 	Quorum    int     `json:"quorum" doc:"it is fsynced on so many replicas"`
 	Voters    int     `json:"voters" doc:"of so many"`
 	Took      float64 `json:"took_us" doc:"until the ack, in microseconds"`
+	Duplicate bool    `json:"duplicate,omitempty" doc:"a record with the same id was stored there before, and this one was not stored"`
 }
 
 // one publishes one record.
@@ -210,8 +275,12 @@ func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) erro
 	if v.quiet {
 		return nil
 	}
-	return v.view.print(oneAck{ack.Stream, ack.Partition, ack.Offset, ack.Epoch, ack.Quorum, ack.Voters, float64(took) / 1e3}, func() {
-		fmt.Fprintf(v.app.out, "stored in %s, partition %d, offset %d; %s, acknowledged after %s\n",
+	return v.view.print(oneAck{ack.Stream, ack.Partition, ack.Offset, ack.Epoch, ack.Quorum, ack.Voters, float64(took) / 1e3, ack.Duplicate}, func() {
+		stored := "stored"
+		if ack.Duplicate {
+			stored = "was stored before"
+		}
+		fmt.Fprintf(v.app.out, stored+" in %s, partition %d, offset %d; %s, acknowledged after %s\n",
 			ack.Stream, ack.Partition, ack.Offset, restsOn(ack.Quorum, ack.Voters), span(took))
 	})
 }
@@ -222,6 +291,16 @@ func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) 
 	ctx, cancel := v.request(ctx)
 	defer cancel()
 	began := time.Now()
+	if v.atOffset {
+		ack, err = cl.PublishAt(ctx, m, v.offset)
+		if err != nil && ctx.Err() != nil {
+			unknown := errors.Is(err, client.ErrUnknownOutcome)
+			if err = noAck(v.timeout); unknown {
+				err = &client.Error{Code: wire.CodeUnknownOutcome, Err: err}
+			}
+		}
+		return ack, time.Since(began), err
+	}
 	if err := cl.PublishAsync(ctx, m, func(a client.Ack, e error) { ack, took, err = a, time.Since(began), e }); err != nil {
 		return ack, 0, err
 	}
@@ -243,7 +322,7 @@ func restsOn(quorum, voters int) string { return fmt.Sprintf("fsynced on %d of %
 
 // publishAdvice is what to do about an error of publishing.
 func (v *pub) publishAdvice(err error) string {
-	if errors.Is(err, client.ErrUnknownStream) || errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil {
+	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) || errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
 		return fmt.Sprintf("make a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev makes them itself", quoteArg(v.subject))
 	}
 	return advice(err)
@@ -320,8 +399,12 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	// Reading is on a goroutine of its own: a terminal or pipe that has nothing to say must not keep
 	// us from stopping.
 	read := make(chan error, 1)
-	input := &stoppable{r: v.app.in}
-	in := newLineReader(input, valueLimit(&m, cl.Server().BatchLimit))
+	input := &stoppable{r: plaintext.NewUTF8Reader(v.app.in)}
+	limit := jsonLineBytes
+	if !v.fromJSON {
+		limit = valueLimit(&m, cl.Server().BatchLimit)
+	}
+	in := newLineReader(input, limit)
 	go func() { read <- v.feed(ctx, cl, m, in, t, cancel) }()
 	var err error
 	select {
@@ -374,8 +457,11 @@ func (v *pub) ended(t *tracker, err error) error {
 		return nil
 	}
 	fate := t.fate()
-	if errors.Is(err, errLine) {
+	switch {
+	case errors.Is(err, errLine):
 		return &problem{id: explain.LineTooLong, what: "not every line was stored", err: err, todo: splitIt + "; " + fate.text, fate: fate}
+	case errors.Is(err, errNoRecord):
+		return &problem{id: explain.NoRecord, what: "not every line was stored", err: err, todo: "correct the line; " + fate.text, fate: fate}
 	}
 	p := &problem{id: explain.NotAllStored, what: "not every line was stored", err: v.worded(err), fate: fate}
 	if inner, ok := errors.AsType[*problem](err); ok {
@@ -399,32 +485,56 @@ func (v *pub) flushing(ctx context.Context) (context.Context, context.CancelFunc
 	return context.WithTimeout(context.WithoutCancel(ctx), v.timeout)
 }
 
-// feed hands over one line after the other.
-func (v *pub) feed(ctx context.Context, cl *client.Client, m client.Message, in *lineReader, t *tracker, cancel context.CancelCauseFunc) error {
+// feed hands over one line after the other. given is what the command line says of every record.
+func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message, in *lineReader, t *tracker, cancel context.CancelCauseFunc) error {
+	m := given
+	m.Headers = slices.Clone(given.Headers) // parseRecordJSON writes over them
 	for {
 		line, err := in.next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
+		m.Value = line
+		if v.fromJSON && err == nil {
+			if len(bytes.TrimSpace(line)) == 0 {
+				continue
+			}
+			err = parseRecordJSON(line, &given, &m)
+		} else if err == nil {
+			v.note(in.line, line)
+		}
+		if v.id != "" {
+			m.ID = v.id + "-" + strconv.Itoa(in.line)
+		}
 		if err != nil {
 			t.refuse(in.line)
-			if errors.Is(err, errStopped) {
-				return context.Cause(ctx)
-			}
-			if errors.Is(err, errLongLine) {
-				return fmt.Errorf("line %s is longer: %w; %w", count(in.line), errTooLong(m.Subject, in.limit), errLine)
-			}
-			return &problem{id: explain.InputFailed, what: fmt.Sprintf("reading stopped at line %s", count(in.line)), err: err}
+			return v.notRead(ctx, in, err)
 		}
-		m.Value = line
-		if err := cl.PublishAsync(ctx, m, t.handOver(in.line, len(line), cancel)); err != nil {
+		if err := cl.PublishAsync(ctx, m, t.handOver(in.line, len(line), len(m.Value), cancel)); err != nil {
 			t.takeBack(in.line)
 			if cause := context.Cause(ctx); cause != nil {
 				return cause
 			}
+			v.subject = m.Subject
 			return err
 		}
 	}
+}
+
+// notRead says why the line that in is at is not published.
+func (v *pub) notRead(ctx context.Context, in *lineReader, err error) error {
+	at := "line " + count(in.line)
+	switch {
+	case errors.Is(err, errStopped):
+		return context.Cause(ctx)
+	case errors.Is(err, errNoRecord):
+		return fmt.Errorf("%s %w", at, err)
+	case errors.Is(err, errLongLine) && v.fromJSON:
+		return fmt.Errorf("%s %w: %w", at, errNoRecord, err)
+	case errors.Is(err, errLongLine):
+		return fmt.Errorf("%s is longer: %w; %w", at, errTooLong(v.subject, in.limit), errLine)
+	}
+	return &problem{id: explain.InputFailed, what: "reading stopped at " + at, err: err}
 }
 
 func (v *pub) say(s pubSummary) {

@@ -11,28 +11,29 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
-// app is what a verb knows of the world around it.
+// app has the inputs, outputs and environment of a command.
 type app struct {
-	self     string // how this program was called
+	self     string // the name by which this program was called
 	in       io.Reader
 	out      io.Writer // results
-	err      io.Writer // everything said beside them
+	err      io.Writer // errors, questions and other messages
 	getenv   func(string) string
 	environ  func() []string // nil: empty
-	exit     func(code int)  // ends the process at once, without unwinding
-	typed    bool            // in is a terminal: somebody would have to type
-	terminal bool            // err is a terminal: somebody is watching
-	color    bool            // of err
-	outColor bool            // of out
-	width    int             // of the terminal that out is, in cells; 0: it is none
+	exit     func(code int)  // ends the process at once, without running deferred functions
+	typed    bool            // in is a terminal, so a user can answer questions
+	terminal bool            // err is a terminal
+	color    bool            // use colour in err
+	outColor bool            // use colour in out
+	width    int             // width of the terminal at out, in cells; 0 if out is not a terminal
 
 	colors string                   // --color
 	format string                   // --output
 	bars   barFlags                 // --progress, --no-progress
-	views  map[*cobra.Command]*view // by verb
+	views  map[*cobra.Command]*view // by command
 }
 
 // run does what args say and returns the exit code.
@@ -61,7 +62,7 @@ func plainUsage(c *cobra.Command) {
 	}
 }
 
-// checkedOutput remembers that a write failed, so that no verb has to look at each.
+// checkedOutput remembers the last failed write, so that commands need not check every write.
 type checkedOutput struct {
 	w   io.Writer
 	mu  sync.Mutex
@@ -84,18 +85,18 @@ func (o *checkedOutput) failed() error {
 	return o.err
 }
 
-const rootLong = `Tidewire is a durable streaming broker. An acknowledged record is fsynced on a
-majority of its replicas; offsets have no gaps, nothing is lost, doubled or reordered.
+const rootLong = `Tidewire is a durable streaming broker. A node acknowledges a record after a majority of its
+replicas have fsynced it. Offsets have no gaps, and no record is lost, duplicated or reordered.
 
-This one binary is the node, and the tools to use and examine one.`
+This program runs a node, and has the commands to use and examine one.`
 
-const rootExample = `  tidewire dev                          # a node to try things on, in this terminal
-  tidewire pub orders.new 'hello'       # in another: publish a record
-  tidewire sub 'orders.>'               # and read it, and what follows
+const rootExample = `  tidewire dev                          # run a node in this terminal, for experiments
+  tidewire pub orders.new 'hello'       # in another terminal: publish a record
+  tidewire sub 'orders.>'               # read this record and all later ones
 
-  seq 1000000 | tidewire pub numbers -  # a record a line
-  tidewire stream ls                    # what is there
-  tidewire bench pub                    # how fast it is, on this machine`
+  seq 1000000 | tidewire pub numbers -  # publish each line as a record
+  tidewire stream ls                    # list the streams
+  tidewire bench pub                    # measure how fast the node is`
 
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
@@ -110,10 +111,13 @@ func (a *app) root() *cobra.Command {
 	root.SetOut(a.out)
 	root.SetErr(a.err)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		if before, _, number := strings.Cut(err.Error(), "strconv.ParseUint"); number {
-			err = errors.New(before + "it is no whole number from 0 on")
-		} else if before, _, number := strings.Cut(err.Error(), "strconv.Parse"); number {
-			err = errors.New(before + "it is no number")
+		if c.HasSubCommands() && c.Flags().NArg() > 0 { // the flag belongs to a command that is misspelt
+			return verbs(c, c.Flags().Args())
+		}
+		if bad, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+			if why, ok := errors.AsType[*config.ValueError](err); ok { // it names the value
+				err = fmt.Errorf("--%s: %w", bad.GetFlag().Name, why)
+			}
 		}
 		if name, unknown := strings.CutPrefix(err.Error(), "unknown flag: --"); unknown {
 			if near := nearest(name, flagNames(c)); near != "" {
@@ -124,9 +128,9 @@ func (a *app) root() *cobra.Command {
 	})
 	a.colors = "auto"
 	choose(root, root.PersistentFlags(), &a.colors, "color", "", []string{"auto", "always", "never"},
-		"`WHEN` to use colour: auto, always, never; auto heeds NO_COLOR and TERM=dumb")
+		"`WHEN` to use colour: auto, always, never; auto respects NO_COLOR and TERM=dumb")
 	var version bool
-	root.Flags().BoolVar(&version, "version", false, "say which version this is, as tidewire version does")
+	root.Flags().BoolVar(&version, "version", false, "print the version, as tidewire version does")
 	root.RunE = func(c *cobra.Command, args []string) error {
 		if version && len(args) == 0 {
 			fmt.Fprint(a.out, currentVersion())
@@ -134,7 +138,8 @@ func (a *app) root() *cobra.Command {
 		}
 		return verbs(c, args)
 	}
-	root.PersistentPreRun = func(*cobra.Command, []string) {
+	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
+		config.UnsetEmpty(c.Flags())
 		if a.colors != "auto" {
 			a.color = a.colors == "always"
 			a.outColor = a.color
@@ -142,7 +147,7 @@ func (a *app) root() *cobra.Command {
 	}
 	root.AddGroup(
 		&cobra.Group{ID: "node", Title: "Run a node:"},
-		&cobra.Group{ID: "use", Title: "Use one:"},
+		&cobra.Group{ID: "use", Title: "Use a node:"},
 		&cobra.Group{ID: "look", Title: "Measure and examine:"},
 	)
 	add := func(group string, verbs ...*cobra.Command) {
@@ -151,36 +156,47 @@ func (a *app) root() *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	add("node", a.devCommand(), a.serverCommand(), a.configCommand())
-	add("use", a.pubCommand(), a.subCommand(), a.streamCommand(), a.contextCommand(), a.nodeCommand())
-	add("look", a.healthCommand(), a.benchCommand(), a.logCommand(), a.explainCommand(), a.demoCommand())
+	add("node", a.devCommand(), a.serverCommand(), a.configCommand(), a.certCommand())
+	add("use", a.pubCommand(), a.subCommand(), a.streamCommand(), a.consumerCommand(), a.kvCommand(), a.contextCommand(), a.nodeCommand(), a.clusterCommand(), a.backupCommand(),
+		a.aclCommand(), a.tokenCommand())
+	add("look", a.healthCommand(), a.forecastCommand(), a.benchCommand(), a.logCommand(), a.explainCommand(), a.generateCommand(), a.demoCommand())
 	root.AddCommand(a.versionCommand(), a.manCommand(root))
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	a.explainCompletion(root)
 	refuseHelp(root)
 	a.refuseUnknown(root)
+	typeFlags(root)
 	return root
 }
 
-// refuseHelp lets help about what is not there end as an error; cobra prints the whole program's.
+// typeFlags makes the flags of c and of its subcommands follow the same rules for values as settings.
+func typeFlags(c *cobra.Command) {
+	config.TypeFlags(c.Flags())
+	config.TypeFlags(c.PersistentFlags())
+	for _, sub := range c.Commands() {
+		typeFlags(sub)
+	}
+}
+
+// refuseHelp makes help for an unknown command an error. By default, cobra prints the help of the whole program instead.
 func refuseHelp(root *cobra.Command) {
 	for _, c := range root.Commands() {
 		if c.Name() != "help" {
 			continue
 		}
 		c.Run, c.RunE = nil, func(_ *cobra.Command, args []string) error {
-			about, rest, _ := root.Find(args) // how far it is known
+			about, rest, _ := root.Find(args) // rest begins with the first unknown word
 			if len(rest) > 0 {
 				return verbs(about, rest)
 			}
-			about.InitDefaultHelpFlag() // as --help of it would
+			about.InitDefaultHelpFlag() // so that the text is the same as that of --help
 			return about.Help()
 		}
 	}
 }
 
-// verbs is what a command does that only has verbs below it.
+// verbs runs a command that only has subcommands: it prints the help, or the error for an unknown subcommand.
 func verbs(c *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return c.Help()
@@ -197,7 +213,7 @@ func verbs(c *cobra.Command, args []string) error {
 	return p
 }
 
-// refuseUnknown lets wrong arguments of c and of all below it end as usage errors.
+// refuseUnknown makes wrong arguments of c and of its subcommands usage errors.
 func (a *app) refuseUnknown(c *cobra.Command) {
 	c.SuggestionsMinimumDistance = 2
 	if c.HasSubCommands() {
@@ -215,9 +231,9 @@ func (a *app) refuseUnknown(c *cobra.Command) {
 			case err == nil:
 				return nil
 			case len(args) == 0:
-				return usage(c, fmt.Errorf("an argument is missing: it is called as %s", c.UseLine()))
+				return usage(c, fmt.Errorf("an argument is missing: the usage is %s", c.UseLine()))
 			default:
-				return usage(c, fmt.Errorf("%s: it is called as %s", plural(len(args), "argument"), c.UseLine()))
+				return usage(c, fmt.Errorf("%s: the usage is %s", plural(len(args), "argument"), c.UseLine()))
 			}
 		}
 	}
@@ -236,7 +252,7 @@ func flagNames(c *cobra.Command) (names []string) {
 	return names
 }
 
-// usage makes err an error of how the command was called.
+// usage returns err as a usage error of the command c.
 func usage(c *cobra.Command, err error) error {
 	if p := new(problem); errors.As(err, &p) {
 		return err

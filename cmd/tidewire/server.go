@@ -24,43 +24,55 @@ import (
 
 const serverLong = `Run a node until SIGTERM or SIGINT.
 
-When it takes clients it prints one line to standard output, "ready ADDRESS", and
-nothing else there; its log goes to standard error. The first signal drains: clients
-are told to go, what they have in flight is answered (for timeouts.drain, 10 s, at most),
-and the logs are closed. A second signal ends it at once, which loses nothing that was acknowledged.
+When the node accepts clients, it prints the line "ready ADDRESS" to standard output, and
+nothing else. Its log goes to standard error.
 
-Settings come from flags, from TIDEWIRE_* variables and from the file named by --config or
-TIDEWIRE_CONFIG, the first that says one. SIGHUP reads the file again and takes over what can
-change while the node runs, if nothing in it is wrong. docs/reference/configuration.md has
-every setting, "tidewire config" tries a file out.
+The first signal drains the node: it tells its clients to leave, answers their requests in
+flight for at most timeouts.drain (10 s), and closes its logs. A second signal stops the node
+at once. No acknowledged record is lost in either case.
 
-There is no TLS and no access control yet, so a node binds loopback unless --insecure.
+A setting comes from a flag, else from a TIDEWIRE_* variable, else from the file that --config
+or TIDEWIRE_CONFIG names. On SIGHUP the node reads the file again and applies the settings that
+can change while it runs. If anything in the file is wrong, it changes nothing.
+docs/reference/configuration.md lists all settings, and "tidewire config" checks a file.
+
+With certificates, the node serves only TLS, and every client has to prove who it is. The node
+takes them from the directory that --certs names, or from the directory certs of its data.
+"tidewire cert" makes certificates. A new node that joins a cluster gets its own with a token,
+which "tidewire token create --node" makes. Without certificates, everybody who reaches the node
+may do everything, so it listens only on a loopback address, unless --insecure allows another.
+A node that ran with certificates does not start without them, unless --insecure allows that.
 
 Exit codes:
-  0   stopped in good order
-  1   an error: the address is in use, the network failed, a second signal came
+  0   the node stopped normally
+  1   an error: the address is in use, the network failed, or a second signal arrived
   2   wrong usage: flags are wrong, or no data directory is named
-  74  a write or sync failed: nothing more is acknowledged, what was acknowledged is on disk
-  75  the data directory was refused: in use, not a node's, of another version, damaged,
-      unreadable, no directory, or not to be written to
-  76  the disk is full in spite of the space kept free; free some, then start again
+  74  a write or sync failed: all acknowledged records are on disk, and the node acknowledges no more
+  75  the node refused the data directory: it is in use, belongs to something else, has another
+      version, is damaged, unreadable or read-only, or is not a directory
+  76  the disk is full despite the reserved space: free some space, then start the node again
   77  the file system became read-only while the node ran
-  78  the configuration is wrong, or does not fit into the memory there is
-  79  the data directory was removed, replaced or unmounted while the node ran`
+  78  the configuration is wrong, or needs more memory than there is
+  79  the data directory was removed, replaced or unmounted while the node ran
+  80  the node has left its cluster: tidewire cluster remove`
 
 const serverExample = `  tidewire server --data /var/lib/tidewire
   tidewire server --data ./node1 --listen 127.0.0.1:0 --log-format json
+  tidewire server --data ./node2 --join a.example.org --token join.token
   tidewire server --config /etc/tidewire/tidewire.yaml`
 
-// server is the flags of a node.
+// server runs a node for the commands server and dev.
 type server struct {
 	app      *app
 	file     string            // --config
-	defaults map[string]string // the verb's own
-	fixed    []config.Given    // what the verb says beside its flags
-	attended bool              // by somebody at a terminal: it ends with that, if there is no file to read again
-	listen   string            // as loaded
-	data     string
+	token    string            // --token, a file
+	defaults map[string]string // defaults of the command that differ from the general ones
+	fixed    []config.Given    // settings that the command gives in addition to its flags
+	attended bool              // a user watches the node: without a file to reload, SIGHUP stops it
+	listen   string            // from the loaded configuration
+	data     string            // from the loaded configuration
+	nats     string            // from the loaded configuration
+	certs    string            // the directory of certificates; empty without TLS; only dev sets it
 }
 
 func (a *app) serverCommand() *cobra.Command {
@@ -81,23 +93,31 @@ func (a *app) serverCommand() *cobra.Command {
 
 func (v *server) flags(c *cobra.Command, except ...string) {
 	c.Flags().StringVar(&v.file, "config", "", "`FILE` of settings (default: TIDEWIRE_CONFIG, or none)")
+	c.Flags().StringVar(&v.token, "token", "", "`FILE` with a token, with which a new node joins a cluster with TLS")
 	v.app.settingFlags(c, v.defaults, except...)
 }
 
-// load reads the configuration.
 func (v *server) load(c *cobra.Command) (config.Options, *config.Loaded, error) {
 	o := v.app.configOptions(c, v.file)
+	if strings.HasPrefix(v.token, "tw_") {
+		return o, nil, usage(c, errors.New("--token names a file: other users of this machine can read the arguments of a process"))
+	}
+	if v.token != "" {
+		o.Flags = append(o.Flags, config.Given{Key: "token", Value: v.token, Origin: "--token"})
+	}
 	o.Flags = append(o.Flags, v.fixed...)
-	o.Defaults = v.defaults
+	if v.defaults != nil {
+		o.Defaults = v.defaults
+	}
 	loaded, err := config.Load(o)
 	if err != nil {
 		return o, nil, wrongConfig(c, err)
 	}
-	v.listen, v.data = loaded.Address, loaded.DataDir
+	v.listen, v.data, v.nats = loaded.Address, loaded.DataDir, loaded.NATSAddress
 	return o, loaded, nil
 }
 
-// run starts a node, calls ready, and stops the node when told to.
+// run starts a node, calls ready when the node accepts clients, and stops the node at a signal.
 func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 	options, cfg, err := v.load(c)
 	if err != nil {
@@ -108,6 +128,9 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 		return usage(c, err)
 	}
 	defer func() { _ = log.Sync() }()
+	for _, w := range cfg.Warnings {
+		log.Warn("the node ignores a variable", zap.String("variable", w.Where), zap.String("why", w.What))
+	}
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -119,13 +142,14 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 	}
 	defer signal.Stop(hangups)
 	cfg.Logger, cfg.Commit = log, currentVersion().Commit
-	cfg.Fatal = func(err error) { // logged by the node
+	cfg.Fatal = func(err error) { // the node has logged err
 		_ = log.Sync()
-		if nodeCode(err) == exitDataDir { // the catalog cannot be read
+		if nodeCode(err) == exitDataDir { // the node cannot read its catalog
 			v.app.exit(v.app.report(v.notStarted(err)))
 		}
 		v.app.exit(nodeCode(err))
 	}
+	addThread(v.app.getenv)
 	source := config.NewSource(options, cfg, level, log.Named("config"))
 	cfg.Config.Config.Settings = source.Admin()
 	n, err := v.start(c.Context(), cfg.Config.Config, signals, log)
@@ -143,21 +167,20 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 			select {
 			case <-hangups:
 				tell.reloading()
-				_, _ = source.Reload(running) // says in the log what came of it
+				_, _ = source.Reload(running) // Reload logs its result
 				tell.send("READY=1")
 			case <-running.Done():
 				return
 			}
 		}
 	})
-	beside.Go(func() { spread(running, v.app.getenv, n.Syncs) })
 	defer beside.Wait()
 	defer stopped()
 	return v.wait(n, signals, log, tell)
 }
 
-// start starts the node. At a signal it gives that up, and returns neither node nor error once what was begun is ended; at a
-// second one it returns at once.
+// start starts the node. At a signal it cancels the start, waits until everything has stopped, and returns neither a node nor an
+// error. At a second signal it returns an error at once.
 func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os.Signal, log *zap.Logger) (*broker.Node, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -170,7 +193,7 @@ func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os
 		n, err := broker.Start(ctx, cfg)
 		started <- result{n, err}
 	}()
-	var began time.Time // when it was told to stop
+	var began time.Time // when the first signal arrived
 	for {
 		select {
 		case r := <-started:
@@ -198,21 +221,21 @@ func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os
 
 func (v *server) stoppedAtOnce(log *zap.Logger) error {
 	_ = log.Sync()
-	return &problem{id: explain.StoppedAtOnce, what: "stopped at once, by a second signal"}
+	return &problem{id: explain.StoppedAtOnce, what: "a second signal stopped the node at once"}
 }
 
 func stoppedBadly(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &problem{id: explain.StoppedBadly, what: "the node did not stop in good order", err: err}
+	return &problem{id: explain.StoppedBadly, what: "the node did not stop normally", err: err}
 }
 
-// sameSignal is how soon another signal is the first one again: a terminal sends Ctrl-C to a whole group, and a
-// parent of ours may pass it on.
+// sameSignal is how long after the first signal another one counts as the same. A terminal sends Ctrl-C to a whole process group, and
+// the parent process may forward it too.
 const sameSignal = 200 * time.Millisecond
 
-// wait drains at the first signal and gives up at the second.
+// wait drains the node at the first signal, and returns at once at the second.
 func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger, tell *supervisor) error {
 	var began time.Time
 	select {
@@ -221,7 +244,7 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 		tell.send("STOPPING=1")
 		log.Info("draining; the same signal again stops at once", zap.Stringer("signal", s))
 	case <-n.Failed():
-		return &problem{id: broker.ErrorID(n.Err()), what: "the node can serve no more", err: n.Err(), code: nodeCode(n.Err())}
+		return &problem{id: broker.ErrorID(n.Err()), what: "the node failed and cannot continue", err: n.Err(), code: nodeCode(n.Err())}
 	}
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.Stop(context.Background()) }()
@@ -240,12 +263,13 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 
 func (v *server) notStarted(err error) error {
 	p := &problem{id: broker.ErrorID(err), what: "the node did not start", err: err, code: nodeCode(err)}
-	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "mkdir" && errors.Is(err, fs.ErrNotExist) { // though everything above was made: a file system that makes none
-		p.id, p.code, p.what = explain.DataDirNoDir, exitDataDir, "the data directory "+v.data+" cannot be made"
-		p.todo = "name a directory on a file system of a disk: there, none can be made"
+	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "mkdir" && errors.Is(err, fs.ErrNotExist) {
+		// The parent directory exists, so this file system does not support new directories: /proc, say.
+		p.id, p.code, p.what = explain.DataDirNoDir, exitDataDir, "the node cannot create the data directory "+v.data
+		p.todo = "name a directory on a disk: this file system does not allow new directories"
 		return p
 	}
-	if info, statErr := os.Stat(v.data); statErr == nil && !info.IsDir() { // os.Root has an error of its own for it
+	if info, statErr := os.Stat(v.data); statErr == nil && !info.IsDir() { // checked here, because os.Root has its own error for this
 		p.id, p.code, p.todo = explain.DataDirNoDir, exitDataDir, "name a directory: "+v.data+" is a file"
 		return p
 	}
@@ -255,41 +279,46 @@ func (v *server) notStarted(err error) error {
 		p.err = errors.New("another process listens there, perhaps another node")
 	case strings.Contains(err.Error(), "insecure"):
 		p.todo = "listen on 127.0.0.1, or allow it with --insecure"
-	case p.code == exitDataDir:
+	case p.code == exitDataDir && p.id != explain.ClusterRefused:
 		p.todo = v.refusedAdvice(err)
 	}
 	return p
 }
 
-// refusedAdvice is what to do about a data directory that was refused.
+// refusedAdvice says what to do if the node refused its data directory because of err.
 func (v *server) refusedAdvice(err error) string {
 	switch {
 	case errors.Is(err, broker.ErrDataDir):
-		return "as that says, or name another directory; `tidewire log verify " + v.data + "` looks at a stopped node's"
+		return "follow that advice, or name another directory; `tidewire log verify " + v.data + "` checks the directory of a stopped node"
 	case errors.Is(err, syscall.ENOTDIR), errors.Is(err, fs.ErrExist):
-		return "name a directory: " + v.data + " is a file, or lies below one"
+		return "name a directory: " + v.data + " is a file, or is below a file"
 	case errors.Is(err, syscall.EROFS):
-		return "name a directory on a file system that can be written to"
+		return "name a directory on a writable file system"
 	case errors.Is(err, fs.ErrPermission):
 		return "let this user write to " + v.data + ", or name another directory"
 	case broker.ErrorID(err) == explain.DataDirUnread:
-		return "look at the disk (dmesg, SMART), then start the node again; nothing was changed"
+		return "check the disk (dmesg, SMART), then start the node again; the node has changed nothing"
 	case errors.Is(err, storage.ErrVersion):
-		return "run the version of Tidewire that wrote it; nothing was changed, and nothing is damaged"
+		return "run the version of Tidewire that wrote the directory; the node has changed nothing, and nothing is damaged"
 	case errors.Is(err, storage.ErrForeign):
-		return "put back what belongs there: a file of another node or partition lies in " + v.data
+		return "restore the right file: " + v.data + " contains a file of another node or partition"
 	case errors.Is(err, raft.ErrStable), errors.Is(err, raft.ErrLogLost):
-		return "put the whole directory back from one copy: its logs and its votes (stable.db, catalog.db) do not fit one another; `tidewire log verify " + v.data + "` looks at it"
+		return "restore the whole directory from one copy: its logs do not match its votes (stable.db, catalog.db); `tidewire log verify " +
+			v.data + "` checks it"
 	}
-	return "`tidewire log verify " + v.data + "` names what is damaged. Nothing was changed; copy the directory away before anything else is"
+	return "`tidewire log verify " + v.data + "` lists the damage. The node has changed nothing; copy the directory before you change anything"
 }
 
-// nodeCode is the exit code for what ended a node, or kept it from starting.
+// nodeCode returns the exit code for an error that stopped a node or kept it from starting.
 func nodeCode(err error) int {
 	switch broker.ErrorID(err) {
 	case explain.DataDirInUse, explain.DataDirForeign, explain.DataDirVersion, explain.DataDirDamaged, explain.DataDirReadOnly,
 		explain.DataDirNoDir, explain.DataDirDenied, explain.DataDirUnread, explain.CatalogUnreadable:
 		return exitDataDir
+	case explain.ClusterRefused:
+		return exitDataDir
+	case explain.ClusterSecret, explain.Certificates, explain.CertsForgotten:
+		return exitConfig
 	case explain.WriteFailed:
 		return exitWrite
 	case explain.DiskFull:
@@ -298,6 +327,8 @@ func nodeCode(err error) int {
 		return exitReadOnly
 	case explain.DataDirLost:
 		return exitLost
+	case explain.NodeRemoved:
+		return exitRemoved
 	}
 	return exitError
 }

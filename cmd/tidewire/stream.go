@@ -16,8 +16,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-const streamLong = `A stream captures subjects and keeps their records, in one or more partitions. The
-subjects of two streams never overlap.`
+const streamLong = `A stream captures subjects and stores their records in one or more partitions. Two streams
+never capture the same subject.`
 
 func (a *app) streamCommand() *cobra.Command {
 	c := &cobra.Command{
@@ -34,40 +34,79 @@ func (a *app) streamCommand() *cobra.Command {
 
 // streamJSON is a stream as --json prints it.
 type streamJSON struct {
-	Name       string          `json:"name" doc:"its name"`
-	ID         uint64          `json:"id" doc:"a number that is never used again"`
-	Subjects   []string        `json:"subjects" doc:"filters of the subjects it captures"`
-	Created    time.Time       `json:"created" doc:"when"`
-	Replicas   int             `json:"replicas" doc:"of each partition"`
-	MaxAge     float64         `json:"max_age_s,omitempty" doc:"how long records are kept, in seconds"`
-	MaxBytes   uint64          `json:"max_bytes,omitempty" doc:"what a partition keeps at least"`
-	MaxRecords uint64          `json:"max_records,omitempty" doc:"what a partition keeps at least"`
-	Deleted    bool            `json:"deleted,omitempty" doc:"it is deleted; its data are kept until they are purged"`
-	DeletedAt  *time.Time      `json:"deleted_at,omitempty" doc:"when it was deleted"`
-	PurgeAt    *time.Time      `json:"purge_at,omitempty" doc:"when its data will be removed"`
-	Records    uint64          `json:"records" doc:"in all partitions; of a deleted stream 0"`
-	Bytes      uint64          `json:"bytes" doc:"on disk, in all partitions; of a deleted stream what its purge will free"`
-	Partitions []partitionJSON `json:"partitions" doc:"its partitions; of a deleted stream none"`
+	Name       string          `json:"name" doc:"name of the stream"`
+	ID         uint64          `json:"id" doc:"number of the stream; it is never reused"`
+	Subjects   []string        `json:"subjects" doc:"subject filters that the stream captures"`
+	Created    time.Time       `json:"created" doc:"when the stream was created"`
+	Replicas   int             `json:"replicas" doc:"replicas of each partition"`
+	MaxAge     float64         `json:"max_age_s,omitempty" doc:"how long the stream keeps records, in seconds"`
+	MaxBytes   uint64          `json:"max_bytes,omitempty" doc:"each partition keeps at least this many of its newest bytes"`
+	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
+	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
+	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
+	TierAfter  float64         `json:"tier_after_s,omitempty" doc:"records that are older move to the object store, in seconds"`
+	TierBytes  uint64          `json:"tier_bytes,omitempty" doc:"each partition has about this many bytes on disk, and older records move to the object store"`
+	Archived   uint64          `json:"archived_bytes,omitempty" doc:"size of the records in the object store"`
+	Deleted    bool            `json:"deleted,omitempty" doc:"the stream is deleted, and its data are not purged yet"`
+	DeletedAt  *time.Time      `json:"deleted_at,omitempty" doc:"when the stream was deleted"`
+	PurgeAt    *time.Time      `json:"purge_at,omitempty" doc:"when the node will remove the stream's data"`
+	Records    uint64          `json:"records" doc:"records in all partitions; 0 for a deleted stream"`
+	Bytes      uint64          `json:"bytes" doc:"bytes on disk in all partitions; for a deleted stream, the bytes that its purge will free"`
+	Unknown    int             `json:"unknown_partitions,omitempty" doc:"partitions without a leader that answers; records and bytes may lack theirs"`
+	Partitions []partitionJSON `json:"partitions" doc:"partitions of the stream; empty for a deleted stream"`
+
+	Erasing []uint64 `json:"erasing,omitempty" doc:"nodes that still have records that are to be erased; only in stream show"`
+	tiering *adminv1.Tiering
+
+	ErasingSince *time.Time `json:"erasing_since,omitempty" doc:"when the first of these erasures began"`
 }
 
 type partitionJSON struct {
-	Number        uint32 `json:"number" doc:"from 0 on"`
-	First         uint64 `json:"first_offset" doc:"of the oldest record kept"`
-	Next          uint64 `json:"next_offset" doc:"what the next record will get"`
-	Bytes         uint64 `json:"bytes" doc:"on disk"`
-	Leader        uint64 `json:"leader" doc:"number of the node that leads; 0: none is known"`
-	LeaderAddress string `json:"leader_address,omitempty" doc:"where it is"`
-	Epoch         uint64 `json:"epoch" doc:"of the leader"`
+	Number        uint32 `json:"number" doc:"number of the partition, from 0"`
+	First         uint64 `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
+	Next          uint64 `json:"next_offset" doc:"offset that the next record will get"`
+	Bytes         uint64 `json:"bytes" doc:"bytes on disk"`
+	Leader        uint64 `json:"leader" doc:"number of the node that leads the partition; 0 if no leader answers: offsets and bytes are then not known, and may be 0"`
+	LeaderAddress string `json:"leader_address,omitempty" doc:"address of the leader"`
+	Epoch         uint64 `json:"epoch" doc:"epoch of the leader"`
+
+	Replicas []replicaJSON `json:"replicas,omitempty" doc:"replicas of the partition; only in stream show, and only if the stream has several replicas"`
+}
+
+type replicaJSON struct {
+	Node      uint64 `json:"node" doc:"number of the node"`
+	Role      string `json:"role" doc:"leader, voter or learner; empty if the node does not answer"`
+	Reachable bool   `json:"reachable" doc:"the leader hears from the replica"`
+	Next      uint64 `json:"next_offset" doc:"offset of the first record that the replica lacks"`
+	Lag       uint64 `json:"lag" doc:"records that the leader has and the replica lacks"`
 }
 
 func toJSON(st *client.Stream) streamJSON {
 	out := streamJSON{Name: st.Name, ID: st.ID, Subjects: st.Subjects, Created: st.Created.UTC(), Replicas: st.Replicas,
 		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted,
-		Records: st.Records(), Bytes: st.Bytes(), Partitions: []partitionJSON{}}
+		Records: st.Records(), Bytes: st.Bytes(), Unknown: unknown(st), Partitions: []partitionJSON{}}
 	for _, p := range st.Partitions {
-		out.Partitions = append(out.Partitions, partitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch})
+		out.Partitions = append(out.Partitions, partitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, nil})
 	}
 	return out
+}
+
+// keepsOf is what a stream keeps, in words.
+func keepsOf(st *client.Stream, latest uint32) string {
+	switch {
+	case latest == 0:
+		return keeps(st)
+	case st.MaxAge == 0 && st.MaxBytes == 0 && st.MaxRecords == 0:
+		return newestOfKey(latest)
+	}
+	return keeps(st) + ", and of these only " + newestOfKey(latest)
+}
+
+func newestOfKey(latest uint32) string {
+	if latest == 1 {
+		return "the newest record of each key"
+	}
+	return fmt.Sprintf("the newest %d records of each key", latest)
 }
 
 // keeps is a stream's retention in words.
@@ -91,27 +130,30 @@ func keeps(st *client.Stream) string {
 	return "at least " + strings.Join(s, " or ") + ", whichever is less"
 }
 
-// noStream is the error of a name that was given and is not there; if it was deleted, it says so.
+// noStream returns the error for a stream that could not be found. If the stream is deleted, the error says how to bring it back. If
+// err has another cause, noStream reports that cause.
 func (cn *connection) noStream(ctx context.Context, what, name string, err error) error {
 	p := &problem{id: explain.StreamRequest, what: what, err: err}
 	if of, ok := errors.AsType[*problem](err); ok {
 		p = of
 	}
 	if !errors.Is(err, client.ErrUnknownStream) && p.id != explain.Wire(20) {
+		p.err = cn.blamed(p.err)
 		return p
 	}
-	p.id, p.err, p.todo = explain.Wire(20), errors.New("there is no stream of that name"), "see which there are with `tidewire stream ls`"
+	p.id, p.err, p.todo = explain.Wire(20), errors.New("there is no stream of that name"), "list the streams with `tidewire stream ls`"
 	gone := cn.deleted(ctx)
 	if i := slices.IndexFunc(gone, func(st *adminv1.Stream) bool { return st.Name == name }); i >= 0 {
 		st := gone[i] // the newest of that name
-		p.err = fmt.Errorf("it was deleted %s; its data (%s) are kept until %s", st.DeleteTime.AsTime().UTC().Format(time.RFC3339), size(st.DeletedBytes),
-			st.PurgeTime.AsTime().UTC().Format(time.RFC3339))
-		p.todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; `tidewire stream ls --deleted` lists all that are deleted", name, name)
+		p.err = fmt.Errorf("the stream was deleted at %s; the node keeps its data (%s) until %s", st.DeleteTime.AsTime().UTC().Format(time.RFC3339),
+			size(st.DeletedBytes), st.PurgeTime.AsTime().UTC().Format(time.RFC3339))
+		p.todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
+			"`tidewire stream ls --deleted` lists all deleted streams", name, name)
 	}
 	return p
 }
 
-// deleted are the streams that are deleted and not yet purged; none if the node does not say.
+// deleted returns the streams that are deleted but not purged, or none if the node does not answer.
 func (cn *connection) deleted(ctx context.Context) (gone []*adminv1.Stream) {
 	_ = cn.admin(ctx, "cannot list the streams", func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
 		gone, err = deletedStreams(ctx, s)
@@ -147,16 +189,39 @@ func (a *app) streamLsCommand() *cobra.Command {
 		},
 	}
 	cn = a.connection(c)
-	c.Flags().BoolVar(&deleted, "deleted", false, "list those that are deleted and not yet purged")
+	c.Flags().BoolVar(&deleted, "deleted", false, "list the deleted streams that are not purged yet")
 	v = a.view(c, []streamJSON{})
-	c.Flags().BoolVarP(&names, "names", "n", false, "print the names alone, one a line")
+	c.Flags().BoolVarP(&names, "names", "n", false, "print only the names, one on each line")
 	return c
+}
+
+// latest returns how many of the newest records of each key the streams keep, by the number of the stream. The native protocol does not tell
+// that. Without the admin API there is no answer.
+func (cn *connection) latest(ctx context.Context) map[uint64]uint32 {
+	out := make(map[uint64]uint32)
+	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		for token := ""; ; {
+			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
+			for _, st := range page.GetStreams() {
+				if st.KeepLatest > 0 {
+					out[st.Id] = st.KeepLatest
+				}
+			}
+			if token = page.GetNextPageToken(); err != nil || token == "" {
+				return err
+			}
+		}
+	})
+	return out
 }
 
 func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams []client.Stream, names bool) error {
 	out := []streamJSON{}
+	latest := cn.latest(ctx)
 	for i := range streams {
-		out = append(out, toJSON(&streams[i]))
+		st := toJSON(&streams[i])
+		st.KeepLatest = latest[st.ID]
+		out = append(out, st)
 	}
 	return v.print(out, func() {
 		switch {
@@ -165,24 +230,28 @@ func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams
 				fmt.Fprintln(a.out, streams[i].Name)
 			}
 		case len(streams) == 0:
-			fmt.Fprintln(a.err, "there are no streams; make one with `tidewire stream create NAME`")
+			which := ""
+			if cn.proof != nil { // the node leaves out streams to which the user has no right
+				which = " that you may see"
+			}
+			fmt.Fprintf(a.err, "there are no streams%s; create one with `tidewire stream create NAME`\n", which)
 			if n := len(cn.deleted(ctx)); n > 0 {
 				fmt.Fprintf(a.err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", numbered(n, "stream is", "streams are"))
 			}
 		default:
-			a.headed(streamRows(streams, v.wide()))
+			a.headed(streamRows(streams, latest, v.wide()))
 		}
 	})
 }
 
-func streamRows(streams []client.Stream, wide bool) [][]string {
+func streamRows(streams []client.Stream, latest map[uint64]uint32, wide bool) [][]string {
 	rows := [][]string{{"NAME", "SUBJECTS", "PARTITIONS", "RECORDS", "ON DISK", "KEEPS"}}
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
 	}
 	for i := range streams {
 		st := &streams[i]
-		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), count(st.Records()), size(st.Bytes()), keeps(st)}
+		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st), keepsOf(st, latest[st.ID])}
 		if wide {
 			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))
 		}

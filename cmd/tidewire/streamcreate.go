@@ -19,24 +19,42 @@ func (a *app) streamCreateCommand() *cobra.Command {
 	var cfg client.StreamConfig
 	var maxAge age
 	var maxBytes byteCount
+	var tiers tierFlags
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a stream",
 		Long: `Create a stream that captures the subjects NAME and NAME.>, or those given with --subject.
-To create one that is there already, with the same configuration, is no error.
+If the stream exists and has the same configuration, the command succeeds.
 
-Without limits everything is kept. Whole segments go, oldest first: one with nothing in
-it younger than --max-age, and one without which a partition still keeps at least the
-newest --max-bytes or --max-records.`,
+--replicas nodes store each partition. A majority of them (2 of 3, 1 of 1) must be up to
+publish, and must fsync a record before the node acknowledges it.
+
+Without limits, a stream keeps everything. Retention deletes whole segments, the oldest
+first. It deletes a segment if every record in it is older than --max-age, or if the
+partition still keeps at least its newest --max-bytes or --max-records without it.
+
+With --keep-latest, the stream keeps only the newest records of each key, for example the
+current state of each user. The key of a record without a key is its subject.
+
+With --tier-after or --tier-bytes, old records move to the object store that the nodes have
+in their setting tiering.store. Clients read them as before, and the limits count them.`,
 		Example: `  tidewire stream create orders
   tidewire stream create shop --subject 'orders.>' --subject 'returns.>' --partitions 4
-  tidewire stream create logs --max-age 7d --max-bytes 10GiB`,
+  tidewire stream create logs --max-age 7d --max-bytes 10GiB
+  tidewire stream create users --keep-latest 1
+  tidewire stream create scratch --replicas 1   # on one node: lost if its disk is lost`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if c.Flags().Changed("partitions") && cfg.Partitions < 1 {
 				return usage(c, fmt.Errorf("--partitions %d is below 1", cfg.Partitions))
+			}
+			if c.Flags().Changed("replicas") && (cfg.Replicas < 1 || cfg.Replicas > 255) {
+				return usage(c, fmt.Errorf("--replicas %d is not 1 to 255", cfg.Replicas))
+			}
+			if c.Flags().Changed("keep-latest") && (cfg.KeepLatest < 1 || cfg.KeepLatest > wire.MaxKeepLatest) {
+				return usage(c, fmt.Errorf("--keep-latest %d is not 1 to %d", cfg.KeepLatest, wire.MaxKeepLatest))
 			}
 			if err := wire.ValidStreamName(args[0]); err != nil {
 				return usage(c, err)
@@ -48,43 +66,77 @@ newest --max-bytes or --max-records.`,
 			}
 			cfg.Name, cfg.MaxAge, cfg.MaxBytes = args[0], time.Duration(maxAge), uint64(maxBytes)
 			return cn.call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				_, missing := cl.Stream(ctx, cfg.Name)
-				st, err := cl.CreateStream(ctx, cfg)
-				if errors.Is(err, client.ErrStreamExists) {
-					if there, showErr := cl.Stream(ctx, cfg.Name); showErr == nil {
-						differs := differences(&cfg, &there)
-						if len(differs) > 0 {
-							return &problem{id: explain.Wire(21), what: "stream " + cfg.Name + " was not created",
-								err:  fmt.Errorf("there is one of that name, and it is another: %s", strings.Join(differs, "; ")),
-								todo: "choose another name, or look at it with `tidewire stream show " + cfg.Name + "`"}
-						}
-						st, err = there, nil
-					}
+				j, st, existed, err := cn.createStream(ctx, cl, &cfg, "stream")
+				if err == nil {
+					err = tiers.apply(ctx, c, cn, &j)
 				}
 				if err != nil {
-					return &problem{id: explain.StreamRequest, what: "stream " + cfg.Name + " was not created", err: cn.blamed(err)}
+					return err
 				}
-				return v.print(toJSON(&st), func() {
-					there := map[bool]string{true: "is there already: it "}[missing == nil]
+				return v.print(j, func() {
+					there := map[bool]string{true: "already exists: it "}[existed]
 					fmt.Fprintf(a.out, "stream %s %scaptures %s in %s and keeps %s\n", st.Name, there, strings.Join(st.Subjects, " and "),
-						plural(len(st.Partitions), "partition"), keeps(&st))
+						spreadOver(&st), keepsOf(&st, j.KeepLatest)+tierText(j.tiering, "; "))
 				})
 			})
 		},
 	}
 	cn = a.connection(c)
 	f := c.Flags()
-	f.StringArrayVar(&cfg.Subjects, "subject", nil, "`FILTER` of the subjects it captures; repeatable (default NAME and NAME.>)")
-	f.IntVar(&cfg.Partitions, "partitions", 1, "how many logs its records are spread over, by key")
-	f.Var(&maxAge, "max-age", "how long records are kept: 36h, 7d, 2w (default for ever)")
+	f.StringArrayVar(&cfg.Subjects, "subject", nil, "`FILTER` of subjects that the stream captures; repeatable (default NAME and NAME.>)")
+	f.IntVar(&cfg.Partitions, "partitions", 1, "number of partitions; the key of a record selects its partition")
+	f.IntVar(&cfg.Replicas, "replicas", 0, "number of nodes that store each partition (default 3, or all nodes if there are fewer)")
+	f.Var(&maxAge, "max-age", "how long the stream keeps records: 36h, 7d, 2w (default for ever)")
 	f.Var(&maxBytes, "max-bytes", "each partition keeps at least the newest `BYTES`: 500MB, 10GiB (default all)")
+	f.IntVar(&cfg.KeepLatest, "keep-latest", 0, "keep only the newest `N` records of each key, at most 64 (default all)")
 	f.Uint64Var(&cfg.MaxRecords, "max-records", 0, "each partition keeps at least the newest `N` records (default all)")
+	tiers.flags(c)
 	v = a.view(c, streamJSON{})
 	return c
 }
 
-// differences says in what the stream that exists is not the one wanted.
-func differences(cfg *client.StreamConfig, st *client.Stream) []string {
+// createStream creates a stream. If it existed and has the same configuration, that is no error. what is stream or store.
+func (cn *connection) createStream(ctx context.Context, cl *client.Client, cfg *client.StreamConfig, what string) (j streamJSON, st client.Stream, existed bool, err error) {
+	_, missing := cl.Stream(ctx, cfg.Name)
+	st, err = cl.CreateStream(ctx, *cfg)
+	j, existed = toJSON(&st), missing == nil
+	j.KeepLatest = uint32(cfg.KeepLatest)
+	if errors.Is(err, client.ErrStreamExists) {
+		if there, showErr := cl.Stream(ctx, cfg.Name); showErr == nil {
+			j, existed = toJSON(&there), true
+			cn.addDetails(ctx, &j)
+			if differs := differences(cfg, &there, j.KeepLatest); len(differs) > 0 {
+				return j, st, true, &problem{id: explain.Wire(21), what: what + " " + cfg.Name + " was not created",
+					err:  fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")),
+					todo: "choose another name, or see the existing stream with `tidewire stream show " + cfg.Name + "`"}
+			}
+			return j, there, true, nil
+		}
+	}
+	if err != nil {
+		p := &problem{id: explain.StreamRequest, what: what + " " + cfg.Name + " was not created", err: cn.blamed(err)}
+		if errors.Is(err, client.ErrUnsupported) && cfg.Replicas > 1 {
+			p.todo = "give fewer --replicas, or add nodes to the cluster; `tidewire cluster status` shows the nodes"
+		}
+		err = p
+	}
+	return j, st, existed, err
+}
+
+// spreadOver says how many partitions a stream has, and on how many nodes.
+func spreadOver(st *client.Stream) string {
+	s := plural(len(st.Partitions), "partition")
+	if st.Replicas > 1 {
+		s += fmt.Sprintf(" on %d nodes", st.Replicas)
+		if len(st.Partitions) > 1 {
+			s += " each"
+		}
+	}
+	return s
+}
+
+// differences lists how the existing stream st differs from cfg. latest is how many of the newest records of each key it keeps.
+func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []string {
 	var out []string
 	differ := func(what, has, wanted string) {
 		if has != wanted {
@@ -97,9 +149,10 @@ func differences(cfg *client.StreamConfig, st *client.Stream) []string {
 	}
 	differ("captures", strings.Join(st.Subjects, " and "), strings.Join(subjects, " and "))
 	differ("has", plural(len(st.Partitions), "partition"), plural(cfg.Partitions, "partition"))
-	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
-	if st.MaxAge != cfg.MaxAge || st.MaxBytes != cfg.MaxBytes || st.MaxRecords != cfg.MaxRecords {
-		out = append(out, fmt.Sprintf("it keeps %s, not %s", keeps(st), keeps(&wanted)))
+	if cfg.Replicas != 0 {
+		differ("has", plural(st.Replicas, "replica"), plural(cfg.Replicas, "replica"))
 	}
+	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
+	differ("keeps", keepsOf(st, latest), keepsOf(&wanted, uint32(cfg.KeepLatest)))
 	return out
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// limitAge is an age that may be none.
+// limitAge is an age that may also be "none" or 0, which means no limit.
 type limitAge struct{ age }
 
 func (a *limitAge) Set(s string) error {
@@ -32,39 +33,62 @@ func (a *app) streamEditCommand() *cobra.Command {
 	var maxAge limitAge
 	var maxBytes byteCount
 	var maxRecords uint64
+	var latest uint64
 	var subjects []string
+	var spread spread
+	var tiers tierFlags
 	var yes answer
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
 		Use:   "edit NAME",
-		Short: "Change what a stream keeps and captures",
-		Long: `Change what a stream keeps and captures. What no flag names stays as it is; a limit of 0
-is none. If somebody else changes the stream meanwhile, nothing is changed.
+		Short: "Change a stream: limits, subjects, replicas, partitions",
+		Long: `Change the limits, subjects, replicas and partitions of a stream. Only the given flags change
+anything; a limit of 0 means no limit. If someone else changes the stream at the same time,
+the command fails and changes nothing.
 
-A limit that is lowered removes what is beyond it, which nothing brings back, so there is a question first.`,
-		Example: "  tidewire stream edit orders --max-age 30d\n  tidewire stream edit orders --max-bytes 0 --add-subject 'returns.>'",
-		Args:    cobra.ExactArgs(1),
+A lower limit permanently deletes the records beyond it. Before that, the command
+estimates how many records would be deleted, and asks.
+
+With --replicas, the cluster copies or removes replicas while clients publish and read. The
+command waits for it. Ctrl-C ends the command, but not the change.
+
+With --partitions, the stream gets more partitions; it can never have fewer again. Records
+that are stored stay where they are. But a key can belong to another partition from then on:
+its old and new records are then in two partitions, and a reader can get the new ones first.
+Within a partition, the order is kept. So add partitions while readers have nothing left to
+read, or if the order of a key across the change does not matter.
+
+With --tier-after or --tier-bytes, old records move to the object store of the nodes; none
+for both ends that.`,
+		Example: "  tidewire stream edit orders --max-age 30d\n  tidewire stream edit orders --max-bytes 0 --add-subject 'returns.>'\n" +
+			"  tidewire stream edit orders --replicas 3\n  tidewire stream edit orders --partitions 8",
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			with := &adminv1.Stream{Name: args[0], Retention: &adminv1.Retention{MaxBytes: uint64(maxBytes), MaxRecords: maxRecords}}
+			with := &adminv1.Stream{Name: args[0], KeepLatest: uint32(min(latest, math.MaxUint32)), Retention: &adminv1.Retention{MaxBytes: uint64(maxBytes), MaxRecords: maxRecords}}
 			if maxAge.age > 0 {
 				with.Retention.MaxAge = durationpb.New(time.Duration(maxAge.age))
 			}
 			mask := &fieldmaskpb.FieldMask{}
-			for flag, path := range map[string]string{"max-age": "retention.max_age", "max-bytes": "retention.max_bytes", "max-records": "retention.max_records", "add-subject": "subjects"} {
-				if c.Flags().Changed(flag) {
+			for flag, path := range map[string]string{"max-age": "retention.max_age", "max-bytes": "retention.max_bytes", "max-records": "retention.max_records",
+				"keep-latest": "keep_latest", "add-subject": "subjects", "replicas": "replicas", "partitions": "partitions",
+				"tier-after": "tiering", "tier-bytes": "tiering"} {
+				if c.Flags().Changed(flag) && !slices.Contains(mask.Paths, path) {
 					mask.Paths = append(mask.Paths, path)
 				}
 			}
 			if len(mask.Paths) == 0 {
-				return usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records or --add-subject"))
+				return usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --add-subject, --tier-after, --tier-bytes, --replicas or --partitions"))
 			}
+			if err := spread.check(c); err != nil {
+				return usage(c, err)
+			}
+			with.Replicas, with.Partitions = uint32(spread.replicas), uint32(spread.partitions)
 			for _, s := range subjects {
 				if err := wire.ValidFilter(s); err != nil {
 					return usage(c, err)
 				}
 			}
-			request := rand.Text()
 			var now *adminv1.Stream
 			failed := "stream " + args[0] + " was not changed"
 			err := cn.admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
@@ -77,43 +101,82 @@ A limit that is lowered removes what is beyond it, which nothing brings back, so
 			if err != nil {
 				return cn.noStream(c.Context(), failed, args[0], err)
 			}
-			with.Etag, with.Subjects = now.Etag, union(now.Subjects, subjects) // what was seen is what is changed
-			if lowers(mask, now.Retention, with.Retention) {
-				question := fmt.Sprintf("Keep less of stream %s? Records beyond the new limits are removed for good.", args[0])
-				if err := cn.confirm(c, args[0], question, yes); err != nil {
+			with.Tiering = tiers.merge(c, now.Tiering)
+			with.Etag, with.Subjects = now.Etag, union(now.Subjects, subjects) // with the etag, the update fails if the stream has changed since
+			if c.Flags().Changed("keep-latest") && with.KeepLatest < now.KeepLatest && latest > 0 {
+				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", newestOfKey(with.KeepLatest), now.Name)
+				if err := cn.confirm(c, now.Name, question, yes); err != nil {
 					return err
 				}
 			}
+			if lowers(mask, now.Retention, with.Retention) {
+				if err := cn.confirmLoss(c, now, with.Retention, yes); err != nil {
+					return err
+				}
+			}
+			before, change := now, &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask}
+			if err := spread.confirm(c, cn, now, change, yes); err != nil {
+				return err
+			}
+			change.RequestId = rand.Text()
 			err = cn.admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
-				got, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask, RequestId: request})
+				got, err := s.UpdateStream(ctx, change)
 				if err != nil {
 					return err
 				}
 				now = withPartitions(ctx, s, got.Stream)
 				return nil
 			})
+			if err == nil && spread.replicas > 0 {
+				err = spread.follow(c.Context(), cn, before)
+			}
 			if err != nil {
 				return err
 			}
 			return v.print(adminJSON(now), func() {
 				st := fromAdmin(now)
-				fmt.Fprintf(a.out, "stream %s captures %s and keeps %s\n", st.Name, strings.Join(st.Subjects, " and "), keeps(&st))
+				in := ""
+				if spread.replicas+spread.partitions > 0 {
+					in = " in " + spreadOver(&st)
+				}
+				fmt.Fprintf(a.out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, keepsOf(&st, now.KeepLatest), tierText(now.Tiering, "; "))
 			})
 		},
 	}
 	cn = a.connection(c)
 	f := c.Flags()
-	f.Var(&maxAge, "max-age", "how long records are kept: 36h, 7d, 2w; none: for ever")
+	f.Var(&maxAge, "max-age", "how long the stream keeps records: 36h, 7d, 2w; none: for ever")
 	f.Var(&maxBytes, "max-bytes", "each partition keeps at least the newest `BYTES`; 0: all")
 	f.Uint64Var(&maxRecords, "max-records", 0, "each partition keeps at least the newest `N` records; 0: all")
-	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of subjects to capture too; repeatable")
+	f.Uint64Var(&latest, "keep-latest", 0, "keep the newest `N` records of each key; only for a stream that keeps the newest already")
+	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of more subjects to capture; repeatable")
+	tiers.flags(c)
+	spread.flags(c)
+	a.progressFlags(c)
 	yes.flag(c)
 	cn.completeStreams(c)
 	v = a.view(c, streamJSON{})
 	return c
 }
 
-// lowers reports whether one of the limits that change keeps less than it did.
+// confirmLoss says what the lower limits in keep delete from st, and asks for confirmation. If they delete nothing at present,
+// confirmLoss asks only on a protected context, because the limits will delete later records too.
+func (cn *connection) confirmLoss(c *cobra.Command, st *adminv1.Stream, keep *adminv1.Retention, yes answer) error {
+	gone, err := cn.loses(c.Context(), st, keep)
+	if err != nil {
+		return err
+	}
+	if !gone.nothing() {
+		fmt.Fprint(cn.app.err, gone.text(st.Name))
+	} else if yes == "" {
+		if protected, err := cn.protected(c.Context()); err != nil || protected == "" {
+			return err
+		}
+	}
+	return cn.confirm(c, st.Name, fmt.Sprintf("Lower the limits of stream %s? This permanently deletes the records beyond them.", st.Name), yes)
+}
+
+// lowers reports whether next lowers a limit that mask names.
 func lowers(mask *fieldmaskpb.FieldMask, old, next *adminv1.Retention) bool {
 	less := func(old, next uint64) bool { return next != 0 && (old == 0 || next < old) }
 	for _, path := range mask.Paths {

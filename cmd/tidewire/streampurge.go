@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,22 +12,53 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// purged is the result of stream purge, as --json prints it.
+type purged struct {
+	Name    string `json:"name" doc:"name of the stream"`
+	Purged  bool   `json:"purged" doc:"all data of the stream are permanently removed"`
+	Records uint64 `json:"records,omitempty" doc:"records that were erased; with --dry-run, that would be erased"`
+	Bytes   uint64 `json:"bytes,omitempty" doc:"size of these records"`
+	AtLeast bool   `json:"at_least,omitempty" doc:"there are more such records than the command has counted"`
+}
+
+func (p *purged) text() string {
+	text := fmt.Sprintf("%s (%s)", plural(p.Records, "record"), size(p.Bytes))
+	if p.AtLeast {
+		text = "at least " + text
+	}
+	return text
+}
+
 func (a *app) streamPurgeCommand() *cobra.Command {
 	var which byNameOrID
+	var records erasure
 	var yes answer
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
 		Use:   "purge [NAME]",
-		Short: "Remove the data of a deleted stream at once, for good",
-		Long: `Remove the data of a deleted stream at once and for good, before its purge time. One that
-is not deleted is left alone: tidewire stream rm NAME --purge does both. Also with --id it
-is the stream's name that confirms, typed or as --yes=NAME.`,
-		Example: "  tidewire stream purge orders\n  tidewire stream purge --id 7 --yes",
-		Args:    cobra.MaximumNArgs(1),
+		Short: "Permanently remove a deleted stream, or records of a stream",
+		Long: `Permanently remove the data of a deleted stream now, before its purge time. The command
+refuses a stream that is not deleted; tidewire stream rm NAME --purge deletes and purges.
+Confirm with the stream's name, typed or as --yes=NAME, also if you give --id.
+
+With --subject, --key or --before, permanently erase single records of a stream that is in
+use. A record goes if all these flags fit it. The command first shows how many records that
+are. Then it waits until no replica has them on its disk any more. If a node is down, the
+command names it, and the node erases the records when it is back. What is published after
+the command has begun stays.`,
+		Example: "  tidewire stream purge orders\n  tidewire stream purge --id 7 --yes\n" +
+			"  tidewire stream purge users --key 4711 --dry-run\n  tidewire stream purge logs --subject 'logs.debug.>' --before 7d",
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if err := which.take(c, args); err != nil {
 				return err
+			}
+			if records.given(c) {
+				if which.name == "" {
+					return usage(c, errors.New("to erase records, give the stream's name"))
+				}
+				return cn.erase(c, v, &records, which.name, yes)
 			}
 			failed := which.String() + " was not purged"
 			var gone *adminv1.Stream
@@ -37,7 +69,7 @@ is the stream's name that confirms, typed or as --yes=NAME.`,
 			if err != nil {
 				return err
 			}
-			question := fmt.Sprintf("Purge stream %s, number %d, deleted %s? Its data (%s) will be removed now, for good.", gone.Name, gone.Id,
+			question := fmt.Sprintf("Purge stream %s, number %d, deleted at %s? This permanently removes its data (%s).", gone.Name, gone.Id,
 				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339), size(gone.DeletedBytes))
 			if err := cn.confirm(c, gone.Name, question, yes); err != nil {
 				return err
@@ -50,13 +82,29 @@ is the stream's name that confirms, typed or as --yes=NAME.`,
 			if err != nil {
 				return err
 			}
-			return v.print(removed{Name: gone.Name, Purged: true}, func() { fmt.Fprintf(a.out, "stream %s is purged: its data are gone\n", gone.Name) })
+			return v.print(purged{Name: gone.Name, Purged: true}, func() { fmt.Fprintf(a.out, "stream %s is purged: its data are removed\n", gone.Name) })
 		},
 	}
 	cn = a.connection(c)
 	which.flag(c)
+	records.flags(c)
+	a.progressFlags(c)
 	yes.flag(c)
-	cn.completeDeleted(c)
-	v = a.view(c, removed{})
+	cn.completePurge(c, &records)
+	v = a.view(c, purged{})
 	return c
+}
+
+// completePurge completes the names of deleted streams or, after flags that choose records, of the others.
+func (cn *connection) completePurge(c *cobra.Command, records *erasure) {
+	cn.completeStreams(c)
+	living := c.ValidArgsFunction
+	cn.completeDeleted(c)
+	deleted := c.ValidArgsFunction
+	c.ValidArgsFunction = func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+		if records.given(c) {
+			return living(c, args, word)
+		}
+		return deleted(c, args, word)
+	}
 }

@@ -12,11 +12,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// removed is the JSON of rm.
+// removed is the result of stream rm and stream purge, as --json prints it.
 type removed struct {
-	Name    string     `json:"name" doc:"of the stream"`
-	Purged  bool       `json:"purged" doc:"its data are removed too, for good"`
-	PurgeAt *time.Time `json:"purge_at,omitempty" doc:"when its data will be removed"`
+	Name    string     `json:"name" doc:"name of the stream"`
+	Purged  bool       `json:"purged" doc:"the stream's data are permanently removed"`
+	PurgeAt *time.Time `json:"purge_at,omitempty" doc:"when the node will remove the stream's data"`
 }
 
 func (a *app) streamRmCommand() *cobra.Command {
@@ -28,9 +28,9 @@ func (a *app) streamRmCommand() *cobra.Command {
 		Use:     "rm NAME",
 		Aliases: []string{"delete"},
 		Short:   "Delete a stream",
-		Long: `Delete a stream. Its records cannot be read any more from then on; on disk they are
-kept for 24 hours, in which stream undelete brings it back, and then removed. --purge
-removes them now: space comes back only then.`,
+		Long: `Delete a stream. After that, clients cannot read its records. The node keeps the records on
+disk for streams.delete-grace, 24 hours by default. During that time, tidewire stream
+undelete brings the stream back. --purge removes the records now, which frees the space.`,
 		Example: "  tidewire stream rm orders\n  tidewire stream rm orders --purge --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -51,7 +51,7 @@ removes them now: space comes back only then.`,
 		},
 	}
 	cn = a.connection(c)
-	c.Flags().BoolVar(&purge, "purge", false, "remove the data from disk now; nothing can bring them back")
+	c.Flags().BoolVar(&purge, "purge", false, "remove the data from disk now, permanently")
 	yes.flag(c)
 	cn.completeStreams(c)
 	v = a.view(c, removed{})
@@ -59,15 +59,18 @@ removes them now: space comes back only then.`,
 }
 
 func removeQuestion(st *client.Stream, purge bool) string {
-	how := "kept on disk for 24 hours"
+	how := "kept on disk for streams.delete-grace, 24 hours by default"
 	if purge {
-		how = "removed now, for good"
+		how = "permanently removed now"
+	}
+	if unknown(st) > 0 {
+		return fmt.Sprintf("Delete stream %s? Its records, whose number is not known at present, will be %s.", st.Name, how)
 	}
 	return fmt.Sprintf("Delete stream %s? Its %s (%s) will be %s.", st.Name, plural(st.Records(), "record"), size(st.Bytes()), how)
 }
 
-// remove deletes a stream, that one and none that took its name meanwhile: softly, and then it tells until when the data are kept, or
-// for good.
+// remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise
+// the result says until when the node keeps them.
 func (cn *connection) remove(ctx context.Context, st *client.Stream, purge bool) (removed, error) {
 	what := "stream " + st.Name + " was not deleted"
 	out, request, etag := removed{Name: st.Name, Purged: purge}, rand.Text(), ""
@@ -76,7 +79,7 @@ func (cn *connection) remove(ctx context.Context, st *client.Stream, purge bool)
 			_, err := s.PurgeStream(ctx, &adminv1.PurgeStreamRequest{Id: st.ID, Force: true, RequestId: request})
 			return err
 		}
-		if etag == "" { // it stays the same when the call is repeated
+		if etag == "" { // a repeated call must send the same etag
 			got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
 			if err != nil {
 				return err
@@ -96,12 +99,12 @@ func (a *app) sayRemoved(v *view, r removed) error {
 	return v.print(r, func() {
 		switch {
 		case r.Purged:
-			fmt.Fprintf(a.out, "stream %s is deleted, and its data with it\n", r.Name)
+			fmt.Fprintf(a.out, "stream %s is deleted, and its data are removed\n", r.Name)
 		case r.PurgeAt == nil:
 			fmt.Fprintf(a.out, "stream %s is deleted\n", r.Name)
 		default:
 			fmt.Fprintf(a.out, "stream %s is deleted; `tidewire stream undelete %s` brings it back until %s\n"+
-				"its data stay on disk until then: `tidewire stream purge %s` frees the space at once, for good\n",
+				"its data stay on disk until then; `tidewire stream purge %s` permanently removes them now\n",
 				r.Name, r.Name, r.PurgeAt.Format(time.RFC3339), r.Name)
 		}
 	})

@@ -10,24 +10,25 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// byNameOrID is how a deleted stream is named: several may have had one name.
+// byNameOrID selects a deleted stream. Several deleted streams can have the same name, so a number can be given instead.
 type byNameOrID struct {
 	id   uint64
 	name string
 }
 
 func (b *byNameOrID) flag(c *cobra.Command) {
-	c.Flags().Uint64Var(&b.id, "id", 0, "number of the stream instead of its name, as ls --deleted shows it")
+	c.Flags().Uint64Var(&b.id, "id", 0, "number of the stream, instead of its name; tidewire stream ls --deleted shows it")
 }
 
 func (b *byNameOrID) take(c *cobra.Command, args []string) error {
 	if (len(args) == 1) == (b.id != 0) {
-		return usage(c, errors.New("name the stream, or give --id"))
+		return usage(c, errors.New("give either the stream's name or --id"))
 	}
 	if len(args) == 1 {
 		b.name = args[0]
@@ -48,7 +49,7 @@ func (a *app) streamUndeleteCommand() *cobra.Command {
 	var cn *connection
 	c := &cobra.Command{
 		Use:     "undelete [NAME]",
-		Short:   "Bring back a deleted stream, with every record",
+		Short:   "Bring back a deleted stream with all its records",
 		Example: "  tidewire stream undelete orders\n  tidewire stream ls --deleted",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -83,19 +84,19 @@ func (a *app) streamUndeleteCommand() *cobra.Command {
 	return c
 }
 
-// notUndeleted adds what to do about a name or subjects that another stream has by now.
+// notUndeleted turns err into a problem. If another stream has taken the name or subjects, the problem says what to do.
 func notUndeleted(err error, failed string, st *adminv1.Stream) error {
 	err = adminProblem(explain.StreamRequest, failed, err)
 	if p, ok := errors.AsType[*problem](err); ok && (p.id == explain.Wire(21) || p.id == explain.Wire(22)) {
-		p.todo = "another stream has its name or subjects by now (`tidewire stream ls`): delete that one first with `tidewire stream rm NAME`, or leave this one until it is purged"
+		p.todo = "another stream has taken its name or subjects (`tidewire stream ls`): delete that stream first with `tidewire stream rm NAME`"
 		if st.PurgeTime != nil {
-			p.todo += ", at " + st.PurgeTime.AsTime().UTC().Format(time.RFC3339)
+			p.todo += "; the node purges the deleted one at " + st.PurgeTime.AsTime().UTC().Format(time.RFC3339)
 		}
 	}
 	return err
 }
 
-// find gives the deleted stream that is meant. If there is none, or more than one, its error says what to do, for the verb c.
+// find returns the deleted stream that b selects. If there is none, or more than one, the error says what to do with the command c.
 func (b *byNameOrID) find(ctx context.Context, s adminv1.StreamServiceClient, c *cobra.Command, failed string) (*adminv1.Stream, error) {
 	if b.id != 0 {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: b.id})
@@ -124,27 +125,28 @@ func (b *byNameOrID) find(ctx context.Context, s adminv1.StreamServiceClient, c 
 	}
 	var which, ids []string
 	for _, st := range all {
-		which = append(which, fmt.Sprintf("number %d, deleted %s", st.Id, st.DeleteTime.AsTime().UTC().Format(time.RFC3339)))
+		which = append(which, fmt.Sprintf("number %d, deleted at %s", st.Id, st.DeleteTime.AsTime().UTC().Format(time.RFC3339)))
 		ids = append(ids, fmt.Sprintf("`%s --id %d`", c.CommandPath(), st.Id))
 	}
 	return nil, &problem{id: explain.BadRequest, what: failed, err: fmt.Errorf("%d deleted streams had that name: %s", len(all), strings.Join(which, "; ")),
-		todo: "say which: " + strings.Join(ids, " or ") + "; `tidewire stream ls --deleted` tells more of them", code: exitUsage}
+		todo: "choose one: " + strings.Join(ids, " or ") + "; `tidewire stream ls --deleted` shows more about them", code: exitUsage}
 }
 
-// notDeleted says that a stream lives, to a verb that is for those that do not.
+// notDeleted returns the error of undelete and purge for a stream that is not deleted.
 func notDeleted(c *cobra.Command, failed, name string) error {
-	p := &problem{id: explain.NotDeleted, what: failed, err: fmt.Errorf("stream %s is not deleted", name), todo: "nothing: it is there, `tidewire stream show " + name + "` shows it"}
+	p := &problem{id: explain.NotDeleted, what: failed, err: fmt.Errorf("stream %s is not deleted", name),
+		todo: "nothing: the stream exists, and `tidewire stream show " + name + "` shows it"}
 	if c.Name() == "purge" {
-		p.todo = "to delete it and remove its data at once, give `tidewire stream rm " + name + " --purge`"
+		p.todo = "to delete the stream and remove its data now, use `tidewire stream rm " + name + " --purge`"
 	}
 	return p
 }
 
-// noneDeleted adds to the error of a stream that is not there where to look for one that is deleted.
+// noneDeleted adds advice to err if err says that the stream does not exist.
 func noneDeleted(err error) error {
 	if p, ok := errors.AsType[*problem](err); ok && p.id == explain.Wire(20) {
-		p.err = errors.New("no deleted stream is that one: it may have been purged, which nothing undoes")
-		p.todo = "see which there are with `tidewire stream ls --deleted`"
+		p.err = errors.New("there is no such deleted stream: it may have been purged, which is permanent")
+		p.todo = "list the deleted streams with `tidewire stream ls --deleted`"
 	}
 	return err
 }
@@ -157,8 +159,8 @@ func (cn *connection) completeDeleted(c *cobra.Command) {
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), completePatience)
 		defer cancel()
-		_ = ask(ctx, hostPorts(cn.address())[0], func(ctx context.Context, s adminv1.StreamServiceClient) error { // an error is no completion
-			streams, err := deletedStreams(ctx, s)
+		_ = cn.proof.admin(ctx, hostPorts(cn.address())[0], func(ctx context.Context, conn *grpc.ClientConn) error { // after an error there is nothing to complete
+			streams, err := deletedStreams(ctx, adminv1.NewStreamServiceClient(conn))
 			for _, st := range streams {
 				out = append(out, st.Name)
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -30,11 +31,21 @@ without wildcards.
 
 --from says where to begin:
   first       the oldest record kept (default)
-  last        the newest record of each partition
+  last        the newest record in each partition that matches
   next        what is published from now on
-  4711        that offset (the filter must select one partition)
-  10m         what was stored in the last ten minutes; 36h, 7d
-  2026-01-02T15:04:05Z  what was stored since then; also 2026-01-02, 2026-01-02T15:04:05
+  4711        that offset (the filter must select one partition); also offset:4711
+  10m         what was stored in the last ten minutes; 36h, 7d, 1h ago
+  2026-01-02T15:04:05Z  what was stored since then; also 2026-01-02 15:04, 2026-01-02,
+              yesterday, @1767366245. Without Z or +01:00 it is in this machine's time zone
+
+--last 10 begins with the last ten records that match, from all partitions together, the
+oldest first.
+
+--as NAME lets the cluster remember how far this command is, under that name. The next sub
+--as NAME goes on there, on any machine. Several at a time share the partitions. --queue
+NAME shares the records of a work queue: each goes to one reader, and is acknowledged when
+it is written to the output. --from then says where a new consumer or queue begins. See
+tidewire consumer --help.
 
 Exit codes: 0 all that was asked for was read, or Ctrl-C of what has no end; 1 it could
 not be read, is not there, or records are missing, as stderr says; 2 wrong usage; 130 Ctrl-C
@@ -44,19 +55,25 @@ before --count or --no-follow was at its end.
 ` + formatHelp
 
 const subExample = `  tidewire sub orders.new
+  tidewire sub 'orders.>' --last 10
   tidewire sub 'orders.>' --from 10m
   tidewire sub 'orders.>' --no-follow --json > orders.json
+  tidewire sub 'orders.>' --as billing
+  tidewire sub 'jobs.>' --queue workers --count 1
   tidewire sub '>' --format '%t %s %o %v\n' --from next
   tidewire sub orders.new --from 4711 --count 1 --json | jq .value`
 
 type sub struct {
 	*connection
 	from     string
+	last     uint64
 	count    uint64
 	noFollow bool
 	format   string
 	view     *view
 	quiet    bool
+	as       string // of a consumer
+	queue    string
 }
 
 func (a *app) subCommand() *cobra.Command {
@@ -72,9 +89,12 @@ func (a *app) subCommand() *cobra.Command {
 	v.connection = a.connection(c)
 	f := c.Flags()
 	f.StringVar(&v.from, "from", "first", "`WHERE` to begin: first, last, next, an offset, a time or how long ago")
+	f.Uint64Var(&v.last, "last", 0, "begin with the last `N` records that match")
 	f.Uint64Var(&v.count, "count", 0, "end after `N` records")
 	f.BoolVar(&v.noFollow, "no-follow", false, "end with the newest record there is now, one partition after the other")
 	f.StringVar(&v.format, "format", defaultFormat, "what to print of each record")
+	f.StringVar(&v.as, "as", "", "go on where the consumer `NAME` stopped, and let the cluster remember the position")
+	f.StringVar(&v.queue, "queue", "", "share the records with all others that read the queue `NAME`")
 	a.progressFlags(c)
 	v.completeSubjects(c, false)
 	_ = c.RegisterFlagCompletionFunc("from", cobra.FixedCompletions([]string{"first", "last", "next"}, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
@@ -87,7 +107,7 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	if err := wire.ValidFilter(filter); err != nil {
 		return usage(c, err)
 	}
-	start, err := parseFrom(v.from, time.Now())
+	start, err := v.begin(time.Now())
 	if err != nil {
 		return usage(c, err)
 	}
@@ -108,6 +128,19 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 	if c.Flags().Changed("count") && v.count == 0 {
 		return usage(c, errors.New("--count 0 would print nothing"))
 	}
+	if c.Flags().Changed("last") {
+		switch {
+		case c.Flags().Changed("from"):
+			return usage(c, errors.New("--last and --from exclude each other"))
+		case v.last == 0:
+			return usage(c, errors.New("--last 0 begins with no record: give --from next"))
+		case v.last > math.MaxInt32:
+			return usage(c, fmt.Errorf("--last %d is above %d", v.last, math.MaxInt32))
+		}
+	}
+	if err := v.checkShared(c); err != nil {
+		return usage(c, err)
+	}
 	if v.noFollow && v.from == "next" {
 		return usage(c, errors.New("--no-follow would print nothing of what is published from now on"))
 	}
@@ -118,9 +151,17 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 		return err
 	}
 	defer cl.Close()
-	if v.noFollow {
+	if v.as != "" || v.queue != "" {
+		return v.readShared(ctx, cl, filter, start, write)
+	}
+	if v.noFollow || v.last > 0 {
 		return v.readPresent(ctx, cl, filter, start, write)
 	}
+	return v.follow(ctx, cl, filter, start, nil, write)
+}
+
+// follow prints the records of before, if there are any, and then those of a subscription.
+func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption, before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
 	s, err := v.subscribe(ctx, cl, filter, start)
 	if _, worded := errors.AsType[*problem](err); worded {
 		return err
@@ -129,33 +170,49 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 		return &problem{id: explain.ReadingStopped, what: fmt.Sprintf("cannot read %s", filter), err: err}
 	}
 	defer s.Close()
-	return v.read(ctx, filter, s.All(ctx), write)
+	return v.read(ctx, filter, func(yield func(client.Record, error) bool) {
+		if before != nil {
+			for r, err := range before {
+				if !yield(r, err) {
+					return
+				}
+			}
+		}
+		s.All(ctx)(yield)
+	}, write)
 }
 
-func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, start client.Start) (*client.Subscription, error) {
+func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption) (*client.Subscription, error) {
 	ctx, cancel := v.request(ctx)
 	defer cancel()
 	if offset, err := strconv.ParseUint(v.from, 10, 64); err == nil {
-		if err := checkOffset(ctx, cl, filter, offset); err != nil {
+		streams, err := v.served(ctx, cl, filter)
+		if err == nil {
+			err = checkOffset(streams, filter, offset)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
 	s, err := cl.Subscribe(ctx, filter, start)
-	if err != nil || v.quiet {
-		return s, err
+	if err == nil {
+		v.sayIfNone(ctx, cl, filter)
+	}
+	return s, err
+}
+
+// sayIfNone tells the user that the command waits for a stream, as the filter may be misspelt.
+func (v *sub) sayIfNone(ctx context.Context, cl *client.Client, filter string) {
+	if v.quiet {
+		return
 	}
 	if streams, err := cl.Streams(ctx); err == nil && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
 		fmt.Fprintf(v.app.err, "no stream captures %s yet; waiting for one\n", filter)
 	}
-	return s, nil
 }
 
 // checkOffset refuses an offset that names no place: of several partitions, or behind the end.
-func checkOffset(ctx context.Context, cl *client.Client, filter string, offset uint64) error {
-	streams, err := cl.Streams(ctx)
-	if err != nil {
-		return err
-	}
+func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 	const elsewhere = "first, last, next, or a time (10m, 2026-01-02T15:04:05Z)"
 	var of *client.Stream
 	partitions := 0
@@ -194,6 +251,7 @@ func captures(st *client.Stream, filter string) bool {
 // read prints records until there are enough or no more, or ctx ends.
 func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
 	out := newOutput(v.app.out)
+	out.direct = v.as != "" || v.queue != "" // a record counts as processed only when it is written
 	began := time.Now()
 	var records, bytes uint64
 	var failed error

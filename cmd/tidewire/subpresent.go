@@ -7,22 +7,26 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // checksumRetries is how often records are asked for again that were damaged on the way.
 const checksumRetries = 3
 
-// readPresent prints what filter selects of what there is now.
+// readPresent prints what filter selects of what there is now, or the last of that, and goes on with what follows unless told not to.
 func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string, start client.Start, write func([]byte, *client.Record) []byte) error {
 	asking, cancel := v.request(ctx)
 	defer cancel()
-	streams, err := cl.Streams(asking)
+	from := func(*client.Stream, uint32) client.Start { return start }
+	streams, err := v.served(asking, cl, filter)
+	if err == nil && (v.last > 0 || v.from == "last") {
+		from, err = lastOf(asking, cl, filter, int(max(v.last, 1)))
+	}
 	if offset, number := strconv.ParseUint(v.from, 10, 64); err == nil && number == nil {
-		err = checkOffset(asking, cl, filter, offset)
+		err = checkOffset(streams, filter, offset)
 	}
 	if _, worded := errors.AsType[*problem](err); worded {
 		return err
@@ -30,14 +34,114 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if err != nil {
 		return &problem{id: explain.ReadingStopped, what: "cannot read " + filter, err: err}
 	}
-	if !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
+	if v.noFollow && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
 		return &problem{id: explain.Wire(20), what: "cannot read " + filter, err: fmt.Errorf("no stream captures %s", filter)}
 	}
-	return v.read(ctx, filter, present(ctx, cl, streams, filter, start), write)
+	records := present(ctx, cl, streams, filter, from)
+	if v.last > 0 {
+		records = newest(records, int(v.last))
+	}
+	if v.noFollow {
+		return v.read(ctx, filter, records, write)
+	}
+	var ends []client.Position // of what is present
+	for i := range streams {
+		st := &streams[i]
+		if !captures(st, filter) {
+			continue
+		}
+		for _, p := range st.Partitions {
+			ends = append(ends, client.Position{Stream: st.Name, StreamID: st.ID, Partition: p.Number, Offset: p.HighWatermark})
+		}
+	}
+	return v.follow(ctx, cl, filter, client.FromPositions(ends), records, write)
 }
 
-// present yields the records of those streams as they are now, one partition after the other.
-func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, start client.Start) iter.Seq2[client.Record, error] {
+// served lists the streams. While a partition that filter selects has no leader, for example because nodes have just restarted, it asks again
+// until ctx ends.
+func served(ctx context.Context, list func(context.Context) ([]client.Stream, error), filter string) (streams []client.Stream, err error) {
+	for {
+		next, err := list(ctx)
+		if err != nil && streams != nil && ctx.Err() != nil {
+			return streams, nil // they say which partition is missing
+		}
+		if streams = next; err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
+			return captures(&st, filter) && slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
+		}) {
+			return streams, err
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return streams, nil
+		}
+	}
+}
+
+// lastOf finds where the last n records that filter matches begin in each partition.
+func lastOf(ctx context.Context, cl *client.Client, filter string, n int) (func(*client.Stream, uint32) client.Start, error) {
+	s, err := cl.Subscribe(ctx, filter, client.FromLastN(n), client.Window(1)) // it finds them before it returns
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	type partition struct {
+		stream uint64
+		number uint32
+	}
+	begins := map[partition]uint64{}
+	for _, p := range s.Positions() {
+		begins[partition{p.StreamID, p.Partition}] = p.Offset
+	}
+	return func(st *client.Stream, number uint32) client.Start {
+		if offset, ok := begins[partition{st.ID, number}]; ok {
+			return client.FromOffset(offset)
+		}
+		return client.FromFirst() // it was made since
+	}, nil
+}
+
+// newest yields the last n of records, in the order in which the broker took them; those of one partition stay in their order. It keeps
+// up to 2n of them in memory.
+func newest(records iter.Seq2[client.Record, error], n int) iter.Seq2[client.Record, error] {
+	type taken struct {
+		client.Record
+		at time.Time // not before that of the record before it in its partition: a clock may have been set back
+	}
+	return func(yield func(client.Record, error) bool) {
+		var kept []taken
+		trim := func() {
+			slices.SortStableFunc(kept, func(a, b taken) int { return a.at.Compare(b.at) })
+			kept = slices.Delete(kept, 0, max(0, len(kept)-n))
+		}
+		var last taken
+		for r, err := range records {
+			if err != nil {
+				if !yield(r, err) {
+					return
+				}
+				continue
+			}
+			next := taken{r.Clone(), r.Stored()}
+			if r.StreamID() == last.StreamID() && r.Partition == last.Partition && next.at.Before(last.at) {
+				next.at = last.at
+			}
+			last = next
+			if kept = append(kept, next); len(kept) >= 2*n {
+				trim()
+			}
+		}
+		trim()
+		for _, r := range kept {
+			if !yield(r.Record, nil) {
+				return
+			}
+		}
+	}
+}
+
+// present yields the records of those streams as they are now, one partition after the other. from is where to begin in each.
+func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, from func(*client.Stream, uint32) client.Start) iter.Seq2[client.Record, error] {
 	return func(yield func(client.Record, error) bool) {
 		for i := range streams {
 			st := &streams[i]
@@ -45,7 +149,7 @@ func present(ctx context.Context, cl *client.Client, streams []client.Stream, fi
 				continue
 			}
 			for j := range st.Partitions {
-				if !presentOf(ctx, cl, st, &st.Partitions[j], filter, start, yield) {
+				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), yield) {
 					return
 				}
 			}
@@ -67,7 +171,7 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 	}
 	garbled := 0
 	for next := p.LogStart; next < p.HighWatermark; {
-		got, err := cl.Fetch(ctx, st.Name, p.Number, at)
+		got, err := cl.Fetch(ctx, st.Name, p.Number, at, client.Matching(filter))
 		if err != nil {
 			e, _ := errors.AsType[*client.Error](err)
 			gone := errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrDataLoss)
@@ -77,6 +181,9 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			case gone && (e.Value > next || e.Value == next && at != client.FromOffset(next)): // or it was asked for what lies before next
 				next = e.Value
 				at = client.FromOffset(next)
+			case errors.Is(err, client.ErrDenied): // run says what the user can do
+				yield(client.Record{}, err)
+				return false
 			default:
 				yield(client.Record{}, fmt.Errorf("%s: %s", st.Name, reason(err)))
 				return false
@@ -92,7 +199,7 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			if r.Offset >= p.HighWatermark {
 				return true
 			}
-			if wire.Match(filter, r.Subject) && !yield(*r, nil) {
+			if !yield(*r, nil) {
 				return false
 			}
 		}

@@ -21,6 +21,7 @@ type tracker struct {
 	back           []*inFlight // returned by acks, taken over by spare as a whole
 	latency        *bench.Histogram
 	handed, acked  uint64 // records
+	duplicates     uint64 // of those acked: stored before
 	bytes          uint64 // of acknowledged values
 	read           int64  // bytes of lines handed over
 	quorum, voters int
@@ -46,11 +47,12 @@ func newTracker() *tracker {
 	return &tracker{began: now, last: now, latency: bench.NewHistogram()}
 }
 
-// handOver gives the callback for the next record. Its first failure ends everything through cancel.
-func (t *tracker) handOver(line, n int, cancel context.CancelCauseFunc) func(client.Ack, error) {
+// handOver gives the callback for the next record: of a line of so many bytes, with a value of so many. Its first failure ends
+// everything through cancel.
+func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFunc) func(client.Ack, error) {
 	t.mu.Lock()
 	t.handed++
-	t.read += int64(n) + 1
+	t.read += int64(length) + 1
 	if len(t.spare) == 0 {
 		t.spare, t.back = t.back, t.spare
 	}
@@ -62,7 +64,7 @@ func (t *tracker) handOver(line, n int, cancel context.CancelCauseFunc) func(cli
 		f = new(inFlight)
 		f.done = func(ack client.Ack, err error) { t.done(f, ack, err, cancel) }
 	}
-	f.began, f.line, f.bytes = time.Now(), line, n
+	f.began, f.line, f.bytes = time.Now(), line, value
 	return f.done
 }
 
@@ -94,14 +96,14 @@ func (t *tracker) failedLocked(line int) {
 	}
 }
 
-// fate is what became of the lines of an input that was not stored as a whole.
+// fate says which lines of an input are stored, if not all of them are.
 type fate struct {
-	StoredLines *int   `json:"stored_lines,omitempty" doc:"of lines that were published: the first so many are stored"`
-	NextLine    int    `json:"next_line,omitempty" doc:"go on from it; missing if lines may or may not be stored, as the text says"`
-	text        string // the same for a person
+	StoredLines *int   `json:"stored_lines,omitempty" doc:"how many lines from the beginning of the input are stored"`
+	NextLine    int    `json:"next_line,omitempty" doc:"line to continue with; missing if it is not known whether some lines are stored"`
+	text        string // the same in words
 }
 
-// fate says which lines are stored, once every record is answered or given up.
+// fate says which lines are stored. Call it after every record has been acknowledged or has failed.
 func (t *tracker) fate() *fate {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -153,6 +155,9 @@ func (t *tracker) done(f *inFlight, ack client.Ack, err error, cancel context.Ca
 	t.ackedUpTo = max(t.ackedUpTo, f.line)
 	t.latency.Record(now.Sub(f.began))
 	t.acked++
+	if ack.Duplicate {
+		t.duplicates++
+	}
 	t.bytes += uint64(f.bytes)
 	t.last = now
 	if t.voters == 0 || ack.Quorum < t.quorum {
@@ -188,21 +193,23 @@ var errNoAck = errors.New("no ack came")
 
 func noAck(timeout time.Duration) error { return fmt.Errorf("%w for %s", errNoAck, span(timeout)) }
 
-// pubSummary is what publishing came to.
+// pubSummary is the result of publishing many records, as --json prints it.
 type pubSummary struct {
-	Records   uint64         `json:"records" doc:"that are acknowledged"`
-	Bytes     uint64         `json:"bytes" doc:"of their values"`
-	Took      time.Duration  `json:"took_ns" doc:"to the last ack, in nanoseconds"`
-	PerSecond float64        `json:"records_per_s" doc:"throughput"`
-	Latency   *bench.Latency `json:"ack_latency,omitempty" doc:"from the hand-over to the ack"`
-	Quorum    int            `json:"quorum" doc:"every ack rests on at least so many"`
-	Voters    int            `json:"voters" doc:"of so many"`
+	Records   uint64         `json:"records" doc:"number of acknowledged records"`
+	Bytes     uint64         `json:"bytes" doc:"size of the values of these records"`
+	Took      time.Duration  `json:"took_ns" doc:"time until the last ack, in nanoseconds"`
+	PerSecond float64        `json:"records_per_s" doc:"acknowledged records per second"`
+	Latency   *bench.Latency `json:"ack_latency,omitempty" doc:"time from publishing a record to its ack"`
+	Quorum    int            `json:"quorum" doc:"smallest number of replicas that had fsynced a record before its ack"`
+	Voters    int            `json:"voters" doc:"number of replicas that vote"`
+
+	Duplicates uint64 `json:"duplicates,omitempty" doc:"number of these records that were stored before, by their id"`
 }
 
 func (t *tracker) summary() pubSummary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := pubSummary{Records: t.acked, Bytes: t.bytes, Took: t.last.Sub(t.began), Latency: t.latency.Latency(), Quorum: t.quorum, Voters: t.voters}
+	s := pubSummary{Records: t.acked, Bytes: t.bytes, Took: t.last.Sub(t.began), Latency: t.latency.Latency(), Quorum: t.quorum, Voters: t.voters, Duplicates: t.duplicates}
 	if s.Took > 0 {
 		s.PerSecond = float64(s.Records) / s.Took.Seconds()
 	}
@@ -213,7 +220,11 @@ func (s pubSummary) String() string {
 	if s.Records == 0 {
 		return "nothing to publish: the input was empty"
 	}
+	records := plural(s.Records, "record")
+	if s.Duplicates > 0 {
+		records += fmt.Sprintf(" (%s stored before)", count(s.Duplicates))
+	}
 	return fmt.Sprintf("%s, %s in %s: %s, %s/s; ack p50 %s, p99 %s; every ack: %s",
-		plural(s.Records, "record"), size(s.Bytes), span(s.Took), rate(s.PerSecond), size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))),
+		records, size(s.Bytes), span(s.Took), rate(s.PerSecond), size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))),
 		span(s.Latency.P50), span(s.Latency.P99), restsOn(s.Quorum, s.Voters))
 }

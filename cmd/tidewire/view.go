@@ -20,18 +20,18 @@ const (
 	formatWide   = "wide"
 	formatJSON   = "json"
 	formatYAML   = "yaml"
-	formatSchema = "help" // the schema, and nothing is done
+	formatSchema = "help" // print the schema and do nothing else
 )
 
-// view is --output of a verb that shows things.
+// view prints the result of a command in the format of --output.
 type view struct {
 	app    *app
-	lines  bool         // a value a line, as they come; otherwise one value
-	schema reflect.Type // of what is shown
-	ofMany reflect.Type // of what is shown when there are many; nil: the same
+	lines  bool         // the command prints one value on each line, as the values arrive; otherwise it prints a single value
+	schema reflect.Type // type of a value
+	ofMany reflect.Type // type of the result for many records; nil: the same as schema
 }
 
-// view gives c the flags --output and --json. value is of the type that JSON and YAML show.
+// view adds the flags --output and --json to c. value has the type that JSON and YAML show.
 func (a *app) view(c *cobra.Command, value any, formats ...string) *view {
 	if len(formats) == 0 {
 		formats = []string{formatText, formatWide, formatJSON, formatYAML}
@@ -53,12 +53,12 @@ func (a *app) view(c *cobra.Command, value any, formats ...string) *view {
 	return v
 }
 
-// is reports whether the format was asked for.
+// is reports whether format is the format of --output.
 func (v *view) is(format string) bool { return v.app.format == format }
 
 func (v *view) wide() bool { return v.is(formatWide) }
 
-// print shows value in the format asked for; text prints it for a person.
+// print prints value as JSON or YAML, or calls text to print it as text.
 func (v *view) print(value any, text func()) error {
 	switch v.app.format {
 	case formatJSON:
@@ -109,10 +109,11 @@ func (c choice) String() string { return *c.value }
 func (c choice) Type() string   { return "WORD" }
 
 func (c choice) Set(s string) error {
-	if !slices.Contains(c.allowed, s) {
+	i := slices.IndexFunc(c.allowed, func(word string) bool { return strings.EqualFold(word, strings.TrimSpace(s)) })
+	if i < 0 {
 		return fmt.Errorf("it is none of %s", strings.Join(c.allowed, ", "))
 	}
-	*c.value = s
+	*c.value = c.allowed[i]
 	return nil
 }
 

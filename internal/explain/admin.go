@@ -1,6 +1,6 @@
 package explain
 
-// Numbers of what only the admin API refuses.
+// Errors that only the admin API returns.
 const (
 	BadRequest      ID = 4101
 	ETagMismatch    ID = 4102
@@ -8,13 +8,63 @@ const (
 	NotDeleted      ID = 4104
 	NoSettings      ID = 4105
 	BadSettings     ID = 4106
+	NoCluster       ID = 4107
+	Lockout         ID = 4108
+	UnknownRule     ID = 4109
+	NoTokens        ID = 4110
+	UnknownConsumer ID = 4111
+	NoNodeCA        ID = 4112
+	UnsafeChange    ID = 4113
 )
 
 var adminEntries = []Entry{
-	{BadRequest, "a field of the request is wrong", "A call of the admin API has a value that cannot be, lacks one, or names a field that cannot be changed. The answer names the field.", "Correct the field; docs/reference/admin-api.md says what each may be. If several deleted streams had one name, say by its number which is meant: `tidewire stream ls --deleted` shows the numbers, `--id` takes one."},
-	{ETagMismatch, "the stream was changed meanwhile", "The call brought the etag of an earlier state of the stream: somebody changed it in between. Nothing was done.", "Get the stream again, decide anew, and repeat the call with the new etag."},
-	{RequestIDReused, "the request id was used before", "Another request was made under the same request_id within the last hour. Nothing was done.", "Take a new id, a UUID say, for each change; use an id again only to repeat the very same call."},
-	{NotDeleted, "the stream is not deleted", "Undelete and purge are for deleted streams, and this one lives. Nothing was done.", "To undelete it there is nothing to do. To remove it with its data at once, give `tidewire stream rm NAME --purge`; in the API, purge it with force."},
-	{NoSettings, "the node has no configuration to show", "The node was started without a configuration loader, by a program that embeds it say.", "Start it with `tidewire server`, or `tidewire dev`."},
-	{BadSettings, "the configuration cannot be reloaded", "What the node read again is not right, so nothing of it was taken over: it goes on as it was.", "Correct what the message names, then reload again."},
+	{BadRequest, "invalid field in the request",
+		"A request to the admin API has an invalid value, lacks a required one, or names a field that cannot be changed. " +
+			"The answer names the field.",
+		"Correct the field. docs/reference/admin-api.md lists what each field accepts. " +
+			"If several deleted streams have the same name, choose one by its number: " +
+			"`tidewire stream ls --deleted` shows the numbers, and --id takes one."},
+	{ETagMismatch, "the stream has changed",
+		"The request has the etag of an older version of the stream, because another client has changed the stream. " +
+			"This request changed nothing.",
+		"Read the stream again and decide whether the change is still right. Then repeat the request with the new etag."},
+	{RequestIDReused, "the request id was used before",
+		"Another request used the same request_id within the last hour. This request changed nothing.",
+		"Use a new id, such as a UUID, for each change. Use an id again only to repeat exactly the same request."},
+	{NotDeleted, "the stream is not deleted",
+		"Only a deleted stream can be undeleted or purged. This request changed nothing.",
+		"If you want to undelete the stream, there is nothing to do. " +
+			"To delete it and its data at once, run `tidewire stream rm NAME --purge`. In the API, purge it with force."},
+	{NoSettings, "the node has no configuration to show",
+		"A program that embeds the node has started it without a configuration loader.",
+		"Start the node with `tidewire server` or `tidewire dev`."},
+	{BadSettings, "the configuration cannot be reloaded",
+		"The configuration that the node has read again is not valid. The node ignores all of it and continues with the old one.",
+		"Correct what the message names, then reload again."},
+	{NoCluster, "no information about the cluster",
+		"The node runs without the part that knows the other nodes.",
+		"Ask another node, or update this one."},
+	{Lockout, "nobody could change the rules",
+		"After this change nobody would have the right admin on >, or not the administrator who makes the change. " +
+			"The rules are as they were.",
+		"First give another administrator the right: `tidewire acl allow NAME admin '>'`. " +
+			"Then let that administrator make the change, which proves that the name is right."},
+	{UnknownRule, "no such rule",
+		"There has never been a rule with this number.",
+		"`tidewire acl ls` shows the rules and their numbers."},
+	{NoTokens, "the node takes no tokens",
+		"A token needs an encrypted connection, and this node has no certificates.",
+		"Make certificates with `tidewire cert init`, and start the node with --certs. " +
+			"Without certificates, clients and nodes need no token."},
+	{NoNodeCA, "no node can make certificates",
+		"A node that joins with a token gets its certificate from a node that has ca.key. None of the nodes that can be reached has it.",
+		"Start the node that has ca.key. Or make a certificate for the new node with `tidewire cert node NAME`, and start it with --certs and without a token."},
+	{UnsafeChange, "too few nodes or replicas",
+		"After this change, a stream would need more nodes than the cluster has, no node could lead a partition, or the cluster would lose the last copy of some records. " +
+			"The request changed nothing.",
+		"Add a node, start one that is down, undrain one, or give the stream fewer replicas: the message says what is missing. " +
+			"Then repeat the command. `tidewire cluster status` shows the nodes and their problems."},
+	{UnknownConsumer, "no such consumer",
+		"The cluster remembers no consumer or queue with this name. A consumer begins to exist when a program uses it for the first time.",
+		"List the consumers with `tidewire consumer ls`."},
 }

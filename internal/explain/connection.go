@@ -1,6 +1,6 @@
 package explain
 
-// What can be wrong with a connection, as the command line meets it.
+// Errors of the command line's connections.
 const (
 	Refused        ID = 5001
 	UnknownHost    ID = 5002
@@ -13,18 +13,64 @@ const (
 	BadAddress     ID = 5009
 	NotConnected   ID = 5010
 	NoAdminService ID = 5011
+	AdminElsewhere ID = 5012
+	NoTLS          ID = 5013
+	Untrusted      ID = 5014
+	BadProof       ID = 5015
 )
 
 var connectionEntries = []Entry{
-	{Refused, "connection refused", "The machine is there, and nothing listens at that port.", "Is the node up, and is that its address? `tidewire context ls` says which one is used; --server or TIDEWIRE_SERVER names another. `tidewire dev` starts one to try things on."},
-	{UnknownHost, "unknown host", "The name of the machine does not resolve to an address.", "Check the name; --server and TIDEWIRE_SERVER take HOST:PORT, such as 127.0.0.1:7420."},
-	{Timeout, "no answer in time", "The node, or the way to it, did not answer within --timeout. A packet filter that drops looks the same, and so does a server of another protocol that waits for more.", "Is the node up, and not overloaded? Its log says more; --timeout waits longer."},
-	{NotTidewire, "not a Tidewire node", "Something else listens at that port, an HTTP, SSH or database server say: what it says is not the Tidewire protocol.", "Check the port: a node listens at 7420 unless told otherwise with --listen."},
-	{TLSOnPlain, "the port speaks TLS", "The port wants TLS, and the connection was made without it.", "Name a port of the node without TLS, or check that the address is a Tidewire node's at all."},
-	{VersionGap, "no common protocol version", "The node and this program have no version of the protocol in common.", "Compare `tidewire version` here and on the node, and update the older one."},
-	{Unreachable, "no way to the machine", "There is no route to the machine's network, or a router says that it cannot be reached.", "Check the address, and that this machine is on the network that it should be on."},
-	{Disconnected, "connection lost", "The connection ended in the middle: the node stopped, or the network broke.", "Try again; the node's log says whether it ended the connection, and why."},
-	{BadAddress, "no address of a node", "What was given as address is no HOST or HOST:PORT.", "Give HOST:PORT, such as 127.0.0.1:7420, with --server, TIDEWIRE_SERVER or a context."},
-	{NotConnected, "no connection", "The connection could not be made, for the reason that was given.", "Mend that, or name another node with --server or TIDEWIRE_SERVER."},
-	{NoAdminService, "no admin service", "The node does not serve this request of the admin API: it is of another version.", "Compare `tidewire version` here and on the node, and update the older one."},
+	{Refused, "connection refused",
+		"The machine answers, but no program listens on that port.",
+		"Check that the node is running and that this is its address. " +
+			"`tidewire context ls` shows the address in use, and --server or TIDEWIRE_SERVER names another. " +
+			"`tidewire dev` starts a node to try things on."},
+	{UnknownHost, "unknown host",
+		"The name of the machine does not resolve to an address.",
+		"Check the name. --server and TIDEWIRE_SERVER take HOST:PORT, such as 127.0.0.1:7420."},
+	{Timeout, "no answer in time",
+		"The node did not answer within --timeout, or the network did not deliver the answer. " +
+			"The reason can also be a packet filter that drops packets, or a server of another protocol that waits for more input.",
+		"Check that the node is running and not overloaded. Its log says more. A longer --timeout waits longer."},
+	{NotTidewire, "not a Tidewire node",
+		"Another server listens on that port, such as an HTTP, SSH or database server. It does not answer in the Tidewire protocol.",
+		"Check the port. A node listens on 7420, unless --listen names another."},
+	{TLSOnPlain, "the port requires TLS",
+		"The port requires TLS, and this program connected without it.",
+		"Give the directory with your certificates with --certs or TIDEWIRE_CERTS, or a token with --token-file or TIDEWIRE_TOKEN. " +
+			"`tidewire context add` remembers them together with the address."},
+	{VersionGap, "no common protocol version",
+		"There is no version of the protocol that both the node and this program support.",
+		"Compare `tidewire version` here and on the node, and update the older program."},
+	{Unreachable, "the machine cannot be reached",
+		"There is no route to the machine's network, or a router says that the machine cannot be reached.",
+		"Check the address, and check that this machine is connected to the right network."},
+	{Disconnected, "connection lost",
+		"The connection ended before the answer was complete, because the node stopped or the network failed.",
+		"Try again. The node's log says whether the node closed the connection, and why."},
+	{BadAddress, "invalid address",
+		"The given address is not HOST or HOST:PORT.",
+		"Give HOST:PORT, such as 127.0.0.1:7420, with --server, TIDEWIRE_SERVER or a context."},
+	{NotConnected, "no connection",
+		"This program could not connect, for the reason that the message gives.",
+		"Correct that, or name another node with --server or TIDEWIRE_SERVER."},
+	{NoAdminService, "no admin service",
+		"The node does not support this request of the admin API, because it runs another version.",
+		"Compare `tidewire version` here and on the node, and update the older program."},
+	{AdminElsewhere, "admin address not reached",
+		"The node serves the admin API, metrics and health at an address of its own (`admin.listen`). The address that it names cannot be reached from here, or leads to another cluster. " +
+			"Usually there is a port mapping, tunnel or proxy between this machine and the node.",
+		"Give the address that leads to `admin.listen` from here: `--server ADDRESS`. " +
+			"A command that also talks to the port of the clients, such as `tidewire stream rm`, takes both addresses with a comma between them. So does a context."},
+	{NoTLS, "the node does not use TLS",
+		"This program has certificates or a token, so it uses TLS, but the node has no certificates. The program sends a token only with TLS.",
+		"Leave out --certs, --token-file, TIDEWIRE_CERTS and TIDEWIRE_TOKEN for this node, or give the address of a node with TLS."},
+	{Untrusted, "the node's certificate is not accepted",
+		"The node's certificate is from another CA than the certificates or the token of this program, or it has expired. " +
+			"The node may belong to another cluster, or something else may answer in its place.",
+		"Check the address, and use the certificates or a token of that cluster. " +
+			"`tidewire cert ls` shows which CA a directory has, and when certificates expire."},
+	{BadProof, "the certificates or the token cannot be used",
+		"The directory of certificates or the token that this program was given is missing, damaged or expired. The message says what is wrong.",
+		"Make a certificate with `tidewire cert client NAME`, renew it with `tidewire cert renew`, or make a token with `tidewire token create NAME`."},
 }

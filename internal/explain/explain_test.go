@@ -11,17 +11,17 @@ func TestCatalogue(t *testing.T) {
 	all := All()
 	for i, e := range all {
 		if i > 0 && all[i-1].ID == e.ID {
-			t.Errorf("%s is there twice", e.ID)
+			t.Errorf("%s has two entries", e.ID)
 		}
 		if e.ID < 1000 || e.ID > 6999 {
-			t.Errorf("%s is in no group", e.ID)
+			t.Errorf("%s is in no range", e.ID)
 		}
 		if e.Name == "" || strings.HasSuffix(e.Name, ".") || strings.ToLower(e.Name[:1]) != e.Name[:1] && !strings.HasPrefix(e.Name, "TLS") {
-			t.Errorf("%s: the name %q is to be a few words, as within a sentence", e.ID, e.Name)
+			t.Errorf("%s: the name %q must be a few words, without a capital or a full stop", e.ID, e.Name)
 		}
 		for what, s := range map[string]string{"cause": e.Cause, "remedy": e.Remedy} {
 			if len(s) < 10 || !strings.HasSuffix(s, ".") || s[:1] != strings.ToUpper(s[:1]) && s[0] != '`' {
-				t.Errorf("%s: the %s %q is no sentence", e.ID, what, s)
+				t.Errorf("%s: the %s %q must be a whole sentence", e.ID, what, s)
 			}
 		}
 		if got, ok := Lookup(e.ID); !ok || got != e {
@@ -40,7 +40,7 @@ func TestCatalogue(t *testing.T) {
 	}
 }
 
-// Every code of the wire has an entry, and no entry is without a code.
+// Every code of the wire protocol has an entry, and every entry has a code.
 func TestWireCodes(t *testing.T) {
 	for code := range uint16(999) {
 		_, explained := Lookup(Wire(code))

@@ -1,36 +1,151 @@
 package explain
 
-// wireEntries are the codes of docs/protocol.md section 10, which has them for programmers of clients.
+// wireEntries are the codes of the wire protocol. docs/protocol.md section 10 describes them for client programmers.
 var wireEntries = []Entry{
-	{Wire(1), "the node failed", "Something in the node went wrong that should not have.", "Look into the node's log, which says more, and report it."},
-	{Wire(2), "malformed bytes", "The client sent bytes that do not decode. The node closed the connection.", "It is a bug of the client, or another program speaks to this port: check the address and update the client."},
-	{Wire(3), "too large", "A frame, batch or record is above its limit, which the message names.", "Make it smaller: a record, with subject, key and headers, is at most 1 MiB. Or store it elsewhere and publish a reference."},
-	{Wire(4), "not supported", "The node does not serve an operation, version, batch format or compression that the client asked for: one of the two is older than the other.", "Compare `tidewire version` here and on the node, and update the older one; or do without what was asked for."},
-	{Wire(5), "out of turn", "The client sent something that has no place in this state of the connection.", "It is a bug of the client: update it, and report it if it stays."},
-	{Wire(6), "not authenticated", "The node could not establish who the client is.", "Check the credentials, and that they belong to this cluster."},
-	{Wire(7), "not allowed", "The node knows who the client is, and does not let it do this.", "Ask whoever runs the cluster for the right, or use another identity."},
-	{Wire(8), "idle for too long", "Nothing came from the client for the idle time, or it said no HELLO in time. The node closed the connection.", "Connect again. A client that is to stay connected must send PING, as the Go client does: if it did, look for a stalled process or network."},
-	{Wire(9), "the node is stopping", "The node was told to stop and takes nothing new. What it acknowledged is on disk.", "Wait until it is back, or connect to another node; clients do so by themselves."},
-	{Wire(10), "overloaded", "A queue or memory limit of the node is reached, or its disk is nearly full: it refuses new work and keeps what it has.", "Wait the delay that came with the error and try again; clients do so by themselves. If it stays, publish more slowly, read with fewer clients, or look at the node's memory and disk."},
-	{Wire(11), "another cluster", "The client asked for another cluster than the one this node belongs to.", "Check the address: --server, TIDEWIRE_SERVER or the context names a node of another cluster. If the address is right, that node may have started on an empty directory, its disk not being mounted: stop it, and start it on its own."},
-	{Wire(20), "unknown stream", "There is no stream of that name, or none captures the subject. It may have been deleted.", "List the streams with `tidewire stream ls`, make one with `tidewire stream create NAME`. `tidewire stream ls --deleted` lists those that were deleted and are not purged yet, `tidewire stream undelete NAME` brings one back."},
-	{Wire(21), "the stream exists", "There is a stream of that name, with another configuration than the one asked for.", "Choose another name, or look at what is there with `tidewire stream show NAME`."},
-	{Wire(22), "subjects overlap", "Another stream, which the message names, captures one of these subjects. A subject belongs to one stream.", "Choose subjects that no other stream captures: `tidewire stream ls` lists them. A deleted stream comes back only when none of its subjects is another's: delete that one first, with `tidewire stream rm NAME`."},
-	{Wire(23), "bad name", "A stream name, subject or filter breaks the rules: tokens are separated by dots and not empty, wildcards stand only in filters, control characters nowhere.", "Correct the name. Streams are called by 1 to 128 of A-Z a-z 0-9 _ - and dot."},
-	{Wire(24), "outside the stream", "A record's subject is not one that its stream captures.", "Look at what the stream captures with `tidewire stream show NAME`; a client that names only the subject is led to the right stream."},
-	{Wire(25), "unknown partition", "The stream has no partition of that number.", "See how many it has with `tidewire stream show NAME`; they count from 0."},
-	{Wire(26), "not the leader", "Another node leads the partition, or none does at present: an election is under way, or too few of its replicas are up.", "Try again; clients do so by themselves. If it stays, see that a majority of the nodes runs and reaches one another: `tidewire stream show NAME` names the leaders."},
-	{Wire(27), "the stream has grown", "The stream has more partitions than when the client asked last, so keys may belong elsewhere.", "Try again; clients fetch the new map and do so by themselves."},
-	{Wire(28), "limit reached", "A limit is reached, of partitions, subjects, open files, or of what one connection may have: the message names it and its value.", "Ask for less, or end what is not needed. Limits of one connection are settings of the node (limits.*), that of open files is the service manager's or the shell's (LimitNOFILE, ulimit -n); those of partitions and subjects of a stream cannot be raised."},
-	{Wire(40), "bad checksum", "A batch arrived with other bytes than were sent: its CRC-32C is wrong.", "Send it again if the bytes at hand are good. If it comes back, suspect memory or network of the machines in between."},
-	{Wire(41), "bad batch", "The records in a batch do not decode, or are not as many as it says.", "It is a bug of the client: update it, and report it if it stays."},
-	{Wire(42), "bad sequence", "A batch overlaps in part what this producer published before, or is too old for the node to tell.", "It is a bug of the client, or two programs publish as one producer: give each a producer of its own."},
-	{Wire(43), "gap in the sequence", "An earlier batch of this producer is missing.", "Send again from the sequence that is expected; clients do so by themselves."},
-	{Wire(44), "the producer was forgotten", "The producer published nothing for 7 days, or too many others did since: the node cannot tell any more what is a duplicate.", "Open a new producer; see with `tidewire sub` which of the last records are stored before sending them again."},
-	{Wire(45), "the producer was fenced", "Another process has taken over this producer's id, with a higher epoch.", "Stop this one: the other goes on where it was."},
-	{Wire(46), "too much in flight", "The client has more in flight than the node allows.", "Wait for acknowledgements before sending more; the Go client does so by itself."},
-	{Wire(47), "outcome unknown", "The connection or the leadership was lost, or the time ran out, after a record was sent and before its answer: it may be stored or not. Or a stream was being made or deleted: that may be done, or done in part.", "Look with `tidewire sub` whether it is there before publishing it again, or with `tidewire stream ls`; a client that resends with the same sequence makes no duplicate."},
-	{Wire(60), "offset out of range", "The offset is below the first one kept, or above the next to be written.", "Read --from first, or see which offsets are kept with `tidewire stream show NAME`."},
-	{Wire(61), "data lost", "A range of offsets is damaged on disk and no good copy exists. Reading can go on behind it.", "The node's log names the damaged file; `tidewire log verify` on the stopped node's directory lists all damage."},
-	{Wire(62), "too much credit", "A subscription has given the node more credit than is allowed.", "It is a bug of the client: update it, and report it if it stays."},
+	{Wire(1), "the node failed",
+		"An unexpected error happened in the node.",
+		"Read the node's log, which has the details, and report the error."},
+	{Wire(2), "malformed bytes",
+		"The client sent bytes that the node cannot decode. The node closed the connection.",
+		"If another program uses this port by mistake, correct its address. Otherwise the client has a bug: update it."},
+	{Wire(3), "too large",
+		"A frame, batch or record is above the limit that the message names.",
+		"Make it smaller. A record may have 1 MiB, including its subject, key and headers. " +
+			"Or store large data elsewhere, and publish a reference to it."},
+	{Wire(4), "not supported",
+		"The client asked for an operation, protocol version, batch format or compression that the node does not support. " +
+			"One of the two programs is older than the other.",
+		"Compare `tidewire version` here and on the node, and update the older program. Or do without the feature."},
+	{Wire(5), "unexpected request",
+		"The client sent a request that the protocol does not allow in the current state of the connection.",
+		"The client has a bug: update it. If the error remains, report it."},
+	{Wire(6), "not authenticated",
+		"The node could not verify who the client is.",
+		"Check the credentials, and check that they belong to this cluster."},
+	{Wire(7), "not allowed",
+		"The client has no permission for this operation.",
+		"Ask the operator of the cluster for permission, or use another identity. " +
+			"If no administrator is left, docs/guides/security.md shows the way back in for whoever has ca.key."},
+	{Wire(8), "idle for too long",
+		"The client sent nothing during the idle timeout, or did not send HELLO in time. The node closed the connection.",
+		"Connect again. A client that wants to stay connected must send PING, as the Go client does. " +
+			"If the client did send it, look for a stalled process or network."},
+	{Wire(9), "the node is stopping",
+		"The node is shutting down and accepts no new requests. Everything that it has acknowledged is on disk.",
+		"Wait until the node is back, or connect to another node. Clients do this by themselves."},
+	{Wire(10), "overloaded",
+		"A queue or memory limit of the node is reached, or its disk is almost full. " +
+			"The node refuses new requests and keeps all its data.",
+		"Wait for the delay that the error names, then try again. Clients do this by themselves. " +
+			"If the error remains, publish more slowly, read with fewer clients, or check the node's memory and disk."},
+	{Wire(11), "another cluster",
+		"The client asked for another cluster than the one that this node belongs to.",
+		"Check the address: --server, TIDEWIRE_SERVER or the context may name a node of another cluster. " +
+			"If the address is right, the node may have started on an empty directory because its disk was not mounted. " +
+			"Then stop the node, mount the disk, and start the node again."},
+	{Wire(20), "unknown stream",
+		"No stream has this name or captures this subject. It may have been deleted.",
+		"List the streams with `tidewire stream ls`, or create one with `tidewire stream create NAME`. " +
+			"`tidewire stream ls --deleted` lists deleted streams that are not purged yet, and `tidewire stream undelete NAME` restores " +
+			"one."},
+	{Wire(21), "the stream exists",
+		"A stream with this name exists, and its configuration is not the requested one.",
+		"Choose another name, or look at the existing stream with `tidewire stream show NAME`."},
+	{Wire(22), "subjects overlap",
+		"Another stream, which the message names, already captures one of these subjects. A subject belongs to one stream.",
+		"Choose subjects that no other stream captures: `tidewire stream ls` lists them. " +
+			"To restore a deleted stream whose subjects another stream has taken, first delete that other stream with `tidewire stream rm " +
+			"NAME`."},
+	{Wire(23), "bad name",
+		"A stream name, subject or filter is not valid. Its tokens are separated by dots and must not be empty. " +
+			"Only filters can have wildcards. Control characters are not allowed.",
+		"Correct the name. A stream name has 1 to 128 of these characters: A-Z a-z 0-9 _ - and dot."},
+	{Wire(24), "subject outside the stream",
+		"The stream does not capture the subject of a record.",
+		"Look at the subjects of the stream with `tidewire stream show NAME`. " +
+			"Or give only the subject when you publish: the client then finds the right stream."},
+	{Wire(25), "unknown partition",
+		"The stream has no partition with this number.",
+		"See how many partitions the stream has with `tidewire stream show NAME`. Their numbers start at 0."},
+	{Wire(26), "not the leader",
+		"Another node leads the partition, or no node does, because an election is running or too few replicas are up.",
+		"Try again. Clients do this by themselves. " +
+			"If the error remains, check that a majority of the nodes is running and that they can reach each other. " +
+			"`tidewire stream show NAME` shows the leaders."},
+	{Wire(27), "the stream has grown",
+		"The stream has more partitions than the client knows, so a key may belong to another partition.",
+		"Try again with the new partitions. Clients do this by themselves."},
+	{Wire(28), "limit reached",
+		"A limit is reached: on partitions, subjects or open files, or on what one connection may use. " +
+			"The message names the limit and its value.",
+		"Ask for less, or close what you do not need. Limits on one connection are settings of the node (limits.*). " +
+			"The service manager or the shell sets the limit on open files (LimitNOFILE, ulimit -n). " +
+			"The limits on partitions and subjects of a stream cannot be raised."},
+	{Wire(40), "bad checksum",
+		"A batch changed on its way to the node: its CRC-32C is wrong.",
+		"If your copy of the batch is good, send it again. " +
+			"If the error comes back, suspect the memory or the network of the machines in between."},
+	{Wire(41), "bad batch",
+		"The node cannot decode the records of a batch, or the batch has another number of records than it says.",
+		"The client has a bug: update it. If the error remains, report it."},
+	{Wire(42), "bad sequence",
+		"A batch overlaps partly with records that this producer has already published, or it is too old for the node to compare.",
+		"The client has a bug, or two programs publish as one producer. Give each program its own producer."},
+	{Wire(43), "gap in the sequence",
+		"An earlier batch of this producer is missing.",
+		"Send the batches again, starting at the sequence number that the node expects. Clients do this by themselves."},
+	{Wire(44), "the producer was forgotten",
+		"The producer published nothing for 7 days, or too many other producers have published since. " +
+			"The node can no longer recognize duplicates of its records.",
+		"Open a new producer. Before you send the last records again, check with `tidewire sub` which of them are stored."},
+	{Wire(45), "the producer was fenced",
+		"Another process has taken over this producer's id, with a higher epoch.",
+		"Stop this process. The other one continues where it was."},
+	{Wire(46), "too much in flight",
+		"The client has sent more records without an ack than the node allows.",
+		"Wait for acks before you send more. The Go client does this by itself."},
+	{Wire(47), "outcome unknown",
+		"The record may be stored or not. " +
+			"After the client sent it, the connection was lost, the leader changed or the time ran out before an answer came. " +
+			"If a stream was being created or deleted, that may be done fully, partly or not at all.",
+		"Before you publish the record again, check with `tidewire sub` whether it is stored. " +
+			"For a stream, check with `tidewire stream ls`. " +
+			"A client that sends the record again with the same sequence number makes no duplicate."},
+	{Wire(48), "not decided yet",
+		"Whether the node may store the batch depends on other records that are being stored at this moment.",
+		"Send the batch again after the delay that the error names. Clients do this by themselves."},
+	{Wire(49), "other records came first",
+		"The record was to be stored only at a certain offset, and that is not the next offset of its partition. Nothing was stored.",
+		"Read the records that came first, and decide whether to publish at the next offset. The error names it."},
+	{Wire(50), "a duplicate",
+		"The partition has a record with the same id already. Nothing was stored again.",
+		"There is nothing to do: the client gets an acknowledgement with the offset of the first record."},
+	{Wire(51), "the key has changed",
+		"The record was to be stored only if the newest record of its key was a certain one, or if the key had no value. " +
+			"Another program has changed the key. Nothing was stored.",
+		"Read the key again, and decide whether the change is still right."},
+	{Wire(60), "offset out of range",
+		"The offset is below the first record that the partition keeps, or above the next one that it will store.",
+		"Read with --from first, or look at the available offsets with `tidewire stream show NAME`."},
+	{Wire(61), "data lost",
+		"A range of offsets is damaged on disk, and no good copy exists. Clients can continue to read after the range.",
+		"Look for the name of the damaged file in the node's log. " +
+			"To list all damage, stop the node and run `tidewire log verify` on its data directory."},
+	{Wire(62), "too much credit",
+		"A subscription has given the node more credit than the protocol allows.",
+		"The client has a bug: update it. If the error remains, report it."},
+	{Wire(63), "the record is not held",
+		"A program answered records of a queue that it does not hold. It took longer than the queue's ack wait, or it had answered them before. " +
+			"Another member may have the records now.",
+		"If this happens often, give the queue a longer ack wait, let the program extend it, or let it hold fewer records at a time."},
+	{Wire(64), "no longer a member",
+		"A member of a consumer has lost its place: nothing arrived from it during its session time, another program uses its name, " +
+			"or an operator moved or removed the consumer.",
+		"Clients join again by themselves. If the error remains, look for two programs with the same member name."},
+	{Wire(65), "the consumer has another kind",
+		"A consumer has this name. It is a queue, and the program asked for positions, or the other way round.",
+		"Choose another name, or remove the consumer with `tidewire consumer rm NAME`."},
+	{Wire(66), "nowhere to put dead letters",
+		"A queue has a subject for dead letters, and no stream captures it. The queue would have to keep records that fail too often.",
+		"Create the stream first, for example with `tidewire stream create dead --subject 'dead.>'`, or choose another subject."},
 }

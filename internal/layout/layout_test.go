@@ -1,5 +1,5 @@
-// Package layout holds the tests that keep the layout of the module as DESIGN.md §3 has it: which
-// package may import which, and what a user's build gets from the client.
+// Package layout tests the structure of the module (DESIGN.md §3): which package may import which, and which packages a program
+// gets when it imports the client.
 package layout
 
 import (
@@ -15,26 +15,37 @@ import (
 
 const module = "github.com/tidewire/tidewire"
 
-// rooms says what each room may import of the others; the longest name that fits a package is its
-// room. Inside a room everything may. "*" is everything.
+// rooms lists which other rooms each room may import. "*" allows all. A package belongs to the room with the longest matching path.
+// Packages of the same room may import each other.
 var rooms = map[string][]string{
 	"proto/wire":            {},
+	"proto/creds":           {},
 	"proto/admin/v1":        {},
+	"proto/log/v1":          {},
+	"archive":               {"proto/wire"},
 	"storage":               {},
-	"auth":                  {},
+	"objects":               {},
+	"backup":                {"archive", "objects", "client/go", "proto/wire"},
+	"auth":                  {"proto/wire"},
+	"auth/ca":               {"proto/creds"},
 	"raft":                  {"storage", "proto/wire"},
-	"cluster":               {"raft", "storage", "proto/wire", "auth"},
-	"broker":                {"cluster", "raft", "storage", "proto/wire", "proto/admin/v1", "auth"},
-	"client/go":             {"proto/wire"},
-	"client/go/grpcbalance": {"client/go", "proto/wire", "proto/admin/v1"},
+	"cluster":               {"raft", "storage", "proto/wire", "proto/creds", "auth"},
+	"consumers":             {"proto/wire"},
+	"forecast":              {},
+	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "broker/logapi", "client/go"},
+	"broker/logapi":         {"broker", "client/go", "cluster", "proto/log/v1", "proto/wire", "auth"}, // its calls are clients of the node
+	"client/go":             {"proto/wire", "proto/creds"},
+	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
 	"cmd":                   {"*"},
 	"test":                  {"*"},
 	"bench":                 {"*"},
-	"internal":              {}, // and each of its packages only the standard library
+	"docs/examples":         {"client/go", "proto/log/v1"},
+	"deploy":                {}, // the files that `tidewire generate` writes
+	"internal":              {}, // its packages import only the standard library
 }
 
-// tops are rooms that nobody imports, but for cmd, whose verb `tidewire bench` is the load generator.
-var tops = []string{"cmd", "test", "bench"}
+// unimportable are rooms that no other room imports. One exception: cmd imports bench, for the command `tidewire bench`.
+var unimportable = []string{"cmd", "test", "bench", "docs/examples"}
 
 type listed struct {
 	ImportPath   string
@@ -45,7 +56,7 @@ type listed struct {
 	Module       *struct{ Path string }
 }
 
-// list is go list over the module: patterns, with flags before them.
+// list runs go list on the module with args, which are flags and patterns.
 func list(t *testing.T, args ...string) []listed {
 	t.Helper()
 	cmd := exec.Command("go", append([]string{"list", "-json"}, args...)...)
@@ -73,7 +84,7 @@ func list(t *testing.T, args ...string) []listed {
 // within reports whether path is dir or below it.
 func within(path, dir string) bool { return path == dir || strings.HasPrefix(path, dir+"/") }
 
-// roomOf gives the room of a package of this module; ok is false for packages of others.
+// roomOf returns the room of a package. ok is false for packages of other modules.
 func roomOf(path string) (room string, ok bool) {
 	rest, ok := strings.CutPrefix(path, module+"/")
 	if !ok {
@@ -91,7 +102,7 @@ func TestImports(t *testing.T) {
 	for _, p := range list(t, "-tags", "faults,nightly", "./...") {
 		room, _ := roomOf(p.ImportPath)
 		if room == "" {
-			t.Errorf("%s is in no room: DESIGN.md §3 lists them", p.ImportPath)
+			t.Errorf("%s belongs to no room: DESIGN.md §3 lists the rooms", p.ImportPath)
 			continue
 		}
 		for _, imported := range p.Imports {
@@ -101,34 +112,34 @@ func TestImports(t *testing.T) {
 			case !ours || other == room && room != "internal":
 			case other == "internal":
 			case room == "cmd" && other == "bench":
-			case slices.Contains(tops, other):
-				t.Errorf("%s imports %s: nobody imports %s", p.ImportPath, imported, strings.Join(tops, ", "))
+			case slices.Contains(unimportable, other):
+				t.Errorf("%s imports %s: no other room may import %s", p.ImportPath, imported, strings.Join(unimportable, ", "))
 			case !slices.Contains(may, "*") && !slices.Contains(may, other):
 				t.Errorf("%s imports %s: %s may import only %v", p.ImportPath, imported, room, may)
 			}
 		}
-		// Tests may look further, but not up: a test that needs a whole node belongs in test/ or beside the node.
+		// Tests may import any room except these. A test that needs a whole node belongs in test/ or broker/.
 		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {
-			if other, ours := roomOf(imported); ours && other != room && slices.Contains(tops, other) {
-				t.Errorf("a test of %s imports %s: nobody imports %s", p.ImportPath, imported, strings.Join(tops, ", "))
+			if other, ours := roomOf(imported); ours && other != room && slices.Contains(unimportable, other) {
+				t.Errorf("a test of %s imports %s: no other room may import %s", p.ImportPath, imported, strings.Join(unimportable, ", "))
 			}
 		}
 	}
 }
 
-// TestInternalIsALeaf: what serves every room knows only the standard library.
+// TestInternalIsALeaf: the packages below internal/ serve every room, so they import only the standard library.
 func TestInternalIsALeaf(t *testing.T) {
 	for _, p := range list(t, "./internal/...") {
 		for _, imported := range p.Imports {
 			if first, _, _ := strings.Cut(imported, "/"); strings.Contains(first, ".") {
-				t.Errorf("%s imports %s: packages below internal/ know only the standard library", p.ImportPath, imported)
+				t.Errorf("%s imports %s: packages below internal/ may import only the standard library", p.ImportPath, imported)
 			}
 		}
 	}
 }
 
-// TestClientDependencies: a program that publishes gets the client, the codec and a zstd library, and
-// nothing of the server's.
+// TestClientDependencies: a program that imports the client gets the client, the codec, the credentials and a zstd library, but no code of the
+// server.
 func TestClientDependencies(t *testing.T) {
 	allowed := []string{module, "github.com/klauspost/compress"}
 	for _, p := range list(t, "-deps", "./client/go") {
@@ -136,15 +147,15 @@ func TestClientDependencies(t *testing.T) {
 			continue
 		}
 		if p.Module == nil || !slices.Contains(allowed, p.Module.Path) {
-			t.Errorf("the client brings %s into its user's build", p.ImportPath)
+			t.Errorf("the client adds %s to the programs that import it", p.ImportPath)
 		}
-		if room, ours := roomOf(p.ImportPath); ours && room != "client/go" && room != "proto/wire" && room != "internal" {
-			t.Errorf("the client brings %s into its user's build", p.ImportPath)
+		if room, ours := roomOf(p.ImportPath); ours && !slices.Contains([]string{"client/go", "proto/wire", "proto/creds", "internal"}, room) {
+			t.Errorf("the client adds %s to the programs that import it", p.ImportPath)
 		}
 	}
 }
 
-// TestRaftLibrary: only raft/ knows hashicorp/raft, so that another library can take its place.
+// TestRaftLibrary: only raft/ imports hashicorp/raft, so that another library can replace it.
 func TestRaftLibrary(t *testing.T) {
 	for _, p := range list(t, "-tags", "faults,nightly", "./...") {
 		if room, _ := roomOf(p.ImportPath); room == "raft" {
@@ -152,7 +163,7 @@ func TestRaftLibrary(t *testing.T) {
 		}
 		for _, imported := range slices.Concat(p.Imports, p.TestImports, p.XTestImports) {
 			if strings.HasPrefix(imported, "github.com/hashicorp/raft") {
-				t.Errorf("%s imports %s: only raft/ does", p.ImportPath, imported)
+				t.Errorf("%s imports %s: only raft/ may import it", p.ImportPath, imported)
 			}
 		}
 	}

@@ -1,7 +1,7 @@
 // Package spelling compares words that a person may have misspelt.
 package spelling
 
-// Distance is the number of letters (bytes) to add, drop or replace to make b of a (Levenshtein's).
+// Distance returns the Levenshtein distance: how many bytes to add, remove or replace to turn a into b.
 func Distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

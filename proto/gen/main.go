@@ -1,8 +1,8 @@
-// Command gen makes the Go code of proto/admin/v1/*.proto: it compiles the files, gives them to the two
-// plug-ins that go.mod beside it pins, and writes what these answer, with a record of the files' hash
-// (generated.sum) by which a test of proto/admin/v1 sees that a file was changed without this.
+// Command gen generates the Go code for the .proto files in proto/admin/v1 and proto/log/v1. It compiles the files, runs the two plug-ins
+// whose versions the go.mod beside it sets, and writes their output. It also writes a hash of the .proto files (generated.sum), so that a test
+// of proto/admin/v1 notices a change without a new run of gen.
 //
-// It is run by `make generate`, in its own directory.
+// `make generate` runs it in this directory.
 package main
 
 import (
@@ -25,19 +25,19 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-const (
-	root = ".." // what imports and the generated files are relative to
-	dir  = "admin/v1"
-)
+const root = ".." // the directory to which imports and generated files are relative
 
 func main() {
 	log.SetFlags(0)
-	if err := run(); err != nil {
-		log.Fatal("gen: ", err)
+	for _, dir := range []string{"admin/v1", "log/v1"} {
+		if err := run(dir); err != nil {
+			log.Fatalf("gen: %s: %v", dir, err)
+		}
 	}
 }
 
-func run() error {
+// run generates the code for one directory.
+func run(dir string) error {
 	found, err := filepath.Glob(filepath.Join(root, dir, "*.proto"))
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func run() error {
 	request := &pluginpb.CodeGeneratorRequest{FileToGenerate: names, Parameter: &parameter}
 	seen := map[string]bool{}
 	var add func(protoreflect.FileDescriptor)
-	add = func(f protoreflect.FileDescriptor) { // what a file imports comes before it
+	add = func(f protoreflect.FileDescriptor) { // imported files must come before the files that import them
 		if seen[f.Path()] {
 			return
 		}
@@ -84,7 +84,7 @@ func run() error {
 		}
 	}
 	set := &descriptorpb.FileDescriptorSet{}
-	for _, f := range request.ProtoFile { // with the comments, which compiled code does not keep
+	for _, f := range request.ProtoFile { // includes the comments, which compiled code does not have
 		if slices.Contains(names, f.GetName()) {
 			set.File = append(set.File, f)
 		}
@@ -99,7 +99,7 @@ func run() error {
 	return os.WriteFile(filepath.Join(root, dir, "generated.sum"), fmt.Appendf(nil, "%x\n", sum.Sum(nil)), 0o644)
 }
 
-// generate runs a plug-in and writes its files.
+// generate runs a plug-in and writes its output files.
 func generate(plugin string, request *pluginpb.CodeGeneratorRequest) error {
 	in, err := proto.Marshal(request)
 	if err != nil {

@@ -6,15 +6,15 @@ import (
 	"hash/crc32"
 )
 
-// A record batch is encoded once, by the producer; the same bytes travel, are replicated,
-// stored and delivered. What the broker adds (offset, epoch, its time) stands beside it.
+// The producer encodes a record batch once. The same bytes are sent, replicated, stored and delivered. The node keeps the data that it adds
+// (offset, epoch and its own time) beside the batch.
 //
 //	0        4     8        9            10      12         20         28              29
 //	+--------+-----+--------+------------+-------+----------+----------+---------------+---------+-- ... --+
 //	| Length | CRC | Format | Attributes | Count | Sequence | BaseTime | SubjectLength | Subject | Records |
 //	+--------+-----+--------+------------+-------+----------+----------+---------------+---------+-- ... --+
 //
-//	Length         u32  bytes that follow this field; the whole batch is at most MaxBatch, or
+//	Length         u32  bytes that follow this field; the whole batch has at most MaxBatch bytes, or
 //	                    MaxFilteredBatch with AttrFiltered
 //	CRC            u32  CRC-32C (Castagnoli) of every byte that follows this field
 //	Format         u8   1
@@ -22,66 +22,67 @@ import (
 //	Count          u16  records in the batch, at least 1
 //	Sequence       u64  the producer's number of the first record; the others follow without gaps
 //	BaseTime       i64  Unix milliseconds of the first record, by the producer's clock
-//	SubjectLength  u8   0 if and only if AttrMixed
+//	SubjectLength  u8   0 if and only if AttrMixed is set
 //	Subject             of every record in the batch
 //
-// In a batch with AttrFiltered a Span u16 follows here: the offsets the batch covers, at least
-// Count. Records, where compressed, are RawLength u32 and one zstd frame that decompresses to
-// RawLength bytes, at most MaxBatch. Raw, they are Count times:
+// In a batch with AttrFiltered, a Span u16 follows here: the number of offsets that the batch
+// covers, at least Count. Compressed Records are RawLength u32 and one zstd frame that decompresses
+// to RawLength bytes, at most MaxBatch. Otherwise Records are the following fields, Count times:
 //
-//	[OffsetDelta uvarint]  with AttrFiltered only: offset of the record minus the batch's first
+//	[OffsetDelta uvarint]  only with AttrFiltered: offset of the record minus that of the batch
 //	Length uvarint         bytes of the record that follow
 //	TimeDelta varint       milliseconds after BaseTime, modulo 2^64
-//	[Subject string]       with AttrMixed only
-//	Key bytes              empty: none
+//	[Subject string]       only with AttrMixed
+//	Key bytes              empty if there is none
 //	headers                uvarint count, then for each: name string (1..255 bytes), value bytes
 //	Value                  the rest
 
 const (
 	batchFixed  = 29 // the fields up to SubjectLength
 	batchFormat = 1
-	batchCRC    = 8 // where the bytes the CRC covers begin
+	batchCRC    = 8 // position of the first byte that the CRC covers
 
-	// MinBatch is the size of the smallest batch: one empty record of a one-byte subject.
+	// MinBatch is the size of the smallest batch, with one empty record and a subject of one byte.
 	MinBatch = batchFixed + 1 + 4
 )
 
-var _ = [1]struct{}{}[batchFixed-(4+4+1+1+2+8+8+1)] // compile-time: the picture above is 29 bytes
+var _ = [1]struct{}{}[batchFixed-(4+4+1+1+2+8+8+1)] // compile-time check: the fields above have 29 bytes
 
 // Attributes describe a batch.
 type Attributes uint8
 
-// The attributes of version 1. The low three bits are the compression: 0 none, 1 zstd.
+// These are the attributes of version 1. The low three bits are the compression: 0 none, 1 zstd.
 const (
 	AttrZstd     Attributes = 1
 	AttrMixed    Attributes = 1 << 3 // each record has its own subject
-	AttrFiltered Attributes = 1 << 4 // cut by the broker for a reader, CRC by the broker; never in PUBLISH
+	AttrFiltered Attributes = 1 << 4 // the node removed records for a reader and computed the CRC; never in PUBLISH
 
 	attrCompression Attributes = 7
 )
 
-// ErrChecksum is what a failed CRC-32C unwraps to.
-var ErrChecksum = errors.New("wire: batch fails its CRC-32C")
+// ErrChecksum means that the CRC-32C of a batch is wrong.
+var ErrChecksum = errors.New("wire: the CRC-32C of the batch is wrong")
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Batch is a parsed batch header. It aliases the bytes it was parsed from.
+// Batch is a decoded batch header. It refers to the bytes that it was decoded from.
 type Batch struct {
 	Attributes Attributes
-	Count      uint32 // records
-	Span       uint32 // offsets it covers: Count, or more if filtered
+	Count      uint32 // number of records
+	Span       uint32 // number of offsets that the batch covers: Count, or more if it is filtered
 	Sequence   uint64
 	BaseTime   int64  // Unix ms
-	Subject    []byte // empty if mixed
+	Subject    []byte // empty if the batch is mixed
 	Bytes      []byte // the whole batch
-	records    []byte // what follows the header
+	records    []byte // the part after the header
+	headers    bool   // see Headers
 }
 
-// ParseBatch reads the header of the batch at the start of b; bytes may follow it. It checks
-// the form of the header, not the CRC (Verify) and not the records (Check).
+// ParseBatch decodes the header of the batch at the start of b. Other bytes may follow
+// the batch. It checks only the header. Verify checks the CRC, and Check the records.
 //
-// Errors: ErrShort if b holds less than the batch; *TooLargeError; *UnsupportedError for a format
-// or compression of a later version; *MalformedError.
+// Errors: ErrShort if b ends before the batch does; *TooLargeError; *UnsupportedError
+// if the format or compression is of a later version; *MalformedError.
 func ParseBatch(b []byte) (Batch, error) {
 	if len(b) < 4 {
 		return Batch{}, ErrShort
@@ -151,13 +152,16 @@ func ParseBatch(b []byte) (Batch, error) {
 // Mixed reports whether each record has its own subject.
 func (h *Batch) Mixed() bool { return h.Attributes&AttrMixed != 0 }
 
-// Filtered reports whether the broker cut the batch for this reader.
+// Filtered reports whether a node removed records from the batch for this reader.
 func (h *Batch) Filtered() bool { return h.Attributes&AttrFiltered != 0 }
 
-// Compressed reports whether the records must be decompressed to be read.
+// Compressed reports whether the records are compressed.
 func (h *Batch) Compressed() bool { return h.Attributes&attrCompression != 0 }
 
-// Verify checks the CRC-32C. Its error unwraps to ErrChecksum.
+// Headers reports whether Check has found a record with headers.
+func (h *Batch) Headers() bool { return h.headers }
+
+// Verify checks the CRC-32C. If it is wrong, it returns ErrChecksum.
 func (h *Batch) Verify() error {
 	if crc32.Checksum(h.Bytes[batchCRC:], castagnoli) != binary.LittleEndian.Uint32(h.Bytes[4:]) {
 		return ErrChecksum
@@ -165,9 +169,8 @@ func (h *Batch) Verify() error {
 	return nil
 }
 
-// Raw returns the raw records: part of the batch itself, or decompressed into scratch, which is
-// replaced if it is too small. Pass the same scratch again to reuse it: when the batch was
-// compressed, raw[:0] is it.
+// Raw returns the uncompressed records. They are part of the batch itself or, if the batch is compressed, of scratch. If scratch is too
+// small, Raw allocates a new one. To use the memory again after a compressed batch, pass raw[:0] as the next scratch.
 func (h *Batch) Raw(scratch []byte) (raw []byte, err error) {
 	if !h.Compressed() {
 		return h.records, nil
@@ -175,8 +178,7 @@ func (h *Batch) Raw(scratch []byte) (raw []byte, err error) {
 	return decompress(scratch, h.records[4:], int(binary.LittleEndian.Uint32(h.records)))
 }
 
-// Check walks raw (what Raw gave) and reports whether it is exactly Count well-formed records of
-// valid subjects. It does not allocate.
+// Check checks that raw, which Raw returned, is exactly Count well-formed records with valid subjects. It does not allocate.
 //
 // Errors: *MalformedError; *NameError for a subject.
 func (h *Batch) Check(raw []byte) error {
@@ -194,6 +196,7 @@ func (h *Batch) Check(raw []byte) error {
 			}
 		}
 		if rec.headerCount > 0 {
+			h.headers = true
 			if err := rec.checkHeaders(); err != nil {
 				return err
 			}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// manyRecords is a batch of n records of size bytes each.
+// manyRecords returns a batch of n records with size bytes each.
 func manyRecords(t testing.TB, n, size int, mixed, zstd bool) []byte {
 	t.Helper()
 	var b Builder
@@ -24,7 +24,7 @@ func manyRecords(t testing.TB, n, size int, mixed, zstd bool) []byte {
 	return b.Finish(1<<21, zstd)
 }
 
-// receive is what a node does with a batch before it is queued.
+// receive does what a node does with a batch before it queues it.
 func receive(body []byte) error {
 	b, err := ParsePublish(body)
 	if err != nil {
@@ -40,7 +40,7 @@ func receive(body []byte) error {
 	return b.Check(raw)
 }
 
-// hot are the operations that run for each frame or record; none of them allocates.
+// hot returns the operations that run for every frame or record. None of them may allocate.
 func hot(t testing.TB) map[string]func() {
 	check := func(err error) {
 		if err != nil {
@@ -138,12 +138,12 @@ func hot(t testing.TB) map[string]func() {
 
 func TestHotPathsDoNotAllocate(t *testing.T) {
 	for name, do := range hot(t) {
-		do() // buffers grow once
+		do() // buffers grow only the first time
 		if n := testing.AllocsPerRun(20, do); n != 0 {
 			t.Errorf("%s: %v allocations", name, n)
 		}
 	}
-	// Cutting a batch takes one Record on the heap, for keep; not one for each record.
+	// Filtering a batch allocates a single Record for keep, not one for each record.
 	b, err := ParseBatch(manyRecords(t, 500, 128, true, false))
 	if err != nil {
 		t.Fatal(err)
@@ -217,7 +217,7 @@ func BenchmarkZstd(b *testing.B) {
 		b.ReportAllocs()
 		b.SetBytes(500 * 128)
 		for b.Loop() {
-			compress(out, raw)
+			Compress(out, raw)
 		}
 	})
 }

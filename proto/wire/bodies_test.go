@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// body is what each op's body type has in common; the tests go through all ops by it.
+// body is the common interface of all bodies. With it, the tests can loop over all ops.
 type body interface {
 	Decode([]byte) error
 	frame(dst []byte, op Op, corr uint32) []byte
 }
 
-// The production types differ in what their encoder takes; these give them one shape.
+// The encoders of the real types have different parameters. These types give them the same method.
 type (
 	helloBody    struct{ Hello }
 	welcomeBody  struct{ Welcome }
@@ -22,40 +22,70 @@ type (
 	goawayBody   struct{ Goaway }
 	pingBody     struct{ Ping }
 	errorBody    struct{ Error }
-	metadataBody struct{ Metadata }
+	metadataBody struct {
+		Metadata
+		version uint8 // for Decode
+	}
 	topologyBody struct{ Topology }
 	createBody   struct{ CreateStream }
 	deleteBody   struct{ DeleteStream }
 	openBody     struct{ Open }
 	openedBody   struct{ Opened }
 	ackBody      struct{ Ack }
-	fetchBody    struct{ Fetch }
-	subBody      struct{ Subscribe }
-	creditBody   struct{ Credit }
-	consumedBody struct{ Consumed }
-	raftBody     struct{ Raft }
+	dupsBody     struct{ Duplicates }
+	fetchBody    struct {
+		version uint8
+		Fetch
+	}
+	createLatestBody struct{ createBody }
+	subBody          struct {
+		Subscribe
+		version uint8
+	}
+	creditBody struct {
+		Credit
+		version uint8
+	}
+	consumedBody struct {
+		Consumed
+		version uint8
+	}
+	consumeBody   struct{ Consume }
+	settledBody   struct{ Settled }
+	ownershipBody struct{ Ownership }
+	raftBody      struct{ Raft }
 )
 
-func (b *helloBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
-func (b *welcomeBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
-func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
-func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
-func (b *pingBody) frame(dst []byte, op Op, corr uint32) []byte    { return b.AppendTo(dst, op, corr) }
-func (b *errorBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
-func (b *metadataBody) frame(dst []byte, _ Op, corr uint32) []byte { return b.AppendTo(dst, corr) }
-func (b *topologyBody) frame(dst []byte, _ Op, corr uint32) []byte { return b.AppendTo(dst, corr, 0) }
-func (b *createBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
-func (b *deleteBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
-func (b *openBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
-func (b *openedBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
-func (b *ackBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
-func (b *fetchBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
-func (b *subBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
-func (b *creditBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
-func (b *consumedBody) frame(dst []byte, _ Op, corr uint32) []byte { return b.AppendTo(dst, corr) }
-func (b *raftBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
+func (b *helloBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
+func (b *welcomeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
+func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
+func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *pingBody) frame(dst []byte, op Op, corr uint32) []byte     { return b.AppendTo(dst, op, corr) }
+func (b *errorBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
+func (b *metadataBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
+func (b *topologyBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr, 0) }
+func (b *createBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *deleteBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *openBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
+func (b *openedBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *ackBody) frame(dst []byte, _ Op, corr uint32) []byte       { return b.AppendTo(dst, corr) }
+func (b *dupsBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
+func (b *fetchBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
+func (b *subBody) frame(dst []byte, _ Op, corr uint32) []byte       { return b.AppendTo(dst, corr) }
+func (b *creditBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *creditBody) Decode(p []byte) error                         { return b.Credit.DecodeVersion(p, b.version) }
+func (b *metadataBody) Decode(p []byte) error                       { return b.Metadata.DecodeVersion(p, b.version) }
+func (b *fetchBody) Decode(p []byte) error                          { return b.Fetch.DecodeVersion(p, b.version) }
+func (b *createLatestBody) Decode(p []byte) error                   { return b.CreateStream.DecodeVersion(p, 1) }
+func (b *subBody) Decode(p []byte) error                            { return b.Subscribe.DecodeVersion(p, b.version) }
+func (b *consumedBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
+func (b *consumedBody) Decode(p []byte) error                       { return b.Consumed.DecodeVersion(p, b.version) }
+func (b *consumeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
+func (b *settledBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
+func (b *ownershipBody) frame(dst []byte, _ Op, corr uint32) []byte { return b.AppendTo(dst, corr) }
+func (b *raftBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 
-// emptyBody is that of the ops that have none.
+// emptyBody is the body of the ops that have none.
 type emptyBody struct{}
 
 func (*emptyBody) Decode(b []byte) error                       { return DecodeEmpty(Frame{Op: OpOK, Body: b}) }
@@ -74,7 +104,31 @@ func (b *publishBody) Decode(p []byte) (err error) {
 
 type publishBody struct{ batch }
 
-// recordsBody is a whole RECORDS.
+// conditionalBody is the body of a PUBLISH of version 1 or 2.
+type conditionalBody struct {
+	batch
+	Conditions
+	version uint8 // for Decode
+}
+
+func (b *conditionalBody) frame(dst []byte, _ Op, corr uint32) []byte {
+	at := len(dst)
+	dst = b.Conditions.AppendTo(append(append(dst, make([]byte, HeaderBytes)...), b.encode()...))
+	PutConditionalHeader(dst[at:], corr, len(dst)-at-HeaderBytes, b.Version())
+	return dst
+}
+
+func (b *conditionalBody) Decode(p []byte) error {
+	h, c, err := ParseConditional(p, b.version)
+	if err != nil {
+		return err
+	}
+	b.Conditions = c
+	b.batch, err = readBatch(h)
+	return err
+}
+
+// recordsBody is the complete body of a RECORDS.
 type recordsBody struct {
 	Header RecordsHeader
 	Runs   []run
@@ -88,6 +142,10 @@ type run struct {
 func (r *recordsBody) Decode(b []byte) error {
 	*r = recordsBody{}
 	runs, err := r.Header.Decode(b)
+	return r.decodeRuns(runs, err)
+}
+
+func (r *recordsBody) decodeRuns(runs []byte, err error) error {
 	for err == nil && len(runs) > 0 {
 		var next Run
 		if next, runs, err = NextRun(runs); err != nil {
@@ -109,6 +167,29 @@ func (r *recordsBody) Decode(b []byte) error {
 
 func (r *recordsBody) frame(dst []byte, _ Op, corr uint32) []byte {
 	dst, at := BeginRecords(dst, corr, &r.Header)
+	return r.appendRuns(dst, at)
+}
+
+// deliverBody is the complete body of a DELIVER.
+type deliverBody struct {
+	Deliveries uint32
+	recordsBody
+}
+
+func (r *deliverBody) Decode(b []byte) error {
+	*r = deliverBody{}
+	var h DeliverHeader
+	runs, err := h.Decode(b)
+	r.Deliveries, r.Header = h.Deliveries, h.Records
+	return r.decodeRuns(runs, err)
+}
+
+func (r *deliverBody) frame(dst []byte, _ Op, corr uint32) []byte {
+	dst, at := BeginDeliver(dst, corr, &DeliverHeader{r.Deliveries, r.Header})
+	return r.appendRuns(dst, at)
+}
+
+func (r *recordsBody) appendRuns(dst []byte, at int) []byte {
 	for _, x := range r.Runs {
 		next := Run{Base: x.Base, Epoch: x.Epoch, Time: x.Time}
 		for _, b := range x.Batches {
@@ -119,7 +200,7 @@ func (r *recordsBody) frame(dst []byte, _ Op, corr uint32) []byte {
 	return EndRecords(dst, at)
 }
 
-func newBody(op Op) body {
+func newBody(op Op, version uint8) body {
 	switch op {
 	case OpHello:
 		return new(helloBody)
@@ -136,10 +217,13 @@ func newBody(op Op) body {
 	case OpOK, OpClose, OpUnsub:
 		return new(emptyBody)
 	case OpMetadata:
-		return new(metadataBody)
+		return &metadataBody{version: version}
 	case OpTopology:
-		return new(topologyBody)
+		return &topologyBody{Topology{Version: version}}
 	case OpCreate:
+		if version == 1 {
+			return new(createLatestBody)
+		}
 		return new(createBody)
 	case OpDelete:
 		return new(deleteBody)
@@ -148,19 +232,32 @@ func newBody(op Op) body {
 	case OpOpened:
 		return new(openedBody)
 	case OpPublish:
+		if version > 0 {
+			return &conditionalBody{version: version}
+		}
 		return new(publishBody)
+	case OpDups:
+		return new(dupsBody)
 	case OpAck:
 		return new(ackBody)
 	case OpFetch:
-		return new(fetchBody)
+		return &fetchBody{version: version}
 	case OpRecords:
 		return new(recordsBody)
 	case OpSub:
-		return new(subBody)
+		return &subBody{version: version}
 	case OpCredit:
-		return new(creditBody)
+		return &creditBody{version: version}
 	case OpConsumed:
-		return new(consumedBody)
+		return &consumedBody{version: version}
+	case OpConsume:
+		return new(consumeBody)
+	case OpDeliver:
+		return new(deliverBody)
+	case OpSettled:
+		return new(settledBody)
+	case OpOwner:
+		return new(ownershipBody)
 	case OpRaft:
 		return new(raftBody)
 	}
@@ -169,14 +266,14 @@ func newBody(op Op) body {
 
 func TestEveryOpHasABodyUnderTest(t *testing.T) {
 	for op := range 256 {
-		if known := Op(op).Known(); known != (newBody(Op(op)) != nil) {
-			t.Errorf("%s: known %t, under test %t", Op(op), known, !known)
+		if known := Op(op).Known(); known != (newBody(Op(op), 0) != nil) {
+			t.Errorf("%s: known %t, tested %t", Op(op), known, !known)
 		}
 	}
 }
 
-// batch is a batch with nothing left out, and encode a second encoder of it, written as plainly
-// as the picture in the document reads, to hold the real ones against.
+// batch is a complete description of a batch. Its encode method is a second, simple encoder
+// that follows the document literally. The tests compare the real encoders with it.
 type batch struct {
 	Attributes Attributes
 	Sequence   uint64
@@ -184,7 +281,7 @@ type batch struct {
 	Subject    string
 	Span       uint32 // with AttrFiltered
 	Records    []record
-	Zstd       []byte // with AttrZstd: the compressed form of Records, which no two compressors agree on
+	Zstd       []byte // with AttrZstd: the compressed form of Records, which depends on the compressor
 }
 
 type record struct {
@@ -239,7 +336,7 @@ func (b *batch) raw() (raw []byte) {
 	return raw
 }
 
-// readBatch reads everything in a batch whose header was parsed, and checks it.
+// readBatch reads and checks everything in a batch whose header was parsed.
 func readBatch(h Batch) (batch, error) {
 	b := batch{Attributes: h.Attributes, Sequence: h.Sequence, BaseTime: h.BaseTime, Subject: string(h.Subject)}
 	if err := h.Verify(); err != nil {
@@ -255,7 +352,7 @@ func readBatch(h Batch) (batch, error) {
 	if h.Filtered() {
 		b.Span = h.Span
 	} else if h.Span != h.Count {
-		return b, fmt.Errorf("span %d of %d records that were not filtered", h.Span, h.Count)
+		return b, fmt.Errorf("span %d, but there are %d records and none was filtered", h.Span, h.Count)
 	}
 	if h.Compressed() {
 		b.Zstd = h.records[4:]
@@ -271,13 +368,13 @@ func readBatch(h Batch) (batch, error) {
 		if h.Mixed() {
 			r.Subject = string(rec.Subject)
 		} else if !bytes.Equal(rec.Subject, h.Subject) {
-			return b, fmt.Errorf("record %d has subject %q, the batch %q", len(b.Records), rec.Subject, h.Subject)
+			return b, fmt.Errorf("record %d has subject %q, but the batch has %q", len(b.Records), rec.Subject, h.Subject)
 		}
 		for h := range rec.Headers {
 			r.Headers = append(r.Headers, [2]string{string(h.Name), string(h.Value)})
 		}
 		if len(r.Headers) != rec.HeaderCount() {
-			return b, fmt.Errorf("record %d yields %d headers of %d", len(b.Records), len(r.Headers), rec.HeaderCount())
+			return b, fmt.Errorf("record %d yields %d of %d headers", len(b.Records), len(r.Headers), rec.HeaderCount())
 		}
 		b.Records = append(b.Records, r)
 	}

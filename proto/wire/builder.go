@@ -6,43 +6,41 @@ import (
 	"math"
 )
 
-// Builder encodes one batch at a time, in place, without allocating once its buffer has grown.
+// Builder encodes one batch at a time, in place. Once its buffer is large enough, it does not allocate.
 //
-// A batch begins with one subject; the first record of another subject turns it into a mixed one.
-// Not safe for concurrent use.
+// A batch starts with a single subject. The first record with a different
+// subject turns it into a mixed batch. A Builder is not safe for concurrent use.
 type Builder struct {
 	buf      []byte // buf[start:] is the batch so far
 	start    int
-	base     int    // where the records begin in buf
-	subject  []byte // the batch's, while it is not mixed
+	base     int    // position of the first record in buf
+	subject  []byte // the subject of the batch, if it is not mixed
 	mixed    bool
 	count    int
 	baseTime int64
 	limit    int
-	spare    []byte // scratch for mixing and compressing
+	spare    []byte // memory for mixing and compressing
 }
 
-// ErrFull says that a record does not fit the batch any more: Finish it and begin another.
+// ErrFull means that the record does not fit into this batch. Call Finish and begin another batch.
 var ErrFull = errors.New("wire: the batch is full")
 
-// Reset begins a batch of at most limit bytes (at most MaxBatch) behind what buf holds: pass
-// buf[:HeaderBytes] and the frame header of a PUBLISH fits before it (PutPublishHeader). The
-// builder owns buf until Finish.
+// Reset begins a batch of at most limit bytes (and at most MaxBatch) after the contents of buf. If you pass buf[:HeaderBytes], there is
+// room for the frame header of a PUBLISH before the batch (see PutPublishHeader). buf belongs to the builder until Finish.
 func (b *Builder) Reset(buf []byte, limit int) {
 	*b = Builder{buf: buf, start: len(buf), limit: min(limit, MaxBatch), subject: b.subject[:0], spare: b.spare[:0]}
 }
 
-// Count is the number of records so far.
+// Count returns the number of records in the batch so far.
 func (b *Builder) Count() int { return b.count }
 
-// Size is the bytes of the batch that Finish without compression would make; 0 before the first record.
+// Size returns the size that the batch would have without compression, or 0 before the first record.
 func (b *Builder) Size() int { return len(b.buf) - b.start }
 
-// Append adds a record; time is Unix milliseconds. The builder keeps none of the slices.
+// Append adds a record. time is in Unix milliseconds. The builder does not keep the slices.
 //
-// Errors: ErrFull; *TooLargeError if the record fits no batch of this limit; *NameError for a
-// subject that is none; *MalformedError for a header name that is none. After any of them the
-// batch is as it was.
+// Errors: ErrFull; *TooLargeError if the record is too large for any batch with this limit; *NameError for an invalid subject;
+// *MalformedError for an invalid header name. After an error the batch is unchanged.
 func (b *Builder) Append(subject string, key, value []byte, headers []Header, time int64) error {
 	first := b.count == 0
 	same := !first && !b.mixed && string(b.subject) == subject
@@ -58,16 +56,16 @@ func (b *Builder) Append(subject string, key, value []byte, headers []Header, ti
 	size := uvarintLen(uint64(len(key))) + len(key) + uvarintLen(uint64(len(headers))) + len(value)
 	for _, h := range headers {
 		if !validHeaderName(h.Name) {
-			return malformed("record", "a header name of %d bytes: 1 to %d of UTF-8", len(h.Name), MaxHeaderName)
+			return malformed("record", "a header name of %d bytes: it must have 1 to %d bytes of UTF-8", len(h.Name), MaxHeaderName)
 		}
 		size += uvarintLen(uint64(len(h.Name))) + len(h.Name) + uvarintLen(uint64(len(h.Value))) + len(h.Value)
 	}
-	// Alone in a batch its subject stands in the header and its time delta, 0, takes one byte.
+	// Alone in a batch, the record would have its subject in the batch header, and its time delta of 0 would take one byte.
 	if alone := batchFixed + len(subject) + uvarintLen(uint64(size+1)) + size + 1; alone > b.limit {
 		return &TooLargeError{"record", uint64(alone), uint64(b.limit)}
 	}
 	size += uvarintLen(zigzag(time - baseTime))
-	mix := b.mixed || !first && !same // what the batch is with this record
+	mix := b.mixed || !first && !same // whether the batch is mixed with this record
 	if mix {
 		size += uvarintLen(uint64(len(subject))) + len(subject)
 	}
@@ -75,7 +73,7 @@ func (b *Builder) Append(subject string, key, value []byte, headers []Header, ti
 	if first {
 		grow += batchFixed + len(subject)
 	}
-	if mix && !b.mixed { // at most: a subject, and a length one byte longer, in each record so far
+	if mix && !b.mixed { // each earlier record grows by the subject and at most one byte of its length
 		grow += b.count * (uvarintLen(uint64(len(b.subject))) + len(b.subject) + 1)
 	}
 	if b.Size()+grow > b.limit || b.count == math.MaxUint16 {
@@ -112,7 +110,7 @@ func (b *Builder) begin(subject string, time int64) {
 	b.base = len(b.buf)
 }
 
-// mix rewrites the records so far with their subject in each.
+// mix inserts the subject into each of the records so far.
 func (b *Builder) mix() {
 	b.spare = append(b.spare[:0], b.buf[b.base:]...)
 	b.buf = b.buf[:b.start+batchFixed]
@@ -131,10 +129,10 @@ func (b *Builder) mix() {
 	}
 }
 
-// Finish completes the batch and returns the buffer it was begun in, the batch behind what that
-// held; the builder must be Reset before it is used again. It must hold a record.
+// Finish completes the batch and returns the buffer that was given to Reset, with the batch after its earlier contents. The batch must have
+// a record. Call Reset before you use the builder again.
 //
-// With zstd the records are compressed, unless that would not make them shorter.
+// If zstd is true, the records are compressed, unless that would make them longer.
 func (b *Builder) Finish(sequence uint64, zstd bool) []byte {
 	if b.count == 0 {
 		panic("wire: Finish of a batch without records")
@@ -149,7 +147,7 @@ func (b *Builder) Finish(sequence uint64, zstd bool) []byte {
 	binary.LittleEndian.PutUint64(h[12:], sequence)
 	binary.LittleEndian.PutUint64(h[20:], uint64(b.baseTime))
 	if raw := b.buf[b.base:]; zstd {
-		b.spare = compress(b.spare[:0], raw)
+		b.spare = Compress(b.spare[:0], raw)
 		if len(b.spare)+4 < len(raw) {
 			h[9] |= byte(AttrZstd)
 			rawLength := uint32(len(raw))

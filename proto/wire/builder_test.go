@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whatever is appended comes out of the batch again, in order; what is refused leaves no trace.
+// The batch must return all appended records in order. Refused records must leave it unchanged.
 func builderRoundTrip(t *rapid.T) {
 	subjects := rapid.SampledFrom([]string{"orders", "orders.new", "a", strings.Repeat("long", 60), "größe", "bad..subject", ""})
 	if rapid.Bool().Draw(t, "one subject") {
@@ -46,7 +46,7 @@ func builderRoundTrip(t *rapid.T) {
 			continue
 		}
 		if b.Size() != size || b.Count() != count {
-			t.Fatalf("%v: the batch had %d bytes, %d records, and has %d, %d", err, size, count, b.Size(), b.Count())
+			t.Fatalf("%v: the batch changed from %d bytes and %d records to %d and %d", err, size, count, b.Size(), b.Count())
 		}
 		checkRefusal(t, err, r, headers, limit, count)
 	}
@@ -69,19 +69,19 @@ func builderRoundTrip(t *rapid.T) {
 	checkBuilt(t, &b, want, prefix, limit, rapid.Bool().Draw(t, "zstd"))
 }
 
-// checkRefusal: an error must be deserved, and be the same for a record that stands alone.
+// checkRefusal checks that an error is justified: the record must cause the same error in an empty batch, unless the batch was full.
 func checkRefusal(t *rapid.T, err error, r record, headers []Header, limit, count int) {
 	var alone Builder
 	alone.Reset(nil, limit)
 	aloneErr := alone.Append(r.Subject, []byte(r.Key), []byte(r.Value), headers, r.Time)
 	if errors.Is(err, ErrFull) {
 		if aloneErr != nil || count == 0 {
-			t.Fatalf("full with %d records, and alone: %v", count, aloneErr)
+			t.Fatalf("full with %d records, but in an empty batch: %v", count, aloneErr)
 		}
 		return
 	}
 	if !reflect.DeepEqual(err, aloneErr) {
-		t.Fatalf("%v, and alone: %v", err, aloneErr)
+		t.Fatalf("%v, but in an empty batch: %v", err, aloneErr)
 	}
 }
 
@@ -89,7 +89,7 @@ func checkBuilt(t *rapid.T, b *Builder, want batch, prefix []byte, limit int, zs
 	size := b.Size()
 	out := b.Finish(want.Sequence, zstd)
 	if !bytes.HasPrefix(out, prefix) {
-		t.Fatal("what stood before the batch was changed")
+		t.Fatal("the bytes before the batch were changed")
 	}
 	out = out[len(prefix):]
 	h, err := ParseBatch(out)
@@ -97,7 +97,7 @@ func checkBuilt(t *rapid.T, b *Builder, want batch, prefix []byte, limit int, zs
 		t.Fatal(err)
 	}
 	if len(h.Bytes) != len(out) || len(out) > limit || !zstd && len(out) != size {
-		t.Fatalf("batch of %d bytes in %d; size said %d, limit %d", len(h.Bytes), len(out), size, limit)
+		t.Fatalf("batch of %d bytes in %d bytes; Size returned %d, limit %d", len(h.Bytes), len(out), size, limit)
 	}
 	if !h.Compressed() && !bytes.Equal(out, want.encode()) {
 		t.Fatalf("built\n%x, want\n%x", out, want.encode())
@@ -137,7 +137,7 @@ func TestBuilderFull(t *testing.T) {
 		t.Errorf("%d records, %v", h.Count, err)
 	}
 
-	// The largest record there is fills a batch to its last byte, first or not; a byte more fits none.
+	// The largest possible record fills a batch exactly, and only an empty one. With one more byte it fits into no batch.
 	largest := make([]byte, MaxBatch-batchFixed-1-3-3) // subject; length; time, key, headers
 	for _, first := range []bool{true, false} {
 		b.Reset(nil, MaxBatch)
@@ -150,7 +150,7 @@ func TestBuilderFull(t *testing.T) {
 		}
 		var tooLarge *TooLargeError
 		if err := b.Append("s", nil, append(largest, 0), nil, newYear); !errors.As(err, &tooLarge) {
-			t.Errorf("first %t, a byte too many: %v", first, err)
+			t.Errorf("first %t, one byte too many: %v", first, err)
 		}
 		if err := b.Append("s", nil, largest, nil, newYear); !errors.Is(err, wantErr) {
 			t.Errorf("first %t, the largest record: %v", first, err)
@@ -161,7 +161,7 @@ func TestBuilderFull(t *testing.T) {
 	}
 }
 
-// The largest batch there is, cut for a reader who sees all but one record, is still a batch.
+// The largest possible batch, filtered so that only one record is missing, must still be a valid batch.
 func TestLargestFiltered(t *testing.T) {
 	b := batch{Attributes: AttrMixed, BaseTime: newYear}
 	value := strings.Repeat("v", 9)
@@ -176,13 +176,13 @@ func TestLargestFiltered(t *testing.T) {
 		}
 		b.Records = append(b.Records, r)
 	}
-	b.Records[1].Value += strings.Repeat("v", size-2) // the length of this record takes two bytes more
+	b.Records[1].Value += strings.Repeat("v", size-2) // the length of this record takes two more bytes
 	raw := b.raw()
 	if len(raw) != MaxBatch {
 		t.Fatalf("%d raw bytes", len(raw))
 	}
 	b.Attributes |= AttrZstd
-	b.Zstd = compress(nil, raw)
+	b.Zstd = Compress(nil, raw)
 	h, err := ParseBatch(b.encode())
 	if err != nil {
 		t.Fatal(err)
@@ -207,7 +207,7 @@ func TestLargestFiltered(t *testing.T) {
 	if frame = EndRecords(frame, at); len(frame)-4 > MinFrameLimit {
 		t.Errorf("a frame of %d bytes, limit %d", len(frame)-4, MinFrameLimit)
 	}
-	// Unfiltered, so large a batch is none.
+	// Without AttrFiltered, such a large batch must be refused.
 	out[9] &^= byte(AttrFiltered)
 	seal(out)
 	var tooLarge *TooLargeError

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// The field encodings that bodies are made of:
+// Bodies consist of fields with these encodings:
 //
 //	u8 u16 u32 u64  fixed, little-endian
 //	uvarint         7 bits a byte, low first, high bit set on all but the last; minimal; at most 10 bytes
@@ -19,7 +19,7 @@ import (
 //	string          uvarint length in bytes, then UTF-8
 //	bytes           uvarint length, then bytes
 
-// decoder takes fields off a body. The first error sticks; fields read after it are zero.
+// decoder reads fields from the front of a body. After the first error, all further fields are zero.
 type decoder struct {
 	what string
 	b    []byte
@@ -33,7 +33,7 @@ func (d *decoder) fail(format string, args ...any) {
 	d.b = nil
 }
 
-// done returns the first error, or one for bytes that follow the last field.
+// done returns the first error. If there was none, it returns an error if bytes follow the last field.
 func (d *decoder) done() error {
 	if d.err == nil && len(d.b) != 0 {
 		d.fail("%d bytes follow the last field", len(d.b))
@@ -100,14 +100,14 @@ func (d *decoder) uvarint(field string) uint64 {
 		d.fail("%s is cut short", field)
 		return 0
 	case n < 0:
-		d.fail("%s is no minimal varint", field)
+		d.fail("%s is not a minimal varint", field)
 		return 0
 	}
 	d.b = d.b[n:]
 	return v
 }
 
-// uvarint32 reads a uvarint that must fit 32 bits.
+// uvarint32 reads a uvarint that must fit into 32 bits.
 func (d *decoder) uvarint32(field string) uint32 {
 	v := d.uvarint(field)
 	if v > 1<<32-1 {
@@ -117,12 +117,12 @@ func (d *decoder) uvarint32(field string) uint32 {
 	return uint32(v)
 }
 
-// count reads a number of items of at least size bytes each, so that no count can ask for more
-// memory than a multiple of the bytes that arrived.
+// count reads the number of items in a list. Each item has at least size bytes. So a
+// wrong count cannot cause an allocation of more than a multiple of the received bytes.
 func (d *decoder) count(field string, size int) int {
 	v := d.uvarint(field)
 	if v > uint64(len(d.b)/size) {
-		d.fail("%s %d exceeds what %d bytes can hold", field, v, len(d.b))
+		d.fail("%s %d is too large for the remaining %d bytes", field, v, len(d.b))
 		return 0
 	}
 	return int(v)
@@ -166,8 +166,7 @@ func (d *decoder) rest() []byte {
 	return p
 }
 
-// uvarint decodes a minimal uvarint. n is its size; 0 when b is too short, -1 when it is not
-// minimal or exceeds 64 bits.
+// uvarint decodes a minimal uvarint. n is its size. n is 0 if b is too short, and -1 if the uvarint is not minimal or exceeds 64 bits.
 func uvarint(b []byte) (v uint64, n int) {
 	if len(b) > 0 && b[0] < 0x80 {
 		return uint64(b[0]), 1
@@ -195,8 +194,8 @@ func appendBool(dst []byte, v bool) []byte {
 	return append(dst, 0)
 }
 
-// appendMs appends a duration in whole milliseconds: rounded up, so that a short one does not
-// become "none", and at most what the field holds.
+// appendMs appends a duration in whole milliseconds. It rounds up, so that a
+// short duration does not become 0, and limits it to the range of the field.
 func appendMs(dst []byte, v time.Duration) []byte {
 	return binary.AppendUvarint(dst, min(wholeMs(v), math.MaxUint32))
 }
@@ -208,8 +207,8 @@ func wholeMs(v time.Duration) uint64 {
 	return uint64((v-1)/time.Millisecond) + 1
 }
 
-// appendText appends s, written for people or logs, cut to limit bytes of valid UTF-8: what the
-// other side refuses to decode must not depend on what an error happens to quote.
+// appendText appends a text for people or logs, such as an error message. It cuts the text to limit bytes and replaces invalid UTF-8, so
+// that the other side can always decode the frame.
 func appendText(dst []byte, s string, limit int) []byte {
 	return appendString(dst, strings.ToValidUTF8(s[:min(len(s), limit)], "?"))
 }

@@ -8,16 +8,16 @@ import (
 // From says where reading begins.
 type From uint8
 
-// The starting points of version 1. Value is 0 unless said.
+// These are the starting points of version 1. Value is 0 unless the comment says otherwise.
 const (
 	FromFirst  From = 0 // the log start
 	FromLast   From = 1 // the last record below the high watermark, if there is one
-	FromNext   From = 2 // the high watermark: only what comes after
+	FromNext   From = 2 // the high watermark: only later records
 	FromOffset From = 3 // Value is an offset
-	FromTime   From = 4 // Value is a broker time, Unix ms: the first record at or after it
+	FromTime   From = 4 // Value is a time, Unix ms: the first record that the node received at that time or later
 )
 
-// Start is a starting point.
+// Start is a starting point with its value.
 //
 //	From u8 | Value uvarint
 type Start struct {
@@ -36,38 +36,67 @@ func (d *decoder) start() (s Start) {
 	case s.From > FromTime:
 		d.fail("from %d is undefined", s.From)
 	case s.From < FromOffset && s.Value != 0:
-		d.fail("value %d where from %d takes none", s.Value, s.From)
+		d.fail("value %d, but from %d takes none", s.Value, s.From)
 	}
 	return s
 }
 
-// Read says how fresh a FETCH must be.
+// Read says how current the result of a FETCH must be.
 type Read uint8
 
-// The reads of version 1.
+// These are the read modes of version 1.
 const (
-	ReadCommitted    Read = 0 // what this replica knows to be committed
-	ReadMinOffset    Read = 1 // wait until this replica's high watermark exceeds MinOffset: read your writes
-	ReadLinearizable Read = 2 // everything acknowledged before the request was sent
+	ReadCommitted    Read = 0 // everything that this replica knows to be committed
+	ReadMinOffset    Read = 1 // wait until this replica's high watermark is above MinOffset; use it to read your own writes
+	ReadLinearizable Read = 2 // everything that was acknowledged before the request was sent
 )
 
-// Fetch is the body of FETCH, answered by one RECORDS with the same Corr. With nothing to read
-// below the high watermark the node waits up to MaxWait, then answers without runs.
+// Fetch is the body of FETCH. One RECORDS with the same Corr answers it. If there is nothing to read below the high watermark, the node
+// waits up to MaxWait, and then answers without runs.
 //
 //	Stream uvarint | Partition uvarint | Start | MaxBytes uvarint | MaxWait ms | Read u8 | MinOffset uvarint
+//
+// If Filter is set, the body has version 1 (FeatureFilteredFetch), and Filter string follows.
+//
+// If Latest is set, the body has version 2 (FeatureLatest). It then asks for the newest records of one key, and these fields follow. The
+// answer has them in the order of their offsets, each in a run of its own, or no run if there is none. Start, MaxBytes and MaxWait are 0.
+//
+//	Latest uvarint | Key bytes | Subject string
+//
+// If Newest is set, the body has version 3 (FeatureNewest). It then reads only the newest record of each key, and these fields follow.
+// MaxWait is 0.
+//
+//	Filter string | Bits u8
 type Fetch struct {
 	Stream    uint64
 	Partition uint32
 	Start     Start
-	MaxBytes  uint32        // of batches; at least one batch comes if there is any
+	MaxBytes  uint32        // size of the batches; if there is a batch, the answer has at least one
 	MaxWait   time.Duration // whole ms
-	Read      Read
-	MinOffset uint64 // with ReadMinOffset, else 0
+	Read      Read          // with ReadMinOffset; otherwise 0
+	MinOffset uint64        // with ReadMinOffset, else 0
+	Filter    string        // read only records whose subject matches it (version 1); empty for version 0
+
+	Latest  uint32 // how many records of the key; 0 for versions 0 and 1
+	Key     []byte
+	Subject string // if Key is empty: the newest records without a key on this subject
+
+	Newest   bool // only the newest record of each key whose subject matches Filter (version 3)
+	KeysOnly bool // with Newest, bit 1: without the values
 }
 
 // AppendTo appends a FETCH frame.
 func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpFetch, 0, corr)
+	version := uint8(0)
+	switch {
+	case f.Newest:
+		version = 3
+	case f.Latest > 0:
+		version = 2
+	case f.Filter != "":
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpFetch, version, 0, corr)
 	dst = binary.AppendUvarint(dst, f.Stream)
 	dst = binary.AppendUvarint(dst, uint64(f.Partition))
 	dst = f.Start.append(dst)
@@ -75,11 +104,27 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 	dst = appendMs(dst, f.MaxWait)
 	dst = append(dst, byte(f.Read))
 	dst = binary.AppendUvarint(dst, f.MinOffset)
+	switch version {
+	case 1:
+		dst = appendString(dst, f.Filter)
+	case 2:
+		dst = binary.AppendUvarint(dst, uint64(f.Latest))
+		dst = appendBytes(dst, f.Key)
+		dst = appendString(dst, f.Subject)
+	case 3:
+		dst = append(appendString(dst, f.Filter), 0)
+		if f.KeysOnly {
+			dst[len(dst)-1] = 1
+		}
+	}
 	return end(dst, at)
 }
 
-// Decode reads the body of a FETCH.
-func (f *Fetch) Decode(body []byte) error {
+// Decode decodes the body of a FETCH of version 0.
+func (f *Fetch) Decode(body []byte) error { return f.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a FETCH of the given version, 0 to 3. Key refers to body.
+func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "FETCH", b: body}
 	f.Stream = d.uvarint("stream")
 	f.Partition = d.uvarint32("partition")
@@ -88,17 +133,38 @@ func (f *Fetch) Decode(body []byte) error {
 	f.MaxWait = d.ms("max wait")
 	f.Read = Read(d.u8("read"))
 	f.MinOffset = d.uvarint("min offset")
+	f.Filter, f.Latest, f.Key, f.Subject = "", 0, nil, ""
+	f.Newest, f.KeysOnly = version == 3, false
+	switch version {
+	case 1:
+		f.Filter = d.string("filter")
+	case 2:
+		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), d.bytes("key"), d.string("subject")
+		if d.err == nil && (f.Latest == 0 || (len(f.Key) == 0) == (f.Subject == "")) {
+			d.fail("latest %d of a key of %d bytes and subject %q", f.Latest, len(f.Key), f.Subject)
+		}
+		if d.err == nil && (f.Start != Start{} || f.MaxBytes != 0 || f.MaxWait != 0) {
+			d.fail("a start, a size or a wait, with a key")
+		}
+	case 3:
+		f.Filter, f.KeysOnly = d.string("filter"), d.bool("bits")
+		if d.err == nil && f.MaxWait != 0 {
+			d.fail("a wait for the newest records")
+		}
+	}
 	switch {
 	case d.err != nil:
+	case (version == 1 || version == 3) && f.Filter == "":
+		d.fail("no filter")
 	case f.Read > ReadLinearizable:
 		d.fail("read %d is undefined", f.Read)
 	case f.Read != ReadMinOffset && f.MinOffset != 0:
-		d.fail("min offset %d where read %d takes none", f.MinOffset, f.Read)
+		d.fail("min offset %d, but read %d takes none", f.MinOffset, f.Read)
 	}
 	return d.done()
 }
 
-// Position is where a subscription goes on in one partition.
+// Position is where a subscription continues in one partition.
 //
 //	Stream uvarint | Partition uvarint | Offset uvarint
 type Position struct {
@@ -107,22 +173,41 @@ type Position struct {
 	Offset    uint64
 }
 
-// Subscribe is the body of SUBSCRIBE: it makes its Corr a subscription to every partition of
-// every stream that captures a subject Filter matches, now and later. Answered by OK, then
-// RECORDS as long as there is credit.
+// PartitionRef identifies a partition.
+//
+//	Stream uvarint | Partition uvarint
+type PartitionRef struct {
+	Stream    uint64
+	Partition uint32
+}
+
+// Subscribe is the body of SUBSCRIBE. It makes its Corr a subscription to all partitions that
+// the node has of every stream that captures a subject which Filter matches, including streams
+// that are created later. OK answers it. After that, RECORDS arrive as long as there is credit.
 //
 //	Filter string | Start | Credit uvarint | Consumer string | positions: uvarint count, Position…
+//
+// If Partitions is set, the body has version 1 (FeatureReplicas), and the
+// subscription covers exactly these partitions. Then this field follows:
+//
+//	partitions: uvarint count, PartitionRef…
 type Subscribe struct {
 	Filter    string
-	Start     Start      // for partitions that exist now and are not in Positions; FromOffset is for a filter that resolves to one
-	Credit    uint64     // bytes of RECORDS frames that may be pushed before CREDIT; at least 1
-	Consumer  string     // a named consumer (FeatureConsumers); empty: none
-	Positions []Position // resume exactly here
+	Start     Start      // for partitions that are not in Positions; FromOffset is allowed only if the filter matches a single partition
+	Credit    uint64     // how many bytes of RECORDS frames the node may send before the next CREDIT; at least 1
+	Consumer  string     // always empty: CONSUME serves consumers
+	Positions []Position // exact positions from which to continue
+
+	Partitions []PartitionRef // read only these partitions (version 1); empty for version 0
 }
 
 // AppendTo appends a SUBSCRIBE frame.
 func (s *Subscribe) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpSub, 0, corr)
+	version := uint8(0)
+	if len(s.Partitions) > 0 {
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpSub, version, 0, corr)
 	dst = appendString(dst, s.Filter)
 	dst = s.Start.append(dst)
 	dst = binary.AppendUvarint(dst, s.Credit)
@@ -133,11 +218,22 @@ func (s *Subscribe) AppendTo(dst []byte, corr uint32) []byte {
 		dst = binary.AppendUvarint(dst, uint64(p.Partition))
 		dst = binary.AppendUvarint(dst, p.Offset)
 	}
+	if version == 0 {
+		return end(dst, at)
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(s.Partitions)))
+	for _, p := range s.Partitions {
+		dst = binary.AppendUvarint(dst, p.Stream)
+		dst = binary.AppendUvarint(dst, uint64(p.Partition))
+	}
 	return end(dst, at)
 }
 
-// Decode reads the body of a SUBSCRIBE.
-func (s *Subscribe) Decode(body []byte) error {
+// Decode decodes the body of a SUBSCRIBE of version 0.
+func (s *Subscribe) Decode(body []byte) error { return s.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a SUBSCRIBE of the given version, 0 or 1.
+func (s *Subscribe) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "SUBSCRIBE", b: body}
 	s.Filter = d.string("filter")
 	s.Start = d.start()
@@ -148,36 +244,86 @@ func (s *Subscribe) Decode(body []byte) error {
 	for range n {
 		s.Positions = append(s.Positions, Position{d.uvarint("stream"), d.uvarint32("partition"), d.uvarint("offset")})
 	}
+	s.Partitions = nil
+	if version > 0 {
+		n = d.count("partitions", 2)
+		s.Partitions = sized[PartitionRef](n)
+		for range n {
+			s.Partitions = append(s.Partitions, PartitionRef{d.uvarint("stream"), d.uvarint32("partition")})
+		}
+		if d.err == nil && n == 0 {
+			d.fail("no partitions")
+		}
+	}
 	if d.err == nil && s.Credit == 0 {
 		d.fail("credit 0")
 	}
 	return d.done()
 }
 
-// Credit is the body of CREDIT: the subscription may be pushed that many bytes more. A RECORDS
-// frame costs its whole size; the node sends while credit is above 0, so the last one may
-// overdraw it by up to a frame.
+// Credit is the body of CREDIT. It allows the node to send that many more bytes to the subscription or member. Each RECORDS or DELIVER frame
+// uses credit for its whole size. The node sends while the credit is above 0, so the last frame may exceed it by up to one frame.
 //
 //	Bytes uvarint
-type Credit struct{ Bytes uint64 }
-
-// AppendTo appends a CREDIT frame; corr is the subscription.
-func (c Credit) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpCredit, 0, corr)
-	return end(binary.AppendUvarint(dst, c.Bytes), at)
+//
+// If MaxInFlight is set, the body has version 1. Then this field follows:
+//
+//	MaxInFlight uvarint
+//
+// If OnDemand is set, the body has version 2 (FeatureDemand). Then this field follows:
+//
+//	Records uvarint
+type Credit struct {
+	Bytes       uint64 // with MaxInFlight or OnDemand it may be 0
+	MaxInFlight uint32 // to a queue: how many records the member may have from now on; 0: as before
+	OnDemand    bool   // to a queue: from now on the member gets only records that it asks for
+	Records     uint32 // with OnDemand: it asks for so many more; 0: for none, and not for what is left of earlier ones
 }
 
-// Decode reads the body of a CREDIT.
-func (c *Credit) Decode(body []byte) error {
+// AppendTo appends a CREDIT frame; corr is the subscription or member.
+func (c Credit) AppendTo(dst []byte, corr uint32) []byte {
+	version := uint8(0)
+	switch {
+	case c.OnDemand:
+		version = 2
+	case c.MaxInFlight > 0:
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpCredit, version, 0, corr)
+	dst = binary.AppendUvarint(dst, c.Bytes)
+	switch version {
+	case 1:
+		dst = binary.AppendUvarint(dst, uint64(c.MaxInFlight))
+	case 2:
+		dst = binary.AppendUvarint(dst, uint64(c.Records))
+	}
+	return end(dst, at)
+}
+
+// Decode decodes the body of a CREDIT of version 0.
+func (c *Credit) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a CREDIT of the given version, 0 to 2.
+func (c *Credit) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "CREDIT", b: body}
-	c.Bytes = d.uvarint("bytes")
-	if d.err == nil && c.Bytes == 0 {
+	*c = Credit{Bytes: d.uvarint("bytes"), OnDemand: version == 2}
+	switch version {
+	case 1:
+		c.MaxInFlight = d.uvarint32("max in flight")
+	case 2:
+		c.Records = d.uvarint32("records")
+	}
+	switch {
+	case d.err != nil:
+	case version == 1 && c.MaxInFlight == 0:
+		d.fail("max in flight 0")
+	case version == 0 && c.Bytes == 0:
 		d.fail("credit 0")
 	}
 	return d.done()
 }
 
-// RecordsHeader begins the body of RECORDS; runs follow it to the end of the frame.
+// RecordsHeader is the first part of the body of RECORDS. Runs follow it until the end of the frame.
 //
 //	Stream uvarint | Partition uvarint | LogStart uvarint | HighWatermark uvarint | First uvarint | Next uvarint | Run…
 type RecordsHeader struct {
@@ -185,31 +331,34 @@ type RecordsHeader struct {
 	Partition     uint32
 	LogStart      uint64
 	HighWatermark uint64
-	First         uint64 // where the reader stood: batches come whole, and records below First are to be passed over
-	Next          uint64 // everything below is sent, filtered out or (after DATA_LOSS) lost: go on here
+	First         uint64 // the reader's position; the first batch may begin earlier, and the reader must skip records below First
+	Next          uint64 // the position to continue from; all earlier records were sent, filtered out or, after DATA_LOSS, lost
 }
 
-// Run is batches that stand one behind the other: the first record of the first has offset
-// Base, and each batch covers as many offsets as its Span.
+// Run is a sequence of batches that follow each other. The first record
+// of the first batch has the offset Base. Each batch covers Span offsets.
 //
 //	Base uvarint | Epoch uvarint | Time uvarint (Unix ms) | Batches bytes
 type Run struct {
 	Base    uint64
-	Epoch   uint64 // leader epoch they were appended under
-	Time    uint64 // when the broker took them, Unix ms
-	Batches []byte // one or more whole batches, as stored, for NextBatch
+	Epoch   uint64 // leader epoch in which they were written
+	Time    uint64 // when the node received them, Unix ms
+	Batches []byte // one or more whole batches, as stored; read them with NextBatch
 }
 
-// BeginRecords appends the head of a RECORDS frame; runs are appended with Run.AppendTo, and
-// EndRecords(dst, at) closes it.
+// BeginRecords appends the header of a RECORDS frame. Append runs with Run.AppendTo, and then call EndRecords(dst, at).
 func BeginRecords(dst []byte, corr uint32, h *RecordsHeader) (out []byte, at int) {
 	dst, at = begin(dst, OpRecords, 0, corr)
+	return h.append(dst), at
+}
+
+func (h *RecordsHeader) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, h.Stream)
 	dst = binary.AppendUvarint(dst, uint64(h.Partition))
 	dst = binary.AppendUvarint(dst, h.LogStart)
 	dst = binary.AppendUvarint(dst, h.HighWatermark)
 	dst = binary.AppendUvarint(dst, h.First)
-	return binary.AppendUvarint(dst, h.Next), at
+	return binary.AppendUvarint(dst, h.Next)
 }
 
 // EndRecords fills in the length of the RECORDS frame that begins at dst[at].
@@ -223,9 +372,15 @@ func (r *Run) AppendTo(dst []byte) []byte {
 	return appendBytes(dst, r.Batches)
 }
 
-// Decode reads the head of a RECORDS and returns the bytes of its runs, for NextRun.
+// Decode decodes the header of a RECORDS. It returns the bytes of the runs, for NextRun.
 func (h *RecordsHeader) Decode(body []byte) (runs []byte, err error) {
 	d := decoder{what: "RECORDS", b: body}
+	runs = d.records(h)
+	return runs, d.err
+}
+
+// records reads the header of a RECORDS into h, and returns the bytes of the runs.
+func (d *decoder) records(h *RecordsHeader) (runs []byte) {
 	h.Stream = d.uvarint("stream")
 	h.Partition = d.uvarint32("partition")
 	h.LogStart = d.uvarint("log start")
@@ -235,11 +390,10 @@ func (h *RecordsHeader) Decode(body []byte) (runs []byte, err error) {
 	if d.err == nil && h.First > h.Next {
 		d.fail("first %d above next %d", h.First, h.Next)
 	}
-	runs = d.rest()
-	return runs, d.err
+	return d.rest()
 }
 
-// NextRun takes the first run off runs, which is not empty.
+// NextRun decodes the first run of runs, which must not be empty, and returns the rest.
 func NextRun(runs []byte) (r Run, rest []byte, err error) {
 	d := decoder{what: "run", b: runs}
 	r.Base = d.uvarint("base offset")
@@ -252,69 +406,14 @@ func NextRun(runs []byte) (r Run, rest []byte, err error) {
 	return r, d.b, d.err
 }
 
-// NextBatch takes the first batch off batches, which is not empty; its first record has the
-// offset at which the run stands, and the next batch b.Span above that.
+// NextBatch decodes the first batch of batches, which must not be empty, and returns the rest. The first batch of a run begins at the run's
+// Base. Each next batch begins b.Span offsets later.
 //
-// Errors: as ParseBatch, but a batch that is cut short is malformed.
+// Errors: those of ParseBatch, but an incomplete batch is malformed.
 func NextBatch(batches []byte) (b Batch, rest []byte, err error) {
 	b, err = ParseBatch(batches)
 	if err == ErrShort {
 		err = malformed("run", "its last batch is cut short")
 	}
 	return b, batches[len(b.Bytes):], err
-}
-
-// Outcome is what a consumer made of records.
-type Outcome uint8
-
-// The outcomes of version 1.
-const (
-	OutcomeDone   Outcome = 1
-	OutcomeRetry  Outcome = 2 // deliver again, after Delay
-	OutcomeReject Outcome = 3 // never again: to the dead letters
-)
-
-// Consumed is the body of CONSUMED, on a subscription of a named consumer (FeatureConsumers).
-//
-//	Stream uvarint | Partition uvarint | Offset uvarint | Count uvarint | Outcome u8 | Delay ms
-type Consumed struct {
-	Stream    uint64
-	Partition uint32
-	Offset    uint64
-	Count     uint64
-	Outcome   Outcome
-	Delay     time.Duration // with OutcomeRetry, else 0; whole ms
-}
-
-// AppendTo appends a CONSUMED frame; corr is the subscription.
-func (c *Consumed) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpConsumed, 0, corr)
-	dst = binary.AppendUvarint(dst, c.Stream)
-	dst = binary.AppendUvarint(dst, uint64(c.Partition))
-	dst = binary.AppendUvarint(dst, c.Offset)
-	dst = binary.AppendUvarint(dst, c.Count)
-	dst = append(dst, byte(c.Outcome))
-	dst = appendMs(dst, c.Delay)
-	return end(dst, at)
-}
-
-// Decode reads the body of a CONSUMED.
-func (c *Consumed) Decode(body []byte) error {
-	d := decoder{what: "CONSUMED", b: body}
-	c.Stream = d.uvarint("stream")
-	c.Partition = d.uvarint32("partition")
-	c.Offset = d.uvarint("offset")
-	c.Count = d.uvarint("count")
-	c.Outcome = Outcome(d.u8("outcome"))
-	c.Delay = d.ms("delay")
-	switch {
-	case d.err != nil:
-	case c.Outcome < OutcomeDone || c.Outcome > OutcomeReject:
-		d.fail("outcome %d is undefined", c.Outcome)
-	case c.Outcome != OutcomeRetry && c.Delay != 0:
-		d.fail("a delay with outcome %d", c.Outcome)
-	case c.Count == 0 || c.Offset+c.Count < c.Offset:
-		d.fail("%d records from offset %d", c.Count, c.Offset)
-	}
-	return d.done()
 }

@@ -19,7 +19,7 @@ func readDocument(t *testing.T) string {
 	return string(doc)
 }
 
-// The tables of ops and errors say what the code says, nothing more and nothing less.
+// The tables of ops and errors in the document must match the code exactly.
 func TestDocumentTables(t *testing.T) {
 	want := map[string]bool{}
 	for op := range 256 {
@@ -32,7 +32,7 @@ func TestDocumentTables(t *testing.T) {
 	}
 	for _, row := range regexp.MustCompile("(?m)^\\| \\d+ \\| `[A-Z_]+` \\|").FindAllString(readDocument(t), -1) {
 		if !want[row] {
-			t.Errorf("the document has %q, the code has not, or the document has it twice", row)
+			t.Errorf("the document has %q, but the code does not have it, or the document has it twice", row)
 		}
 		delete(want, row)
 	}
@@ -41,15 +41,16 @@ func TestDocumentTables(t *testing.T) {
 	}
 }
 
-// The limits the document names are the limits of the code.
+// The limits in the document must be those of the code.
 func TestDocumentLimits(t *testing.T) {
 	doc := readDocument(t)
 	for name, value := range map[string]int{
 		"MaxHelloFrame": MaxHelloFrame, "MaxBatch": MaxBatch, "MaxFilteredBatch": MaxFilteredBatch,
 		"MinBatchLimit": MinBatchLimit, "MinFrameLimit": MinFrameLimit, "MaxFrameLimit": MaxFrameLimit,
 		"MaxInFlightBatches": MaxInFlightBatches, "MaxPartitions": MaxPartitions, "MaxStreamSubjects": MaxStreamSubjects,
+		"MaxReplicas": MaxReplicas, "MaxKeepLatest": MaxKeepLatest,
 		"MaxText": MaxText, "MaxMessage": MaxMessage, "MaxSubject": MaxSubject, "MaxStreamName": MaxStreamName,
-		"MaxHeaderName": MaxHeaderName,
+		"MaxHeaderName": MaxHeaderName, "MaxIDs": MaxIDs,
 	} {
 		if row := fmt.Sprintf("| `%s` | %s |", name, thousands(value)); !strings.Contains(doc, row) {
 			t.Errorf("the document lacks %q", row)
@@ -65,7 +66,7 @@ func thousands(n int) string {
 	return s
 }
 
-// The rows of the partition function are right.
+// The examples of the partition function in the document must be correct.
 func TestDocumentPartitions(t *testing.T) {
 	rows := regexp.MustCompile("(?m)^\\| `([^`]*)` \\| `(0x[0-9a-f]{8})` \\| (\\d+) \\| (\\d+) \\| (\\d+) \\|$").FindAllStringSubmatch(readDocument(t), -1)
 	if len(rows) < 5 {
@@ -74,18 +75,18 @@ func TestDocumentPartitions(t *testing.T) {
 	for _, row := range rows {
 		key := row[1]
 		if sum := fmt.Sprintf("0x%08x", crc32.Checksum([]byte(key), castagnoli)); sum != row[2] {
-			t.Errorf("%q: CRC-32C %s, the document says %s", key, sum, row[2])
+			t.Errorf("%q: CRC-32C is %s, but the document says %s", key, sum, row[2])
 		}
 		for i, n := range []uint32{3, 8, 1000} {
 			want, _ := strconv.Atoi(row[3+i])
 			if got := PartitionOf("another", []byte(key), n); got != uint32(want) || PartitionOf(key, nil, n) != got {
-				t.Errorf("%q of %d: %d, the document says %d", key, n, got, want)
+				t.Errorf("%q of %d: %d, but the document says %d", key, n, got, want)
 			}
 		}
 	}
 }
 
-// Publishing one record and having it acknowledged costs at most 96 bytes, and what the document says.
+// Publishing a record and its acknowledgement must take at most 96 bytes, and as many as the document says.
 func TestSize(t *testing.T) {
 	publish := (&publishBody{sixteen}).frame(nil, OpPublish, 3)
 	ack := sixteenAck.AppendTo(nil, 3)

@@ -6,43 +6,51 @@ import (
 	"time"
 )
 
-// Code is the number of an error on the wire. Numbers are never reused; a client treats one it
-// does not know as Internal, and takes "retriable" from the frame, never from its own table.
+// Code is the number of an error. Numbers are never reused. A client treats an unknown code as CodeInternal. Whether an error is retriable
+// depends on the frame's Bits, never on a table of the client.
 type Code uint16
 
-// The codes of version 1. What each means to a client, and what to do, stands in docs/protocol.md.
+// These are the codes of version 1. docs/protocol.md explains what a client must do for each.
 const (
-	CodeInternal        Code = 1  // the node failed; its log says more
-	CodeMalformed       Code = 2  // bytes that do not decode
-	CodeTooLarge        Code = 3  // a frame, batch, record or name above its limit
-	CodeUnsupported     Code = 4  // an op, version, feature or compression this node does not serve
-	CodeState           Code = 5  // a frame that has no place in this state of the connection
-	CodeAuth            Code = 6  // who the client is could not be established
-	CodeDenied          Code = 7  // it may not do this
+	CodeInternal        Code = 1  // the node failed; its log has the details
+	CodeMalformed       Code = 2  // bytes that cannot be decoded
+	CodeTooLarge        Code = 3  // a frame, batch, record or name exceeds its limit
+	CodeUnsupported     Code = 4  // this node does not support an op, version, feature or compression
+	CodeState           Code = 5  // a frame that is not allowed in this state of the connection
+	CodeAuth            Code = 6  // authentication failed
+	CodeDenied          Code = 7  // the client may not do this
 	CodeIdle            Code = 8  // nothing arrived for the idle time
 	CodeShutdown        Code = 9  // the node is stopping
-	CodeOverloaded      Code = 10 // a queue or memory limit; try again after the delay
+	CodeOverloaded      Code = 10 // a queue or memory limit was reached; try again after the delay
 	CodeWrongCluster    Code = 11
 	CodeUnknownStream   Code = 20
 	CodeStreamExists    Code = 21
 	CodeSubjectOverlap  Code = 22 // two streams would capture the same subject
-	CodeBadName         Code = 23 // a name or subject the grammar refuses
-	CodeSubjectMismatch Code = 24 // a record outside the stream it was sent to
+	CodeBadName         Code = 23 // the grammar does not allow this name or subject
+	CodeSubjectMismatch Code = 24 // the stream does not capture the subject of a record
 	CodeUnknownPart     Code = 25 // the stream has no such partition
-	CodeNotLeader       Code = 26 // another node leads the partition, or none at present
-	CodeStaleMap        Code = 27 // the stream has grown: ask METADATA again
-	CodeLimit           Code = 28 // a configured limit, of streams or partitions say
-	CodeBadChecksum     Code = 40 // a batch fails its CRC-32C
-	CodeBadBatch        Code = 41 // a batch whose records do not decode or do not match its count
-	CodeBadSequence     Code = 42 // overlaps what was published, in part
-	CodeSequenceGap     Code = 43 // an earlier batch is missing: resend from the expected sequence
-	CodeProducerExpired Code = 44 // the producer was forgotten: open a new one
-	CodeProducerFenced  Code = 45 // a newer epoch of this producer exists
-	CodeInFlight        Code = 46 // more in flight than allowed
-	CodeUnknownOutcome  Code = 47 // leadership was lost meanwhile: resend with the same sequence
-	CodeOffsetRange     Code = 60 // below the log start, or above the high watermark, said by the leader
-	CodeDataLoss        Code = 61 // the range is damaged and no good copy exists
-	CodeCredit          Code = 62 // more credit outstanding than the limit
+	CodeNotLeader       Code = 26 // another node leads the partition, or none at the moment
+	CodeStaleMap        Code = 27 // the stream has more partitions now: send METADATA again
+	CodeLimit           Code = 28 // a configured limit was reached, for example of streams or partitions
+	CodeBadChecksum     Code = 40 // the CRC-32C of a batch is wrong
+	CodeBadBatch        Code = 41 // the records of a batch cannot be decoded, or their number is not Count
+	CodeBadSequence     Code = 42 // other records were published with this sequence, or the batch overlaps them in part
+	CodeSequenceGap     Code = 43 // an earlier batch is missing: send again from the expected sequence
+	CodeProducerExpired Code = 44 // the partition has forgotten the producer: open a new one
+	CodeProducerFenced  Code = 45 // the producer has a newer epoch
+	CodeInFlight        Code = 46 // more batches or bytes in flight than allowed
+	CodeUnknownOutcome  Code = 47 // leadership was lost before the answer: send again with the same sequence
+	CodeUndecided       Code = 48 // records in flight decide whether the batch may be stored: send it again after the delay
+	CodeWrongOffset     Code = 49 // UNEXPECTED_OFFSET: the batch would not get the offset that it must get
+	CodeDuplicate       Code = 50 // records of the batch are stored already; only in metrics, as DUPLICATES answers the client
+	CodeKeyChanged      Code = 51 // the newest record of a key is not the one that a condition names
+	CodeOffsetRange     Code = 60 // below the log start, or above the leader's high watermark
+	CodeDataLoss        Code = 61 // the range is damaged, and there is no good copy
+	CodeCredit          Code = 62 // more credit than the limit
+	CodeNotHeld         Code = 63 // the member does not hold these records
+	CodeFenced          Code = 64 // the member has lost its place in the consumer
+	CodeConsumerExists  Code = 65 // the consumer has another kind
+	CodeNoDeadLetters   Code = 66 // no stream captures the subject of the queue's dead letters
 )
 
 var codeNames = map[Code]string{
@@ -54,10 +62,12 @@ var codeNames = map[Code]string{
 	CodeStaleMap: "STALE_MAP", CodeLimit: "LIMIT", CodeBadChecksum: "BAD_CHECKSUM", CodeBadBatch: "BAD_BATCH",
 	CodeBadSequence: "BAD_SEQUENCE", CodeSequenceGap: "SEQUENCE_GAP", CodeProducerExpired: "PRODUCER_EXPIRED",
 	CodeProducerFenced: "PRODUCER_FENCED", CodeInFlight: "IN_FLIGHT", CodeUnknownOutcome: "UNKNOWN_OUTCOME",
-	CodeOffsetRange: "OFFSET_RANGE", CodeDataLoss: "DATA_LOSS", CodeCredit: "CREDIT",
+	CodeUndecided: "UNDECIDED", CodeWrongOffset: "UNEXPECTED_OFFSET", CodeDuplicate: "DUPLICATE", CodeKeyChanged: "KEY_CHANGED",
+	CodeOffsetRange: "OFFSET_RANGE", CodeDataLoss: "DATA_LOSS", CodeCredit: "CREDIT", CodeNotHeld: "NOT_HELD", CodeFenced: "FENCED", CodeConsumerExists: "CONSUMER_EXISTS",
+	CodeNoDeadLetters: "NO_DEAD_LETTERS",
 }
 
-// String gives the name docs/protocol.md uses.
+// String returns the name that docs/protocol.md uses.
 func (c Code) String() string {
 	if s, ok := codeNames[c]; ok {
 		return s
@@ -65,35 +75,48 @@ func (c Code) String() string {
 	return fmt.Sprintf("CODE(%d)", uint16(c))
 }
 
-// ErrorBits tell what an ERROR means for the conversation and the connection it came on.
+// ErrorBits say what an ERROR means for its conversation and connection.
 type ErrorBits uint8
 
-// The bits of version 1; the others are zero.
+// These are the bits of version 1. The others are zero.
 const (
 	ErrorRetriable      ErrorBits = 1 // the same request may succeed later
-	ErrorEndsCorr       ErrorBits = 2 // the conversation is over
-	ErrorEndsConnection ErrorBits = 4 // the node closes the connection behind this frame
-	ErrorOneBatch       ErrorBits = 8 // about the batch whose first sequence is Sequence; the producer stays open
+	ErrorEndsCorr       ErrorBits = 2 // the conversation has ended
+	ErrorEndsConnection ErrorBits = 4 // the node closes the connection after this frame
+	ErrorOneBatch       ErrorBits = 8 // the error is about the batch whose first sequence is Sequence; the producer stays open
 
 	errorBitsDefined = ErrorRetriable | ErrorEndsCorr | ErrorEndsConnection | ErrorOneBatch
 )
 
-// Error is the body of ERROR. It is also a Go error, so that a client can hand it on as it came.
+// Error is the body of ERROR. It is also a Go error, so that a client can return it unchanged.
 //
-// Value is, with SEQUENCE_GAP, the sequence expected; with OFFSET_RANGE, the nearest offset there
-// is: the log start for one below it, the high watermark for one above; with DATA_LOSS, the first
-// offset after what is lost; with TOO_LARGE, LIMIT, IN_FLIGHT and CREDIT, the limit; with
-// UNSUPPORTED in answer to HELLO, the highest version the node speaks.
+// Value depends on the code:
 //
-//	Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string
+//   - SEQUENCE_GAP: the expected sequence
+//
+//   - OFFSET_RANGE: the nearest offset that exists, which is the log start for an offset below it, and the high watermark for one above
+//
+//   - UNEXPECTED_OFFSET: the offset that the batch would get
+//
+//   - KEY_CHANGED: the offset after the newest record of the key; 0 if it has none
+//
+//   - DATA_LOSS: the first offset after the lost records
+//
+//   - TOO_LARGE, LIMIT, IN_FLIGHT and CREDIT: the limit
+//
+//   - NOT_HELD: which CONSUMED of the member it answers, from 1
+//
+//   - UNSUPPORTED as the answer to HELLO: the highest version that the node supports
+//
+//     Code u16 | Bits u8 | RetryAfter ms | Sequence uvarint | Value uvarint | Leader string | Message string
 type Error struct {
 	Code       Code
 	Bits       ErrorBits
-	RetryAfter time.Duration // sent in whole milliseconds, rounded up; 0: no advice
+	RetryAfter time.Duration // sent in whole milliseconds, rounded up; 0 if there is no advice
 	Sequence   uint64        // with ErrorOneBatch
-	Value      uint64        // a number that helps, by code (below); else 0
-	Leader     string        // NOT_LEADER: its address, if known; at most MaxText bytes
-	Message    string        // what happened and what to do, for a person; at most MaxMessage bytes
+	Value      uint64        // depends on Code, see above; otherwise 0
+	Leader     string        // for NOT_LEADER, the leader's address if known; at most MaxText bytes
+	Message    string        // text for a person that says what happened and what to do; at most MaxMessage bytes
 }
 
 func (e *Error) Error() string { return e.Code.String() + ": " + e.Message }
@@ -101,7 +124,7 @@ func (e *Error) Error() string { return e.Code.String() + ": " + e.Message }
 // Retriable reports whether the same request may succeed later.
 func (e *Error) Retriable() bool { return e.Bits&ErrorRetriable != 0 }
 
-// Is matches another *Error of the same code, so that errors.Is(err, &wire.Error{Code: c}) asks for c.
+// Is returns true for another *Error with the same code. So errors.Is(err, &wire.Error{Code: c}) tests for the code c.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Code == e.Code
@@ -120,7 +143,7 @@ func (e *Error) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of an ERROR.
+// Decode decodes the body of an ERROR.
 func (e *Error) Decode(body []byte) error {
 	d := decoder{what: "ERROR", b: body}
 	e.Code = Code(d.u16("code"))

@@ -2,12 +2,11 @@ package wire
 
 import "encoding/binary"
 
-// AppendFiltered appends to dst the batch that is left of h when only the records keep accepts
-// are shown: verbatim, with their offset deltas, AttrFiltered, and a CRC of its own; never
-// compressed, at most MaxFilteredBatch bytes. If keep accepts all, it appends h as it is. raw is
-// what h.Raw gave and does not overlap dst. It returns dst unchanged if keep accepts none.
+// AppendFiltered appends a batch with only those records of h that keep accepts. The records stay as they are, each with its offset delta.
+// The new batch has AttrFiltered and its own CRC, is not compressed, and has at most MaxFilteredBatch bytes. raw is the result of h.Raw and
+// must not overlap dst. If keep accepts all records, AppendFiltered appends h unchanged. If keep accepts none, it returns dst unchanged.
 //
-// keep sees one Record that is overwritten for each; it allocates that one, and no more.
+// keep always gets the same *Record, which is overwritten each time. That is the only allocation.
 func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, h.Bytes[:batchFixed]...)
@@ -35,6 +34,47 @@ func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) (
 		return dst[:at], it.err
 	case kept == int(h.Count):
 		return append(dst[:at], h.Bytes...), nil
+	}
+	b := dst[at:]
+	b[9] = byte(h.Attributes&^attrCompression | AttrFiltered)
+	binary.LittleEndian.PutUint16(b[10:], uint16(kept))
+	seal(b)
+	return dst, nil
+}
+
+// AppendKeys does what AppendFiltered does, but leaves out the values of the records for which keep returns value false.
+func AppendKeys(dst []byte, h *Batch, raw []byte, keep func(*Record) (keep, value bool)) ([]byte, error) {
+	at := len(dst)
+	dst = append(dst, h.Bytes[:batchFixed]...)
+	dst = append(dst, h.Subject...)
+	dst = binary.LittleEndian.AppendUint16(dst, uint16(h.Span))
+	kept := 0
+	it := h.Iterate(raw)
+	var rec Record
+	for {
+		before := it.rest
+		if !it.Next(&rec) {
+			break
+		}
+		wanted, value := keep(&rec)
+		if !wanted {
+			continue
+		}
+		kept++
+		record := before[:len(before)-len(it.rest)]
+		if h.Filtered() {
+			_, n := binary.Uvarint(record) // OffsetDelta
+			record = record[n:]
+		}
+		_, n := binary.Uvarint(record) // Length
+		if record = record[n:]; !value {
+			record = record[:len(record)-len(rec.Value)]
+		}
+		dst = binary.AppendUvarint(dst, uint64(rec.OffsetDelta))
+		dst = append(binary.AppendUvarint(dst, uint64(len(record))), record...)
+	}
+	if it.err != nil || kept == 0 {
+		return dst[:at], it.err
 	}
 	b := dst[at:]
 	b[9] = byte(h.Attributes&^attrCompression | AttrFiltered)

@@ -2,30 +2,43 @@ package wire
 
 import "encoding/binary"
 
-// Flags are the low four bits of a frame's fifth byte.
+// Flags are the low four bits of a frame's sixth byte.
 type Flags uint8
 
-// FlagMore says that another frame of the same answer follows; only TOPOLOGY has it. The other
-// bits are zero in version 1.
+// FlagMore means that another frame of the same answer follows. Only TOPOLOGY uses it. The other bits are zero in version 1.
 const FlagMore Flags = 1
 
-// Frame is one unit on the wire. Body aliases the bytes it was decoded from.
+// Frame is one frame. Body refers to the bytes that the frame was decoded from.
 type Frame struct {
 	Op      Op
-	Version uint8 // of the body; 0 in protocol version 1
+	Version uint8 // of the body; 0, or 1 with a feature
 	Flags   Flags
 	Corr    uint32
 	Body    []byte
 }
 
-// Decode reads the frame at the start of b. n is its whole size, header included; limit is the
-// largest Length accepted. The frame's Body aliases b.
+// Decode decodes the frame at the start of b. n is the size of the whole frame, with its header. limit is the largest Length that Decode
+// accepts. The frame's Body refers to b.
 //
-// Errors: ErrShort while the frame is incomplete; *TooLargeError as soon as the length has
-// arrived; *MalformedError for a length below 6, op 0 or a flag that is not defined for the op.
-// An op or a version of its body that this version does not define decodes: answering it is the
-// receiver's business (UNSUPPORTED).
+// Errors: ErrShort while the frame is incomplete; *TooLargeError as soon as the length has arrived;
+// *MalformedError for a length below 6, op 0 or a flag that the op does not have. Decode accepts ops and
+// body versions that this protocol version does not define. The receiver must answer them with UNSUPPORTED.
 func Decode(b []byte, limit int) (f Frame, n int, err error) {
+	f, body, err := DecodeHeader(b, limit)
+	if err != nil {
+		return Frame{}, 0, err
+	}
+	n = HeaderBytes + body
+	if len(b) < n {
+		return Frame{}, 0, ErrShort
+	}
+	f.Body = b[HeaderBytes:n:n]
+	return f, n, nil
+}
+
+// DecodeHeader decodes the header at the start of b. It is for readers that read the body from the connection in parts. body is the size of
+// the body, and f.Body is nil. The errors are those of Decode.
+func DecodeHeader(b []byte, limit int) (f Frame, body int, err error) {
 	if len(b) < 4 {
 		return Frame{}, 0, ErrShort
 	}
@@ -51,12 +64,7 @@ func Decode(b []byte, limit int) (f Frame, n int, err error) {
 	if f.Flags&^FlagMore != 0 || f.Flags != 0 && f.Op != OpTopology && f.Version == 0 && f.Op.Known() {
 		return Frame{}, 0, malformed("frame", "undefined flags %#x of %s", uint8(f.Flags), f.Op)
 	}
-	n = 4 + int(length)
-	if len(b) < n {
-		return Frame{}, 0, ErrShort
-	}
-	f.Body = b[HeaderBytes:n:n]
-	return f, n, nil
+	return f, int(length) - (HeaderBytes - 4), nil
 }
 
 // AppendTo appends the frame to dst.
@@ -72,11 +80,17 @@ func appendHeader(dst []byte, op Op, flags Flags, corr uint32, body int) []byte 
 	return binary.LittleEndian.AppendUint32(dst, corr)
 }
 
-// begin appends a header whose length end fills in once the body stands behind it.
+// begin appends a header. After the body was appended, end fills in its length.
 func begin(dst []byte, op Op, flags Flags, corr uint32) (out []byte, at int) {
 	return appendHeader(dst, op, flags, corr, 0), len(dst)
 }
 
+// beginVersion appends a header for a body of another version than 0.
+func beginVersion(dst []byte, op Op, version uint8, flags Flags, corr uint32) (out []byte, at int) {
+	return begin(dst, op, flags|Flags(version<<4), corr)
+}
+
+// end fills in the length of the frame that begins at dst[at].
 func end(dst []byte, at int) []byte {
 	binary.LittleEndian.PutUint32(dst[at:], uint32(len(dst)-at-4))
 	return dst

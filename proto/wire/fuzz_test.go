@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// seedFrames are the frames of all vectors and dialogues.
+// seedFrames returns the frames of all vectors.
 func seedFrames(f *testing.F) (frames []Frame) {
 	for _, v := range vectors {
 		if v.op != 0 {
@@ -31,7 +31,7 @@ func mustDecode(t testing.TB, b []byte) Frame {
 	return f
 }
 
-// allocated is how many bytes of heap do takes; other goroutines may add a little.
+// allocated returns how many bytes do allocates on the heap. Other goroutines may add a little.
 func allocated(do func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -40,11 +40,10 @@ func allocated(do func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// allocationSlack is what a decoder may allocate whatever it is given: its struct, an error, and
-// what the fuzzing engine does meanwhile.
+// allocationSlack is what a decoder may always allocate: its struct, an error, and what the fuzzing engine allocates at the same time.
 const allocationSlack = 256 << 10
 
-// However a stream of frames is split, the same frames come out, and encode to the same bytes.
+// A stream of frames must decode to the same frames, however it is split, and they must encode to the same bytes.
 func FuzzFrames(f *testing.F) {
 	var all []byte
 	for _, frame := range seedFrames(f) {
@@ -93,26 +92,29 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// No body makes a decoder panic or allocate out of proportion; what it accepts has no other encoding.
+// A decoder must not panic or allocate much more than its input, and must accept only one encoding of each body.
 func FuzzBody(f *testing.F) {
 	for _, frame := range seedFrames(f) {
-		f.Add(uint8(frame.Op), frame.Body)
+		f.Add(uint8(frame.Op)|frame.Version<<7, frame.Body)
 	}
 	f.Add(uint8(OpTopology), []byte{1, 0, 0x80, 0x80, 0x80, 0x80, 0x10})
 	f.Add(uint8(OpSub), append([]byte{1, 'a', 0, 0, 1, 0, 0xff, 1}, make([]byte, 255*3)...))
-	f.Fuzz(func(t *testing.T, op uint8, p []byte) {
-		b := newBody(Op(op))
+	f.Fuzz(func(t *testing.T, op uint8, p []byte) { // the high bit of op is the version of the body
+		version := op >> 7
+		op &= 0x7f
+		b := newBody(Op(op), version)
 		if b == nil {
 			return
 		}
-		if Op(op) == OpPublish || Op(op) == OpRecords {
+		hasBatches := Op(op) == OpPublish || Op(op) == OpRecords || Op(op) == OpDeliver
+		if hasBatches {
 			p = bytes.Clone(p)
 			resealAll(p)
 		}
 		var err error
-		// Decompression may take MaxBatch for each compressed batch; bodies of others do not compress.
+		// Decompression may allocate MaxBatch for each compressed batch. Only PUBLISH, RECORDS and DELIVER have batches.
 		limit := allocationSlack + 64*uint64(len(p)) + MaxBatch*uint64(1+len(p)/MinBatch)
-		if Op(op) != OpPublish && Op(op) != OpRecords {
+		if !hasBatches {
 			limit = allocationSlack + 32*uint64(len(p))
 		}
 		if n := allocated(func() { err = b.Decode(p) }); n > limit {
@@ -121,7 +123,7 @@ func FuzzBody(f *testing.F) {
 		if err != nil {
 			var name *NameError
 			if !errors.Is(err, ErrMalformed) && !errors.Is(err, ErrChecksum) && !errors.As(err, &name) {
-				t.Fatalf("error of a foreign kind: %v", err)
+				t.Fatalf("an error of the wrong type: %v", err)
 			}
 			return
 		}
@@ -132,7 +134,7 @@ func FuzzBody(f *testing.F) {
 	})
 }
 
-// resealAll gives the batches it finds in p a right CRC, as no fuzzer guesses one.
+// resealAll corrects the CRC of each batch in p, because a fuzzer never guesses one.
 func resealAll(p []byte) {
 	for i := 0; i+MinBatch <= len(p); i++ {
 		if b, err := ParseBatch(p[i:]); err == nil {
@@ -142,7 +144,7 @@ func resealAll(p []byte) {
 	}
 }
 
-// A batch that passes Check has one encoding, and cutting it keeps exactly what was chosen.
+// A batch that passes Check must have only one encoding, and filtering it must keep exactly the chosen records.
 func FuzzBatch(f *testing.F) {
 	for _, v := range vectors {
 		if v.op == 0 {
@@ -166,7 +168,7 @@ func FuzzBatch(f *testing.F) {
 		for ; it.Next(&rec); n++ {
 			rec.Headers(func(Header) bool { return true })
 		}
-		// All records may come, and bytes behind them be what is wrong.
+		// All records may be valid, and only the bytes after them wrong.
 		if n > h.Count || it.Err() == nil && n < h.Count {
 			t.Fatalf("%d records of %d, %v", n, h.Count, it.Err())
 		}
@@ -177,11 +179,11 @@ func FuzzBatch(f *testing.F) {
 			return
 		}
 		if it.Err() != nil {
-			t.Fatalf("passes Check, and iterating it ends with %v", it.Err())
+			t.Fatalf("passes Check, but iterating it ends with %v", it.Err())
 		}
 		whole, err := readBatch(h)
 		if err != nil {
-			t.Fatalf("passes Check, and then: %v", err)
+			t.Fatalf("passes Check, but then: %v", err)
 		}
 		if again := whole.encode(); !bytes.Equal(again, h.Bytes) {
 			t.Fatalf("%x encodes again to %x", h.Bytes, again)
@@ -190,7 +192,7 @@ func FuzzBatch(f *testing.F) {
 	})
 }
 
-// checkFiltered cuts h to the records whose bit in choice is set.
+// checkFiltered filters h so that only the records whose bit in choice is set remain.
 func checkFiltered(t *testing.T, h Batch, raw []byte, whole batch, choice uint64) {
 	keep := func(offset uint32) bool { return choice>>(offset%64)&1 == 1 }
 	prefix := []byte("prefix")
@@ -211,15 +213,15 @@ func checkFiltered(t *testing.T, h Batch, raw []byte, whole batch, choice uint64
 	switch out = out[len(prefix):]; len(want.Records) {
 	case 0:
 		if len(out) != 0 {
-			t.Fatalf("%d bytes of no records", len(out))
+			t.Fatalf("%d bytes, but no record was kept", len(out))
 		}
 	case len(whole.Records):
 		if !bytes.Equal(out, h.Bytes) {
-			t.Fatal("all records were kept, and the batch is another")
+			t.Fatal("all records were kept, but the batch was changed")
 		}
 	default:
 		if !bytes.Equal(out, want.encode()) {
-			t.Fatalf("cut to\n%x, want\n%x", out, want.encode())
+			t.Fatalf("filtered to\n%x, want\n%x", out, want.encode())
 		}
 		if _, err := ParseBatch(out); err != nil {
 			t.Fatal(err)
@@ -227,7 +229,7 @@ func checkFiltered(t *testing.T, h Batch, raw []byte, whole batch, choice uint64
 	}
 }
 
-// Whatever claims to be zstd, decompressing it takes at most the raw length told, and gives that or an error.
+// Decompression must allocate at most the raw length, and must return exactly that many bytes or an error.
 func FuzzZstd(f *testing.F) {
 	for _, p := range zstdBombs() {
 		f.Add(p, uint32(MaxBatch))
@@ -239,7 +241,7 @@ func FuzzZstd(f *testing.F) {
 		if len(p) > MaxBatch/2 {
 			return
 		}
-		zstdDecoder() // made once
+		zstdDecoder() // creates the decoder before the measurement
 		b := batch{Attributes: AttrZstd, Subject: "a", Records: []record{{}}, Zstd: p}.sealed(rawLength)
 		h, err := ParseBatch(b)
 		if rawLength > MaxBatch {
@@ -252,20 +254,20 @@ func FuzzZstd(f *testing.F) {
 			t.Fatal(err)
 		}
 		var raw []byte
-		// The decoder's own tables, made once for each of its few states, are part of the slack.
+		// The slack includes the decoder's tables, which it allocates once for each of its few states.
 		if n := allocated(func() { raw, err = h.Raw(nil) }); n > uint64(rawLength)+4*MaxBatch {
 			t.Fatalf("%d bytes of zstd, raw length %d: allocates %d", len(p), rawLength, n)
 		}
 		if err == nil && len(raw) != int(rawLength) {
-			t.Fatalf("%d raw bytes where raw length says %d", len(raw), rawLength)
+			t.Fatalf("%d raw bytes, but the raw length is %d", len(raw), rawLength)
 		}
 		if err != nil && !errors.Is(err, ErrMalformed) {
-			t.Fatalf("error of a foreign kind: %v", err)
+			t.Fatalf("an error of the wrong type: %v", err)
 		}
 	})
 }
 
-// sealed encodes b with another raw length than its records have.
+// sealed encodes b with a different raw length than its records have.
 func (b batch) sealed(rawLength uint32) []byte {
 	out := b.encode()
 	binary.LittleEndian.PutUint32(out[batchFixed+len(b.Subject):], rawLength)
@@ -273,11 +275,11 @@ func (b batch) sealed(rawLength uint32) []byte {
 	return out
 }
 
-// zstdBombs are compressed bodies that lie, or say more than one thing.
+// zstdBombs returns compressed records that have the wrong size or are ambiguous.
 func zstdBombs() map[string][]byte {
 	const header = "28b52ffd"
-	rle := func(blocks int, size uint32) []byte { // each block: size times the byte 'x'
-		out := append(unhex(header), 0, 10<<3) // window 1 MiB, content size not told
+	rle := func(blocks int, size uint32) []byte { // each block repeats the byte 'x' size times
+		out := append(unhex(header), 0, 10<<3) // window of 1 MiB, no content size
 		for i := range blocks {
 			block := size<<3 | 1<<1
 			if i == blocks-1 {
@@ -291,15 +293,15 @@ func zstdBombs() map[string][]byte {
 	bigWindow := rle(1, 10)
 	bigWindow[5] = 30 << 3
 	return map[string][]byte{
-		"8 GiB in 256 KiB":       rle(1<<16, 128<<10),
-		"10 bytes too many":      rle(2, 10),
-		"two frames":             append(bytes.Clone(one), one...),
-		"a skippable frame":      append(unhex("502a4d18"+"03000000"+"010203"), one...),
-		"bytes behind the frame": append(bytes.Clone(one), 0),
-		"window of 1 TiB":        bigWindow,
-		"content size of 4 GiB":  append(unhex(header+"a0"+"ffffffff"), one[6:]...),
-		"empty":                  nil,
-		"cut short":              one[:len(one)-1],
+		"8 GiB in 256 KiB":      rle(1<<16, 128<<10),
+		"10 bytes too many":     rle(2, 10),
+		"two frames":            append(bytes.Clone(one), one...),
+		"a skippable frame":     append(unhex("502a4d18"+"03000000"+"010203"), one...),
+		"bytes after the frame": append(bytes.Clone(one), 0),
+		"window of 1 TiB":       bigWindow,
+		"content size of 4 GiB": append(unhex(header+"a0"+"ffffffff"), one[6:]...),
+		"empty":                 nil,
+		"cut short":             one[:len(one)-1],
 	}
 }
 
@@ -324,7 +326,7 @@ func TestZstdBombs(t *testing.T) {
 	}
 }
 
-// The checked-in corpora are there: what fuzzing once found stays tested.
+// These corpora must exist, so that inputs which fuzzing found are tested again.
 func TestSeedCorpora(t *testing.T) {
 	for _, name := range []string{"FuzzFrames", "FuzzBody", "FuzzBatch", "FuzzZstd", "FuzzNames", "FuzzBuilder"} {
 		if files, err := os.ReadDir(filepath.Join("testdata", "fuzz", name)); err != nil || len(files) == 0 {

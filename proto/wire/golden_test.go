@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,15 +15,15 @@ import (
 
 const document = "../../docs/protocol.md"
 
-// newYear is 2026-01-01T00:00:00Z, Unix ms: the time of day in all vectors.
+// newYear is 2026-01-01T00:00:00Z in Unix ms. All vectors use this time.
 const newYear = 1767225600000
 
 var cluster = [16]byte{0x01, 0x23, 0x45, 0x67, 0x89, 0xab, 0xcd, 0xef, 0x10, 0x32, 0x54, 0x76, 0x98, 0xba, 0xdc, 0xfe}
 
-// A vector is a frame, or a batch alone, whose bytes stand in testdata and in the document.
+// A vector is a frame, or only a batch. Its bytes are in testdata and in the document.
 type vector struct {
 	name string
-	op   Op // 0: a batch
+	op   Op // 0 for a batch
 	corr uint32
 	body body
 }
@@ -66,6 +67,11 @@ var (
 		Sequence: 3_000_000, BaseTime: newYear, Subject: "orders",
 		Records: []record{{Time: newYear, Value: "0123456789abcdef"}},
 	}
+	account = batch{
+		Sequence: 42, BaseTime: newYear, Subject: "users",
+		Records: []record{{Time: newYear, Key: "4711", Value: "Ada"}},
+	}
+	invoice    = IDOf("invoice-7")
 	sixteenAck = Ack{Quorum: 2, Voters: 3, Sequence: 3_000_000, Count: 1, Offset: 5_000_000, Epoch: 7}
 )
 
@@ -77,7 +83,7 @@ var (
 		Version: 1, Cluster: cluster, Node: 1, FrameLimit: DefaultFrameLimit, BatchLimit: MaxBatch,
 		InFlightBatches: 256, InFlightBytes: 16 << 20, CreditLimit: 64 << 20, Idle: 2 * time.Minute, Server: "tidewire/0.1.0",
 	}}
-	metadata = &metadataBody{Metadata{Select: SelectSubject, Name: "orders", Create: true}}
+	metadata = &metadataBody{Metadata: Metadata{Select: SelectSubject, Name: "orders", Create: true}}
 	topology = &topologyBody{Topology{
 		MapVersion: 9,
 		Nodes:      []NodeInfo{{ID: 1, Address: "127.0.0.1:7420", Bits: NodeSelf}},
@@ -87,7 +93,11 @@ var (
 			Partitions: []PartitionInfo{{Leader: 1, Epoch: 7, Start: 100, HighWatermark: 1140, Bytes: 65536}},
 		}},
 	}}
-	open   = &openBody{Open{Stream: 5, Partition: 0, MapVersion: 8, Idempotent: true}}
+	open    = &openBody{Open{Stream: 5, Partition: 0, MapVersion: 8, Idempotent: true}}
+	consume = &consumeBody{Consume{
+		Stream: 5, Consumer: "billing", Member: "host-1/4711", Config: ConsumerConfig{Kind: KindPositions, Filters: []string{"orders.>"}},
+		Credit: 1 << 20, Session: 10 * time.Second,
+	}}
 	opened = &openedBody{Opened{Producer: 77, NextSequence: 0, LeaderEpoch: 7}}
 )
 
@@ -104,20 +114,42 @@ var vectors = []vector{
 	}}},
 	{"ok", OpOK, 3, &emptyBody{}},
 	{"metadata", OpMetadata, 1, metadata},
+	{"metadata_watch", OpMetadata, 1, &metadataBody{Metadata{Select: SelectFilter, Name: "orders.>", Watch: true}, 1}},
 	{"topology", OpTopology, 1, topology},
+	{"topology_replicas", OpTopology, 1, &topologyBody{Topology{
+		Version: 1, MapVersion: 12,
+		Nodes: []NodeInfo{{ID: 1, Address: "10.0.0.1:7420", Bits: NodeSelf}, {ID: 2, Address: "10.0.0.2:7420"}},
+		Streams: []StreamInfo{{
+			ID: 5, Name: "orders", MapVersion: 8, Created: newYear, Replicas: 2, Subjects: []string{"orders"},
+			Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, Start: 100, HighWatermark: 1140, Bytes: 65536, Replicas: []uint64{1, 2}}},
+		}},
+	}}},
 	{"stream_create", OpCreate, 2, &createBody{CreateStream{
 		Name: "orders", Partitions: 4, Replicas: 3,
 		Retention: Retention{MaxAge: time.Hour, MaxBytes: 1 << 30, MaxRecords: 1_000_000}, Subjects: []string{"orders.*"},
 	}}},
+	{"stream_create_latest", OpCreate, 2, &createLatestBody{createBody{CreateStream{Name: "users", Partitions: 1, Replicas: 3, KeepLatest: 1}}}},
 	{"stream_delete", OpDelete, 2, &deleteBody{DeleteStream{Name: "orders", Purge: true}}},
 	{"open", OpOpen, 3, open},
 	{"opened", OpOpened, 3, opened},
 	{"publish", OpPublish, 3, &publishBody{sixteen}},
+	{"publish_conditions", OpPublish, 3, &conditionalBody{oneSubject, Conditions{
+		Skipped: 3, AtOffset: true, Offset: 1140, IDs: append(bytes.Clone(invoice[:]), make([]byte, IDBytes)...),
+	}, 1}},
+	{"publish_key", OpPublish, 3, &conditionalBody{account, Conditions{Key: KeyAt, Offset: 1140, IDs: []byte{}}, 2}},
 	{"ack", OpAck, 3, &ackBody{sixteenAck}},
+	{"duplicates", OpDups, 3, &dupsBody{Duplicates{Quorum: 2, Voters: 3, Sequence: 40, Records: []Duplicate{{Index: 0, Offset: 1120}}}}},
 	{"close", OpClose, 3, &emptyBody{}},
-	{"fetch", OpFetch, 4, &fetchBody{Fetch{
+	{"fetch", OpFetch, 4, &fetchBody{Fetch: Fetch{
 		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, MaxWait: 500 * time.Millisecond, Read: ReadMinOffset, MinOffset: 1140,
 	}}},
+	{"fetch_newest", OpFetch, 4, &fetchBody{version: 3, Fetch: Fetch{
+		Stream: 5, MaxBytes: 256 << 10, Read: ReadLinearizable, Filter: "users", Newest: true, KeysOnly: true,
+	}}},
+	{"fetch_filtered", OpFetch, 4, &fetchBody{version: 1, Fetch: Fetch{
+		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, Filter: "orders.new",
+	}}},
+	{"fetch_latest", OpFetch, 4, &fetchBody{version: 2, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 1, Key: []byte("4711")}}},
 	{"records", OpRecords, 4, &recordsBody{
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1140, Next: 1145},
 		Runs: []run{
@@ -125,18 +157,62 @@ var vectors = []vector{
 			{Base: 1142, Epoch: 7, Time: newYear + 14, Batches: []batch{filtered}},
 		},
 	}},
-	{"subscribe", OpSub, 6, &subBody{Subscribe{
+	{"subscribe", OpSub, 6, &subBody{Subscribe: Subscribe{
 		Filter: "orders.>", Start: Start{From: FromFirst}, Credit: 1 << 20, Positions: []Position{{5, 0, 1142}},
 	}}},
-	{"credit", OpCredit, 6, &creditBody{Credit{262144}}},
+	{"subscribe_partitions", OpSub, 7, &subBody{version: 1, Subscribe: Subscribe{
+		Filter: "orders.>", Start: Start{From: FromFirst}, Credit: 1 << 20, Positions: []Position{{5, 1, 730}},
+		Partitions: []PartitionRef{{5, 1}, {5, 2}},
+	}}},
+	{"credit", OpCredit, 6, &creditBody{Credit: Credit{Bytes: 262144}}},
+	{"credit_in_flight", OpCredit, 6, &creditBody{version: 1, Credit: Credit{Bytes: 262144, MaxInFlight: 400}}},
+	{"credit_on_demand", OpCredit, 6, &creditBody{version: 2, Credit: Credit{OnDemand: true, Records: 10}}},
 	{"unsubscribe", OpUnsub, 6, &emptyBody{}},
-	{"consumed", OpConsumed, 6, &consumedBody{Consumed{Stream: 5, Offset: 1142, Count: 3, Outcome: OutcomeRetry, Delay: time.Second}}},
+	{"consumed", OpConsumed, 6, &consumedBody{Consumed: Consumed{Stream: 5, Offset: 1142, Count: 3, Outcome: OutcomeRetry, Delay: time.Second}}},
+	{"consumed_reason", OpConsumed, 6, &consumedBody{version: 1, Consumed: Consumed{Stream: 5, Offset: 1142, Count: 1, Outcome: OutcomeReject, Reason: "no such customer"}}},
+	{"consume", OpConsume, 5, consume},
+	{"consume_queue", OpConsume, 6, &consumeBody{Consume{
+		Stream: 5, Consumer: "workers", Member: "host-1/4712", Config: ConsumerConfig{
+			Kind: KindQueue, Filters: []string{"orders.new", "orders.paid"}, AckWait: 30 * time.Second, MaxDeliveries: 5,
+			Backoff: []time.Duration{time.Second, time.Minute}, DeadLetter: "dead.orders",
+		},
+		Start: Start{From: FromNext}, Credit: 1 << 20, MaxInFlight: 100, Session: 10 * time.Second,
+	}}},
+	{"deliver", OpDeliver, 6, &deliverBody{Deliveries: 2, recordsBody: recordsBody{
+		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1142, Next: 1145},
+		Runs:   []run{{Base: 1142, Epoch: 7, Time: newYear + 14, Batches: []batch{filtered}}},
+	}}},
+	{"settled", OpSettled, 6, &settledBody{Settled{Count: 7}}},
+	{"ownership", OpOwner, 5, &ownershipBody{Ownership{Change: OwnershipGranted, Offset: 1140}}},
 	{"raft", OpRaft, 8, &raftBody{Raft{Group: 300, Kind: 1, Payload: []byte("...")}}},
 	{"batch_one_subject", 0, 0, &publishBody{oneSubject}},
 	{"batch_mixed", 0, 0, &publishBody{mixed}},
 	{"batch_key_headers", 0, 0, &publishBody{keyed}},
 	{"batch_zstd", 0, 0, &publishBody{compressed}},
 	{"batch_filtered", 0, 0, &publishBody{filtered}},
+}
+
+// version returns the version of the vector's body.
+func (v vector) version() uint8 {
+	switch b := v.body.(type) {
+	case *topologyBody:
+		return b.Version
+	case *fetchBody:
+		return b.version
+	case *subBody:
+		return b.version
+	case *conditionalBody:
+		return b.version
+	case *metadataBody:
+		return b.version
+	case *consumedBody:
+		return b.version
+	case *creditBody:
+		return b.version
+	case *createLatestBody:
+		return 1
+	}
+	return 0
 }
 
 func TestVectors(t *testing.T) {
@@ -153,13 +229,13 @@ func TestVectors(t *testing.T) {
 				t.Errorf("encodes to\n%x, the vector is\n%x", got, want)
 			}
 			f, n, err := Decode(want, DefaultFrameLimit)
-			if err != nil || n != len(want) || f.Op != v.op || f.Corr != v.corr || f.Flags != 0 || f.Version != 0 {
+			if err != nil || n != len(want) || f.Op != v.op || f.Corr != v.corr || f.Flags != 0 || f.Version != v.version() {
 				t.Fatalf("decodes to %+v, %d of %d bytes, %v", f, n, len(want), err)
 			}
 			if again := f.AppendTo(nil); !bytes.Equal(again, want) {
 				t.Errorf("the decoded frame encodes to %x", again)
 			}
-			got := newBody(v.op)
+			got := newBody(v.op, v.version())
 			if err := got.Decode(f.Body); err != nil {
 				t.Fatal(err)
 			}
@@ -197,7 +273,7 @@ func checkBatchVector(t *testing.T, b batch, want []byte) {
 	}
 }
 
-// build makes b with the Builder.
+// build encodes b with the Builder.
 func build(t testing.TB, b *batch) []byte {
 	t.Helper()
 	var builder Builder
@@ -218,7 +294,7 @@ func build(t testing.TB, b *batch) []byte {
 	return builder.Finish(b.Sequence, b.Attributes&AttrZstd != 0)
 }
 
-// The filtered vector is what the broker makes of the mixed one for a reader of orders.new.
+// The filtered vector is the result of filtering the mixed one for a reader of orders.new.
 func TestFilteredVector(t *testing.T) {
 	h, err := ParseBatch(readHex(t, "batch_mixed"))
 	if err != nil {
@@ -234,7 +310,7 @@ func TestFilteredVector(t *testing.T) {
 	}
 }
 
-// A turn is one thing said in a dialogue: bytes from one side.
+// turn is one message in a dialogue: the bytes that one side sends.
 type turn struct {
 	fromNode bool
 	bytes    []byte
@@ -257,13 +333,13 @@ func dialogues() map[string][]turn {
 		},
 		"dialogue_consumer": {
 			first, answer(welcome, OpWelcome, 0),
-			ask(&subBody{Subscribe{Filter: "orders", Start: Start{From: FromOffset, Value: 1140}, Credit: 1 << 20}}, OpSub, 1),
+			ask(&subBody{Subscribe: Subscribe{Filter: "orders", Start: Start{From: FromOffset, Value: 1140}, Credit: 1 << 20}}, OpSub, 1),
 			answer(&emptyBody{}, OpOK, 1),
 			answer(&recordsBody{
 				Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1141, First: 1140, Next: 1141},
 				Runs:   []run{{Base: 1140, Epoch: 7, Time: newYear + 2, Batches: []batch{one}}},
 			}, OpRecords, 1),
-			ask(&creditBody{Credit{84}}, OpCredit, 1),
+			ask(&creditBody{Credit: Credit{Bytes: 84}}, OpCredit, 1),
 			ask(&emptyBody{}, OpUnsub, 1), answer(&emptyBody{}, OpOK, 1),
 		},
 	}
@@ -284,7 +360,7 @@ func TestDialogues(t *testing.T) {
 	}
 }
 
-// What a consumer gives back is what the frame of records took.
+// The consumer's CREDIT must have the size of the RECORDS frame.
 func TestDialogueCredit(t *testing.T) {
 	turns := dialogues()["dialogue_consumer"]
 	var credit Credit
@@ -294,7 +370,7 @@ func TestDialogueCredit(t *testing.T) {
 	}
 }
 
-// Every vector stands in the document, to the letter.
+// The document prints every vector exactly as its file has it. It links to the dialogues, and lists their frames in a table.
 func TestDocumentPrintsVectors(t *testing.T) {
 	doc, err := os.ReadFile(document)
 	if err != nil {
@@ -309,13 +385,41 @@ func TestDocumentPrintsVectors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.Contains(doc, append([]byte("```\n"), append(text, "```\n"...)...)) {
-			t.Errorf("%s does not print %s", document, file)
+		want := "```\n" + string(text) + "```\n"
+		if name := strings.TrimSuffix(filepath.Base(file), ".hex"); dialogues()[name] != nil {
+			want = dialogueTable(t, name, string(text))
+		}
+		if !bytes.Contains(doc, []byte(want)) {
+			t.Errorf("%s does not print %s; it must contain\n%s", document, file, want)
 		}
 	}
 }
 
-// readHex reads a vector: two hex digits a byte; # begins a comment.
+// dialogueTable returns the link and the table that the document must have for a dialogue. The meaning of a frame is the comment
+// beside its > or <.
+func dialogueTable(t *testing.T, name, text string) string {
+	t.Helper()
+	meanings := regexp.MustCompile("(?m)^[<>] +# (.*)$").FindAllStringSubmatch(text, -1)
+	turns := readDialogue(t, name)
+	if len(meanings) != len(turns) {
+		t.Fatalf("%s: %d comments for %d frames", name, len(meanings), len(turns))
+	}
+	table := fmt.Sprintf("[%s.hex](../proto/wire/testdata/%[1]s.hex):\n\n| sent by | frame | meaning |\n|---|---|---|\n", name)
+	for i, turn := range turns {
+		side := "client"
+		if turn.fromNode {
+			side = "node"
+		}
+		f, _, err := Decode(bytes.TrimPrefix(turn.bytes, []byte(Magic)), DefaultFrameLimit)
+		if err != nil {
+			t.Fatalf("%s, frame %d: %v", name, i+1, err)
+		}
+		table += fmt.Sprintf("| %s | %s | %s |\n", side, f.Op, meanings[i][1])
+	}
+	return table + "\n"
+}
+
+// readHex reads a vector. Two hex digits are a byte, and # begins a comment.
 func readHex(t testing.TB, name string) []byte {
 	t.Helper()
 	var out []byte
@@ -325,7 +429,7 @@ func readHex(t testing.TB, name string) []byte {
 	return out
 }
 
-// readDialogue reads a vector in which > begins what the client says and < what the node says.
+// readDialogue reads a dialogue. > begins a message of the client, and < one of the node.
 func readDialogue(t testing.TB, name string) (turns []turn) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", name+".hex"))

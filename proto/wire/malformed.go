@@ -5,15 +5,15 @@ import (
 	"fmt"
 )
 
-// ErrShort says that more bytes must arrive before there is a whole frame or batch.
+// ErrShort means that the frame or batch is incomplete and more bytes must arrive.
 var ErrShort = errors.New("wire: incomplete")
 
-// ErrMalformed is what every decoding error but ErrShort unwraps to.
+// ErrMalformed is the error to which every decoding error except ErrShort unwraps.
 var ErrMalformed = errors.New("wire: malformed")
 
-// MalformedError tells what is wrong with bytes that do not decode.
+// MalformedError says why bytes cannot be decoded.
 type MalformedError struct {
-	What   string // the frame, batch or field, in the document's words
+	What   string // name of the frame, batch or field, as in the document
 	Reason string
 }
 
@@ -24,7 +24,7 @@ func malformed(what, format string, args ...any) error {
 	return &MalformedError{What: what, Reason: fmt.Sprintf(format, args...)}
 }
 
-// TooLargeError is the malformation of a length above its limit, found before anything is allocated.
+// TooLargeError means that a length exceeds its limit. Decoders find this before they allocate memory.
 type TooLargeError struct {
 	What        string
 	Size, Limit uint64
@@ -35,17 +35,17 @@ func (e *TooLargeError) Error() string {
 }
 func (e *TooLargeError) Unwrap() error { return ErrMalformed }
 
-// ErrUnsupported is what a batch format or compression of a later version unwraps to: bytes that
-// this version cannot read, though nothing is wrong with them.
+// ErrUnsupported means that a batch has a format or compression of a later
+// protocol version. The batch may be valid, but this version cannot read it.
 var ErrUnsupported = errors.New("wire: unsupported")
 
-// UnsupportedError tells what cannot be read. It unwraps to ErrUnsupported and to ErrMalformed.
+// UnsupportedError says what cannot be read. It unwraps to ErrUnsupported and to ErrMalformed.
 type UnsupportedError struct {
 	What  string
 	Value uint64
 }
 
 func (e *UnsupportedError) Error() string {
-	return fmt.Sprintf("wire: %s %d is not of protocol version %d", e.What, e.Value, Version)
+	return fmt.Sprintf("wire: %s %d is not part of protocol version %d", e.What, e.Value, Version)
 }
 func (e *UnsupportedError) Unwrap() []error { return []error{ErrUnsupported, ErrMalformed} }

@@ -5,43 +5,49 @@ import "fmt"
 // Op is the kind of a frame.
 type Op uint8
 
-// The ops of version 1. Numbers are never reused.
+// These are the ops of version 1. Their numbers are never reused.
 const (
-	OpHello    Op = 1 // to node: version range, role, limits, credentials
-	OpWelcome  Op = 2 // to client: the version and limits agreed
+	OpHello    Op = 1 // to node: versions, role, limits and credentials of the client
+	OpWelcome  Op = 2 // to client: the agreed version and limits
 	OpAuth     Op = 3 // both: a step of authentication between HELLO and WELCOME
 	OpPing     Op = 4 // both
 	OpPong     Op = 5 // both: answers PING
-	OpGoaway   Op = 6 // to client: finish and reconnect elsewhere
+	OpGoaway   Op = 6 // to client: finish and reconnect to another node
 	OpError    Op = 7 // both: a typed error
-	OpOK       Op = 8 // to client: done, nothing to tell
+	OpOK       Op = 8 // to client: success, without further data
 	OpMetadata Op = 16
-	OpTopology Op = 17 // to client: answers METADATA and STREAM_CREATE; pushed with Corr 0
+	OpTopology Op = 17 // to client: answers METADATA and STREAM_CREATE; also sent with Corr 0 after changes
 	OpCreate   Op = 18 // STREAM_CREATE
 	OpDelete   Op = 19 // STREAM_DELETE
-	OpOpen     Op = 32 // to node: bind a producer to a partition
+	OpOpen     Op = 32 // to node: open a producer for a partition
 	OpOpened   Op = 33
 	OpPublish  Op = 34 // to node: one batch
-	OpAck      Op = 35 // to client: a range of sequences is durable
-	OpClose    Op = 36 // to node: end a producer
+	OpAck      Op = 35 // to client: a range of sequences is on stable storage
+	OpClose    Op = 36 // to node: close a producer
+	OpDups     Op = 37 // DUPLICATES; to client: records of a batch are stored already; needs FeatureConditions
 	OpFetch    Op = 48
-	OpRecords  Op = 49 // to client: answers FETCH; pushed to subscriptions
+	OpRecords  Op = 49 // to client: answers FETCH, and carries the records of subscriptions
 	OpSub      Op = 50 // SUBSCRIBE
-	OpCredit   Op = 51 // to node: more bytes may be pushed
+	OpCredit   Op = 51 // to node: allows the node to send more bytes
 	OpUnsub    Op = 52 // UNSUBSCRIBE
-	OpConsumed Op = 53 // to node: a consumer is done with records (FeatureConsumers)
-	OpRaft     Op = 64 // between peers
+	OpConsumed Op = 53 // to node: a member of a consumer has processed records; this and the next four need FeatureConsumers
+	OpConsume  Op = 54 // to node: become a member of a consumer in a partition
+	OpDeliver  Op = 55 // to client: records of a queue
+	OpSettled  Op = 56 // to client: outcomes are on stable storage
+	OpOwner    Op = 57 // OWNERSHIP; both: a partition changes its owner
+	OpRaft     Op = 64 // between nodes
 )
 
 var opNames = [256]string{
 	OpHello: "HELLO", OpWelcome: "WELCOME", OpAuth: "AUTH", OpPing: "PING", OpPong: "PONG",
 	OpGoaway: "GOAWAY", OpError: "ERROR", OpOK: "OK", OpMetadata: "METADATA", OpTopology: "TOPOLOGY",
 	OpCreate: "STREAM_CREATE", OpDelete: "STREAM_DELETE", OpOpen: "OPEN", OpOpened: "OPENED",
-	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpFetch: "FETCH", OpRecords: "RECORDS",
-	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED", OpRaft: "RAFT",
+	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
+	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",
+	OpConsume: "CONSUME", OpDeliver: "DELIVER", OpSettled: "SETTLED", OpOwner: "OWNERSHIP", OpRaft: "RAFT",
 }
 
-// String gives the name docs/protocol.md uses.
+// String returns the name that docs/protocol.md uses.
 func (o Op) String() string {
 	if o.Known() {
 		return opNames[o]

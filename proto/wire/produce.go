@@ -2,17 +2,17 @@ package wire
 
 import "encoding/binary"
 
-// Open is the body of OPEN: it makes its Corr a producer bound to one partition. Answered by
-// OPENED; until then PUBLISH on that Corr is refused (STATE).
+// Open is the body of OPEN. It makes its Corr a producer for one partition.
+// OPENED answers it. Before that, the node refuses PUBLISH on this Corr (STATE).
 //
 //	Stream uvarint | Partition uvarint | MapVersion uvarint | Idempotent bool | Producer uvarint | Epoch u16
 type Open struct {
 	Stream     uint64
 	Partition  uint32
-	MapVersion uint64 // of the stream, as TOPOLOGY told it
-	Idempotent bool   // false: sequences only tie acks to batches, and a resend may double records
-	Producer   uint64 // with Idempotent: an id from an earlier OPENED; 0: mint one. Otherwise 0
-	Epoch      uint16 // of that id; 0 without one
+	MapVersion uint64 // the stream's MapVersion from TOPOLOGY
+	Idempotent bool   // if false, sequences only connect acks with batches, and a batch that is sent twice is stored twice
+	Producer   uint64 // with Idempotent: an id from an earlier OPENED, or 0 for a new one; otherwise 0
+	Epoch      uint16 // epoch of that id; 0 without an id
 }
 
 // AppendTo appends an OPEN frame.
@@ -27,7 +27,7 @@ func (o *Open) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of an OPEN.
+// Decode decodes the body of an OPEN.
 func (o *Open) Decode(body []byte) error {
 	d := decoder{what: "OPEN", b: body}
 	o.Stream = d.uvarint("stream")
@@ -50,9 +50,9 @@ func (o *Open) Decode(body []byte) error {
 //
 //	Producer uvarint | Epoch u16 | NextSequence uvarint | LeaderEpoch uvarint
 type Opened struct {
-	Producer     uint64 // 0 without idempotence
+	Producer     uint64 // 0 if the producer is not idempotent
 	Epoch        uint16
-	NextSequence uint64 // what the partition expects next of this producer: 0 if it never published here
+	NextSequence uint64 // the sequence that the partition expects next from this producer; 0 if it never published here
 	LeaderEpoch  uint64
 }
 
@@ -66,7 +66,7 @@ func (o *Opened) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of an OPENED.
+// Decode decodes the body of an OPENED.
 func (o *Opened) Decode(body []byte) error {
 	d := decoder{what: "OPENED", b: body}
 	o.Producer = d.uvarint("producer")
@@ -76,20 +76,20 @@ func (o *Opened) Decode(body []byte) error {
 	return d.done()
 }
 
-// AppendPublish appends a PUBLISH frame: its body is one batch and nothing else. corr is a producer.
+// AppendPublish appends a PUBLISH frame. Its body is the batch. corr is that of a producer.
 func AppendPublish(dst []byte, corr uint32, batch []byte) []byte {
 	dst = appendHeader(dst, OpPublish, 0, corr, len(batch))
 	return append(dst, batch...)
 }
 
-// PutPublishHeader writes the header of a PUBLISH to dst[:HeaderBytes], for a batch of n bytes
-// that stands right behind it, so that an encoder can leave room for it and copy nothing.
+// PutPublishHeader writes the header of a PUBLISH into dst[:HeaderBytes]. A batch of n bytes must follow it directly. So an encoder can
+// leave room for the header and need not copy the batch.
 func PutPublishHeader(dst []byte, corr uint32, n int) {
 	appendHeader(dst[:0:HeaderBytes], OpPublish, 0, corr, n)
 }
 
-// ParsePublish reads the body of a PUBLISH: exactly one batch, not filtered. Like ParseBatch it
-// checks the form of the header only; Verify and Check do the rest.
+// ParsePublish decodes the body of a PUBLISH, which must be exactly one batch that is not filtered. Like ParseBatch, it checks only the
+// header. Verify and Check do the rest.
 //
 // Errors: *TooLargeError; *UnsupportedError; *MalformedError.
 func ParsePublish(body []byte) (Batch, error) {
@@ -107,9 +107,8 @@ func ParsePublish(body []byte) (Batch, error) {
 	return b, nil
 }
 
-// Ack is the body of ACK: records [Sequence, Sequence+Count) of the producer stand at
-// [Offset, Offset+Count), appended under leader epoch Epoch, and are on stable storage on
-// Quorum of the partition's Voters.
+// Ack is the body of ACK. The records [Sequence, Sequence+Count) of the producer have the offsets [Offset, Offset+Count). They were written
+// under the leader epoch Epoch, and are on stable storage on Quorum of the partition's Voters.
 //
 //	Quorum u8 | Voters u8 | Sequence uvarint | Count uvarint | Offset uvarint | Epoch uvarint
 type Ack struct {
@@ -131,7 +130,7 @@ func (a *Ack) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of an ACK.
+// Decode decodes the body of an ACK.
 func (a *Ack) Decode(body []byte) error {
 	d := decoder{what: "ACK", b: body}
 	a.Quorum, a.Voters = d.u8("quorum"), d.u8("voters")

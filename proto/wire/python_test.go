@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// The Python examples, written from the document alone, read and write the vectors too: a second
-// implementation, in another language, agrees.
+// The Python examples were written from the document alone. They must read and
+// write the vectors too, so that a second implementation agrees with this one.
 func TestPythonExamples(t *testing.T) {
 	python, err := exec.LookPath("python3")
 	if err != nil {
 		if os.Getenv("CI") != "" {
 			t.Fatal(err)
 		}
-		t.Log("no python3 here, the examples are left to CI")
+		t.Log("python3 is missing, so only CI tests the examples")
 		return
 	}
 	cmd := exec.Command(python, "-W", "error", "-m", "unittest", "discover", "-s", "../../docs/examples/python", "-p", "test_*.py")

@@ -2,27 +2,27 @@ package wire
 
 import "unicode/utf8"
 
-// MaxHeaderName is the largest header name, in bytes.
+// MaxHeaderName is the length of the longest header name, in bytes.
 const MaxHeaderName = 255
 
-// Header is one name and value beside a record. The name is UTF-8, 1 to MaxHeaderName bytes.
+// Header is one header of a record. The name has 1 to MaxHeaderName bytes of UTF-8.
 type Header struct{ Name, Value []byte }
 
-// Record is one stored item. Its slices alias the raw records it was read from.
+// Record is one decoded record. Its slices refer to the raw records that it was read from.
 type Record struct {
-	OffsetDelta uint32 // offset minus the batch's first
+	OffsetDelta uint32 // offset minus that of the batch
 	Time        int64  // Unix ms, by the producer's clock
 	Subject     []byte
-	Key         []byte // empty: none
+	Key         []byte // empty if there is none
 	Value       []byte
 	headers     []byte
 	headerCount int
 }
 
-// HeaderCount is the number of headers.
+// HeaderCount returns the number of headers.
 func (r *Record) HeaderCount() int { return r.headerCount }
 
-// Headers yields the headers in the order the producer gave them.
+// Headers yields the headers in the producer's order.
 func (r *Record) Headers(yield func(Header) bool) {
 	d := decoder{what: "headers", b: r.headers}
 	for range r.headerCount {
@@ -37,7 +37,7 @@ func (r *Record) checkHeaders() error {
 	d := decoder{what: "record", b: r.headers}
 	for range r.headerCount {
 		if name := d.bytes("header name"); d.err == nil && !validHeaderName(name) {
-			d.fail("a header name of %d bytes: 1 to %d of UTF-8", len(name), MaxHeaderName)
+			d.fail("a header name of %d bytes: it must have 1 to %d bytes of UTF-8", len(name), MaxHeaderName)
 		}
 		d.bytes("header value")
 	}
@@ -48,8 +48,8 @@ func validHeaderName(name []byte) bool {
 	return len(name) > 0 && len(name) <= MaxHeaderName && utf8.Valid(name)
 }
 
-// Iterator walks the records of one batch. It copies what it needs of the Batch, so that neither
-// has to be on the heap.
+// Iterator reads the records of one batch. It copies the fields that it
+// needs from the Batch, so that neither of them has to be on the heap.
 type Iterator struct {
 	rest     []byte
 	subject  []byte
@@ -57,20 +57,19 @@ type Iterator struct {
 	last     int64 // offset delta of the last record read
 	count    uint32
 	span     uint32
-	read     uint32 // records so far
+	read     uint32 // number of records read
 	mixed    bool
 	filtered bool
 	err      error
 }
 
-// Iterate begins at the first record of raw (what Raw gave).
+// Iterate returns an iterator at the first record of raw, which Raw returned.
 func (h *Batch) Iterate(raw []byte) Iterator {
 	return Iterator{rest: raw, subject: h.Subject, baseTime: h.BaseTime, last: -1,
 		count: h.Count, span: h.Span, mixed: h.Mixed(), filtered: h.Filtered()}
 }
 
-// Next reads the next record into r and reports whether there was one. After the last, Err
-// tells whether the batch ended where it should.
+// Next reads the next record into r. It returns false if there is none, or if the record cannot be decoded. Err then returns the error.
 func (it *Iterator) Next(r *Record) bool {
 	if it.err != nil || it.read == it.count {
 		if it.err == nil && len(it.rest) != 0 {
@@ -92,7 +91,7 @@ func (it *Iterator) Next(r *Record) bool {
 		return it.fail("length")
 	}
 	end := n + int(length)
-	b := it.rest[n:end:end] // a caller may append to Value
+	b := it.rest[n:end:end] // so that a caller can append to Value safely
 	it.rest = it.rest[end:]
 
 	delta, n := varint(b)
@@ -108,7 +107,7 @@ func (it *Iterator) Next(r *Record) bool {
 	} else {
 		r.Subject = it.subject
 	}
-	if len(b) >= 2 && b[0]|b[1] == 0 { // neither key nor headers, the usual case
+	if len(b) >= 2 && b[0]|b[1] == 0 { // there is neither a key nor a header, as in most records
 		r.Key, r.Value = b[:0:0], b[2:]
 		r.headers, r.headerCount = nil, 0
 		it.read++
@@ -136,7 +135,7 @@ func (it *Iterator) Next(r *Record) bool {
 	return true
 }
 
-// Err is what ended the walk early, or nil.
+// Err returns the error that ended the iteration early, or nil.
 func (it *Iterator) Err() error { return it.err }
 
 func (it *Iterator) fail(field string) bool {
@@ -144,7 +143,7 @@ func (it *Iterator) fail(field string) bool {
 	return false
 }
 
-// cut takes a bytes field off b. rest is nil if it does not decode, and never nil otherwise.
+// cut returns the bytes field at the start of b, and the rest. If the field cannot be decoded, rest is nil; otherwise it is never nil.
 func cut(b []byte) (field, rest []byte) {
 	n, size := uvarint(b)
 	if size <= 0 || n > uint64(len(b)-size) {

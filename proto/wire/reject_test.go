@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +15,7 @@ func TestDecodeRefuses(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		bytes string
-		want  error // nil: some *TooLargeError
+		want  error // nil for a *TooLargeError
 	}{
 		{"nothing", "", ErrShort},
 		{"half a length", "0600", ErrShort},
@@ -24,7 +25,7 @@ func TestDecodeRefuses(t *testing.T) {
 		{"zeros", "00000000", ErrMalformed},
 		{"op 0", "06000000" + "000000000000", ErrMalformed},
 		{"flag 2", "06000000" + "110200000000", ErrMalformed},
-		{"more of a PING", "06000000" + "040100000000", ErrMalformed},
+		{"flag MORE on a PING", "06000000" + "040100000000", ErrMalformed},
 		{"above the limit", "e9030000", nil},
 		{"far above the limit", "ffffffff", nil},
 	} {
@@ -35,9 +36,9 @@ func TestDecodeRefuses(t *testing.T) {
 		}
 	}
 	for name, frame := range map[string]string{
-		"an op of the future":              "06000000" + "c80100000000",
-		"a version of the future, flagged": "06000000" + "041100000000",
-		"more of a TOPOLOGY":               "06000000" + "110100000000",
+		"an op of a later version":               "06000000" + "c80100000000",
+		"a body of a later version, with a flag": "06000000" + "041100000000",
+		"flag MORE on a TOPOLOGY":                "06000000" + "110100000000",
 	} {
 		if f, n, err := Decode(unhex(frame), 1000); err != nil || n != 10 {
 			t.Errorf("%s: %+v, %d, %v", name, f, n, err)
@@ -45,15 +46,29 @@ func TestDecodeRefuses(t *testing.T) {
 	}
 }
 
-// One field wrong in a body that is otherwise right.
+// Each of these bodies has exactly one invalid field.
 func TestBodiesRefuse(t *testing.T) {
 	ack := func(a Ack) body { return &ackBody{a} }
 	welcomeWith := func(change func(*Welcome)) body { w := *welcome; change(&w.Welcome); return &w }
 	helloWith := func(change func(*Hello)) body { h := *hello; change(&h.Hello); return &h }
+	consumeWith := func(change func(*Consume)) body { c := *consume; change(&c.Consume); return &c }
+	conditions := func(c Conditions) body { return &conditionalBody{oneSubject, c, c.Version()} }
+	twice := []Duplicate{{Index: 1}, {Index: 1}}
 	for name, c := range map[string]struct {
 		op   Op
 		body body
 	}{
+		"publish an id too few":      {OpPublish, conditions(Conditions{IDs: make([]byte, IDBytes)})},
+		"publish part of an id":      {OpPublish, conditions(Conditions{IDs: make([]byte, 2*IDBytes+1)})},
+		"publish skipping too many":  {OpPublish, conditions(Conditions{Skipped: oneSubject.Sequence + 1})},
+		"publish at no offset":       {OpPublish, conditions(Conditions{Offset: 1})},
+		"publish two at a key":       {OpPublish, conditions(Conditions{Key: KeyFree})},
+		"publish at two conditions":  {OpPublish, &conditionalBody{account, Conditions{Key: KeyAt | KeyFree}, 2}},
+		"publish at a key and place": {OpPublish, &conditionalBody{account, Conditions{Key: KeyAt, AtOffset: true}, 2}},
+		"publish free at an offset":  {OpPublish, &conditionalBody{account, Conditions{Key: KeyFree, Offset: 1}, 2}},
+		"no duplicates":              {OpDups, &dupsBody{Duplicates{Quorum: 1, Voters: 1}}},
+		"duplicates on no quorum":    {OpDups, &dupsBody{Duplicates{Voters: 1, Records: twice[:1]}}},
+		"duplicates out of order":    {OpDups, &dupsBody{Duplicates{Quorum: 1, Voters: 1, Records: twice}}},
 		"hello version 0":            {OpHello, helloWith(func(h *Hello) { h.MinVersion = 0 })},
 		"hello versions reversed":    {OpHello, helloWith(func(h *Hello) { h.MinVersion = 2 })},
 		"hello role 0":               {OpHello, helloWith(func(h *Hello) { h.Role = 0 })},
@@ -69,9 +84,10 @@ func TestBodiesRefuse(t *testing.T) {
 		"error 0":                    {OpError, &errorBody{Error{}}},
 		"error with undefined bits":  {OpError, &errorBody{Error{Code: 1, Bits: 16}}},
 		"goaway 0":                   {OpGoaway, &goawayBody{Goaway{}}},
-		"metadata select 4":          {OpMetadata, &metadataBody{Metadata{Select: 4}}},
-		"metadata all with a name":   {OpMetadata, &metadataBody{Metadata{Name: "x"}}},
-		"metadata create a filter":   {OpMetadata, &metadataBody{Metadata{Select: SelectFilter, Name: "x", Create: true}}},
+		"metadata select 4":          {OpMetadata, &metadataBody{Metadata: Metadata{Select: 4}}},
+		"metadata all with a name":   {OpMetadata, &metadataBody{Metadata: Metadata{Name: "x"}}},
+		"metadata create a filter":   {OpMetadata, &metadataBody{Metadata: Metadata{Select: SelectFilter, Name: "x", Create: true}}},
+		"metadata watch a subject":   {OpMetadata, &metadataBody{Metadata: Metadata{Select: SelectSubject, Name: "x", Watch: true}}},
 		"topology node bits":         {OpTopology, &topologyBody{Topology{Nodes: []NodeInfo{{Bits: 4}}}}},
 		"topology stream bits":       {OpTopology, &topologyBody{Topology{Streams: []StreamInfo{{Bits: 2}}}}},
 		"topology empty subject":     {OpTopology, &topologyBody{Topology{Streams: []StreamInfo{{Subjects: []string{""}}}}}},
@@ -85,42 +101,57 @@ func TestBodiesRefuse(t *testing.T) {
 		"ack past all sequences":     {OpAck, ack(Ack{Quorum: 1, Voters: 1, Count: 2, Sequence: math.MaxUint64})},
 		"ack past all offsets":       {OpAck, ack(Ack{Quorum: 1, Voters: 1, Count: 2, Offset: math.MaxUint64})},
 		"records to before":          {OpRecords, &recordsBody{Header: RecordsHeader{First: 1}}},
-		"fetch from 5":               {OpFetch, &fetchBody{Fetch{Start: Start{From: 5}}}},
-		"fetch first with a value":   {OpFetch, &fetchBody{Fetch{Start: Start{Value: 1}}}},
-		"fetch read 3":               {OpFetch, &fetchBody{Fetch{Read: 3}}},
-		"fetch committed, minimum":   {OpFetch, &fetchBody{Fetch{MinOffset: 1}}},
-		"subscribe without credit":   {OpSub, &subBody{Subscribe{Filter: "x"}}},
+		"fetch from 5":               {OpFetch, &fetchBody{Fetch: Fetch{Start: Start{From: 5}}}},
+		"fetch first with a value":   {OpFetch, &fetchBody{Fetch: Fetch{Start: Start{Value: 1}}}},
+		"fetch read 3":               {OpFetch, &fetchBody{Fetch: Fetch{Read: 3}}},
+		"fetch committed, minimum":   {OpFetch, &fetchBody{Fetch: Fetch{MinOffset: 1}}},
+		"fetch the newest, waiting":  {OpFetch, &fetchBody{Fetch: Fetch{Newest: true, Filter: "x", MaxWait: time.Second}}},
+		"fetch the newest of none":   {OpFetch, &fetchBody{Fetch: Fetch{Newest: true}}},
+		"subscribe without credit":   {OpSub, &subBody{Subscribe: Subscribe{Filter: "x"}}},
 		"credit 0":                   {OpCredit, &creditBody{}},
-		"consumed outcome 0":         {OpConsumed, &consumedBody{Consumed{Count: 1}}},
-		"consumed done with a delay": {OpConsumed, &consumedBody{Consumed{Count: 1, Outcome: OutcomeDone, Delay: time.Second}}},
-		"consumed nothing":           {OpConsumed, &consumedBody{Consumed{Outcome: OutcomeDone}}},
+		"consumed outcome 0":         {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1}}},
+		"consumed done with a delay": {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: OutcomeDone, Delay: time.Second}}},
+		"consumed nothing":           {OpConsumed, &consumedBody{Consumed: Consumed{Outcome: OutcomeDone}}},
+		"consumed outcome 7":         {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: 7}}},
+		"consumed done with reason":  {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: OutcomeDone, Reason: "x"}}},
+		"consume without a member":   {OpConsume, consumeWith(func(c *Consume) { c.Member = "" })},
+		"consume kind 3":             {OpConsume, consumeWith(func(c *Consume) { c.Config.Kind = 3 })},
+		"consume without filters":    {OpConsume, consumeWith(func(c *Consume) { c.Config.Filters = nil })},
+		"consume an empty filter":    {OpConsume, consumeWith(func(c *Consume) { c.Config.Filters = []string{""} })},
+		"consume with ack wait":      {OpConsume, consumeWith(func(c *Consume) { c.Config.AckWait = time.Second })},
+		"consume with in flight":     {OpConsume, consumeWith(func(c *Consume) { c.MaxInFlight = 1 })},
+		"consume long backoff":       {OpConsume, consumeWith(func(c *Consume) { c.Config.Backoff = make([]time.Duration, MaxBackoff+1) })},
+		"deliver never":              {OpDeliver, &deliverBody{}},
+		"settled nothing":            {OpSettled, &settledBody{}},
+		"ownership change 4":         {OpOwner, &ownershipBody{Ownership{Change: 4}}},
+		"ownership back at":          {OpOwner, &ownershipBody{Ownership{Change: OwnershipReturned, Offset: 1}}},
 	} {
 		f := mustDecode(t, c.body.frame(nil, c.op, 1))
 		if f.Op != c.op {
 			t.Errorf("%s: the frame is a %s", name, f.Op)
 		}
-		if err := newBody(c.op).Decode(f.Body); !errors.Is(err, ErrMalformed) {
+		if err := newBody(c.op, f.Version).Decode(f.Body); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// A body of any op is refused when a byte is missing, and when one is too many. The last field of
-// RAFT, and the runs of RECORDS, go to the end of the frame.
+// A decoder must refuse a body with a missing or an extra byte. RAFT and RECORDS
+// are exceptions, because their last fields extend to the end of the frame.
 func TestBodiesEndWhereTheyEnd(t *testing.T) {
 	for _, v := range vectors {
 		if v.op == 0 || v.op == OpRaft {
 			continue
 		}
 		whole := mustDecode(t, readHex(t, v.name)).Body
-		if err := newBody(v.op).Decode(append(bytes.Clone(whole), 0)); !errors.Is(err, ErrMalformed) {
+		if err := newBody(v.op, v.version()).Decode(append(bytes.Clone(whole), 0)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s with a byte too many: %v", v.name, err)
 		}
 		for n := range whole {
-			if v.op == OpRecords && n == 9 {
-				continue // RECORDS without runs
+			if v.op == OpRecords && n == 9 || v.op == OpDeliver && n == 10 || v.name == "publish_conditions" && n == len(whole)-2*IDBytes {
+				continue // this is a RECORDS without runs, or a PUBLISH without ids
 			}
-			if err := newBody(v.op).Decode(whole[:n]); !errors.Is(err, ErrMalformed) && !(v.op == OpRecords && err == nil) {
+			if err := newBody(v.op, v.version()).Decode(whole[:n]); !errors.Is(err, ErrMalformed) && !((v.op == OpRecords || v.op == OpDeliver) && err == nil) {
 				t.Errorf("%s cut to %d bytes: %v", v.name, n, err)
 			}
 		}
@@ -149,7 +180,7 @@ func TestVarintsAreMinimal(t *testing.T) {
 	}
 }
 
-// What an encoder is given must not make a frame that its decoder refuses.
+// An encoder must never produce a frame that its decoder refuses, whatever its input.
 func TestEncodersCut(t *testing.T) {
 	long := strings.Repeat("ä", 2000) + "\xff"
 	for name, c := range map[string]struct {
@@ -162,7 +193,7 @@ func TestEncodersCut(t *testing.T) {
 		"welcome": {OpWelcome, welcomeNamed(long)},
 	} {
 		f := mustDecode(t, c.body.frame(nil, c.op, 0))
-		if err := newBody(c.op).Decode(f.Body); err != nil || len(f.Body) > MaxHelloFrame {
+		if err := newBody(c.op, f.Version).Decode(f.Body); err != nil || len(f.Body) > MaxHelloFrame {
 			t.Errorf("%s: %d bytes, %v", name, len(f.Body), err)
 		}
 	}
@@ -208,7 +239,7 @@ func TestParsePublish(t *testing.T) {
 	}
 }
 
-// A flipped bit anywhere in a batch is refused, or was in what the CRC does not cover: the length.
+// Every flipped bit in a batch must be noticed. The CRC covers everything except the length.
 func TestEveryFlippedBitIsSeen(t *testing.T) {
 	for _, v := range vectors {
 		if v.op != 0 {
@@ -251,13 +282,13 @@ func TestCheckRefuses(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// The count in the header and the records that follow must agree.
+	// The count in the header must be the number of records.
 	good := readHex(t, "batch_one_subject")
 	for _, count := range []byte{1, 3} {
 		good[10] = count
 		h, err := ParseBatch(good)
 		if err != nil || !errors.Is(h.Check(h.records), ErrMalformed) {
-			t.Errorf("2 records where the count says %d: %v", count, err)
+			t.Errorf("2 records, but the count is %d: %v", count, err)
 		}
 	}
 }
@@ -290,27 +321,41 @@ func TestTopologyFrames(t *testing.T) {
 	if more || frames < 3 || !bytes.Equal(got.AppendTo(nil, 0, 0), want.AppendTo(nil, 0, 0)) {
 		t.Errorf("%d frames, more to come %t, %d streams of %d", frames, more, len(got.Streams), len(want.Streams))
 	}
-	// The largest stream there is fits the smallest frame limit, and an empty topology is one frame.
-	largest := Topology{Streams: []StreamInfo{{Name: strings.Repeat("n", 128), Partitions: make([]PartitionInfo, MaxPartitions)}}}
+	// The largest possible stream must fit into the smallest frame limit. An empty topology must be one frame.
+	largest := Topology{Version: 1, Streams: []StreamInfo{{Name: strings.Repeat("n", 128), Partitions: make([]PartitionInfo, MaxPartitions)}}}
+	replicas := slices.Repeat([]uint64{math.MaxUint64}, MaxReplicas+1) // one too many, so the encoder omits it
 	for range MaxStreamSubjects {
 		largest.Streams[0].Subjects = append(largest.Streams[0].Subjects, strings.Repeat("s", 255))
 	}
 	for i := range largest.Streams[0].Partitions {
-		largest.Streams[0].Partitions[i] = PartitionInfo{math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64}
+		largest.Streams[0].Partitions[i] = PartitionInfo{math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, math.MaxUint64, replicas}
 	}
 	for _, topology := range []Topology{largest, {}} {
 		b := topology.AppendFrames(nil, 1)
-		if f, n, err := Decode(b, MinFrameLimit); err != nil || n != len(b) || f.Flags != 0 || new(Topology).Decode(f.Body) != nil {
+		if f, n, err := Decode(b, MinFrameLimit); err != nil || n != len(b) || f.Flags != 0 || (&Topology{Version: f.Version}).Decode(f.Body) != nil {
 			t.Errorf("%d of %d bytes, flags %d, %v", n, len(b), f.Flags, err)
 		}
 	}
 }
 
-// An Error is found by its code, however it was wrapped.
+// A partition lists at most MaxReplicas replicas. The encoder omits the others, and the decoder refuses a longer list.
+func TestTopologyReplicas(t *testing.T) {
+	one := Topology{Version: 1, Streams: []StreamInfo{{Partitions: []PartitionInfo{{Replicas: make([]uint64, MaxReplicas)}}}}}
+	body := mustDecode(t, one.AppendTo(nil, 1, 0)).Body
+	if err := one.Decode(body); err != nil {
+		t.Error(err)
+	}
+	body[len(body)-MaxReplicas-1]++
+	if err := one.Decode(append(body, 0)); !errors.Is(err, ErrMalformed) {
+		t.Errorf("one replica too many: %v", err)
+	}
+}
+
+// errors.Is finds an Error by its code, even if the Error was wrapped.
 func TestErrorIs(t *testing.T) {
 	err := error(&Error{Code: CodeNotLeader, Bits: ErrorRetriable, Leader: "a:1", Message: "ask a:1"})
 	if !errors.Is(err, &Error{Code: CodeNotLeader}) || errors.Is(err, &Error{Code: CodeDenied}) {
-		t.Error("errors.Is does not go by the code")
+		t.Error("errors.Is does not compare the codes")
 	}
 	if err.Error() != "NOT_LEADER: ask a:1" || Code(999).String() != "CODE(999)" || Op(200).String() != "OP(200)" {
 		t.Errorf("%v, %v, %v", err, Code(999), Op(200))

@@ -5,25 +5,45 @@ import (
 	"time"
 )
 
-// Role says what the dialling side is.
+// Role is the role of the side that dialled.
 type Role uint8
 
 // The roles of version 1.
 const (
 	RoleClient Role = 1
-	RolePeer   Role = 2 // another node of the cluster: only RAFT, PING, PONG, ERROR and GOAWAY follow
+	RolePeer   Role = 2 // another node of the cluster; then only RAFT, PING, PONG, ERROR and GOAWAY follow
 )
 
-// Features are abilities beyond the version; each side ignores bits it does not know.
+// Features are optional abilities beyond the protocol version. Each side ignores bits that it does not know.
 type Features uint32
 
 // The features of version 1.
 const (
-	// FeatureConsumers: named consumers and CONSUMED.
+	// FeatureConsumers adds named consumers and CONSUMED.
 	FeatureConsumers Features = 1
+	// FeatureReplicas adds the nodes that have a replica of each partition to TOPOLOGY,
+	// and lets SUBSCRIBE name partitions. Both use version 1 of their bodies.
+	FeatureReplicas Features = 2
+	// FeatureConditions adds ids of records and conditions of batches: version 1 of PUBLISH, and DUPLICATES.
+	FeatureConditions Features = 4
+	// FeatureFilteredFetch lets FETCH name a filter, with version 1 of its body.
+	FeatureFilteredFetch Features = 16
+	// FeatureLatest adds streams that keep the newest records of each key: KeepLatest in STREAM_CREATE, and FETCH by key.
+	FeatureLatest Features = 8
+	// FeatureKeys lets a batch depend on the newest record of its key, with version 2 of PUBLISH.
+	FeatureKeys Features = 32
+	// FeatureDemand lets a member of a queue ask for a number of records, with version 2 of CREDIT.
+	FeatureDemand Features = 64
+	// FeatureNewest lets FETCH read only the newest record of each key, with version 3 of its body.
+	FeatureNewest Features = 128
+	// FeatureWatch lets a client learn at once of new streams and partitions, with version 1 of METADATA.
+	FeatureWatch Features = 256
 )
 
-// Hello is the body of HELLO, the first frame, right behind Magic.
+// MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.
+const MechanismToken = "token"
+
+// Hello is the body of HELLO, the first frame, which directly follows Magic.
 //
 //	MinVersion u8 | MaxVersion u8 | Role u8 | Features u32 | FrameLimit u32 | Cluster 16 bytes |
 //	Client string | Mechanism string | Credentials bytes
@@ -31,11 +51,11 @@ type Hello struct {
 	MinVersion, MaxVersion uint8
 	Role                   Role
 	Features               Features
-	FrameLimit             uint32   // largest frame Length the client takes; MinFrameLimit..MaxFrameLimit
-	Cluster                [16]byte // the cluster it means to reach; zero: any
+	FrameLimit             uint32   // largest frame Length that the client accepts; MinFrameLimit..MaxFrameLimit
+	Cluster                [16]byte // the cluster that the client wants to reach; zero for any
 	Client                 string   // name and version of the software, for logs; at most MaxText bytes
-	Mechanism              string   // of authentication; empty: none, or by TLS certificate
-	Credentials            []byte   // first step of Mechanism
+	Mechanism              string   // authentication mechanism: MechanismToken; empty for none, or for a TLS certificate
+	Credentials            []byte   // first step of the mechanism
 }
 
 // AppendTo appends a HELLO frame.
@@ -51,7 +71,7 @@ func (h *Hello) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of a HELLO.
+// Decode decodes the body of a HELLO.
 func (h *Hello) Decode(body []byte) error {
 	d := decoder{what: "HELLO", b: body}
 	h.MinVersion, h.MaxVersion = d.u8("min version"), d.u8("max version")
@@ -74,21 +94,21 @@ func (h *Hello) Decode(body []byte) error {
 	return d.done()
 }
 
-// Welcome is the body of WELCOME, which ends the handshake. Its limits hold for the connection.
+// Welcome is the body of WELCOME, which ends the handshake. Its limits apply to the whole connection.
 //
 //	Version u8 | Features u32 | Cluster 16 bytes | Node uvarint | FrameLimit u32 | BatchLimit u32 |
 //	InFlightBatches uvarint | InFlightBytes uvarint | CreditLimit uvarint | Idle ms | Server string
 type Welcome struct {
-	Version         uint8    // the highest both sides speak
-	Features        Features // the intersection
+	Version         uint8    // highest version that both sides support
+	Features        Features // features that both sides support
 	Cluster         [16]byte
 	Node            uint64
-	FrameLimit      uint32        // largest frame Length the node takes; MinFrameLimit..MaxFrameLimit
+	FrameLimit      uint32        // largest frame Length that the node accepts; MinFrameLimit..MaxFrameLimit
 	BatchLimit      uint32        // largest batch; MinBatchLimit..MaxBatch
-	InFlightBatches uint32        // unacknowledged batches per producer and partition; 1..MaxInFlightBatches
+	InFlightBatches uint32        // unacknowledged batches for each producer and partition; 1..MaxInFlightBatches
 	InFlightBytes   uint64        // unacknowledged bytes of batches on this connection; at least BatchLimit
-	CreditLimit     uint64        // credit outstanding on this connection, over all subscriptions; at least 1
-	Idle            time.Duration // a connection silent for so long is closed (CodeIdle): PING before; 0: never; whole ms
+	CreditLimit     uint64        // unused credit of all subscriptions on this connection; at least 1
+	Idle            time.Duration // the node closes a connection that is silent for so long (CodeIdle): send PING earlier; 0 for never; whole ms
 	Server          string
 }
 
@@ -109,7 +129,7 @@ func (w *Welcome) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of a WELCOME.
+// Decode decodes the body of a WELCOME.
 func (w *Welcome) Decode(body []byte) error {
 	d := decoder{what: "WELCOME", b: body}
 	w.Version = d.u8("version")
@@ -141,7 +161,7 @@ func (w *Welcome) Decode(body []byte) error {
 	return d.done()
 }
 
-// Auth is the body of AUTH: a challenge of the node, or the client's answer to one.
+// Auth is the body of AUTH: a challenge from the node, or the client's answer.
 //
 //	Mechanism string | Data bytes
 type Auth struct {
@@ -157,7 +177,7 @@ func (a *Auth) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of an AUTH.
+// Decode decodes the body of an AUTH.
 func (a *Auth) Decode(body []byte) error {
 	d := decoder{what: "AUTH", b: body}
 	a.Mechanism = d.text("mechanism", MaxText)
@@ -165,13 +185,13 @@ func (a *Auth) Decode(body []byte) error {
 	return d.done()
 }
 
-// Goaway is the body of GOAWAY: the node takes no new request, finishes what it has, and closes.
+// Goaway is the body of GOAWAY. The node accepts no new requests, finishes the current ones and closes the connection.
 //
 //	Code u16 | Drain ms | Address string | Message string
 type Goaway struct {
-	Code    Code          // why; CodeShutdown, say
-	Drain   time.Duration // until it closes the connection; whole ms
-	Address string        // where to go instead; empty: any other node, or the same one later
+	Code    Code          // the reason, for example CodeShutdown
+	Drain   time.Duration // time until the node closes the connection; whole ms
+	Address string        // node to connect to instead; empty for any other node, or the same one later
 	Message string
 }
 
@@ -185,7 +205,7 @@ func (g *Goaway) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of a GOAWAY.
+// Decode decodes the body of a GOAWAY.
 func (g *Goaway) Decode(body []byte) error {
 	d := decoder{what: "GOAWAY", b: body}
 	g.Code = Code(d.u16("code"))
@@ -198,45 +218,45 @@ func (g *Goaway) Decode(body []byte) error {
 	return d.done()
 }
 
-// Ping is the body of PING and PONG: eight bytes that come back as they were sent.
+// Ping is the body of PING and PONG. The PONG returns the eight bytes of the PING.
 //
 //	Data u64
 type Ping struct{ Data uint64 }
 
-// AppendTo appends a PING frame, or the PONG that answers one.
+// AppendTo appends a PING frame, or the PONG that answers it.
 func (p Ping) AppendTo(dst []byte, op Op, corr uint32) []byte {
 	dst = appendHeader(dst, op, 0, corr, 8)
 	return binary.LittleEndian.AppendUint64(dst, p.Data)
 }
 
-// Decode reads the body of a PING or PONG.
+// Decode decodes the body of a PING or PONG.
 func (p *Ping) Decode(body []byte) error {
 	d := decoder{what: "PING", b: body}
 	p.Data = d.u64("data")
 	return d.done()
 }
 
-// AppendEmpty appends a frame of an op without a body: OK, CLOSE, UNSUBSCRIBE.
+// AppendEmpty appends a frame of an op that has no body: OK, CLOSE, UNSUBSCRIBE.
 func AppendEmpty(dst []byte, op Op, corr uint32) []byte {
 	return appendHeader(dst, op, 0, corr, 0)
 }
 
-// DecodeEmpty checks the body of an op that has none.
+// DecodeEmpty returns an error if the frame has a body although its op has none.
 func DecodeEmpty(f Frame) error {
 	if len(f.Body) != 0 {
-		return malformed(f.Op.String(), "a body of %d bytes where none belongs", len(f.Body))
+		return malformed(f.Op.String(), "a body of %d bytes, but this op has none", len(f.Body))
 	}
 	return nil
 }
 
-// Raft is the body of RAFT, which only peers exchange: one message of one Raft group.
+// Raft is the body of RAFT, which only nodes send to each other. It carries one message of one Raft group.
 //
 //	Group uvarint | Kind u8 | Payload: the rest
 //
-// Corr ties an answer to its request within the connection and direction.
+// Corr connects an answer with its request. It is unique within one connection and direction.
 type Raft struct {
 	Group   uint64
-	Kind    uint8 // of the message; numbered where the transport is built
+	Kind    uint8 // kind of message; package raft defines the numbers
 	Payload []byte
 }
 
@@ -249,7 +269,7 @@ func (r *Raft) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of a RAFT.
+// Decode decodes the body of a RAFT.
 func (r *Raft) Decode(body []byte) error {
 	d := decoder{what: "RAFT", b: body}
 	r.Group = d.uvarint("group")

@@ -8,18 +8,18 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names, in bytes.
+// These limit the length of names, in bytes.
 const (
 	MaxSubject    = 255 // a subject or filter
 	MaxStreamName = 128
 )
 
-// ErrName is what every refused name, subject or filter unwraps to.
+// ErrName is the error to which every error about a name, subject or filter unwraps.
 var ErrName = errors.New("wire: bad name")
 
-// NameError tells which name was refused and why.
+// NameError says which name is invalid, and why.
 type NameError struct {
-	Kind   string // "subject", "filter", "stream name"
+	Kind   string // "subject", "filter", "stream name", "consumer name"
 	Name   string
 	Reason string
 }
@@ -33,18 +33,18 @@ func (e *NameError) Error() string {
 }
 func (e *NameError) Unwrap() error { return ErrName }
 
-// ValidSubject reports why s is no subject: 1 to 255 bytes of UTF-8 in tokens between dots, no
-// token empty; no white space, no control characters, none of * > / \.
+// ValidSubject returns an error if s is not a valid subject. A subject has 1 to 255 bytes of UTF-8 and consists of tokens with dots between
+// them. No token may be empty. White space, control characters and the characters * > \ are not allowed.
 func ValidSubject(s string) error { return checkTokens("subject", s, false) }
 
-// ValidFilter reports why s is no filter: a subject in which a whole token may be *, which
-// matches any one token, and the last may be >, which matches one or more.
+// ValidFilter returns an error if s is not a valid filter. A filter is a subject in which any token may be *, which matches exactly one
+// token, and the last token may be >, which matches one or more tokens.
 func ValidFilter(s string) error { return checkTokens("filter", s, true) }
 
-// text is what names come as: subjects of records are bytes, and are not copied to be looked at.
+// text is a string or a []byte. The subjects of records are []byte, and checking them must not copy them.
 type text interface{ ~string | ~[]byte }
 
-// checkTokens reports why s does not follow the grammar. It allocates only to say so.
+// checkTokens returns an error if s does not follow the grammar. It allocates only for that error.
 func checkTokens[S text](kind string, s S, wildcards bool) error {
 	if plain(s) {
 		return nil
@@ -58,7 +58,7 @@ func checkTokens[S text](kind string, s S, wildcards bool) error {
 	if len(s) > MaxSubject {
 		return bad("has %d bytes, limit %d", len(s), MaxSubject)
 	}
-	start := 0 // of the token
+	start := 0 // start of the current token
 	for i := 0; i <= len(s); i++ {
 		if i == len(s) || s[i] == '.' {
 			if i == start {
@@ -73,13 +73,13 @@ func checkTokens[S text](kind string, s S, wildcards bool) error {
 			whole := i == start && (i+1 == len(s) || s[i+1] == '.')
 			switch {
 			case !wildcards:
-				return bad("has a wildcard %q: only filters may", c)
+				return bad("has a wildcard %q: only filters may have one", c)
 			case !whole:
 				return bad("has %q inside a token: it must be a token of its own", c)
 			case c == '>' && i+1 != len(s):
 				return bad("has > before its last token")
 			}
-		case c == '/' || c == '\\':
+		case c == '\\':
 			return bad("has a %q", c)
 		case c <= ' ' || c == 0x7f:
 			return bad("has a space or control character (%#x)", c)
@@ -98,12 +98,12 @@ func checkTokens[S text](kind string, s S, wildcards bool) error {
 	return nil
 }
 
-// plain reports whether s is a subject of ASCII alone, which nearly every one is.
+// plain reports whether s is a valid subject in ASCII. Almost all subjects are.
 func plain[S text](s S) bool {
 	if len(s) > MaxSubject {
 		return false
 	}
-	dot := true // what stands before s[i]
+	dot := true // whether the previous character is a dot, or there is none
 	for i := range len(s) {
 		switch c := s[i]; {
 		case c == '.':
@@ -111,7 +111,7 @@ func plain[S text](s S) bool {
 				return false
 			}
 			dot = true
-		case c <= ' ' || c >= 0x7f || c == '*' || c == '>' || c == '/' || c == '\\':
+		case c <= ' ' || c >= 0x7f || c == '*' || c == '>' || c == '\\':
 			return false
 		default:
 			dot = false
@@ -120,8 +120,8 @@ func plain[S text](s S) bool {
 	return !dot
 }
 
-// ValidStreamName reports why s is no stream name: 1 to 128 of A-Z a-z 0-9 _ - and dot, no token
-// between dots empty, so that a stream's name is always a subject too.
+// ValidStreamName returns an error if s is not a valid stream name. A name has 1 to 128 characters of A-Z a-z 0-9 _ - and dot. No token
+// between dots may be empty, so every stream name is also a valid subject.
 func ValidStreamName(s string) error {
 	switch {
 	case s == "":
@@ -141,8 +141,17 @@ func ValidStreamName(s string) error {
 	return nil
 }
 
-// Match reports whether filter matches subject; both are valid. It does not allocate, so the
-// subject of a record can be asked about as it stands in the batch.
+// ValidConsumerName returns an error if s is not a valid name of a consumer or queue. The rules are those for streams.
+func ValidConsumerName(s string) error {
+	err := ValidStreamName(s)
+	if e, ok := err.(*NameError); ok {
+		e.Kind = "consumer name"
+	}
+	return err
+}
+
+// Match reports whether filter matches subject. Both must be valid. Match does not
+// allocate, so it can be called directly with the subject of a record in a batch.
 func Match[S ~string | ~[]byte](filter string, subject S) bool {
 	i, j := 0, 0
 	for ; i < len(filter); i++ {
@@ -166,7 +175,7 @@ func Match[S ~string | ~[]byte](filter string, subject S) bool {
 	return j == len(subject)
 }
 
-// Overlap reports whether some subject is matched by both filters, a and b; both are valid.
+// Overlap reports whether there is a subject that both filters match. Both must be valid.
 func Overlap(a, b string) bool {
 	for {
 		x, aRest, aMore := strings.Cut(a, ".")
@@ -181,5 +190,22 @@ func Overlap(a, b string) bool {
 			return true
 		}
 		a, b = aRest, bRest
+	}
+}
+
+// Covers reports whether filter outer matches every subject that filter inner matches.
+func Covers(outer, inner string) bool {
+	for {
+		o, outerRest, outerMore := strings.Cut(outer, ".")
+		i, innerRest, innerMore := strings.Cut(inner, ".")
+		switch {
+		case o == ">":
+			return true
+		case i == ">", o != "*" && o != i, outerMore != innerMore:
+			return false
+		case !outerMore:
+			return true
+		}
+		outer, inner = outerRest, innerRest
 	}
 }

@@ -8,56 +8,71 @@ import (
 // Select says which streams a METADATA asks for.
 type Select uint8
 
-// The selections of version 1.
+// These are the selections of version 1.
 const (
 	SelectAll     Select = 0 // every stream; Name is empty
-	SelectStream  Select = 1 // the stream of that name
+	SelectStream  Select = 1 // the stream with that name
 	SelectSubject Select = 2 // the stream that captures that subject
-	SelectFilter  Select = 3 // every stream that captures a subject the filter matches
+	SelectFilter  Select = 3 // every stream that captures a subject which the filter matches
 )
 
-// Metadata is the body of METADATA, answered by TOPOLOGY.
+// Metadata is the body of METADATA. TOPOLOGY answers it.
 //
 //	Select u8 | Name string | Create bool
+//
+// If Watch is set, the body has version 1 (FeatureWatch), and the same fields. Select must be SelectFilter. The conversation goes on after the
+// answer: the node sends another TOPOLOGY whenever a stream that matches appears or changes, until UNSUBSCRIBE.
 type Metadata struct {
 	Select Select
 	Name   string
-	Create bool // with SelectSubject: create the stream if the node allows that (dev); otherwise UNKNOWN_STREAM
+	Create bool // with SelectSubject: if no stream captures the subject, create one if the node allows it (dev)
+	Watch  bool // the client wants to learn of later changes, too (version 1)
 }
 
 // AppendTo appends a METADATA frame.
 func (m *Metadata) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpMetadata, 0, corr)
+	version := uint8(0)
+	if m.Watch {
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpMetadata, version, 0, corr)
 	dst = append(dst, byte(m.Select))
 	dst = appendString(dst, m.Name)
 	dst = appendBool(dst, m.Create)
 	return end(dst, at)
 }
 
-// Decode reads the body of a METADATA.
-func (m *Metadata) Decode(body []byte) error {
+// Decode decodes the body of a METADATA of version 0.
+func (m *Metadata) Decode(body []byte) error { return m.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a METADATA of the given version, 0 or 1.
+func (m *Metadata) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "METADATA", b: body}
 	m.Select = Select(d.u8("select"))
 	m.Name = d.string("name")
 	m.Create = d.bool("create")
+	m.Watch = version == 1
 	switch {
 	case d.err != nil:
 	case m.Select > SelectFilter:
 		d.fail("select %d is undefined", m.Select)
 	case m.Select == SelectAll && m.Name != "":
 		d.fail("a name with select 0 (all)")
+	case m.Watch && m.Select != SelectFilter:
+		d.fail("select %d cannot be watched", m.Select)
 	case m.Create && m.Select != SelectSubject:
 		d.fail("create without a subject")
 	}
 	return d.done()
 }
 
-// Topology is the body of TOPOLOGY: what the node knows, whole (answering METADATA) or what
-// changed (pushed, Corr 0). An answer may span frames: FlagMore on all but the last.
+// Topology is the body of TOPOLOGY. As the answer to METADATA, it has everything that was asked for. If the node sends it with Corr 0, it
+// has only the changes. An answer may have several frames; all except the last have FlagMore.
 //
 //	MapVersion uvarint | nodes: uvarint count, NodeInfo… | streams: uvarint count, StreamInfo…
 type Topology struct {
-	MapVersion uint64 // of the catalog; grows with each change
+	Version    uint8  // version of the body: 0, or 1 with FeatureReplicas; set it before encoding and before decoding
+	MapVersion uint64 // version of the catalog; grows with each change
 	Nodes      []NodeInfo
 	Streams    []StreamInfo
 }
@@ -71,16 +86,16 @@ type NodeInfo struct {
 	Bits    NodeBits
 }
 
-// NodeBits describe a node; undefined bits are zero.
+// NodeBits describe a node. Undefined bits are zero.
 type NodeBits uint8
 
 // The bits of version 1.
 const (
-	NodeSelf     NodeBits = 1 // the node that says so
+	NodeSelf     NodeBits = 1 // the node that sent the frame
 	NodeDraining NodeBits = 2
 )
 
-// StreamInfo is one stream and where its partitions are.
+// StreamInfo describes one stream and says where its partitions are.
 //
 //	ID uvarint | Name string | Bits u8 | MapVersion uvarint | Created uvarint (Unix ms) | Replicas u8 |
 //	MaxAge uvarint (ms) | MaxBytes uvarint | MaxRecords uvarint | subjects: uvarint count, string… |
@@ -89,25 +104,25 @@ type StreamInfo struct {
 	ID         uint64
 	Name       string
 	Bits       StreamBits
-	MapVersion uint64 // of its partitions: OPEN says which one it was made with
+	MapVersion uint64 // version of its partitions; OPEN must contain it
 	Created    uint64 // Unix ms
 	Replicas   uint8
 	Retention  Retention
-	Subjects   []string        // the filters it captures; at most MaxStreamSubjects
+	Subjects   []string        // the filters of the stream; at most MaxStreamSubjects
 	Partitions []PartitionInfo // at most MaxPartitions
 }
 
-// StreamBits describe a stream; undefined bits are zero.
+// StreamBits describe a stream. Undefined bits are zero.
 type StreamBits uint8
 
 // StreamDeleted marks a stream that is deleted but not yet purged.
 const StreamDeleted StreamBits = 1
 
-// Retention limits what a partition keeps; 0 is no limit.
+// Retention limits how much a partition keeps. 0 means no limit.
 type Retention struct {
 	MaxAge     time.Duration // whole ms
-	MaxBytes   uint64        // per partition
-	MaxRecords uint64        // per partition
+	MaxBytes   uint64        // for each partition
+	MaxRecords uint64        // for each partition
 }
 
 func (r Retention) append(dst []byte) []byte {
@@ -128,20 +143,26 @@ func (d *decoder) retention() (r Retention) {
 	return r
 }
 
-// PartitionInfo is one partition, as the node that answers sees it; its place in the list is its number.
+// PartitionInfo describes one partition as the answering node sees it. Its place in the list is its number.
 //
 //	Leader uvarint | Epoch uvarint | Start uvarint | HighWatermark uvarint | Bytes uvarint
+//
+// In version 1 of the body, this field follows:
+//
+//	replicas: uvarint count, uvarint…
 type PartitionInfo struct {
-	Leader        uint64 // node id; 0: none known
+	Leader        uint64 // node id; 0 if none is known
 	Epoch         uint64 // leader epoch
 	Start         uint64 // log start offset
 	HighWatermark uint64
 	Bytes         uint64 // on this node's disk; 0 if it holds no replica
+
+	Replicas []uint64 // version 1: ids of the nodes that have a replica; only the first MaxReplicas are encoded
 }
 
 // AppendTo appends one TOPOLOGY frame.
 func (t *Topology) AppendTo(dst []byte, corr uint32, flags Flags) []byte {
-	dst, at := begin(dst, OpTopology, flags, corr)
+	dst, at := beginVersion(dst, OpTopology, t.Version, flags, corr)
 	dst = binary.AppendUvarint(dst, t.MapVersion)
 	dst = binary.AppendUvarint(dst, uint64(len(t.Nodes)))
 	for i := range t.Nodes {
@@ -152,24 +173,29 @@ func (t *Topology) AppendTo(dst []byte, corr uint32, flags Flags) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(t.Streams)))
 	for i := range t.Streams {
-		dst = t.Streams[i].append(dst)
+		dst = t.Streams[i].append(dst, t.Version)
 	}
 	return end(dst, at)
 }
 
-// topologyFrame is the size past which AppendFrames begins another frame, in bytes.
+// topologyFrame is the size after which AppendFrames begins another frame, in bytes.
 const topologyFrame = 256 << 10
 
-// AppendFrames appends the topology as one or more TOPOLOGY frames that fit any frame limit: all
-// nodes and the first streams in the first, FlagMore on all but the last.
+// AppendFrames appends the topology as one or more TOPOLOGY frames, which fit into
+// any frame limit. The first one has all nodes. All except the last have FlagMore.
 func (t *Topology) AppendFrames(dst []byte, corr uint32) []byte {
-	part := Topology{MapVersion: t.MapVersion, Nodes: t.Nodes}
+	part := Topology{Version: t.Version, MapVersion: t.MapVersion, Nodes: t.Nodes}
 	size, first := 0, 0
 	for i := range t.Streams {
 		s := &t.Streams[i]
 		size += 64 + len(s.Name) + 30*len(s.Partitions)
 		for _, subject := range s.Subjects {
 			size += 2 + len(subject)
+		}
+		if t.Version > 0 {
+			for _, p := range s.Partitions {
+				size += 1 + 2*len(p.Replicas)
+			}
 		}
 		if size >= topologyFrame && i+1 < len(t.Streams) {
 			part.Streams = t.Streams[first : i+1]
@@ -181,7 +207,7 @@ func (t *Topology) AppendFrames(dst []byte, corr uint32) []byte {
 	return part.AppendTo(dst, corr, 0)
 }
 
-func (s *StreamInfo) append(dst []byte) []byte {
+func (s *StreamInfo) append(dst []byte, version uint8) []byte {
 	dst = binary.AppendUvarint(dst, s.ID)
 	dst = appendString(dst, s.Name)
 	dst = append(dst, byte(s.Bits))
@@ -200,14 +226,22 @@ func (s *StreamInfo) append(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, p.Start)
 		dst = binary.AppendUvarint(dst, p.HighWatermark)
 		dst = binary.AppendUvarint(dst, p.Bytes)
+		if version == 0 {
+			continue
+		}
+		replicas := p.Replicas[:min(len(p.Replicas), MaxReplicas)]
+		dst = binary.AppendUvarint(dst, uint64(len(replicas)))
+		for _, id := range replicas {
+			dst = binary.AppendUvarint(dst, id)
+		}
 	}
 	return dst
 }
 
-// Decode reads the body of a TOPOLOGY.
+// Decode decodes the body of a TOPOLOGY of version t.Version.
 func (t *Topology) Decode(body []byte) error {
 	d := decoder{what: "TOPOLOGY", b: body}
-	*t = Topology{MapVersion: d.uvarint("map version")}
+	*t = Topology{Version: t.Version, MapVersion: d.uvarint("map version")}
 	nodes := d.count("nodes", 3)
 	t.Nodes = sized[NodeInfo](nodes)
 	for range nodes {
@@ -223,7 +257,7 @@ func (t *Topology) Decode(body []byte) error {
 	streams := d.count("streams", 11)
 	t.Streams = sized[StreamInfo](streams)
 	for range streams {
-		s := d.stream()
+		s := d.stream(t.Version)
 		if d.err != nil {
 			return d.err
 		}
@@ -232,7 +266,7 @@ func (t *Topology) Decode(body []byte) error {
 	return d.done()
 }
 
-func (d *decoder) stream() (s StreamInfo) {
+func (d *decoder) stream(version uint8) (s StreamInfo) {
 	s.ID = d.uvarint("stream id")
 	s.Name = d.string("stream name")
 	s.Bits = StreamBits(d.u8("stream bits"))
@@ -251,15 +285,32 @@ func (d *decoder) stream() (s StreamInfo) {
 	}
 	s.Partitions = sized[PartitionInfo](n)
 	for range n {
-		s.Partitions = append(s.Partitions, PartitionInfo{
+		p := PartitionInfo{
 			Leader:        d.uvarint("leader"),
 			Epoch:         d.uvarint("epoch"),
 			Start:         d.uvarint("log start"),
 			HighWatermark: d.uvarint("high watermark"),
 			Bytes:         d.uvarint("bytes"),
-		})
+		}
+		if version > 0 {
+			p.Replicas = d.replicas()
+		}
+		s.Partitions = append(s.Partitions, p)
 	}
 	return s
+}
+
+func (d *decoder) replicas() []uint64 {
+	n := d.count("replicas", 1)
+	if n > MaxReplicas {
+		d.fail("%d replicas, limit %d", n, MaxReplicas)
+		return nil
+	}
+	ids := sized[uint64](n)
+	for range n {
+		ids = append(ids, d.uvarint("replica"))
+	}
+	return ids
 }
 
 func (d *decoder) subjects() (out []string) {
@@ -279,7 +330,7 @@ func (d *decoder) subjects() (out []string) {
 	return out
 }
 
-// sized makes a slice for n items that count allowed; nil for none.
+// sized returns an empty slice with room for n items, or nil if n is 0.
 func sized[T any](n int) []T {
 	if n == 0 {
 		return nil
@@ -287,21 +338,33 @@ func sized[T any](n int) []T {
 	return make([]T, 0, n)
 }
 
-// CreateStream is the body of STREAM_CREATE, answered by a TOPOLOGY that holds the stream.
+// CreateStream is the body of STREAM_CREATE. A TOPOLOGY with the new stream answers it.
 //
 //	Name string | Partitions uvarint | Replicas u8 | MaxAge uvarint (ms) | MaxBytes uvarint |
 //	MaxRecords uvarint | subjects: uvarint count, string…
+//
+// If KeepLatest is set, the body has version 1 (FeatureLatest), and this field follows:
+//
+//	KeepLatest uvarint
 type CreateStream struct {
 	Name       string
-	Partitions uint32 // 0: 1; at most MaxPartitions
-	Replicas   uint8  // 0: the cluster's default
+	Partitions uint32 // 0 means 1; at most MaxPartitions
+	Replicas   uint8  // 0 means the cluster's default
 	Retention  Retention
-	Subjects   []string // filters, at most MaxStreamSubjects; none: Name and Name.>
+	Subjects   []string // filters, at most MaxStreamSubjects; if there are none, Name and Name.>
+	KeepLatest uint32   // keep only that many records of each key, at most MaxKeepLatest; 0 keeps all (version 0)
 }
+
+// MaxKeepLatest is the largest value of KeepLatest.
+const MaxKeepLatest = 64
 
 // AppendTo appends a STREAM_CREATE frame.
 func (c *CreateStream) AppendTo(dst []byte, corr uint32) []byte {
-	dst, at := begin(dst, OpCreate, 0, corr)
+	version := uint8(0)
+	if c.KeepLatest > 0 {
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpCreate, version, 0, corr)
 	dst = appendString(dst, c.Name)
 	dst = binary.AppendUvarint(dst, uint64(c.Partitions))
 	dst = append(dst, c.Replicas)
@@ -310,26 +373,38 @@ func (c *CreateStream) AppendTo(dst []byte, corr uint32) []byte {
 	for _, s := range c.Subjects {
 		dst = appendString(dst, s)
 	}
+	if version > 0 {
+		dst = binary.AppendUvarint(dst, uint64(c.KeepLatest))
+	}
 	return end(dst, at)
 }
 
-// Decode reads the body of a STREAM_CREATE.
-func (c *CreateStream) Decode(body []byte) error {
+// Decode decodes the body of a STREAM_CREATE of version 0.
+func (c *CreateStream) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a STREAM_CREATE of the given version, 0 or 1.
+func (c *CreateStream) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "STREAM_CREATE", b: body}
 	c.Name = d.string("name")
 	c.Partitions = d.uvarint32("partitions")
 	c.Replicas = d.u8("replicas")
 	c.Retention = d.retention()
 	c.Subjects = d.subjects()
+	c.KeepLatest = 0
+	if version > 0 {
+		if c.KeepLatest = d.uvarint32("keep latest"); d.err == nil && (c.KeepLatest == 0 || c.KeepLatest > MaxKeepLatest) {
+			d.fail("keep latest %d is not 1 to %d", c.KeepLatest, MaxKeepLatest)
+		}
+	}
 	return d.done()
 }
 
-// DeleteStream is the body of STREAM_DELETE, answered by OK.
+// DeleteStream is the body of STREAM_DELETE. OK answers it.
 //
 //	Name string | Purge bool
 type DeleteStream struct {
 	Name  string
-	Purge bool // remove the data now; otherwise after the grace time
+	Purge bool // delete the data now, not after the grace time
 }
 
 // AppendTo appends a STREAM_DELETE frame.
@@ -340,7 +415,7 @@ func (s *DeleteStream) AppendTo(dst []byte, corr uint32) []byte {
 	return end(dst, at)
 }
 
-// Decode reads the body of a STREAM_DELETE.
+// Decode decodes the body of a STREAM_DELETE.
 func (s *DeleteStream) Decode(body []byte) error {
 	d := decoder{what: "STREAM_DELETE", b: body}
 	s.Name = d.string("name")

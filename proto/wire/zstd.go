@@ -7,16 +7,15 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// One decoder and one encoder serve the process: DecodeAll and EncodeAll are safe for
-// concurrent use and keep no state between calls. They are made on first use, as most
-// programs never compress. There are more decoders than a node has event loops and readers: one that waited for
-// another's decoder would block its loop.
+// The whole process shares one decoder and one encoder. DecodeAll and EncodeAll are safe for concurrent use and keep no state between
+// calls. They are created on first use, because most programs never compress. The decoder allows more concurrent calls than a node has
+// event loops and readers. Otherwise an event loop could block while it waits for a free one.
 var (
 	zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
 		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(runtime.NumCPU()+16), zstd.WithDecodeAllCapLimit(true),
 			zstd.WithDecoderMaxMemory(MaxBatch), zstd.WithDecoderMaxWindow(MaxBatch), zstd.WithDecoderLowmem(true))
 		if err != nil {
-			panic(err) // the options are constants
+			panic(err) // cannot happen, because the options are constants
 		}
 		return d
 	})
@@ -30,9 +29,8 @@ var (
 	})
 )
 
-// decompress gives the want bytes that src, one zstd frame, decompresses to: in scratch, or in
-// memory of its own if they do not fit. A frame that would give more is refused once it has
-// filled want bytes, so the cost of a lie is want, at most MaxBatch.
+// decompress decompresses src, which must be one zstd frame with exactly want bytes of content. It uses scratch, or new memory if scratch
+// is too small. If the frame has more content, decompression stops after want bytes, so a wrong length costs at most MaxBatch.
 func decompress(scratch, src []byte, want int) ([]byte, error) {
 	if err := oneZstdFrame(src); err != nil {
 		return nil, err
@@ -45,14 +43,13 @@ func decompress(scratch, src []byte, want int) ([]byte, error) {
 		return nil, malformed("batch", "zstd: %v", err)
 	}
 	if len(raw) != want {
-		return nil, malformed("batch", "%d raw bytes where raw length says %d", len(raw), want)
+		return nil, malformed("batch", "%d raw bytes, but the raw length is %d", len(raw), want)
 	}
-	return scratch[:want], nil // DecodeAll with a limit by capacity never moves its destination
+	return scratch[:want], nil // because of the capacity limit, DecodeAll never moves its destination
 }
 
-// oneZstdFrame checks that src is one frame without a dictionary from its first byte to its last
-// (RFC 8878 §3.1.1): zstd libraries disagree about what several frames, or bytes behind the
-// first, decompress to, and a batch means the same to every reader.
+// oneZstdFrame checks that src is exactly one frame without a dictionary (RFC 8878 §3.1.1). zstd libraries handle several frames, or bytes
+// after the first one, in different ways. But every reader must get the same records from a batch.
 func oneZstdFrame(src []byte) error {
 	var h zstd.Header
 	if err := h.Decode(src); err != nil {
@@ -67,7 +64,7 @@ func oneZstdFrame(src []byte) error {
 		}
 		block := uint32(rest[0]) | uint32(rest[1])<<8 | uint32(rest[2])<<16
 		size := int(block >> 3)
-		if block>>1&3 == 1 { // RLE: one byte, repeated
+		if block>>1&3 == 1 { // RLE: a single byte that is repeated
 			size = 1
 		}
 		last := block&1 == 1
@@ -86,4 +83,5 @@ func oneZstdFrame(src []byte) error {
 	}
 }
 
-func compress(dst, raw []byte) []byte { return zstdEncoder().EncodeAll(raw, dst) }
+// Compress appends raw to dst as one zstd frame. In a compressed batch, it follows RawLength.
+func Compress(dst, raw []byte) []byte { return zstdEncoder().EncodeAll(raw, dst) }

@@ -1,17 +1,16 @@
-// Package crashfs is a file system in memory for crash tests: it knows, for every byte and every name, what would
-// survive if the power went now.
+// Package crashfs is a file system in memory for crash tests. For every byte
+// and every name it knows whether it would survive a power cut at this moment.
 //
-// What it promises is what storage.FS says and no more:
+// It promises only what storage.FS promises:
 //
-//   - bytes written and lengths changed survive for certain only after Sync of the file; until then each 512-byte
-//     sector of each write is kept or lost on its own;
-//   - a file made, renamed or removed, and a directory made, is so for certain only after SyncDir of the directory that
-//     holds the (new) name; until then each such change is kept or lost on its own, as far as it makes sense without
-//     the others. A rename is atomic;
-//   - after a Sync that failed, what was written before is lost, whatever later Syncs say (as on ext4).
+//   - Written bytes and changed lengths are durable only after Sync of the file. Until then, a power cut keeps or loses each 512-byte
+//     sector of each write independently.
+//   - A created, renamed or removed file, or a new directory, is durable only after SyncDir of the directory that holds the (new) name.
+//     Until then, a power cut keeps or loses each such change independently, unless it depends on another one. A rename is atomic.
+//   - After a failed Sync, the bytes written before it are lost, whatever later Syncs report (as on ext4).
 //
-// A test lets a program run against an FS, stops it at a step of its choice (StopAt), and asks for images of what a
-// power cut would leave (Image) or goes on as after the death of the process alone (Revive).
+// A test runs a program on an FS and stops it at a step of its choice (StopAt). Then it asks for images of what a power cut would leave
+// (Image), or continues as if only the process had died (Revive).
 package crashfs
 
 import (
@@ -29,16 +28,16 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ErrStopped is what every call returns once the FS has stopped.
+// ErrStopped is returned by every call after the FS has stopped.
 var ErrStopped = errors.New("crashfs: stopped")
 
-// sector is what a disk writes whole or not at all.
+// sector is the number of bytes that a disk writes completely or not at all.
 const sector = 512
 
-// Op names a kind of call, for Fault and Trace.
+// Op names a kind of call for Fault and Trace.
 type Op string
 
-// The calls that change something. Each is a step.
+// These calls change something. Each is one step.
 const (
 	OpCreate   Op = "create"
 	OpWrite    Op = "write"
@@ -52,37 +51,38 @@ const (
 
 // FS is a storage.FS. Set the exported fields before use.
 type FS struct {
-	// StopAt stops the FS at that step, counted from 1: the step's change may or may not survive, and the call and
-	// every later one return ErrStopped. 0 never stops.
+	// StopAt stops the FS at that step, counted from 1. The change of that step may or may
+	// not survive. Its call and every later one return ErrStopped. 0 never stops the FS.
 	StopAt int
 
 	// SyncLies and SyncDirLies make Sync and SyncDir do nothing and report success.
 	SyncLies, SyncDirLies bool
 
-	// Fault, if set, is asked before each step; an error is returned to the caller in place of doing it.
+	// Fault, if set, is called before each step. If it returns an error, the step is not done and the caller gets the error.
 	Fault func(op Op, name string) error
 
-	// ReadFault, if set, is asked before each read of n bytes at pos.
+	// ReadFault, if set, is called before each read of n bytes at pos.
 	ReadFault func(name string, pos int64, n int) error
 
-	// Trace, if set, is told of each step.
+	// Trace, if set, is called for each step.
 	Trace func(step int, op Op, name string)
 
 	mu      sync.Mutex
 	steps   int
 	stopped bool
 	names   map[string]*inode // as processes see them; nil for a directory
-	durable map[string]*inode // as a power cut leaves them at least
-	pending []change          // to names, oldest first
+	durable map[string]*inode // the names that certainly survive a power cut
+	pending []change          // changes to names that may be lost, oldest first
 }
 
+// inode is the contents of a file.
 type inode struct {
 	data    []byte // as processes see it
 	durable []byte
-	pending []write // since the last Sync
+	pending []write // writes since the last Sync
 }
 
-// write is a change to an inode's bytes, or with data nil to its length.
+// write is a change to the bytes of an inode or, if data is nil, to its length.
 type write struct {
 	pos  int64
 	data []byte
@@ -100,23 +100,23 @@ func New() *FS {
 	return &FS{names: map[string]*inode{".": nil}, durable: map[string]*inode{".": nil}}
 }
 
-// Steps returns how many steps there have been.
+// Steps returns the number of steps so far.
 func (f *FS) Steps() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.steps
 }
 
-// Revive lets a stopped FS go on where it is, as after the death of a process: what it wrote is visible, and still no
-// more durable than it was.
+// Revive lets a stopped FS continue, as after the death of the process.
+// Everything that was written is visible, but no more durable than before.
 func (f *FS) Revive() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stopped, f.StopAt, f.steps = false, 0, 0
 }
 
-// Image returns what a power cut now may leave. Seeds 0 and 1 lose and keep everything that is not certain; others
-// choose for each change.
+// Image returns what a power cut at this moment may leave. Seed 0 loses everything that
+// is not durable, and seed 1 keeps everything. Other seeds decide for each change.
 func (f *FS) Image(seed uint64) *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -136,7 +136,7 @@ func (f *FS) Image(seed uint64) *FS {
 			c.apply(names)
 		}
 	}
-	// In a fixed order, so that a seed means the same each time.
+	// Use a fixed order, so that a seed gives the same result each time.
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if node := names[name]; node == nil {
 			image.names[name] = nil
@@ -149,7 +149,7 @@ func (f *FS) Image(seed uint64) *FS {
 	return image
 }
 
-// image returns the bytes a power cut leaves.
+// image returns the bytes that a power cut leaves.
 func (n *inode) image(keep func() bool) []byte {
 	data := slices.Clone(n.durable)
 	for _, w := range n.pending {
@@ -179,7 +179,7 @@ func resize(b []byte, n int64) []byte {
 	return append(b, make([]byte, n-int64(len(b)))...)
 }
 
-// apply makes the change in names if that makes sense there.
+// apply makes the change in names, if it is possible there.
 func (c change) apply(names map[string]*inode) {
 	switch c.op {
 	case OpCreate, OpMkdir:
@@ -200,12 +200,12 @@ func (c change) apply(names map[string]*inode) {
 	}
 }
 
-// before reports whether c, made earlier than d, cannot be lost if d is kept.
+// before reports whether c, which was made earlier than d, must survive if d survives.
 func (c change) before(d change) bool {
 	return c.node != nil && c.node == d.node || c.name == d.name || c.name == d.to || c.to != "" && (c.to == d.name || c.to == d.to)
 }
 
-// dir is the directory whose sync makes the change certain.
+// dir returns the directory whose sync makes the change durable.
 func (c change) dir() string {
 	if c.op == OpRename {
 		return path.Dir(c.to)
@@ -213,8 +213,8 @@ func (c change) dir() string {
 	return path.Dir(c.name)
 }
 
-// step counts a step. done false means that the call is to return err at once; otherwise the change is to be made and
-// err, ErrStopped at the step to stop at, returned after it.
+// step counts a step. If done is false, the caller must return err and change nothing. Otherwise the caller must make the change and then
+// return err, which is ErrStopped at the step where the FS stops.
 func (f *FS) step(op Op, name string) (done bool, err error) {
 	if f.stopped {
 		return false, ErrStopped
@@ -379,7 +379,7 @@ func (f *FS) SyncDir(dir string) error {
 	if f.SyncDirLies {
 		return nil
 	}
-	// The journal keeps the order of what happened to one file and to one name: with a change, all earlier ones.
+	// The journal keeps the order of the changes to each file and to each name. So a durable change makes all earlier ones durable too.
 	certain := make([]bool, len(f.pending))
 	for i, c := range f.pending {
 		certain[i] = c.dir() == dir
@@ -417,7 +417,7 @@ func (f *FS) ReadFile(name string) []byte {
 	return nil
 }
 
-// WriteFile replaces a file's bytes, durably and without counting a step: damage done from outside.
+// WriteFile replaces a file's bytes, durably and without counting a step. Tests use it to damage files.
 func (f *FS) WriteFile(name string, data []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -508,7 +508,7 @@ func (h *file) Sync() error {
 	done, err := h.fs.step(OpSync, h.name)
 	if !done {
 		if !h.fs.stopped {
-			h.node.pending = nil // the pages are marked clean, and will never be written
+			h.node.pending = nil // the kernel marks the pages clean and never writes them
 		}
 		return err
 	}
@@ -549,7 +549,7 @@ func (h *file) Size() (int64, error) {
 	return int64(len(h.node.data)), nil
 }
 
-// Map returns a copy: what is written later is not seen in it.
+// Map returns a copy, which does not show later writes.
 func (h *file) Map() (storage.Mapping, error) {
 	h.fs.mu.Lock()
 	defer h.fs.mu.Unlock()
@@ -561,7 +561,7 @@ func (h *file) Map() (storage.Mapping, error) {
 
 func (h *file) Close() error { return nil }
 
-// String names the file.
+// String returns a description with the file's name.
 func (h *file) String() string { return fmt.Sprintf("crashfs file %s", h.name) }
 
 type copied []byte

@@ -24,7 +24,7 @@ func create(t *testing.T, f *crashfs.FS, name, data string) storage.File {
 	return file
 }
 
-// outcomes returns every different content of a file that some image has; "-" if it is missing.
+// outcomes returns every different content that the file has in some image, or "-" for an image without the file.
 func outcomes(f *crashfs.FS, name string) []string {
 	found := map[string]bool{}
 	for seed := range uint64(200) {
@@ -72,7 +72,7 @@ func TestWhatSurvives(t *testing.T) {
 	must(t, f.Remove("b"))
 	expect(t, f, "b", `"one"`, "-")
 	if f.Image(0).ReadFile("b") == nil || f.Image(1).ReadFile("b") != nil {
-		t.Error("seed 0 loses, seed 1 keeps")
+		t.Error("seed 0 must lose the change, and seed 1 must keep it")
 	}
 }
 
@@ -112,7 +112,7 @@ func TestRenameAcrossDirectories(t *testing.T) {
 	must(t, create(t, f, "x", "1").Sync())
 	must(t, f.Rename("x", "p/q/x"))
 	must(t, f.SyncDir("p/q"))
-	expect(t, f, "p/q/x", `"1"`) // though "." was never synced: the journal has one order
+	expect(t, f, "p/q/x", `"1"`) // durable although "." was never synced, because the journal keeps the order
 	expect(t, f, "x", "-")
 }
 
@@ -133,7 +133,7 @@ func TestFailedSyncLosesForGood(t *testing.T) {
 	must(t, file.Sync())
 	expect(t, f, "a", `""`)
 	if string(f.ReadFile("a")) != "x" {
-		t.Error("the page cache forgot")
+		t.Error("the page cache lost the written bytes")
 	}
 }
 

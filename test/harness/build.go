@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
 // Variant is a way to build the binary.
@@ -15,9 +16,9 @@ type Variant string
 
 // The variants.
 const (
-	// Plain is what users run; when the tests run under the race detector, so does the node.
+	// Plain is the binary that users run. If the tests run under the race detector, so does the node.
 	Plain Variant = "plain"
-	// NoSync never syncs what it writes: it exists to prove that the tests notice.
+	// NoSync never calls fsync. Tests use it to show that they can detect lost records.
 	NoSync Variant = "nosync"
 )
 
@@ -33,22 +34,7 @@ var (
 	builds   = make(map[Variant]*built)
 )
 
-// Main runs the tests of a package that uses the harness, and removes what it built. It is for TestMain:
-//
-//	func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
-func Main(m *testing.M) int {
-	code := m.Run()
-	buildsMu.Lock()
-	defer buildsMu.Unlock()
-	if len(builds) > 0 {
-		if dir, err := buildDir(); err == nil {
-			_ = os.RemoveAll(dir)
-		}
-	}
-	return code
-}
-
-// Binary builds the variant, once per run, and returns its path.
+// Binary builds the variant if this run has not built it yet, and returns its path.
 func Binary(t testing.TB, v Variant) string {
 	t.Helper()
 	buildsMu.Lock()
@@ -89,6 +75,36 @@ func build(v Variant) (string, error) {
 	}
 	return path, nil
 }
+
+// Release returns the path of the program of an earlier commit. The first call builds it and keeps it in build/releases/. It needs the
+// history of the repository.
+func Release(t testing.TB, commit string) string {
+	t.Helper()
+	root, err := Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	path := filepath.Join(root, "build", "releases", commit, "tidewire")
+	if _, err := os.Stat(path); err == nil {
+		return path
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	source := t.TempDir()
+	for _, args := range [][]string{
+		{"git", "archive", "--output", filepath.Join(source, "source.tar"), commit},
+		{"tar", "-xf", filepath.Join(source, "source.tar"), "-C", source},
+		{"go", "-C", source, "build", "-o", path + ".new", "./cmd/tidewire"},
+		{"mv", path + ".new", path},
+	} {
+		Command{Args: args, Timeout: buildTimeout}.Run(t)
+	}
+	return path
+}
+
+// buildTimeout is the longest that a command of Release may take. With an empty cache, the build compiles all modules.
+const buildTimeout = 10 * time.Minute
 
 // Root is the directory of the module.
 func Root() (string, error) {

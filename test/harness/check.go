@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"strings"
 	"testing"
 
@@ -12,20 +13,22 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Verdict is what a check found.
-type Verdict struct {
-	Records  int // read back
-	Acked    int // acknowledged before the check began: each was looked for
-	Unacked  int // read back without an acknowledgement: allowed, at most once each
-	Retired  int // acknowledged, and removed by retention since
-	Lost     int // acknowledged and not there
+// Result is the result of a check.
+type Result struct {
+	Records  int // that the check read
+	Acked    int // acknowledged before the check began
+	Unacked  int // read although not acknowledged: allowed, once each
+	Deleted  int // acknowledged, then deleted by retention
+	Lost     int // acknowledged, but missing
 	Problems []string
+
+	digests []uint64 // of the batches of each partition, in order
 }
 
-// maxProblems bounds what a verdict spells out; it counts all.
+// maxProblems is how many problems a result describes.
 const maxProblems = 20
 
-func (v *Verdict) problem(format string, args ...any) {
+func (v *Result) problem(format string, args ...any) {
 	if len(v.Problems) < maxProblems {
 		v.Problems = append(v.Problems, fmt.Sprintf(format, args...))
 	} else if len(v.Problems) == maxProblems {
@@ -33,46 +36,56 @@ func (v *Verdict) problem(format string, args ...any) {
 	}
 }
 
-// Err is nil if the promise was kept.
-func (v *Verdict) Err() error {
+// Err returns nil if there were no problems.
+func (v *Result) Err() error {
 	if len(v.Problems) == 0 {
 		return nil
 	}
-	return fmt.Errorf("of %d acknowledged records %d are lost; %d were read back:\n  %s",
+	return fmt.Errorf("%d records are acknowledged, %d of them are lost, and %d were read:\n  %s",
 		v.Acked, v.Lost, v.Records, strings.Join(v.Problems, "\n  "))
 }
 
-// Check reads the stream from the node at address, every partition from its first offset to its
-// high watermark, and holds it against the journal:
+// Check reads every partition of the stream, from its first offset to its high watermark, from the node at address. It compares the records
+// with the journal:
 //
-//   - offsets have no gaps, from 0, or where the stream is bound in size from the log start;
-//   - what was acknowledged before the check began is there, at its offset;
-//   - nothing is there twice, and each producer's records stand in its order, without a hole: as a
-//     producer numbers what it sends to a partition, nothing can be stored before what precedes it;
-//   - every record is, byte for byte, one that was published;
-//   - retention has not taken more than it may.
+//   - Offsets have no gaps. They begin at 0, or at the log start if the stream has a size limit.
+//   - Each record that was acknowledged before the check began is at its offset.
+//   - No record is there twice. The records of each producer are in order and complete, because a producer numbers what it sends to a partition,
+//     and the node stores nothing before the number that precedes it.
+//   - Each record was published, and is the same byte for byte.
+//   - Retention has kept at least half of the size limit. This is only checked where it deleted nothing during the check.
 //
-// Producers may go on meanwhile. The error is of reading; a broken promise is in the verdict.
-func (j *Journal) Check(address string) (*Verdict, error) {
-	before := j.snapshot() // first: whatever is in it must be below the high watermarks asked for next
-	r, err := DialReader(address)
+// Producers may publish meanwhile. An error means that reading failed; wrong records are in the result.
+func (j *Journal) Check(address string) (*Result, error) {
+	before := j.snapshot() // before the high watermarks are read: they must include all of it
+	r, info, err := j.openStream(address)
 	if err != nil {
 		return nil, err
 	}
 	defer r.Close()
-	info, err := r.Stream(j.Stream)
-	if err != nil {
-		return nil, err
-	}
-	v := &Verdict{}
+	return j.check(r, &info, before)
+}
+
+// check reads the stream up to the high watermarks of info, and compares it with the outcomes in before.
+func (j *Journal) check(r *Reader, info *wire.StreamInfo, before [][]outcome) (*Result, error) {
+	v := &Result{}
 	if len(info.Partitions) != int(j.Partitions) {
-		v.problem("the stream has %d partitions, it was made with %d", len(info.Partitions), j.Partitions)
+		v.problem("the stream has %d partitions, created with %d", len(info.Partitions), j.Partitions)
 	}
 	c := checker{j: j, v: v, before: before}
 	for number, p := range info.Partitions {
 		c.begin(uint32(number))
 		if p.Start != 0 && j.MaxBytes == 0 {
-			v.problem("partition %d begins at offset %d, though nothing may delete", number, p.Start)
+			v.problem("partition %d begins at offset %d, but the stream has no retention", number, p.Start)
+		}
+		digest := fnv.New64a()
+		r.batch = func(epoch, base uint64, bytes []byte) {
+			var place [16]byte
+			binary.LittleEndian.PutUint64(place[:], epoch)
+			binary.LittleEndian.PutUint64(place[8:], base)
+			_, _ = digest.Write(place[:])
+			_, _ = digest.Write(bytes)
+			c.bytes += uint64(len(bytes))
 		}
 		c.start = p.Start
 		for c.start < p.HighWatermark {
@@ -84,16 +97,20 @@ func (j *Journal) Check(address string) (*Verdict, error) {
 			if j.MaxBytes == 0 || !errors.As(err, &e) || e.Code != wire.CodeOffsetRange || e.Value <= c.start {
 				return nil, err
 			}
-			c.start = e.Value // retention went on while we read
+			c.start = e.Value // retention deleted records during the check
 			clear(c.met)
 		}
+		if c.start == p.Start {
+			c.kept()
+		}
 		c.end(p.HighWatermark)
+		v.digests = append(v.digests, digest.Sum64())
 	}
 	return v, nil
 }
 
-// MustCheck is Check for a test in which the promise has to hold.
-func (j *Journal) MustCheck(t testing.TB, address string) *Verdict {
+// MustCheck is Check, and fails the test if there is a problem.
+func (j *Journal) MustCheck(t testing.TB, address string) *Result {
 	t.Helper()
 	v, err := j.Check(address)
 	if err == nil {
@@ -105,8 +122,7 @@ func (j *Journal) MustCheck(t testing.TB, address string) *Verdict {
 	return v
 }
 
-// CheckLast reads, in each partition, only the acknowledged record of the highest offset: cheap
-// enough for every restart.
+// CheckLast reads only the last acknowledged record of each partition, which is fast enough for every restart.
 func (j *Journal) CheckLast(address string) error {
 	type last struct {
 		writer   *Writer
@@ -117,28 +133,21 @@ func (j *Journal) CheckLast(address string) error {
 	lasts := make([]last, j.Partitions)
 	for _, w := range j.all() {
 		w.mu.Lock()
-		for sequence, s := range w.slots {
+		for sequence, s := range w.outcomes {
 			if l := &lasts[s.partition]; s.offset != unacked && (!l.any || s.offset > l.offset) {
 				*l = last{w, uint64(sequence), s.offset, true}
 			}
 		}
 		w.mu.Unlock()
 	}
-	r, err := DialReader(address)
+	r, info, err := j.openStream(address)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
-	info, err := r.Stream(j.Stream)
-	if err != nil {
-		return err
-	}
 	for number, l := range lasts {
 		if !l.any || l.offset < info.Partitions[number].Start {
 			continue
-		}
-		if high := info.Partitions[number].HighWatermark; high <= l.offset {
-			return fmt.Errorf("partition %d: offset %d was acknowledged, the high watermark is %d", number, l.offset, high)
 		}
 		err := r.Each(info.ID, uint32(number), l.offset, l.offset+1, func(_ uint64, rec *wire.Record) error {
 			var buf []byte
@@ -146,24 +155,24 @@ func (j *Journal) CheckLast(address string) error {
 			return same(rec, &want)
 		})
 		if err != nil {
-			return fmt.Errorf("partition %d, offset %d, acknowledged last: %w", number, l.offset, err)
+			return fmt.Errorf("partition %d, offset %d, the last acknowledged record: %w", number, l.offset, err)
 		}
 	}
 	return nil
 }
 
-// checker walks one partition after the other.
+// checker checks one partition after the other.
 type checker struct {
 	j      *Journal
-	v      *Verdict
-	before [][]slot
+	v      *Result
+	before [][]outcome
 
 	partition uint32
 	start     uint64   // log start
-	bytes     uint64   // of values read
-	next      []uint64 // by producer: the sequence it may have here next
-	met       []bool   // by producer: whether a record of it was read here
-	found     []int    // by producer: records acknowledged before, and found here
+	bytes     uint64   // of the batches in the partition
+	next      []uint64 // by producer: the sequence that must come next
+	met       []bool   // by producer: whether the partition has any of its records
+	found     []int    // by producer: acknowledged records that were found
 	buf       []byte
 }
 
@@ -179,12 +188,12 @@ func (c *checker) begin(partition uint32) {
 	}
 }
 
-// nextIn is the first sequence from the given one on that belongs to a partition; the number of
-// records published if there is none yet.
+// nextIn returns the first sequence, not below from, whose record belongs to the partition. If there is none, it returns the number of
+// published records.
 func (w *Writer) nextIn(partition uint32, from uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for from < uint64(len(w.slots)) && w.slots[from].partition != partition {
+	for from < uint64(len(w.outcomes)) && w.outcomes[from].partition != partition {
 		from++
 	}
 	return from
@@ -203,80 +212,85 @@ func (c *checker) record(offset uint64, rec *wire.Record) error {
 		return nil
 	}
 	writer.mu.Lock()
-	s := writer.slots[sequence]
+	s := writer.outcomes[sequence]
 	writer.mu.Unlock()
 	n := writer.number
+	if err := c.j.delivered(c.partition, offset, recordID{n, sequence}); err != nil {
+		c.v.problem("%v", err)
+	}
 	switch {
 	case s.partition != c.partition:
 		c.v.problem("partition %d, offset %d: record %d of producer %d belongs to partition %d", c.partition, offset, sequence, n, s.partition)
 		return nil
 	case s.offset != unacked && s.offset != offset:
 		c.v.problem("partition %d, offset %d: record %d of producer %d was acknowledged at offset %d", c.partition, offset, sequence, n, s.offset)
-		return nil // not found where it must be: it counts as lost too
+		return nil // so that the record also counts as lost
 	case sequence < c.next[n]:
-		c.v.problem("partition %d, offset %d: record %d of producer %d again, or out of order (expected %d)", c.partition, offset, sequence, n, c.next[n])
+		c.v.problem("partition %d, offset %d: record %d of producer %d is there twice or out of order (expected %d)", c.partition, offset, sequence, n, c.next[n])
 		return nil
-	case sequence > c.next[n] && (c.met[n] || c.start == 0): // the first one after a log start may be any
-		c.v.problem("partition %d, offset %d: record %d of producer %d, but %d is missing before it", c.partition, offset, sequence, n, c.next[n])
+	case sequence > c.next[n] && (c.met[n] || c.start == 0): // after a log start any record may be the first
+		c.v.problem("partition %d, offset %d: record %d of producer %d follows, but record %d is missing", c.partition, offset, sequence, n, c.next[n])
 	}
-	c.bytes += uint64(len(rec.Value))
 	c.met[n] = true
 	c.next[n] = writer.nextIn(c.partition, sequence+1)
 	if int(n) < len(c.before) && sequence < uint64(len(c.before[n])) && c.before[n][sequence].offset != unacked {
 		c.found[n]++
-		c.before[n][sequence].offset = unacked // looked for no more
+		c.before[n][sequence].offset = unacked // so that end does not count it as lost
 	} else if s.offset == unacked {
 		c.v.Unacked++
 	}
 	return nil
 }
 
-// end counts what of the partition was acknowledged and not found.
-func (c *checker) end(high uint64) {
-	if c.start > 0 && c.bytes < c.j.MaxBytes/2 { // half: the bound counts more than values
-		c.v.problem("partition %d: retention left %d bytes of values where %d may stay", c.partition, c.bytes, c.j.MaxBytes)
+// kept checks that retention has not deleted too much.
+func (c *checker) kept() {
+	if c.start > 0 && c.bytes < c.j.MaxBytes/2 { // half, because the size limit also counts what the node stores beside the batches
+		c.v.problem("partition %d: retention left only %d bytes of batches, the limit is %d", c.partition, c.bytes, c.j.MaxBytes)
 	}
-	for n, slots := range c.before {
+}
+
+// end counts the acknowledged records that are missing.
+func (c *checker) end(high uint64) {
+	for n, outcomes := range c.before {
 		c.v.Acked += c.found[n]
-		for sequence, s := range slots {
+		for sequence, s := range outcomes {
 			if s.partition != c.partition || s.offset == unacked {
 				continue
 			}
 			c.v.Acked++
 			if s.offset < c.start {
-				c.v.Retired++
+				c.v.Deleted++
 				continue
 			}
 			c.v.Lost++
-			c.v.problem("partition %d: record %d of producer %d was acknowledged at offset %d and is not there (high watermark %d)",
+			c.v.problem("partition %d: record %d of producer %d was acknowledged at offset %d, but is missing (high watermark %d)",
 				c.partition, sequence, n, s.offset, high)
 		}
 	}
 }
 
-// identify tells which record of the journal this claims to be.
+// identify finds the record in the journal by the producer and sequence in its value.
 func (j *Journal) identify(rec *wire.Record) (*Writer, uint64, error) {
 	v := rec.Value
-	if len(v) < 20 || binary.LittleEndian.Uint64(v) != mix(j.seed) {
-		return nil, 0, fmt.Errorf("%d bytes of subject %q without the journal's mark", len(v), rec.Subject)
+	if len(v) < 20 || binary.LittleEndian.Uint64(v) != splitmix64(j.seed) {
+		return nil, 0, fmt.Errorf("a value of %d bytes with subject %q does not begin with the journal's mark", len(v), rec.Subject)
 	}
 	number, sequence := binary.LittleEndian.Uint32(v[8:]), binary.LittleEndian.Uint64(v[12:])
 	writers := j.all()
 	if int(number) >= len(writers) {
-		return nil, 0, fmt.Errorf("producer %d of %d", number, len(writers))
+		return nil, 0, fmt.Errorf("it names producer %d, but there are %d", number, len(writers))
 	}
 	w := writers[number]
 	w.mu.Lock()
-	published := uint64(len(w.slots))
+	published := uint64(len(w.outcomes))
 	w.mu.Unlock()
 	if sequence >= published {
-		return nil, 0, fmt.Errorf("record %d of producer %d, which published %d", sequence, number, published)
+		return nil, 0, fmt.Errorf("it names record %d of producer %d, which published %d", sequence, number, published)
 	}
 	return w, sequence, nil
 }
 
-// Published checks one record read at an offset by itself: it is one that was published, byte for
-// byte, and stands where it was acknowledged.
+// Published checks a single record: it was published, is the same byte for byte, and is at the offset of its acknowledgement.
 func (j *Journal) Published(offset uint64, partition uint32, rec *wire.Record) error {
 	w, sequence, err := j.identify(rec)
 	if err != nil {
@@ -289,14 +303,14 @@ func (j *Journal) Published(offset uint64, partition uint32, rec *wire.Record) e
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if s := w.slots[sequence]; s.partition != partition || s.offset != unacked && s.offset != offset {
+	if s := w.outcomes[sequence]; s.partition != partition || s.offset != unacked && s.offset != offset {
 		return fmt.Errorf("partition %d, offset %d: record %d of producer %d was acknowledged at offset %d of partition %d",
 			partition, offset, sequence, w.number, s.offset, s.partition)
 	}
 	return nil
 }
 
-// same compares a record read back with the one published.
+// same compares a record that was read with the published message.
 func same(rec *wire.Record, want *client.Message) error {
 	switch {
 	case string(rec.Subject) != want.Subject:
@@ -308,7 +322,7 @@ func same(rec *wire.Record, want *client.Message) error {
 	case rec.HeaderCount() != len(want.Headers):
 		return fmt.Errorf("%d headers, published with %d", rec.HeaderCount(), len(want.Headers))
 	case !bytes.Equal(rec.Value, want.Value):
-		return fmt.Errorf("a value of %d bytes that differs from the %d published", len(rec.Value), len(want.Value))
+		return fmt.Errorf("the value has %d bytes and differs from the published one of %d bytes", len(rec.Value), len(want.Value))
 	}
 	var err error
 	n := 0

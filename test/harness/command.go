@@ -10,16 +10,16 @@ import (
 	"time"
 )
 
-// Command is a program a test runs to its end.
+// Command is a program that a test runs until it ends.
 type Command struct {
-	Dir   string // default: the module's
-	Env   []string
-	Stdin string
-	Bound time.Duration // default Patience
-	Args  []string
+	Dir     string // default: the root of the module
+	Env     []string
+	Stdin   string
+	Timeout time.Duration // default Timeout
+	Args    []string
 }
 
-// Run runs the command and returns its standard output; a failure fails the test and shows all it said.
+// Run returns the standard output of the command. If the command fails, so does the test, which shows all output.
 func (c Command) Run(t testing.TB) string {
 	t.Helper()
 	out, said, err := c.try(t)
@@ -40,10 +40,10 @@ func (c Command) try(t testing.TB) (out, said string, err error) {
 			t.Fatal(err)
 		}
 	}
-	if c.Bound == 0 {
-		c.Bound = Patience
+	if c.Timeout == 0 {
+		c.Timeout = Timeout
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), c.Bound)
+	ctx, cancel := context.WithTimeout(context.Background(), c.Timeout)
 	defer cancel()
 	cmd := exec.Command(c.Args[0], c.Args[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stdin = c.Dir, append(cmd.Environ(), c.Env...), strings.NewReader(c.Stdin)
@@ -61,7 +61,7 @@ func (c Command) try(t testing.TB) (out, said string, err error) {
 	return stdout.String(), stderr.String(), err
 }
 
-// Python runs one of the examples of docs/examples/python.
+// Python runs an example from docs/examples/python.
 func Python(t testing.TB, example, stdin string, args ...string) string {
 	t.Helper()
 	if _, err := exec.LookPath("python3"); err != nil {

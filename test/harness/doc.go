@@ -1,21 +1,24 @@
-// Package harness is what the end-to-end tests of Tidewire stand on: real processes, real disks,
-// and a journal of what was acknowledged that is kept outside the process that is killed.
+// Package harness runs Tidewire for the end-to-end tests: real processes on real disks. A journal of all records and acknowledgements is in the
+// test process, so no fault of a node can change it.
 //
-//	build.go      the binaries under test, each built once per run
-//	server.go     a node as a process: start, ready line, kill, stop, restart, its log on failure
-//	spawn_*.go    processes that do not outlive the tests
-//	pump.go       producers through the public client, whose every acknowledgement is journalled
-//	tap.go        counts batches on the wire: what is in flight at the moment of a fault
-//	journal.go    what was published and what was acknowledged, and where
-//	check.go      reads a node from the first offset to the last and holds it against the journal
-//	reader.go     the few lines of protocol the check needs, without the client under test
-//	observer.go   a subscription that lives through the faults
-//	volume_*.go   ext4 on a loop device whose power can be cut
-//	figures.go    what a run measured, for people and for test/nightly
+//	run*.go        temporary files and mounts that end with the tests, and how many tests run at a time
+//	build.go       builds each variant of the binary once per run
+//	server.go      a node as a process: start, kill, stop, restart, and its log if the test fails
+//	cluster.go     several nodes that replicate, and the check of every replica
+//	spawn_*.go     ends all processes when the tests end
+//	producer.go    publishes through the Go client, and records every acknowledgement
+//	tap.go         counts on the wire how many batches are in flight
+//	journal.go     which records were published, and where they were acknowledged
+//	check.go       reads a node from the first offset to the last, and compares it with the journal
+//	reader.go      reads with the wire protocol, without the client library
+//	subscriber.go  a subscription that lasts through all faults
+//	fetcher.go     reads one node all the time, and compares what all nodes return
+//	network_*.go   hosts on a switch that can lose packets
+//	volume_*.go    ext4 on a loop device whose power can be cut
+//	figures.go     what a run measured
 //
-// Two rules hold everywhere. Nothing waits for time to pass: a test waits for a ready line, an
-// acknowledgement, the end of a process. And nothing waits for ever: each wait has a bound, past
-// which the test fails and says what it waited for.
+// Tests do not sleep. They wait for an event, such as a ready line, an acknowledgement or the end of a process, and fail if it does not come in
+// time.
 //
-// Faults strike after a number of acknowledgements drawn from a printed seed; TIDEWIRE_SEED sets it.
+// A fault happens after a random number of acknowledgements. The random numbers depend on a seed, which each run prints and TIDEWIRE_SEED sets.
 package harness

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Figure is one thing a run measured.
+// Figure is one result that a test measured.
 type Figure struct {
 	Test  string    `json:"test"`
 	Name  string    `json:"name"`
@@ -18,7 +18,7 @@ type Figure struct {
 	Time  time.Time `json:"time"`
 }
 
-// Report prints a figure, and adds it as a line of JSON to the file TIDEWIRE_FIGURES names, if it does.
+// Report logs a figure. If TIDEWIRE_FIGURES names a file, Report adds the figure to that file as a line of JSON.
 func Report(t testing.TB, name, format string, args ...any) {
 	t.Helper()
 	f := Figure{Test: t.Name(), Name: name, Value: fmt.Sprintf(format, args...), Time: time.Now().UTC()}
@@ -46,9 +46,8 @@ func Report(t testing.TB, name, format string, args ...any) {
 	}
 }
 
-// Seed draws the seed of a test's random choices, or takes TIDEWIRE_SEED, and prints it. It fixes
-// the records and after how many acknowledgements each fault strikes; where in the node's work
-// that falls still differs from run to run.
+// Seed returns a random seed, or the one in TIDEWIRE_SEED, and logs it. The seed determines the records, and the number of acknowledgements
+// after which each fault happens. What the node does at that moment still differs between runs.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
 	seed := rand.Uint64()
@@ -62,7 +61,7 @@ func Seed(t testing.TB) uint64 {
 	return seed
 }
 
-// Count is how often a test does a thing: the number in an environment variable, or else usual.
+// Count returns the number in an environment variable, or usual if the variable is not set.
 func Count(t testing.TB, variable string, usual int) int {
 	t.Helper()
 	s := os.Getenv(variable)
@@ -71,7 +70,7 @@ func Count(t testing.TB, variable string, usual int) int {
 	}
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 1 {
-		t.Fatalf("%s=%q is no number above 0", variable, s)
+		t.Fatalf("%s=%q is not a number above 0", variable, s)
 	}
 	return n
 }

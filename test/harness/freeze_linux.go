@@ -10,34 +10,31 @@ import (
 	"time"
 )
 
-// Freeze stops the node as a power cut would, all at once: when it returns no thread of it runs, or
-// will run before it is killed. A thread may be inside a system call, a sync say; that may end, but
-// the node does not get to know.
+// Freeze stops all threads of the node at once, as a power cut does. After it returns, no thread of the node runs until the node is killed.
+// The kernel may still finish a system call, such as an fsync, but the node does not learn its result.
 //
-// Without it a cut by ioctl is not one moment: the kernel answers an fdatasync that is under way
-// while the file system goes down with success, now and then, and loses what it was to write. Of
-// 1,500 cuts under a program that did nothing but write and sync (Linux 6.18), 51 lost a write whose
-// fdatasync had returned 0 *after* the ioctl began, and none one from before it.
+// Tests need this because the ioctl that cuts the power of a disk takes time. If the node runs meanwhile, the kernel sometimes returns
+// success for an fdatasync whose data it then loses. Of 1,500 cuts under a program that only wrote and synced (Linux 6.18), 51 lost a write
+// whose fdatasync returned 0 after the ioctl began. No cut lost a write whose fdatasync had returned before that.
 func (s *Server) Freeze() {
 	s.t.Helper()
 	p := s.current()
-	if p.over() {
+	if p.ended() {
 		return
 	}
 	p.signal(syscall.SIGSTOP)
-	for deadline := time.Now().Add(exitTimeout); !p.over(); runtime.Gosched() {
+	for deadline := time.Now().Add(exitTimeout); !p.ended(); runtime.Gosched() {
 		stopped, err := frozen(p.cmd.Process.Pid)
 		if stopped || err != nil {
-			return // an error: it has just ended
+			return // an error means that the process has ended
 		}
 		if time.Now().After(deadline) {
-			s.t.Fatalf("the node is not stopped %v after SIGSTOP", exitTimeout)
+			s.t.Fatalf("the node still runs %v after SIGSTOP", exitTimeout)
 		}
 	}
 }
 
-// frozen reports whether each thread of a process is stopped, or in a system call that it will not
-// return from to its program.
+// frozen reports whether each thread of a process is stopped, or is in a system call from which it cannot return.
 func frozen(pid int) (bool, error) {
 	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
 	if err != nil {
@@ -48,7 +45,7 @@ func frozen(pid int) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		// pid (name) state …: the name may hold anything.
+		// The format is "pid (name) state …", and the name may contain any character.
 		end := bytes.LastIndexByte(b, ')')
 		if end < 0 || end+2 >= len(b) {
 			return false, fmt.Errorf("%s: %q", path, b)

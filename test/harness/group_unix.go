@@ -4,5 +4,5 @@ package harness
 
 import "syscall"
 
-// killGroup ends a process that start started, and what it started in turn.
+// killGroup kills a process that start started, and all processes that it started.
 func killGroup(pid int) { _ = syscall.Kill(-pid, syscall.SIGKILL) }

@@ -3,6 +3,7 @@ package harness
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,24 +14,35 @@ import (
 	"time"
 )
 
-// Injection makes system calls of a running process fail, through strace.
+// Injection makes system calls of a running process fail, or take longer. It uses strace.
 type Injection struct {
+	t       testing.TB
 	process *process
-	trace   string // file of the calls seen
+	trace   string // file to which strace writes the calls
 }
 
-// Inject has every call of a kind (fdatasync, say) in process pid fail with an error (EIO, say), in
-// all its threads, from the moment Inject returns until the process ends. It lasts as long as the
-// test at most. strace counts calls by thread, so "the third call" cannot be had; "every call from
-// now on" can.
+// Inject makes every call of the given kind (such as fdatasync) in the process fail with an error (such as EIO). It affects all threads,
+// from the moment when Inject returns until the process or the test ends. strace counts calls for each thread, so Inject cannot choose a
+// single call.
 func Inject(t testing.TB, pid int, call, errno string) *Injection {
+	t.Helper()
+	return inject(t, pid, call, "error="+errno)
+}
+
+// Delay makes every call of the given kind take longer by d, until End is called.
+func Delay(t testing.TB, pid int, call string, d time.Duration) *Injection {
+	t.Helper()
+	return inject(t, pid, call, fmt.Sprintf("delay_enter=%d", d.Microseconds()))
+}
+
+func inject(t testing.TB, pid int, call, what string) *Injection {
 	t.Helper()
 	path, err := exec.LookPath("strace")
 	if err != nil {
-		t.Fatal("fault tests need strace: install the package strace")
+		t.Fatal("the test needs strace: install the package strace")
 	}
-	i := &Injection{trace: filepath.Join(Dir(t), "trace")}
-	cmd := exec.Command(path, "-f", "-o", i.trace, "-e", "trace="+call, "-e", "inject="+call+":error="+errno, "-p", strconv.Itoa(pid))
+	i := &Injection{t: t, trace: filepath.Join(Dir(t), "trace")}
+	cmd := exec.Command(path, "-f", "-o", i.trace, "-e", "trace="+call, "-e", "inject="+call+":"+what, "-p", strconv.Itoa(pid))
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +56,7 @@ func Inject(t testing.TB, pid int, call, errno string) *Injection {
 		sc := bufio.NewScanner(stderr)
 		for sc.Scan() {
 			_, _ = p.log.Write(append(sc.Bytes(), '\n'))
-			if strings.Contains(sc.Text(), "attached") { // printed once every thread is
+			if strings.Contains(sc.Text(), "attached") { // strace prints this when it has attached to all threads
 				select {
 				case p.ready <- sc.Text():
 				default:
@@ -64,13 +76,22 @@ func Inject(t testing.TB, pid int, call, errno string) *Injection {
 	case <-p.ready:
 	case <-p.exited:
 		t.Fatalf("strace could not attach to process %d: %s", pid, p.log.String())
-	case <-time.After(Patience):
-		t.Fatalf("strace did not attach within %v: %s", Patience, p.log.String())
+	case <-time.After(Timeout):
+		t.Fatalf("strace did not attach within %v: %s", Timeout, p.log.String())
 	}
 	return i
 }
 
-// Count is how many calls failed by the injection; the process must have ended.
+// End ends the injection.
+func (i *Injection) End() {
+	i.t.Helper()
+	i.process.signal(syscall.SIGTERM) // strace detaches before it ends
+	if err := i.process.wait(exitTimeout); err != nil {
+		i.t.Fatal(err)
+	}
+}
+
+// Count returns how many calls the injection made fail. The process must have ended.
 func (i *Injection) Count(t testing.TB) int {
 	t.Helper()
 	if err := i.process.wait(exitTimeout); err != nil {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -13,47 +14,55 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Journal is what the tests know for certain about one stream: which records were published,
-// and which of them were acknowledged, where. It lives in the test process, so no fault of the node reaches it.
+// Journal notes which records of one stream were published, and where each was acknowledged. It is in the test process, so no fault of a node
+// can change it.
 //
-// A record is a function of (seed, producer, sequence), so it need not be kept to be compared byte
-// for byte. Its value begins with a mark, the producer and the sequence:
+// The journal does not store the records, because each is a function of seed, producer and sequence. The value of a record begins with a mark,
+// the producer and the sequence:
 //
 //	0      8      12         20
 //	+------+------+----------+-- ... --+
 //	| Mark | Prod | Sequence | filler  |   little-endian; Mark is a function of the seed
 //	+------+------+----------+-- ... --+
 type Journal struct {
+	// Set these before NewStream.
+
 	Stream     string
 	Partitions uint32
-	MaxBytes   uint64 // what the stream keeps in each partition; 0: everything. Set before NewStream
-	seed       uint64
+	MaxBytes   uint64          // size limit of each partition; 0: none
+	Replicas   int             // of each partition; more than half must acknowledge. 0: the node's default, and no check
+	Dial       client.DialFunc // connects to nodes. Default: from the network of this process
+
+	seed uint64
 
 	mu       sync.Mutex
 	writers  []*Writer
-	failures []error // publishes that ended in an error, and acknowledgements that contradict each other
+	failures []error // see Failures
 	waiting  chan struct{}
 
+	leaders    []leaders       // by partition
+	ackedEnds  []atomic.Uint64 // by partition: the offset after the last acknowledged record
+	deliveries deliveries
+
 	acks   atomic.Int64
-	target atomic.Int64 // AwaitAcks waits for acks to reach it; MaxInt64: nobody waits
+	target atomic.Int64 // AwaitAcks waits until acks has this value; MaxInt64 if it does not wait
 }
 
-// Writer is one producer's part of the journal. Its records are numbered from 0 without gaps.
+// Writer is the part of the journal for one producer. It numbers the producer's records from 0, without gaps.
 type Writer struct {
 	journal *Journal
 	number  uint32
-	mixed   bool // its batches mix subjects
+	mixed   bool // its records have several subjects, so that its batches are mixed
 	subject string
-	value   []byte // scratch of Next
+	value   []byte // buffer of Next
 
-	mu    sync.Mutex
-	slots []slot // by sequence
-	acked int
+	mu       sync.Mutex
+	outcomes []outcome // by sequence
 }
 
-// slot is what became of one record.
-type slot struct {
-	offset    uint64 // unacked until it is acknowledged
+// outcome says where a record was acknowledged.
+type outcome struct {
+	offset    uint64 // or unacked
 	partition uint32
 }
 
@@ -61,12 +70,13 @@ const unacked = math.MaxUint64
 
 // NewJournal makes an empty journal for a stream that captures NAME and NAME.>.
 func NewJournal(seed uint64, stream string, partitions uint32) *Journal {
-	j := &Journal{Stream: stream, Partitions: partitions, seed: seed}
+	j := &Journal{Stream: stream, Partitions: partitions, Dial: directly, seed: seed, ackedEnds: make([]atomic.Uint64, partitions), leaders: make([]leaders, partitions)}
+	j.deliveries.partitions = make([][]delivery, partitions)
 	j.target.Store(math.MaxInt64)
 	return j
 }
 
-// Writer adds a producer. Every third one mixes subjects within its batches.
+// Writer adds a producer. Every third producer uses several subjects.
 func (j *Journal) Writer() *Writer {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -76,25 +86,25 @@ func (j *Journal) Writer() *Writer {
 	return w
 }
 
-// Next gives the producer's next record. Its bytes are valid until the call after.
+// Next returns the producer's next record. Its bytes are valid until the next call.
 func (w *Writer) Next() (sequence uint64, m client.Message) {
 	w.mu.Lock()
-	sequence = uint64(len(w.slots))
+	sequence = uint64(len(w.outcomes))
 	w.mu.Unlock()
 	m = w.message(sequence, &w.value)
 	w.mu.Lock()
-	w.slots = append(w.slots, slot{offset: unacked, partition: wire.PartitionOf(m.Subject, m.Key, w.journal.Partitions)})
+	w.outcomes = append(w.outcomes, outcome{offset: unacked, partition: wire.PartitionOf(m.Subject, m.Key, w.journal.Partitions)})
 	w.mu.Unlock()
 	return sequence, m
 }
 
-// message makes the record of a sequence; its value is in *buf, which is replaced if it is too small.
+// message makes the record with the given sequence. Its value is in *buf, which message replaces if it is too small.
 func (w *Writer) message(sequence uint64, buf *[]byte) client.Message {
-	state := mix(w.journal.seed ^ uint64(w.number)<<48 ^ sequence)
+	state := splitmix64(w.journal.seed ^ uint64(w.number)<<48 ^ sequence)
 	size := 20 + int(state%200)
 	switch n := state >> 32 % 4096; {
 	case n == 0:
-		size = 300 << 10 // a batch of its own
+		size = 300 << 10 // above the client's default batch size, so the record is alone in its batch
 	case n < 8:
 		size = 32 << 10
 	case n < 64:
@@ -102,15 +112,15 @@ func (w *Writer) message(sequence uint64, buf *[]byte) client.Message {
 	case n < 80:
 		size = 20
 	}
-	step := mix
-	if w.number%4 == 3 { // this one's records can be compressed
+	step := splitmix64
+	if w.number%4 == 3 { // the records of this producer can be compressed
 		step = func(x uint64) uint64 { return x }
 	}
 	if cap(*buf) < size+8 {
 		*buf = make([]byte, size+8)
 	}
 	b := (*buf)[:size+8]
-	binary.LittleEndian.PutUint64(b, mix(w.journal.seed))
+	binary.LittleEndian.PutUint64(b, splitmix64(w.journal.seed))
 	binary.LittleEndian.PutUint32(b[8:], w.number)
 	binary.LittleEndian.PutUint64(b[12:], sequence)
 	for at := 20; at < size; at += 8 {
@@ -131,34 +141,37 @@ func (w *Writer) message(sequence uint64, buf *[]byte) client.Message {
 	return m
 }
 
-// mix is splitmix64's step (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
-func mix(x uint64) uint64 {
+// splitmix64 is one step of the generator (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
+func splitmix64(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
 }
 
-// Told takes in what became of a record: the callback of PublishAsync.
-func (w *Writer) Told(sequence uint64, ack client.Ack, err error) {
+// Complete notes whether a record was acknowledged, and where. It is the callback for PublishAsync.
+func (w *Writer) Complete(sequence uint64, ack client.Ack, err error) {
 	j := w.journal
 	if err != nil {
 		j.fail(fmt.Errorf("producer %d, record %d: %w", w.number, sequence, err))
 		return
 	}
 	w.mu.Lock()
-	s := &w.slots[sequence]
+	s := &w.outcomes[sequence]
 	switch {
 	case s.offset != unacked:
 		err = fmt.Errorf("producer %d, record %d: acknowledged twice, at offsets %d and %d", w.number, sequence, s.offset, ack.Offset)
 	case ack.Stream != j.Stream || ack.Partition != s.partition:
-		err = fmt.Errorf("producer %d, record %d: acknowledged in %s/%d, it belongs to %s/%d",
+		err = fmt.Errorf("producer %d, record %d: acknowledged in %s/%d, but it belongs to %s/%d",
 			w.number, sequence, ack.Stream, ack.Partition, j.Stream, s.partition)
 	case ack.Quorum < 1 || ack.Voters < ack.Quorum || ack.Epoch == 0:
-		err = fmt.Errorf("producer %d, record %d: an acknowledgement that rests on nothing: %v", w.number, sequence, ack)
+		err = fmt.Errorf("producer %d, record %d: an acknowledgement without a quorum: %v", w.number, sequence, ack)
+	case j.Replicas > 0 && (ack.Voters != j.Replicas || ack.Quorum <= j.Replicas/2):
+		err = fmt.Errorf("producer %d, record %d: acknowledged on %d of %d voters, but the partition has %d replicas",
+			w.number, sequence, ack.Quorum, ack.Voters, j.Replicas)
 	default:
 		s.offset = ack.Offset
-		w.acked++
+		j.noteLeader(ack)
 	}
 	w.mu.Unlock()
 	if err != nil {
@@ -168,6 +181,47 @@ func (w *Writer) Told(sequence uint64, ack client.Ack, err error) {
 	if j.acks.Add(1) >= j.target.Load() {
 		j.wake()
 	}
+}
+
+// leaders is what the acknowledgements of a partition say about its leaders.
+type leaders struct {
+	mu      sync.Mutex
+	epoch   uint64
+	last    time.Time       // when the last acknowledgement came
+	outages []time.Duration // from the last acknowledgement of a leader to the first of the next
+}
+
+// noteLeader notes the leader that acknowledged a record.
+func (j *Journal) noteLeader(ack client.Ack) {
+	now := time.Now()
+	l := &j.leaders[ack.Partition]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if ack.Epoch > l.epoch {
+		if l.epoch > 0 {
+			l.outages = append(l.outages, now.Sub(l.last))
+		}
+		l.epoch = ack.Epoch
+	}
+	if ack.Epoch == l.epoch {
+		l.last = now
+	}
+	if end := &j.ackedEnds[ack.Partition]; end.Load() <= ack.Offset {
+		end.Store(ack.Offset + 1)
+	}
+}
+
+// Outages returns how long producers waited whenever the leader of a partition changed: from the last acknowledgement of the old leader to
+// the first of the new one. The shortest comes first.
+func (j *Journal) Outages() (all []time.Duration) {
+	for i := range j.leaders {
+		l := &j.leaders[i]
+		l.mu.Lock()
+		all = append(all, l.outages...)
+		l.mu.Unlock()
+	}
+	slices.Sort(all)
+	return all
 }
 
 func (j *Journal) fail(err error) {
@@ -187,14 +241,14 @@ func (j *Journal) wake() {
 	}
 }
 
-// Acks is how many records are acknowledged.
+// Acks returns how many records are acknowledged.
 func (j *Journal) Acks() int64 { return j.acks.Load() }
 
-// Handed is how many records were handed to the client.
-func (j *Journal) Handed() (n int64) {
+// Submitted returns how many records the test has given to clients.
+func (j *Journal) Submitted() (n int64) {
 	for _, w := range j.all() {
 		w.mu.Lock()
-		n += int64(len(w.slots))
+		n += int64(len(w.outcomes))
 		w.mu.Unlock()
 	}
 	return n
@@ -206,17 +260,17 @@ func (j *Journal) all() []*Writer {
 	return j.writers[:len(j.writers):len(j.writers)]
 }
 
-// Failures are publishes that ended in an error and acknowledgements that contradict each other.
+// Failures returns the errors of publishes, and acknowledgements that contradict each other.
 func (j *Journal) Failures() []error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.failures[:len(j.failures):len(j.failures)]
 }
 
-// AwaitAcks waits until n records are acknowledged, but not past a failure, the end of stop (a
-// process, say), or the bound; then the error says which. One goroutine waits at a time.
-func (j *Journal) AwaitAcks(n int64, stop <-chan struct{}, bound time.Duration) error {
-	timeout := time.NewTimer(bound)
+// AwaitAcks waits until n records are acknowledged. It returns an error if a publish fails, if stop is closed (for example because the node
+// has ended), or after the timeout. Only one goroutine may wait at a time.
+func (j *Journal) AwaitAcks(n int64, stop <-chan struct{}, limit time.Duration) error {
+	timeout := time.NewTimer(limit)
 	defer timeout.Stop()
 	for {
 		j.mu.Lock()
@@ -234,19 +288,19 @@ func (j *Journal) AwaitAcks(n int64, stop <-chan struct{}, bound time.Duration) 
 		select {
 		case <-wake:
 		case <-stop:
-			return fmt.Errorf("the node ended by itself after %d of %d acknowledgements", j.acks.Load(), n)
+			return fmt.Errorf("the node ended after %d of %d acknowledgements", j.acks.Load(), n)
 		case <-timeout.C:
-			return fmt.Errorf("%d of %d acknowledgements within %v (%d records handed to clients)", j.acks.Load(), n, bound, j.Handed())
+			return fmt.Errorf("%d of %d acknowledgements within %v (%d records were given to clients)", j.acks.Load(), n, limit, j.Submitted())
 		}
 	}
 }
 
-// snapshot copies every producer's slots as they are now.
-func (j *Journal) snapshot() (slots [][]slot) {
+// snapshot copies the outcomes of all producers.
+func (j *Journal) snapshot() (outcomes [][]outcome) {
 	for _, w := range j.all() {
 		w.mu.Lock()
-		slots = append(slots, append([]slot(nil), w.slots...))
+		outcomes = append(outcomes, append([]outcome(nil), w.outcomes...))
 		w.mu.Unlock()
 	}
-	return slots
+	return outcomes
 }

@@ -12,14 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MemoryGroup is a cgroup that bounds memory, of version 1 or 2.
+// MemoryGroup is a cgroup with a memory limit, of cgroup version 1 or 2.
 type MemoryGroup struct {
 	dir string
 	v2  bool
 }
 
-// NewMemoryGroup makes a cgroup of that many bytes below the test's own. It goes with the test, when its
-// processes have ended. It fails the test if there is no memory controller.
+// NewMemoryGroup makes a cgroup with a limit in bytes. It is removed after the test, when its processes have ended. The test fails if there
+// is no memory controller.
 func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/cgroup")
@@ -39,7 +39,7 @@ func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 					g.dir = dir
 				}
 			}
-		case f[1] == "": // groups with processes have no controllers for groups below them, but the root does
+		case f[1] == "": // version 2: only the root can have both processes and controllers for its children
 			c, err := os.ReadFile("/sys/fs/cgroup/cgroup.controllers")
 			if err == nil && strings.Contains(string(c), "memory") {
 				_ = os.WriteFile("/sys/fs/cgroup/cgroup.subtree_control", []byte("+memory"), 0)
@@ -48,13 +48,21 @@ func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 		}
 	}
 	if g.dir == "" {
-		t.Fatal("needs a cgroup memory controller, version 1 below /sys/fs/cgroup/memory or version 2 at /sys/fs/cgroup: mount one")
+		t.Fatal("the test needs a cgroup memory controller: mount version 1 at /sys/fs/cgroup/memory, or version 2 at /sys/fs/cgroup")
 	}
-	g.dir = filepath.Join(g.dir, "tidewire-test-"+strconv.Itoa(os.Getpid())+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
+	const prefix = "tidewire-test-"
+	if old, err := filepath.Glob(filepath.Join(g.dir, prefix+"*")); err == nil {
+		for _, dir := range old { // a run that was killed may have left it
+			if ownerEnded(strings.TrimPrefix(filepath.Base(dir), prefix)) {
+				_ = os.Remove(dir)
+			}
+		}
+	}
+	g.dir = filepath.Join(g.dir, prefix+strconv.Itoa(os.Getpid())+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
-		t.Fatalf("needs the right to make cgroups: %v", err)
+		t.Fatalf("the test needs the right to make cgroups: %v", err)
 	}
-	t.Cleanup(func() { // a group is busy until the kernel has done away with its last process
+	t.Cleanup(func() { // the kernel returns EBUSY until it has removed the last process
 		again := time.NewTicker(10 * time.Millisecond)
 		defer again.Stop()
 		for deadline := time.Now().Add(exitTimeout); ; <-again.C {
@@ -78,12 +86,12 @@ func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 	return g
 }
 
-// Under is the command that runs another in the group, for Config.Under.
-func (g *MemoryGroup) Under() []string {
+// Wrapper returns a command for Config.Wrapper that runs a node in the group.
+func (g *MemoryGroup) Wrapper() []string {
 	return []string{"sh", "-c", `echo $$ > "$0/cgroup.procs" && exec "$@"`, g.dir}
 }
 
-// Resident is the anonymous memory of the group's processes, in bytes.
+// Resident returns the anonymous memory of the group's processes, in bytes.
 func (g *MemoryGroup) Resident(t testing.TB) (bytes int64) {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(g.dir, "memory.stat"))

@@ -2,5 +2,5 @@
 
 package harness
 
-// RaceDetector tells whether the tests run under the race detector; the node then does too.
+// RaceDetector is true if the tests run under the race detector. Then the node does too.
 const RaceDetector = false

@@ -7,14 +7,19 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"sync"
 	"testing"
 )
 
-// FreeAddress gives a loopback address for a node that will come back at it after a restart.
+var givenAddresses sync.Map
+
+// FreeAddress returns a loopback address that a node can use again after a restart.
 //
-// A port the kernel hands out (port 0) would not do: it is from the range of outgoing connections,
-// and a client that dials it while the node is down may be given that very port as its own, connect
-// to itself (RFC 9293, 3.5: simultaneous open), and keep the node from binding. So it is taken from below.
+// The port is below the range that the kernel uses for outgoing connections and for port 0. Otherwise a client that dials the address while
+// the node is down could get the same port as its own, connect to itself (RFC 9293, 3.5: simultaneous open), and prevent the node from
+// binding.
+//
+// No address is returned twice: the node of another test could be down for a moment.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	const first = 10_000
@@ -28,6 +33,9 @@ func FreeAddress(t testing.TB) string {
 	}
 	for range 1000 {
 		address := fmt.Sprintf("127.0.0.1:%d", first+rand.IntN(last-first))
+		if _, given := givenAddresses.LoadOrStore(address, true); given {
+			continue
+		}
 		l, err := net.Listen("tcp", address)
 		if err == nil {
 			if err := l.Close(); err != nil {

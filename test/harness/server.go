@@ -16,57 +16,59 @@ import (
 	"time"
 )
 
-// The bounds of every wait for a process. They only have to be longer than anything healthy.
+// These are the longest waits for a process. A healthy node is much faster.
 const (
-	readyTimeout = 60 * time.Second
-	exitTimeout  = 60 * time.Second
+	readyTimeout = Timeout
+	exitTimeout  = Timeout
 )
 
-// ExitFailedWrite is the exit code of a node that stopped because a write or a sync failed
-// (EX_IOERR of sysexits.h).
+// ExitFailedWrite is the exit code of a node that stopped because a write or an fsync failed (EX_IOERR in sysexits.h).
 const ExitFailedWrite = 74
 
-// The other exit codes of a node whose disk is no more what it was.
+// These are the exit codes of a node that stopped because its disk is full, read-only or lost.
 const (
 	ExitFull     = 76
 	ExitReadOnly = 77
 	ExitLost     = 79
 )
 
-// Server is one node: a data directory, an address, and at most one process at a time that
-// serves both. It belongs to one test and its methods to one goroutine at a time.
+// Server is one node: a data directory, an address, and at most one process at a time. It belongs to one test, and only one goroutine at a
+// time may call its methods.
 type Server struct {
 	t       testing.TB
 	binary  string
 	dir     string
-	address string   // as given to --listen
-	flags   []string // further flags of `tidewire server`
-	under   []string // command that runs it
+	address string   // for --listen
+	flags   []string // see Config.Flags
+	wrapper []string // see Config.Wrapper
+	env     []string // see Config.Env
 
 	mu       sync.Mutex
 	process  *process   // nil before the first start
-	finished []*process // earlier ones, for their logs: the last few
+	finished []*process // the last few earlier ones, for their logs
 }
 
-// Config says how to run a node.
+// Config is the configuration of a node.
 type Config struct {
 	Variant Variant  // default Plain
-	Dir     string   // data directory; default: a fresh one that goes with the test
+	Binary  string   // path of the program; default: that of Variant
+	Dir     string   // data directory; default: a new one, removed after the test
 	Address string   // default FreeAddress
-	Flags   []string // further flags of `tidewire server`
-	Under   []string // command that gets the node's as its arguments and becomes it (exec): prlimit, say
-	Manual  bool     // do not start it yet
+	Flags   []string // for `tidewire server`, after those of the harness
+	Wrapper []string // command that runs the node, such as prlimit: it gets the node's command as arguments and must exec it
+	Env     []string // variables, NAME=value, added to those of the test
+	Manual  bool     // do not start the node yet
 }
 
 // process is one run of the binary.
 type process struct {
 	cmd    *exec.Cmd
-	log    tail
-	ready  chan string   // the address of the ready line; closed without one if stdout ended first
-	exited chan struct{} // closed once the process is reaped
+	log    logBuffer
+	ready  chan string   // gets the address in the ready line; closed when stdout ends
+	exited chan struct{} // closed when the process has ended
 }
 
-// NewServer makes a node and starts it. It ends with the test; if that failed, its log is shown.
+// NewServer makes a node and starts it. The node ends with the test. If the test fails, it shows the node's log.
 func NewServer(t testing.TB, cfg Config) *Server {
 	t.Helper()
 	if cfg.Variant == "" {
@@ -78,7 +80,10 @@ func NewServer(t testing.TB, cfg Config) *Server {
 	if cfg.Address == "" {
 		cfg.Address = FreeAddress(t)
 	}
-	s := &Server{t: t, binary: Binary(t, cfg.Variant), dir: cfg.Dir, address: cfg.Address, flags: cfg.Flags, under: cfg.Under}
+	if cfg.Binary == "" {
+		cfg.Binary = Binary(t, cfg.Variant)
+	}
+	s := &Server{t: t, binary: cfg.Binary, dir: cfg.Dir, address: cfg.Address, flags: cfg.Flags, wrapper: cfg.Wrapper, env: cfg.Env}
 	t.Cleanup(s.close)
 	if !cfg.Manual {
 		s.Start()
@@ -86,15 +91,19 @@ func NewServer(t testing.TB, cfg Config) *Server {
 	return s
 }
 
-// Dir makes a directory that is removed with the test. TIDEWIRE_KEEP=1 keeps that of a failed one.
+// Dir makes a directory that is removed after the test. With TIDEWIRE_KEEP=1 the directory of a failed test stays.
 func Dir(t testing.TB) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "tidewire-test-")
+	keep, parent := os.Getenv("TIDEWIRE_KEEP") != "", ""
+	if keep {
+		parent = keepDir // Main removes the usual one
+	}
+	dir, err := os.MkdirTemp(parent, "tidewire-test-")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if t.Failed() && os.Getenv("TIDEWIRE_KEEP") != "" {
+		if t.Failed() && keep {
 			t.Logf("kept: %s", dir)
 			return
 		}
@@ -105,11 +114,14 @@ func Dir(t testing.TB) string {
 	return dir
 }
 
-// Address is where the node listens: the same through all restarts.
+// Address returns the address on which the node listens. It stays the same after a restart.
 func (s *Server) Address() string { return s.address }
 
-// Dir is the data directory.
+// Dir returns the data directory.
 func (s *Server) Dir() string { return s.dir }
+
+// Use has the next process run another program, for example one of Release.
+func (s *Server) Use(binary string) { s.binary = binary }
 
 // Start starts the process and waits for its ready line.
 func (s *Server) Start() {
@@ -119,8 +131,8 @@ func (s *Server) Start() {
 	}
 }
 
-// StartUntil starts the process and returns when it has made some write calls, or is ready if that
-// is sooner: in the middle of its recovery. The test is to end it.
+// StartUntil starts the process, and returns after a number of write calls or when the node is ready, whichever is first. So it usually
+// returns during recovery. The test must end the process.
 func (s *Server) StartUntil(writes int64) {
 	s.t.Helper()
 	p, err := s.launch()
@@ -128,14 +140,14 @@ func (s *Server) StartUntil(writes int64) {
 		s.t.Fatal(err)
 	}
 	deadline := time.Now().Add(readyTimeout)
-	for len(p.ready) == 0 && !p.over() && writeCalls(p.cmd.Process.Pid) < writes {
+	for len(p.ready) == 0 && !p.ended() && writeCalls(p.cmd.Process.Pid) < writes {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("neither ready nor %d writes within %v:\n%s", writes, readyTimeout, p.log.String())
+			s.t.Fatalf("the node was not ready and made fewer than %d write calls within %v:\n%s", writes, readyTimeout, p.log.String())
 		}
 	}
 }
 
-// TryStart is Start for a test that expects a refusal: the error carries what the process said.
+// TryStart is Start, but returns an error if the node does not start. The error contains the node's log.
 func (s *Server) TryStart() error {
 	p, err := s.launch()
 	if err != nil {
@@ -152,20 +164,20 @@ func (s *Server) TryStart() error {
 		}
 		return fmt.Errorf("the node ended with exit code %d before it was ready:\n%s", p.cmd.ProcessState.ExitCode(), p.log.String())
 	case <-time.After(readyTimeout):
-		p.signal(syscall.SIGQUIT) // the goroutines go to the log
+		p.signal(syscall.SIGQUIT) // the node writes its goroutines to the log
 		_ = p.wait(exitTimeout)
 		return fmt.Errorf("no ready line within %v:\n%s", readyTimeout, p.log.String())
 	}
 }
 
-// launch starts the process that becomes the current one.
+// launch starts the node's next process.
 func (s *Server) launch() (*process, error) {
-	if p := s.current(); p != nil && !p.over() {
-		return nil, errors.New("harness: the server runs already")
+	if p := s.current(); p != nil && !p.ended() {
+		return nil, errors.New("harness: the node is already running")
 	}
 	args := append([]string{"server", "--listen", s.address, "--data", s.dir, "--dev"}, s.flags...)
-	args = append(append(slices.Clone(s.under), s.binary), args...)
-	p, err := launch(args[0], args[1:]...)
+	args = append(append(slices.Clone(s.wrapper), s.binary), args...)
+	p, err := launch(s.env, args[0], args[1:]...)
 	if err != nil {
 		return nil, err
 	}
@@ -181,10 +193,10 @@ func (s *Server) launch() (*process, error) {
 	return p, nil
 }
 
-// launch starts one process and reads what it prints.
-func launch(binary string, args ...string) (*process, error) {
+// launch starts a process and reads its output.
+func launch(env []string, binary string, args ...string) (*process, error) {
 	p := &process{cmd: exec.Command(binary, args...), ready: make(chan string, 1), exited: make(chan struct{})}
-	p.cmd.Env = append(os.Environ(), "GOTRACEBACK=all", "GORACE=halt_on_error=1 exitcode=66")
+	p.cmd.Env = append(append(os.Environ(), "GOTRACEBACK=all", "GORACE=halt_on_error=1 exitcode=66"), env...)
 	stdout, err := p.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
@@ -210,8 +222,8 @@ func launch(binary string, args ...string) (*process, error) {
 		}
 	})
 	go func() {
-		pipes.Wait()     // before Wait, which closes them
-		_ = p.cmd.Wait() // ProcessState tells
+		pipes.Wait()     // first, because Wait closes the pipes
+		_ = p.cmd.Wait() // the result is in ProcessState
 		close(p.exited)
 	}()
 	return p, nil
@@ -223,7 +235,7 @@ func (s *Server) current() *process {
 	return s.process
 }
 
-func (p *process) over() bool {
+func (p *process) ended() bool {
 	select {
 	case <-p.exited:
 		return true
@@ -232,9 +244,9 @@ func (p *process) over() bool {
 	}
 }
 
-// signal reaches the process only while it is not reaped, so never another one of the same number.
+// signal does nothing if the process has ended, because another process may have its number by then.
 func (p *process) signal(sig syscall.Signal) {
-	if !p.over() {
+	if !p.ended() {
 		_ = p.cmd.Process.Signal(sig)
 	}
 }
@@ -255,21 +267,27 @@ func (p *process) wait(bound time.Duration) error {
 	}
 }
 
-// Pid is the process id of the node that runs, or ran last.
+// Pid returns the id of the node's last process.
 func (s *Server) Pid() int { return s.current().cmd.Process.Pid }
 
-// Signal sends the process a signal.
+// Signal sends a signal to the process.
 func (s *Server) Signal(sig syscall.Signal) { s.current().signal(sig) }
 
-// Exited is closed when the process has ended.
+// Running reports whether the node has a process. A process that SIGSTOP has stopped counts too.
+func (s *Server) Running() bool {
+	p := s.current()
+	return p != nil && !p.ended()
+}
+
+// Exited returns a channel that is closed when the process has ended.
 func (s *Server) Exited() <-chan struct{} { return s.current().exited }
 
-// Kill ends the process with SIGKILL and waits until it is gone.
+// Kill ends the process with SIGKILL and waits for its end. The test fails if the process had already ended.
 func (s *Server) Kill() {
 	s.t.Helper()
 	p := s.current()
-	if p.over() {
-		s.t.Fatalf("the node had ended by itself, with exit code %d, before it could be killed", p.cmd.ProcessState.ExitCode())
+	if p.ended() {
+		s.t.Fatalf("the node had already ended with exit code %d", p.cmd.ProcessState.ExitCode())
 	}
 	p.signal(syscall.SIGKILL)
 	if err := p.wait(exitTimeout); err != nil {
@@ -277,8 +295,7 @@ func (s *Server) Kill() {
 	}
 }
 
-// End kills the process if it still runs, and waits until it is gone: for a node that a fault may
-// have ended already.
+// End kills the process unless it has ended, and waits for its end. It is for a node that a fault may have ended.
 func (s *Server) End() {
 	s.t.Helper()
 	p := s.current()
@@ -288,7 +305,7 @@ func (s *Server) End() {
 	}
 }
 
-// Stop ends the process with SIGTERM, and fails the test unless it exits cleanly.
+// Stop ends the process with SIGTERM. The test fails unless the exit code is 0.
 func (s *Server) Stop() {
 	s.t.Helper()
 	s.Signal(syscall.SIGTERM)
@@ -297,7 +314,7 @@ func (s *Server) Stop() {
 	}
 }
 
-// ExitCode waits for the process to end by itself and returns its exit code; -1 for a signal.
+// ExitCode waits until the process ends, and returns its exit code, or -1 if a signal ended it.
 func (s *Server) ExitCode() int {
 	s.t.Helper()
 	p := s.current()
@@ -307,7 +324,7 @@ func (s *Server) ExitCode() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Log is the end of what the current process printed.
+// Log returns the output of the current process: its beginning and its end.
 func (s *Server) Log() string { return s.current().log.String() }
 
 func (s *Server) close() {
@@ -320,7 +337,7 @@ func (s *Server) close() {
 		s.t.Error(err)
 	}
 	if bytes.Contains(p.log.bytes(), []byte("DATA RACE")) {
-		s.t.Error("the race detector found a race in the node")
+		s.t.Error("the race detector has found a race in the node")
 	}
 	if !s.t.Failed() {
 		return
@@ -330,8 +347,8 @@ func (s *Server) close() {
 	}
 }
 
-// tail keeps the first and the last of what is written to it: how it began, and what it died of.
-type tail struct {
+// logBuffer keeps the beginning and the end of what is written to it.
+type logBuffer struct {
 	mu      sync.Mutex
 	head    []byte
 	rest    []byte
@@ -343,7 +360,7 @@ const (
 	restBytes = 48 << 10
 )
 
-func (w *tail) Write(b []byte) (int, error) {
+func (w *logBuffer) Write(b []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := len(b)
@@ -360,7 +377,7 @@ func (w *tail) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-func (w *tail) bytes() []byte {
+func (w *logBuffer) bytes() []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := bytes.Clone(w.head)
@@ -370,4 +387,4 @@ func (w *tail) bytes() []byte {
 	return append(out, w.rest...)
 }
 
-func (w *tail) String() string { return string(w.bytes()) }
+func (w *logBuffer) String() string { return string(w.bytes()) }

@@ -11,17 +11,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Tap stands in a client's connections and counts the batches that went out on the socket and were
-// not acknowledged: what is truly in flight when a fault strikes. It is given to client.WithDialer.
+// Tap counts the batches in flight: those that its client has written to the socket, and that the node has not acknowledged. It looks at
+// the client's connections, and is given to client.WithDialer.
 type Tap struct {
 	mu       sync.Mutex
 	conns    map[*tapConn]struct{}
-	inFlight int           // over the connections that live
-	lost     []int         // batches in flight on each connection when it ended
+	inFlight int           // on all open connections
+	lost     []int         // in flight on each connection when it was closed
 	down     chan struct{} // closed when conns is empty
 }
 
-// NewTap makes a tap without connections.
+// NewTap makes a Tap without connections.
 func NewTap() *Tap {
 	down := make(chan struct{})
 	close(down)
@@ -47,15 +47,15 @@ func (t *Tap) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// InFlight is how many batches are on their way now.
+// InFlight returns how many batches are in flight.
 func (t *Tap) InFlight() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.inFlight
 }
 
-// AwaitDown waits until the client has given up all its connections, and returns how many batches
-// were in flight on those that ended since the last call: written to the socket and never answered.
+// AwaitDown waits until the client has closed all its connections. It returns how many batches were in flight on the connections that were
+// closed since the last call.
 func (t *Tap) AwaitDown(bound time.Duration) (int, error) {
 	t.mu.Lock()
 	down := t.down
@@ -63,7 +63,7 @@ func (t *Tap) AwaitDown(bound time.Duration) (int, error) {
 	select {
 	case <-down:
 	case <-time.After(bound):
-		return 0, fmt.Errorf("the client holds its connection %v after the node is gone", bound)
+		return 0, fmt.Errorf("the client still has a connection %v after the node ended", bound)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,8 +75,8 @@ func (t *Tap) AwaitDown(bound time.Duration) (int, error) {
 	return n, nil
 }
 
-// tapConn passes everything on and looks at the frames. It has none of *net.TCPConn's further
-// methods, so that nothing goes past it.
+// tapConn forwards all bytes and looks at their frames. It has none of the other methods of *net.TCPConn, so the client cannot send bytes
+// past it.
 type tapConn struct {
 	net.Conn
 	tap     *Tap
@@ -84,8 +84,8 @@ type tapConn struct {
 	closing sync.Once
 
 	// Guarded by tap.mu.
-	sent   map[uint32][]uint64 // by producer (Corr): the sequence after each batch in flight, in order
-	flying int
+	sent     map[uint32][]uint64 // by the Corr of a producer: for each batch in flight, the sequence after it
+	inFlight int
 }
 
 func (c *tapConn) Write(b []byte) (int, error) {
@@ -105,9 +105,9 @@ func (c *tapConn) Close() error {
 		c.tap.mu.Lock()
 		defer c.tap.mu.Unlock()
 		delete(c.tap.conns, c)
-		c.tap.lost = append(c.tap.lost, c.flying)
-		c.tap.inFlight -= c.flying
-		c.flying = 0
+		c.tap.lost = append(c.tap.lost, c.inFlight)
+		c.tap.inFlight -= c.inFlight
+		c.inFlight = 0
 		if len(c.tap.conns) == 0 {
 			close(c.tap.down)
 		}
@@ -116,13 +116,13 @@ func (c *tapConn) Close() error {
 }
 
 func (c *tapConn) add(n int) {
-	c.flying += n
+	c.inFlight += n
 	c.tap.inFlight += n
 }
 
-// wrote sees the beginning of a frame that went out whole.
+// wrote gets the beginning of each frame that was written completely.
 func (c *tapConn) wrote(op wire.Op, corr uint32, body []byte) {
-	const head = 4 + 4 + 1 + 1 + 2 + 8 // of a batch, Sequence included
+	const head = 4 + 4 + 1 + 1 + 2 + 8 // the header of a batch up to Sequence
 	if op != wire.OpPublish || len(body) < head {
 		return
 	}
@@ -135,7 +135,7 @@ func (c *tapConn) wrote(op wire.Op, corr uint32, body []byte) {
 	}
 }
 
-// read sees the beginning of a frame that came in whole; an ACK is never longer than that.
+// read gets the beginning of each frame that was read completely. An ACK is never longer than this beginning.
 func (c *tapConn) read(op wire.Op, corr uint32, body []byte) {
 	if op != wire.OpAck && op != wire.OpError {
 		return
@@ -145,34 +145,34 @@ func (c *tapConn) read(op wire.Op, corr uint32, body []byte) {
 	if _, open := c.tap.conns[c]; !open {
 		return
 	}
-	flying := c.sent[corr]
+	inFlight := c.sent[corr]
 	n := 0
 	if op == wire.OpError {
-		// A batch refused, with whatever the client sends again counted when it does.
-		n = min(1, len(flying))
+		// The node has refused a batch. If the client sends it again, it counts again.
+		n = min(1, len(inFlight))
 	} else {
 		var a wire.Ack
 		if a.Decode(body) != nil {
-			return // the client will complain
+			return // the client reports the error
 		}
-		for n < len(flying) && flying[n] <= a.Sequence+a.Count {
+		for n < len(inFlight) && inFlight[n] <= a.Sequence+a.Count {
 			n++
 		}
 	}
-	c.sent[corr] = flying[n:]
+	c.sent[corr] = inFlight[n:]
 	c.add(-n)
 }
 
-// frameScanner cuts a byte stream into frames without keeping them: frame is called at the end of
-// each with the first bytes of its body.
+// frameScanner finds the frames in a stream of bytes without storing them. It calls frame at the end of each, with the first bytes of its
+// body.
 type frameScanner struct {
-	skip  int // bytes that come before the first frame, then the rest of the frame at hand
+	skip  int // bytes to ignore: before the first frame, or at the end of the current one
 	frame func(op wire.Op, corr uint32, body []byte)
-	head  []byte // the beginning of the frame at hand
-	want  int    // how much of its beginning is kept; 0: its length is not known yet
+	head  []byte // the beginning of the current frame
+	want  int    // bytes that head must have; 0: the length of the frame is not known yet
 }
 
-const scanBytes = 64 // of each frame are looked at: an ACK is at most 10 + 42
+const scanBytes = 64 // of each frame that frameScanner stores; an ACK has at most 10 + 42 bytes
 
 func (s *frameScanner) scan(b []byte) {
 	for len(b) > 0 {
@@ -210,7 +210,7 @@ func (s *frameScanner) scan(b []byte) {
 	}
 }
 
-// done ends the frame at hand; the bytes before the first frame are none.
+// done ends the current frame. The bytes before the first frame are not one.
 func (s *frameScanner) done() {
 	if len(s.head) >= wire.HeaderBytes {
 		s.frame(wire.Op(s.head[4]), binary.LittleEndian.Uint32(s.head[6:]), s.head[wire.HeaderBytes:])

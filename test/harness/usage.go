@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Usage is what a process has used; zero on systems that do not tell.
+// Usage is what a process has used. It is zero on systems other than Linux.
 type Usage struct {
-	CPU      time.Duration // user and system, over all threads, so far
-	Resident int64         // bytes of memory now
-	Peak     int64         // and at most so far
+	CPU      time.Duration // user and system time of all threads
+	Resident int64         // bytes of memory
+	Peak     int64         // the most bytes of memory so far
 }
 
-// Usage reads what the node has used.
+// Usage returns what the node's process has used.
 func (s *Server) Usage(t testing.TB) Usage {
 	t.Helper()
 	u, err := usage(s.Pid())

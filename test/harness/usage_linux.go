@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// clockTick is the unit of CPU times in /proc: USER_HZ, 100 on every architecture Go runs on.
+// clockTick is the unit of CPU times in /proc. It is called USER_HZ, and is 1/100 s on every architecture on which Go runs.
 const clockTick = 10 * time.Millisecond
 
 // usage reads /proc.
@@ -17,7 +17,7 @@ func usage(pid int) (u Usage, err error) {
 	if err != nil {
 		return u, err
 	}
-	// proc_pid_stat(5): the name is in parentheses and may hold anything; utime and stime are fields 14 and 15.
+	// See proc_pid_stat(5). The name is in parentheses and may contain any character; utime and stime are fields 14 and 15.
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 13 {
 		return u, fmt.Errorf("/proc/%d/stat: %q", pid, stat)
@@ -47,7 +47,7 @@ func usage(pid int) (u Usage, err error) {
 	return u, nil
 }
 
-// writeCalls is how many write calls the process has made; 0 if it is gone.
+// writeCalls returns how many write calls the process has made, or 0 if it has ended.
 func writeCalls(pid int) (n int64) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 	if err != nil {

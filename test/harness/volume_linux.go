@@ -6,68 +6,54 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Volume is a file system of its own, ext4 on a loop device, whose power can be cut.
+// Volume is an ext4 file system on a loop device. A test can cut its power.
 //
-// A cut is the ioctl EXT4_IOC_SHUTDOWN with NOLOGFLUSH (fs/ext4/ioctl.c): from that instant every
-// call fails with EIO and nothing more reaches the device, neither dirty pages nor the journal in
-// memory. After the next mount there is what had been synced, and of the rest whatever the kernel
-// happened to have written. It is what a machine finds after losing power, a disk that honours
-// flushes provided.
+// For a power cut the test calls the ioctl EXT4_IOC_SHUTDOWN with NOLOGFLUSH (fs/ext4/ioctl.c). From then on every call fails with EIO, and
+// neither dirty pages nor the journal in memory reach the device. After the next mount the file system has everything that was synced, and
+// whatever else the kernel had already written. A machine finds the same after it has lost power, if its disk honours flushes.
 type Volume struct {
-	t     testing.TB
-	dir   string // holds the image, the mount point and the lock
-	loop  *os.File
-	mount bool // mounted
+	t       testing.TB
+	dir     string // with the image and the mount point
+	loop    *os.File
+	mounted bool
+
+	suspended bool
 }
 
 const (
 	ext4Shutdown           = 0x8004587d // EXT4_IOC_SHUTDOWN, _IOR('X', 125, __u32)
 	ext4ShutdownNoLogFlush = 2          // EXT4_GOING_FLAGS_NOLOGFLUSH
 
-	volumesDir  = "tidewire-volumes" // below the directory for temporary files
-	unmountTime = 20 * time.Second
+	fsFreeze = 0xc0045877 // FIFREEZE, _IOWR('X', 119, int)
+	fsThaw   = 0xc0045878 // FITHAW
+
+	unmountTime = 60 * time.Second
 )
 
-var removeLeftovers = sync.OnceValue(removeDeadVolumes)
-
-// NewVolume makes and mounts a volume of that many bytes (its image is sparse). It goes with the test;
-// one that a killed run left behind goes when the next run makes its first.
+// NewVolume makes and mounts a volume of the given size. Its image is sparse. The volume is removed after the test.
 //
-// It needs root, loop devices and mkfs.ext4, and fails the test if it lacks them.
+// The test fails unless it runs as root and has loop devices and mkfs.ext4.
 func NewVolume(t testing.TB, bytes int64) *Volume {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Fatal("fault tests mount file systems and must run as root; without the tag faults they are left out")
+		t.Fatal("the test mounts file systems, so it must run as root; without the tag faults it does not run")
 	}
 	if _, err := exec.LookPath("mkfs.ext4"); err != nil {
-		t.Fatal("fault tests need mkfs.ext4: install the package e2fsprogs")
+		t.Fatal("the test needs mkfs.ext4: install the package e2fsprogs")
 	}
-	if err := removeLeftovers(); err != nil {
-		t.Fatalf("remove volumes of an earlier run: %v", err)
-	}
-	base := filepath.Join(os.TempDir(), volumesDir)
-	if err := os.MkdirAll(base, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	dir, err := os.MkdirTemp(base, "")
+	dir, err := os.MkdirTemp("", "volume-")
 	if err != nil {
 		t.Fatal(err)
 	}
 	v := &Volume{t: t, dir: dir}
-	lock, err := lockDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() {
-		if err := errors.Join(v.close(), removeVolume(dir), lock.Close()); err != nil {
+		if err := errors.Join(v.close(), v.remove()); err != nil {
 			t.Errorf("volume: %v", err)
 		}
 	})
@@ -78,7 +64,7 @@ func NewVolume(t testing.TB, bytes int64) *Volume {
 	return v
 }
 
-// Dir is where the file system is mounted.
+// Dir returns the directory on which the file system is mounted.
 func (v *Volume) Dir() string { return filepath.Join(v.dir, "mnt") }
 
 func (v *Volume) format(bytes int64) error {
@@ -91,7 +77,7 @@ func (v *Volume) format(bytes int64) error {
 	if err := f.Truncate(bytes); err != nil {
 		return err
 	}
-	// Inode tables and journal are written now, so that a background thread does not write them later.
+	// mkfs writes the inode tables and the journal now, so that no background thread writes them later.
 	mkfs := exec.Command("mkfs.ext4", "-q", "-F", "-L", "tidewire-test", "-m", "0",
 		"-E", "lazy_itable_init=0,lazy_journal_init=0,nodiscard", "-J", "size=4", image)
 	if out, err := mkfs.CombinedOutput(); err != nil {
@@ -104,8 +90,7 @@ func (v *Volume) format(bytes int64) error {
 	return err
 }
 
-// attachLoop binds a free loop device to f. The device lets go of f by itself once it is closed
-// and unmounted, whoever does that.
+// attachLoop attaches f to a free loop device. The device releases f when it is closed and unmounted, also if the process is killed.
 func attachLoop(f *os.File) (*os.File, error) {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
@@ -127,22 +112,22 @@ func attachLoop(f *os.File) (*os.File, error) {
 			return dev, nil
 		}
 		_ = dev.Close()
-		if !errors.Is(err, unix.EBUSY) { // somebody else took it in between
+		if !errors.Is(err, unix.EBUSY) { // EBUSY: another process was faster
 			return nil, fmt.Errorf("LOOP_CONFIGURE: %w", err)
 		}
 	}
 }
 
-// Mount mounts the file system; after a cut the kernel replays the journal here.
+// Mount mounts the file system. After a power cut the kernel replays the journal.
 func (v *Volume) Mount() {
 	v.t.Helper()
 	if err := unix.Mount(v.loop.Name(), v.Dir(), "ext4", unix.MS_NOATIME, ""); err != nil {
 		v.t.Fatalf("mount %s: %v", v.loop.Name(), err)
 	}
-	v.mount = true
+	v.mounted = true
 }
 
-// Unmount waits until nobody uses the file system, and unmounts it.
+// Unmount waits until no process uses the file system, and unmounts it.
 func (v *Volume) Unmount() {
 	v.t.Helper()
 	if err := v.unmount(); err != nil {
@@ -151,18 +136,34 @@ func (v *Volume) Unmount() {
 }
 
 func (v *Volume) unmount() error {
-	if !v.mount {
+	if !v.mounted {
 		return nil
 	}
 	if err := unmountPath(v.Dir()); err != nil {
 		return err
 	}
-	v.mount = false
-	return nil
+	v.mounted = false
+	return v.awaitClosed()
 }
 
-// unmountPath tries until the last file is closed: the kernel closes those of a killed process
-// after it is reaped, and tells nobody.
+// awaitClosed waits until the kernel has closed the file system, which can be later than the unmount: a process that has a copy of all mounts,
+// such as `ip -n`, also has this one. Mounted again before that, the file system would still be the one whose power was cut.
+func (v *Volume) awaitClosed() error {
+	again := time.NewTicker(time.Millisecond)
+	defer again.Stop()
+	for deadline := time.Now().Add(unmountTime); ; <-again.C {
+		f, err := os.OpenFile(v.loop.Name(), os.O_RDONLY|unix.O_EXCL, 0) // fails while a file system uses the device
+		if err == nil {
+			return f.Close()
+		}
+		if !errors.Is(err, unix.EBUSY) || time.Now().After(deadline) {
+			return fmt.Errorf("another process has a copy of the mount %s: %w", v.Dir(), err)
+		}
+	}
+}
+
+// unmountPath tries again until the last file is closed. The kernel closes the files of a killed process some time after its end, without
+// an event.
 func unmountPath(path string) error {
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
@@ -177,8 +178,7 @@ func unmountPath(path string) error {
 	}
 }
 
-// Cut cuts the power: from now on nothing reaches the disk. The process that runs on it is still
-// to be ended, then Unmount and Mount.
+// Cut cuts the power. The test must then end the process that uses the disk, and call Unmount and Mount.
 func (v *Volume) Cut() {
 	v.t.Helper()
 	f, err := os.Open(v.Dir())
@@ -191,7 +191,36 @@ func (v *Volume) Cut() {
 	}
 }
 
-// Sync writes everything there is to the disk.
+// Suspend makes every write and sync wait until Resume or the end of the test, like a disk that does not answer.
+func (v *Volume) Suspend() {
+	v.t.Helper()
+	v.freeze(fsFreeze)
+	v.suspended = true
+	v.t.Cleanup(v.Resume) // runs before the node's cleanup: while the disk is suspended, not even SIGKILL ends the node
+}
+
+// Resume undoes Suspend.
+func (v *Volume) Resume() {
+	v.t.Helper()
+	if v.suspended {
+		v.freeze(fsThaw)
+	}
+	v.suspended = false
+}
+
+func (v *Volume) freeze(request uint) {
+	v.t.Helper()
+	f, err := os.Open(v.Dir())
+	if err != nil {
+		v.t.Fatal(err)
+	}
+	defer f.Close()
+	if err := unix.IoctlSetInt(int(f.Fd()), request, 0); err != nil {
+		v.t.Fatalf("suspend or resume %s: %v", v.Dir(), err)
+	}
+}
+
+// Sync writes all dirty data to the disk.
 func (v *Volume) Sync() {
 	v.t.Helper()
 	f, err := os.Open(v.Dir())
@@ -204,14 +233,14 @@ func (v *Volume) Sync() {
 	}
 }
 
-// Free is how many bytes may still be written.
+// Free returns how many bytes a process can still write.
 func (v *Volume) Free() int64 {
 	v.t.Helper()
 	var st unix.Statfs_t
 	if err := unix.Statfs(v.Dir(), &st); err != nil {
 		v.t.Fatal(err)
 	}
-	return int64(st.Bavail) * st.Bsize
+	return int64(st.Bavail) * int64(st.Frsize)
 }
 
 func (v *Volume) close() error {
@@ -222,61 +251,12 @@ func (v *Volume) close() error {
 	return err
 }
 
-// lockDir marks a volume's directory as used by this process, until it ends.
-func lockDir(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
-}
-
-// removeDeadVolumes removes the volumes of processes that are no more.
-func removeDeadVolumes() error {
-	base := filepath.Join(os.TempDir(), volumesDir)
-	entries, err := os.ReadDir(base)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	var errs []error
-	for _, e := range entries {
-		dir := filepath.Join(base, e.Name())
-		lock, err := lockDir(dir)
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			continue // of a run that goes on
-		}
-		if err == nil {
-			err = errors.Join(unmountLeftover(filepath.Join(dir, "mnt")), removeVolume(dir), lock.Close())
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(append(errs, err)...)
-}
-
-func unmountLeftover(path string) error {
-	mounts, err := os.ReadFile("/proc/self/mounts")
-	if err != nil {
-		return err
-	}
-	if !strings.Contains(string(mounts), " "+path+" ") {
-		return nil
-	}
-	return unmountPath(path)
-}
-
-func removeVolume(dir string) error {
-	// Not RemoveAll: should the file system still be mounted, nothing in it may go.
-	err := os.Remove(filepath.Join(dir, "mnt"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	for _, name := range []string{"image", "lock"} {
-		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+// remove does not use RemoveAll, because that would delete the files in the file system if it were still mounted.
+func (v *Volume) remove() error {
+	for _, name := range []string{v.Dir(), filepath.Join(v.dir, "image")} {
+		if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
-	return os.Remove(dir)
+	return os.Remove(v.dir)
 }

@@ -8,7 +8,7 @@ import (
 
 type target struct{ pkg, name string }
 
-// fuzzTargets finds every fuzz target of the module.
+// fuzzTargets returns every fuzz target of the module.
 func fuzzTargets() ([]target, error) {
 	packages, err := exec.Command("go", "list", "./...").Output()
 	if err != nil {

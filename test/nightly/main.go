@@ -1,10 +1,11 @@
-// Command nightly runs what takes too long for every change: hundreds of power cuts and kills, every
-// fuzz target for minutes, a restart with 2 GiB, a node left idle. It writes a page with the figures:
+// Command nightly runs the tests that take too long for every change: hundreds of power cuts and kills, every fuzz target for minutes, a restart
+// with 2 GiB, and an idle node. It writes a page with the results:
 //
-//	go run ./test/nightly                       all of it, about two hours; as root, on Linux
-//	go run ./test/nightly -cuts 50 -fuzz 10s    a shorter one
+//	go run ./test/nightly                         everything, about two hours; as root, on Linux
+//	go run ./test/nightly -cuts 50 -fuzz 10s      a shorter run
+//	go run ./test/nightly -run cluster -out x.md  only steps whose names match
 //
-// It runs every step even if one fails, and then exits with 1.
+// If a step fails, the others still run, and the exit code is 1.
 package main
 
 import (
@@ -17,6 +18,8 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -25,19 +28,20 @@ import (
 type options struct {
 	cuts, kills int
 	fuzz        time.Duration // of each target
-	connection  time.Duration // of FuzzConnection, on two cores
+	connection  time.Duration // of FuzzConnection
 	out         string
+	only        *regexp.Regexp // names of the steps to run
 }
 
-// step is one command of the run and what became of it.
+// step is one command of the run, and its result.
 type step struct {
 	name string
 	args []string
 	env  []string
 	took time.Duration
-	cpu  time.Duration // it used, on all cores
+	cpu  time.Duration // that it used, on all cores
 	err  error
-	note string // what to know of how it passed
+	note string // added to the result if it passed
 }
 
 func main() {
@@ -46,9 +50,14 @@ func main() {
 	flag.IntVar(&o.kills, "kills", 200, "SIGKILLs")
 	flag.DurationVar(&o.fuzz, "fuzz", 2*time.Minute, "time for each fuzz target")
 	flag.DurationVar(&o.connection, "connection", 40*time.Minute, "time for FuzzConnection, on two cores")
-	flag.StringVar(&o.out, "out", "docs/results/nightly.md", "page to write")
+	flag.StringVar(&o.out, "out", "build/nightly.md", "page to write")
+	only := flag.String("run", "", "run only the steps whose names match this regular expression")
 	flag.Parse()
-	if err := run(o); err != nil {
+	var err error
+	if o.only, err = regexp.Compile(*only); err == nil {
+		err = run(o)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "nightly:", err)
 		os.Exit(1)
 	}
@@ -64,6 +73,10 @@ func run(o options) error {
 	steps, err := plan(o)
 	if err != nil {
 		return err
+	}
+	steps = slices.DeleteFunc(steps, func(s step) bool { return !o.only.MatchString(s.name) })
+	if len(steps) == 0 {
+		return fmt.Errorf("no step has a name that matches %q", o.only)
 	}
 	began := time.Now()
 	failed := 0
@@ -91,26 +104,31 @@ func run(o options) error {
 	return nil
 }
 
-// tests lists the steps that are tests of ./test.
+// tests returns the steps that are tests of ./test.
 func tests(o options) []step {
 	test := func(name, run string, env ...string) step {
 		return step{name: name, env: env, args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,nightly", "-run", run, "./test"}}
 	}
 	return []step{
+		test("200 power cuts in a cluster", "^TestClusterPowerCut", "TIDEWIRE_POWER_CUTS=200"),
+		test("50 kills in a cluster", "^TestClusterKill$", "TIDEWIRE_KILLS=50"),
+		test("200 random faults in a cluster", "^TestClusterSchedule$", "TIDEWIRE_FAULTS=200"),
+		test("single faults in a cluster", "^(TestClusterPause|TestClusterRestart|TestClusterRefuses|TestClusterPartition|TestClusterDeposed|TestClusterDisk|TestClusterDamage)$",
+			"TIDEWIRE_PAUSE_SECONDS=30"),
+		test("upgrades from earlier versions", "^(TestUpgrade|TestUpgradeOneNode)$"),
 		test(fmt.Sprintf("%d power cuts", o.cuts), "^TestPowerCut", fmt.Sprintf("TIDEWIRE_POWER_CUTS=%d", o.cuts)),
 		test(fmt.Sprintf("%d kills", o.kills), "^TestKill$", fmt.Sprintf("TIDEWIRE_KILLS=%d", o.kills)),
-		test("faults of the disk", "^(TestFailedWrite|TestFailedSyncUnderLoad|TestDiskFull|TestDamage)"),
+		test("disk faults", "^(TestFailedWrite|TestFailedSyncUnderLoad|TestDiskFull|TestDamage)"),
 		test("a million records", "^(TestMillion|TestRetention)$"),
 		test("restart with 2 GiB", "^TestRestart$"),
 		test("idle", "^TestIdle$"),
-		test("bad and unlucky input beside a neighbour", "^(TestHostile|TestHostileConnections|TestOutOfFiles|TestManyCursors|TestTopologyUnread)$",
-			"TIDEWIRE_PAIRS=9", "TIDEWIRE_NEIGHBOUR_GOAL=1.3"),
+		test("hostile clients", "^(TestHostile|TestHostileConnections|TestOutOfFiles|TestManyCursors|TestTopologyUnread|TestSmallCgroup)$"),
 		{name: "end to end under the race detector", args: []string{"go", "test", "-count=1", "-race", "-timeout", "1h",
 			"-run", "^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion)$", "./test"}},
 	}
 }
 
-// plan lists the steps, the fuzz targets of all packages among them.
+// plan returns all steps: the tests, and the fuzz targets of all packages.
 func plan(o options) ([]step, error) {
 	steps := tests(o)
 	targets, err := fuzzTargets()
@@ -121,35 +139,35 @@ func plan(o options) ([]step, error) {
 		steps = append(steps, step{name: fmt.Sprintf("fuzz %s %s", f.name, f.pkg),
 			args: []string{"go", "test", "-run", "^$", "-fuzz", "^" + f.name + "$", "-fuzztime", o.fuzz.String(), f.pkg}})
 	}
-	// What a connection makes of any sequence of frames has more states than a decoder: an hour of CPU, as its two workers wait a fifth
-	// of the time.
+	// FuzzConnection gets more time than the others, since a connection has more states than a decoder. Its two workers wait a fifth of the
+	// time, so 40 minutes take about an hour of CPU.
 	steps = append(steps, step{name: "fuzz FuzzConnection", args: []string{"go", "test", "-run", "^$", "-fuzz", "^FuzzConnection$",
 		"-fuzztime", o.connection.String(), "-parallel", "2", "./broker"}})
 	return steps, err
 }
 
-// run runs the command, a second time if Go's fuzzer ended with an error of its own.
+// run runs the command. If Go's fuzzer failed with an error of its own, run tries once more.
 func (s *step) run() {
 	began := time.Now()
 	out := s.once()
-	if s.err != nil && fuzzerGaveUp(out) {
-		s.note = "at the second time; in the first Go's fuzzer took the end of its time for an error (golang/go#75804)"
+	if s.err != nil && fuzzerTimedOut(out) {
+		s.note = "at the second try; in the first, Go's fuzzer reported the end of -fuzztime as an error (golang/go#75804)"
 		fmt.Printf("--- %s: again\n", s.name)
 		s.once()
 	}
 	s.took = time.Since(began)
 }
 
-// fuzzerGaveUp tells from the output of go test -fuzz whether it found nothing and failed all the same: at the end of -fuzztime
-// the coordinator may take its own deadline for an error. What it finds it always writes to a file, and says so.
-func fuzzerGaveUp(out []byte) bool {
+// fuzzerTimedOut reports whether go test -fuzz failed without a finding: at the end of -fuzztime the fuzzer may report its own deadline as
+// an error. When it finds something, it writes the input to a file and says so.
+func fuzzerTimedOut(out []byte) bool {
 	return bytes.Contains(out, []byte("--- FAIL: Fuzz")) && bytes.Contains(out, []byte("\n    context deadline exceeded\n")) &&
 		!bytes.Contains(out, []byte("Failing input written to"))
 }
 
 var errInterrupted = errors.New("interrupted")
 
-// once runs the command and returns its output, which it passes on as it comes. Ctrl-C ends the command; its processes go with it.
+// once runs the command, prints its output, and returns it. Ctrl-C ends the command and the processes that it started.
 func (s *step) once() []byte {
 	var out bytes.Buffer
 	cmd := exec.Command(s.args[0], s.args[1:]...)

@@ -15,14 +15,14 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-// write makes the page: what ran where, the figures the tests reported, and each step's outcome.
+// write writes the page: the machine, the figures of the tests, and the result of each step.
 func write(path, command string, began time.Time, steps []step, figures string) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "# Nightly run\n\nWritten by `%s`; not edited by hand.\n\n", command)
 	fmt.Fprintf(&b, "| | |\n|---|---|\n")
 	fmt.Fprintf(&b, "| begun | %s, took %s |\n", began.UTC().Format("2006-01-02 15:04 MST"), time.Since(began).Round(time.Second))
 	fmt.Fprintf(&b, "| commit | %s |\n", commit())
-	fmt.Fprintf(&b, "| machine | %d cores, %s, %s |\n", runtime.NumCPU(), said("uname", "-srm"), cpu())
+	fmt.Fprintf(&b, "| machine | %d cores, %s, %s |\n", runtime.NumCPU(), output("uname", "-srm"), cpu())
 	fmt.Fprintf(&b, "| Go | %s |\n", runtime.Version())
 
 	fmt.Fprintf(&b, "\n## Figures\n\n| test | what | result |\n|---|---|---|\n")
@@ -54,7 +54,7 @@ func write(path, command string, began time.Time, steps []step, figures string) 
 func readFigures(path string) (all []harness.Figure, err error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil // no test got so far
+		return nil, nil // no test has reported a figure
 	}
 	if err != nil {
 		return nil, err
@@ -73,11 +73,11 @@ func cell(s string) string {
 	return strings.NewReplacer("|", "\\|", "\n", " ").Replace(s)
 }
 
-// commit names what was tested, and says so if the tree differed from it.
+// commit returns the commit that was tested, and says if the tree had other changes.
 func commit() string {
-	id := said("git", "rev-parse", "--short=12", "HEAD")
-	if changes := said("git", "status", "--porcelain", "--untracked-files=no"); changes != "" && id != "unknown" {
-		id += " and changes that were not committed"
+	id := output("git", "rev-parse", "--short=12", "HEAD")
+	if changes := output("git", "status", "--porcelain", "--untracked-files=no"); changes != "" && id != "unknown" {
+		id += " with uncommitted changes"
 	}
 	return id
 }
@@ -95,8 +95,8 @@ func cpu() string {
 	return runtime.GOARCH
 }
 
-// said is what a command prints on one line, or that it could not be run.
-func said(name string, args ...string) string {
+// output returns the output of a command, or "unknown" if it failed.
+func output(name string, args ...string) string {
 	out, err := exec.Command(name, args...).Output()
 	if err != nil {
 		return "unknown"

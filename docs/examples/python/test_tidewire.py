@@ -1,4 +1,4 @@
-"""Tests of the examples against the vectors of docs/protocol.md. No network: the node is a script.
+"""Tests the examples with the vectors of docs/protocol.md. A scripted node takes the place of a real one.
 
     python3 -m unittest discover -s docs/examples/python -p 'test_*.py'
 """
@@ -9,6 +9,8 @@ import io
 import os
 import socket
 import struct
+import subprocess
+import sys
 import threading
 import unittest
 import unittest.mock
@@ -18,11 +20,11 @@ import tidewire_producer
 import tidewire_wire as wire
 
 VECTORS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../../proto/wire/testdata")
-NEW_YEAR = 1767225600000  # Unix ms: the time of day in all vectors
+NEW_YEAR = 1767225600000  # Unix ms; the time in all vectors
 
 
 def turns(name):
-    """The bytes of a vector: a list of (who, bytes), who being '>' (client), '<' (node) or ''."""
+    """Returns a vector as a list of (sender, bytes). sender is '>' for the client, '<' for the node, or empty."""
     out = [["", bytearray()]]
     with open(os.path.join(VECTORS, name + ".hex"), encoding="utf-8") as lines:
         for line in lines:
@@ -31,7 +33,7 @@ def turns(name):
                     out.append([field, bytearray()])
                 else:
                     out[-1][1].append(int(field, 16))
-    return [(who, bytes(data)) for who, data in out if data]
+    return [(sender, bytes(data)) for sender, data in out if data]
 
 
 def vector(name):
@@ -65,15 +67,15 @@ class Servers(unittest.TestCase):
         for bad in ("", ":1", "here:", "here:99999", "here:x"):
             self.assertRaises(ValueError, self.server, {}, "--server", bad)
 
-    def test_nobody_there(self):
+    def test_unreachable(self):
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
             host, port = free.getsockname()
-            said = io.StringIO()
+            output = io.StringIO()
             consumer = tidewire_consumer.Consumer(lambda: wire.Connection.dial(host, port, "test"), "a", give_up=0.2)
-            with contextlib.redirect_stderr(said), self.assertRaises(wire.Closed):
+            with contextlib.redirect_stderr(output), self.assertRaises(wire.Closed):
                 next(iter(consumer))
-        self.assertEqual(said.getvalue(), "cannot reach %s:%d, trying again …\n" % (host, port))
+        self.assertEqual(output.getvalue(), "cannot reach %s:%d, trying again …\n" % (host, port))
 
 
 class Encodings(unittest.TestCase):
@@ -146,7 +148,7 @@ class Frames(unittest.TestCase):
             ("SEQUENCE_GAP", wire.RETRIABLE | wire.ONE_BATCH, 0.005, 44, 42, "", "SEQUENCE_GAP: resend from 42"),
         )
 
-    def test_every_missing_byte_is_seen(self):
+    def test_missing_bytes(self):
         for name, read in {
             "welcome": wire.read_welcome, "topology": wire.read_topology, "opened": wire.read_opened,
             "ack": wire.read_ack, "error": wire.read_error,
@@ -195,7 +197,7 @@ class Batches(unittest.TestCase):
         else:
             self.assertEqual([r.value for r in wire.read_records_of(batch, 0)], [b"the same words again"] * 4)
 
-    def test_every_flipped_bit_is_seen(self):
+    def test_flipped_bits(self):
         for name in ("batch_one_subject", "batch_mixed", "batch_key_headers", "batch_zstd", "batch_filtered"):
             good = vector(name)
             for bit in range(8 * len(good)):
@@ -213,8 +215,8 @@ class Batches(unittest.TestCase):
         self.assertEqual(frame.runs[0].batches, vector("batch_one_subject"))
 
 
-class Script:
-    """A node that expects and says the turns it is given, one list for each connection."""
+class ScriptedNode:
+    """A node that follows a script: for each connection, a list of what it must receive and what it sends."""
 
     def __init__(self, *connections):
         self.connections = list(connections)
@@ -230,8 +232,8 @@ class Script:
     def _play(self, sock, script):
         with sock:
             sock.settimeout(10)
-            for i, (who, data) in enumerate(script):
-                if who == "<":
+            for i, (sender, data) in enumerate(script):
+                if sender == "<":
                     sock.sendall(data)
                     continue
                 got = b""
@@ -265,14 +267,14 @@ def ack(sequence, count, offset):
     return wire.frame(wire.ACK, 2, b"\x01\x01" + fields)
 
 
-def error(code, bits, sequence, value=0):
+def error(code, bits, sequence, value=0, corr=2):
     head = struct.pack("<HB", code, bits) + b"".join(map(wire.uvarint, (1, sequence, value)))
-    return wire.frame(wire.ERROR, 2, head + wire.string("") + wire.string("why"))
+    return wire.frame(wire.ERROR, corr, head + wire.string("") + wire.string("why"))
 
 
 class ProducerDialogues(unittest.TestCase):
     def start(self, *connections):
-        self.node = Script(*connections)
+        self.node = ScriptedNode(*connections)
         return tidewire_producer.Producer(self.node.connect, "orders", now=lambda: NEW_YEAR / 1000)
 
     def test_the_documents(self):
@@ -304,7 +306,7 @@ class ProducerDialogues(unittest.TestCase):
         dialogue = turns("dialogue_producer")
         again = dialogue[:4] + [
             (">", wire.open_producer(2, 5, 0, 8, 77, 0)),
-            ("<", wire.frame(wire.OPENED, 2, b"\x4d\0\0\x02\x07")),  # both were stored, only one was acknowledged
+            ("<", wire.frame(wire.OPENED, 2, b"\x4d\0\0\x02\x07")),  # both batches are stored, but only one was acknowledged
             (">", second), ("<", ack(1, 1, 1141)),
             (">", wire.frame(wire.CLOSE, 2)), ("<", wire.frame(wire.OK, 2)),
         ]
@@ -316,6 +318,35 @@ class ProducerDialogues(unittest.TestCase):
         self.node.done(self)
         self.assertEqual((producer.acked, producer.last_offset), (2, 1141))
 
+    def test_more_partitions(self):
+        """The stream gets 8 partitions. A batch that was sent before stays in partition 0, and later ones go to partition 2."""
+        first, second, third = (wire.frame(wire.PUBLISH, 2, batch(*b)) for b in ((0, b"a"), (1, b"b"), (0, b"c")))
+        dialogue = turns("dialogue_producer")
+        topology, one = dialogue[3][1][wire.HEADER.size :], 8  # bytes of a partition, which come last
+        grown = dialogue[:3] + [("<", wire.frame(wire.TOPOLOGY, 1, topology[: -one - 1] + b"\x08" + 8 * topology[-one:]))]
+        producer = self.start(
+            dialogue[:6] + [(">", first), ("<", ack(0, 1, 1140)), (">", second)],
+            grown + [
+                (">", wire.open_producer(2, 5, 0, 8, 77, 0)), ("<", wire.frame(wire.OPENED, 2, b"\x4d\0\0\x01\x07")),
+                (">", second), ("<", ack(1, 1, 1141)),
+            ],
+            grown + [
+                (">", wire.open_producer(2, 5, 2, 8, 77, 0)), ("<", wire.frame(wire.OPENED, 2, b"\x4d\0\0\0\x07")),
+                (">", third), ("<", ack(0, 1, 0)), (">", wire.frame(wire.CLOSE, 2)), ("<", wire.frame(wire.OK, 2)),
+            ],
+        )
+        with quiet():
+            producer.publish([b"a"])
+            producer.flush()
+            producer.publish([b"b"])
+            producer.flush()
+            while producer.partition == 0:
+                producer.exchange(0.1)
+            producer.publish([b"c"])
+            producer.close()
+        self.node.done(self)
+        self.assertEqual((producer.acked, producer.last_offset), (3, 0))
+
     def test_refused(self):
         first = wire.frame(wire.PUBLISH, 2, batch(0, b"a"))
         producer = self.start(turns("dialogue_producer")[:6] + [(">", first), ("<", error(7, wire.ONE_BATCH, 0))])
@@ -324,6 +355,19 @@ class ProducerDialogues(unittest.TestCase):
             producer.flush()
         producer.conn.close()
         self.node.done(self)
+
+    def test_refused_while_lines_come(self):
+        """The program ends cleanly after an error, although it is still waiting for a line."""
+        with socket.create_server(("127.0.0.1", 0)) as node:
+            node.settimeout(10)
+            program = subprocess.Popen(
+                [sys.executable, tidewire_producer.__file__, "--port", str(node.getsockname()[1]), "--subject", "orders"],
+                stdin=subprocess.PIPE, stderr=subprocess.PIPE,
+            )
+            with program, node.accept()[0] as conn:
+                conn.sendall(error(7, 0, 0, corr=0))  # DENIED
+                output = program.stderr.read().decode()
+        self.assertEqual((program.returncode, output), (1, "tidewire_producer: DENIED: why\n"))
 
     def test_lines(self):
         values = [b"x" * 40000, b"y" * 40000, b""]
@@ -340,9 +384,9 @@ class ProducerDialogues(unittest.TestCase):
 
 class ConsumerDialogues(unittest.TestCase):
     def start(self, *connections):
-        self.node = Script(*connections)
+        self.node = ScriptedNode(*connections)
         return tidewire_consumer.Consumer(
-            self.node.connect, "orders", wire.FROM["offset"], 1140, credit=1 << 20, give_back=1
+            self.node.connect, "orders", wire.FROM["offset"], 1140, credit=1 << 20, credit_step=1
         )
 
     def test_the_documents(self):
@@ -351,7 +395,7 @@ class ConsumerDialogues(unittest.TestCase):
         stream, partition, record = next(iter(consumer))
         self.assertEqual((stream, partition), (5, 0))
         self.assertEqual(record, wire.Record(1140, NEW_YEAR, "orders", b"", [], b"0123456789abcdef"))
-        consumer._dealt_with(len(dialogue[4][1]))  # what the iteration does when it goes on
+        consumer._handled(len(dialogue[4][1]))  # the iteration does this when it continues
         consumer.close()
         self.node.done(self)
 

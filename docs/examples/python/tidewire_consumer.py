@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Prints the values of records, one a line, after checking checksum and order of each.
+"""Prints the value of each record on a line of its own. It checks the checksum and order of all records.
 
     tidewire_consumer.py --filter 'orders.>' --from first --count 100
 
-After a broken connection it goes on exactly where it was.
+After a lost connection it continues with exactly the next record.
 """
 
 import argparse
@@ -17,17 +17,17 @@ SOFTWARE = "tidewire-example-consumer/1.0"
 
 
 class Consumer:
-    """A subscription. Iterate over it: it yields (stream id, partition, wire.Record) in the order of each partition."""
+    """A subscription. Iterating over it yields (stream id, partition, wire.Record), in order within each partition."""
 
-    def __init__(self, connect, pattern, start=0, value=0, credit=1 << 20, give_back=None, give_up=60.0):
+    def __init__(self, connect, pattern, start=0, value=0, credit=1 << 20, credit_step=None, give_up=60.0):
         self.connect = connect
         self.pattern, self.start, self.value = pattern, start, value
         self.credit = credit
-        self.give_back = give_back or credit // 4
+        self.credit_step = credit_step or credit // 4
         self.give_up = give_up
-        self.positions = {}  # (stream, partition) -> the offset to go on at (9)
+        self.positions = {}  # (stream, partition) -> offset of the next record (9)
         self.conn = None
-        self.owed = 0  # bytes dealt with and not yet given back
+        self.handled = 0  # bytes that were handled and not given back as credit yet
 
     def __iter__(self):
         while True:
@@ -40,9 +40,9 @@ class Consumer:
                     self._error(wire.decode(wire.read_error, got.body))
                 elif got.op == wire.RECORDS:
                     yield from self._records(wire.decode(wire.read_records, got.body))
-                    self._dealt_with(wire.HEADER.size + len(got.body))
+                    self._handled(wire.HEADER.size + len(got.body))
                 else:
-                    raise wire.Malformed("op %d on a subscription" % got.op)
+                    raise wire.Malformed("a subscription got op %d" % got.op)
                 if self.conn.going_away:
                     raise wire.Closed("the node is stopping")
             except wire.Closed as err:
@@ -53,7 +53,7 @@ class Consumer:
                 self._lost(err)
 
     def close(self):
-        """Ends the subscription; what still comes for it is dropped."""
+        """Ends the subscription. Records that still arrive are dropped."""
         if self.conn is None:
             return
         try:
@@ -78,35 +78,35 @@ class Consumer:
             while batches.left():
                 batch = wire.read_batch(batches)
                 if not wire.check_crc(batch):
-                    # Damage on the way here: what is on the node's disk is checked there.
+                    # The batch was damaged on its way: the node checks what it reads from its disk.
                     raise wire.Closed("the batch at offset %d of stream %d, partition %d fails its checksum" % (base, *where))
                 try:
                     records = list(wire.read_records_of(batch, base))
-                except wire.Malformed as err:  # its producer made it so: the checksum holds
-                    print("offsets %d to %d cannot be read: %s" % (base, base + batch.span, err), file=sys.stderr)
+                except wire.Malformed as err:  # the checksum is right, so the producer encoded it wrongly
+                    print("offsets %d to %d cannot be read: %s" % (base, base + batch.span - 1, err), file=sys.stderr)
                     records = []
                 for record in records:
                     if record.offset < frame.first:
-                        continue  # batches come whole: the first may begin before what was asked for
+                        continue  # nodes send whole batches, so the first one may begin before the requested offset
                     if record.offset < self.positions.get(where, 0):
-                        raise wire.Malformed("offset %d comes again" % record.offset)
+                        raise wire.Malformed("offset %d arrives again" % record.offset)
                     self.positions[where] = record.offset + 1
                     yield frame.stream, frame.partition, record
                 base += batch.span
             if base > frame.next:
-                raise wire.Malformed("records up to offset %d, and next is %d" % (base, frame.next))
+                raise wire.Malformed("the frame has records up to offset %d, but says that the next one is %d" % (base, frame.next))
         self.positions[where] = frame.next
 
-    def _dealt_with(self, size):
-        self.owed += size
-        if self.owed >= self.give_back:
-            self.conn.send(wire.frame(wire.CREDIT, self.corr, wire.uvarint(self.owed)))
-            self.owed = 0
+    def _handled(self, size):
+        self.handled += size
+        if self.handled >= self.credit_step:
+            self.conn.send(wire.frame(wire.CREDIT, self.corr, wire.uvarint(self.handled)))
+            self.handled = 0
 
     def _error(self, err):
         if err.bits & (wire.ENDS_CORR | wire.ENDS_CONNECTION):
             raise err
-        print(str(err), file=sys.stderr)  # records are gone, and the node goes on behind them (9)
+        print(str(err), file=sys.stderr)  # records are missing, and the node continues after them (9)
 
     # -- connections --
 
@@ -115,7 +115,7 @@ class Consumer:
             return
         deadline = time.monotonic() + self.give_up
         delay = 0.01
-        patience = wire.Patience()
+        report = wire.FailureReport()
         while True:
             conn = None
             try:
@@ -124,14 +124,14 @@ class Consumer:
                 credit = min(self.credit, conn.welcome.credit_limit)
                 request = wire.subscribe(corr, self.pattern, self.start, self.value, credit, self.positions)
                 conn.ask(request, corr, wire.OK, wire.read_empty)
-                self.conn, self.corr, self.owed = conn, corr, 0
+                self.conn, self.corr, self.handled = conn, corr, 0
                 return
             except (wire.Closed, wire.NodeError) as err:
                 if conn:
                     conn.close()
                 if isinstance(err, wire.NodeError) and not err.retriable or time.monotonic() > deadline:
                     raise
-                patience.failed(err)
+                report.failed(err)
                 time.sleep(getattr(err, "retry_after", 0) or delay * random.uniform(0.5, 1))
                 delay = min(delay * 2, 2.0)
 
@@ -151,15 +151,15 @@ def starting_point(text):
         return wire.FROM["time"], int(value)
     if text in ("first", "last", "next"):
         return wire.FROM[text], 0
-    raise argparse.ArgumentTypeError("%r is none of first, last, next, an offset, time:UNIX_MS" % text)
+    raise argparse.ArgumentTypeError("%r is not first, last, next, an offset or time:UNIX_MS" % text)
 
 
 def main():
-    parser = argparse.ArgumentParser(description="Print the values of records as they come.")
+    parser = argparse.ArgumentParser(description="Print the values of records as they arrive.")
     wire.server_arguments(parser)
     parser.add_argument("--filter", required=True, help="such as orders.new, orders.* or orders.>")
     parser.add_argument("--from", dest="start", type=starting_point, default=(0, 0), help=starting_point.__doc__)
-    parser.add_argument("--count", type=int, default=0, help="stop after so many records; 0: never")
+    parser.add_argument("--count", type=int, default=0, help="stop after this many records; 0: never")
     parser.add_argument("--long", action="store_true", help="print partition, offset, subject and key before each value")
     args = parser.parse_args()
     out = sys.stdout.buffer
@@ -181,7 +181,7 @@ def main():
         out.flush()
         consumer.close()
     except BrokenPipeError:
-        sys.stderr.close()  # whoever read our output has gone, and so do we
+        sys.stderr.close()  # the program that read the output has ended
     except KeyboardInterrupt:
         out.flush()
         if consumer:

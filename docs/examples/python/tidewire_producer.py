@@ -4,7 +4,7 @@
     tidewire_producer.py --subject orders.new lines.txt
     tail -f log | tidewire_producer.py --subject logs.web
 
-Idempotent: a record is stored once, whatever connections break meanwhile.
+The producer is idempotent: each record is stored once, even if connections are lost meanwhile.
 """
 
 import argparse
@@ -19,38 +19,39 @@ import tidewire_wire as wire
 
 SOFTWARE = "tidewire-example-producer/1.0"
 BATCH_RECORDS = 500
-BATCH_BYTES = 64 << 10  # about so much; the limit of the node is far above
+BATCH_BYTES = 64 << 10  # approximately; the limit of the node is much higher
 
 Sent = collections.namedtuple("Sent", "sequence count data")
 
 
 class Producer:
-    """Publishes to one subject, pipelined within the limits of the node (4), in order.
+    """Publishes to one subject, in order. It sends several batches before the first answer, up to the limits of the node (4).
 
-    unacked holds every batch that is not acknowledged, in order of sequences; the first
-    `flying` of them were sent on this connection and are not answered yet. When the node
-    refuses a batch, nothing more is sent until all that fly are answered; then unacked is sent
-    again from its first: the simplest way to be right about gaps (8).
+    unacked has every batch that is not acknowledged, in order of sequences. in_flight has those that were
+    sent on this connection and not answered. If the node refuses a batch, the producer sends nothing
+    until all batches in flight have their answer. Then it sends the unacknowledged batches again, from
+    the first one. This is the simplest correct way to handle gaps (8).
     """
 
     def __init__(self, connect, subject, now=time.time, give_up=60.0):
-        self.connect = connect  # (host, port) or None for the first one -> wire.Connection
+        self.connect = connect  # takes (host, port), or None for the first node; returns a wire.Connection
         self.subject = subject
         self.now = now
         self.give_up = give_up
         self.conn = None
         self.producer, self.epoch, self.sequence = 0, 0, 0
+        self.partition = None
         self.unacked = collections.deque()
-        self.flying = {}  # sequence -> Sent
-        self.pause_until = None  # set after a refusal; sending goes on then
+        self.in_flight = {}  # sequence -> Sent
+        self.pause_until = None  # set after a refusal: the time when sending continues
         self.acked = 0
         self.last_offset = None
         self.durable_on = None
 
-    # -- what a caller uses --
+    # -- public methods --
 
     def publish(self, values):
-        """Queues one batch. Returns how many of the values it took; at least one."""
+        """Sends one batch with the first values. Returns how many values it has; at least one."""
         base_time = int(self.now() * 1000)
         limit = self._conn().welcome.batch_limit
         records, count = bytearray(), 0
@@ -60,20 +61,20 @@ class Producer:
             if count and size > min(BATCH_BYTES, limit):
                 break
             if size > limit:
-                raise ValueError("a record of %d bytes does not fit a batch of %d" % (len(value), limit))
+                raise ValueError("a record of %d bytes does not fit into a batch of %d" % (len(value), limit))
             records += record
             count += 1
         data = wire.encode_batch(self.subject, self.sequence, base_time, count, bytes(records))
         self.unacked.append(Sent(self.sequence, count, data))
         self.sequence += count
-        self.pump(0)
-        while len(self.unacked) > len(self.flying):  # the node's window is full: wait for ACKs
-            self.pump(1.0)
+        self.exchange(0)
+        while len(self.unacked) > len(self.in_flight):  # the node's limit is reached: wait for ACKs
+            self.exchange(1.0)
         return count
 
     def flush(self):
         while self.unacked:
-            self.pump(1.0)
+            self.exchange(1.0)
 
     def close(self):
         self.flush()
@@ -82,13 +83,13 @@ class Producer:
             self.conn.close()
             self.conn = None
 
-    def pump(self, timeout):
-        """Sends what may be sent, and deals with answers: at most timeout seconds of waiting."""
+    def exchange(self, timeout):
+        """Sends the batches that may be sent, and handles answers. Waits at most timeout seconds."""
         self._conn()
         try:
             self._send()
             wait = timeout
-            if self.pause_until is not None and not self.flying:
+            if self.pause_until is not None and not self.in_flight:
                 wait = min(wait, max(self.pause_until - time.monotonic(), 0))
             got = self.conn.recv(wait)
             while got is not None:
@@ -106,19 +107,19 @@ class Producer:
 
     def _send(self):
         if self.pause_until is not None:
-            if self.flying or time.monotonic() < self.pause_until:
+            if self.in_flight or time.monotonic() < self.pause_until:
                 return
             self.pause_until = None
         welcome = self.conn.welcome
-        flying_bytes = sum(len(sent.data) for sent in self.flying.values())
+        in_flight_bytes = sum(len(sent.data) for sent in self.in_flight.values())
         out = bytearray()
         for sent in self.unacked:
-            if sent.sequence in self.flying:
+            if sent.sequence in self.in_flight:
                 continue
-            flying_bytes += len(sent.data)
-            if len(self.flying) >= welcome.in_flight_batches or flying_bytes > welcome.in_flight_bytes:
+            in_flight_bytes += len(sent.data)
+            if len(self.in_flight) >= welcome.in_flight_batches or in_flight_bytes > welcome.in_flight_bytes:
                 break
-            self.flying[sent.sequence] = sent
+            self.in_flight[sent.sequence] = sent
             out += wire.frame(wire.PUBLISH, self.corr, sent.data)
         if out:
             self.conn.send(out)
@@ -133,23 +134,23 @@ class Producer:
         elif got.op == wire.ERROR:
             err = wire.decode(wire.read_error, got.body)
             if err.bits & wire.ONE_BATCH and err.retriable and err.name not in ("NOT_LEADER", "SHUTDOWN"):
-                if err.sequence not in self.flying:
-                    raise wire.Closed("an error about a batch that was never sent: %s" % err)
-                del self.flying[err.sequence]
+                if err.sequence not in self.in_flight:
+                    raise wire.Closed("got an error about a batch that is not in flight: %s" % err)
+                del self.in_flight[err.sequence]
                 self.pause_until = time.monotonic() + err.retry_after
             else:
                 raise err
         else:
-            raise wire.Malformed("op %d on a producer" % got.op)
+            raise wire.Malformed("a producer got op %d" % got.op)
 
     def _ack(self, ack):
-        """Takes off what the ACK covers: whole batches, from the first that is unacknowledged."""
+        """Removes the batches that the ACK covers: whole batches, from the first unacknowledged one."""
         end = ack.sequence + ack.count
         if self.unacked and ack.sequence > self.unacked[0].sequence or end > self.sequence:
-            raise wire.Malformed("an ACK of sequences %d to %d out of order" % (ack.sequence, end))
+            raise wire.Malformed("the ACK of sequences %d to %d is out of order" % (ack.sequence, end))
         while self.unacked and self.unacked[0].sequence + self.unacked[0].count <= end:
             sent = self.unacked.popleft()
-            self.flying.pop(sent.sequence, None)
+            self.in_flight.pop(sent.sequence, None)
             self.acked += sent.count
         self.last_offset = ack.offset + ack.count - 1
         self.durable_on = (ack.quorum, ack.voters)
@@ -157,11 +158,11 @@ class Producer:
     # -- connections --
 
     def _conn(self):
-        """The connection, a new one if need be, with the producer opened on the partition's leader."""
+        """Returns the connection to the partition's leader. If there is none, connects and opens the producer."""
         if self.conn is None:
             deadline = time.monotonic() + self.give_up
             delay = 0.01
-            patience = wire.Patience()
+            report = wire.FailureReport()
             while True:
                 try:
                     self._open()
@@ -169,7 +170,7 @@ class Producer:
                 except (wire.Closed, wire.NodeError) as err:
                     if isinstance(err, wire.NodeError) and not err.retriable or time.monotonic() > deadline:
                         raise
-                    patience.failed(err)
+                    report.failed(err)
                     wait = getattr(err, "retry_after", 0) or delay * random.uniform(0.5, 1)
                     time.sleep(wait)
                     delay = min(delay * 2, 2.0)
@@ -181,9 +182,11 @@ class Producer:
             corr = conn.next_corr()
             topology = conn.ask(wire.metadata_of_subject(corr, self.subject, True), corr, wire.TOPOLOGY, wire.read_topology)
             if len(topology.streams) != 1:
-                raise wire.Malformed("%d streams in answer to METADATA of a subject" % len(topology.streams))
+                raise wire.Malformed("the answer to METADATA of a subject has %d streams" % len(topology.streams))
             stream = topology.streams[0]
             number = wire.partition_of(self.subject, b"", len(stream.partitions))
+            if self.unacked:
+                number = self.partition  # the stream may have more partitions now, but this one may have stored the batches (7)
             leader = stream.partitions[number].leader
             nodes = {node.id: node for node in topology.nodes}
             if leader in nodes and not nodes[leader].bits & wire.NODE_SELF:
@@ -192,10 +195,12 @@ class Producer:
             self.corr = conn.next_corr()
             request = wire.open_producer(self.corr, stream.id, number, stream.map_version, self.producer, self.epoch)
             opened = conn.ask(request, self.corr, wire.OPENED, wire.read_opened)
+            if number != self.partition:
+                self.partition, self.sequence = number, opened.next_sequence  # each partition has its own sequence
             first = self.unacked[0].sequence if self.unacked else self.sequence
             if opened.next_sequence < first:
                 raise RuntimeError(
-                    "the node has forgotten producer %d: whether records from sequence %d on are stored is unknown"
+                    "the node has forgotten producer %d: the records from sequence %d on may or may not be stored"
                     % (self.producer, first)
                 )
         except BaseException:
@@ -208,7 +213,7 @@ class Producer:
         print("%s; connecting again" % err, file=sys.stderr)
         self.conn.close()
         self.conn = None
-        self.flying.clear()
+        self.in_flight.clear()
         self.pause_until = None
 
 
@@ -219,7 +224,7 @@ def read_lines(stream, lines):
 
 
 def run(producer, stream):
-    """Publishes the lines of stream: as many in a batch as are waiting."""
+    """Publishes the lines of stream. A batch has all lines that are waiting."""
     lines = queue.Queue(maxsize=4 * BATCH_RECORDS)
     threading.Thread(target=read_lines, args=(stream, lines), daemon=True).start()
     waiting, more = [], True
@@ -236,7 +241,7 @@ def run(producer, stream):
         if waiting:
             del waiting[: producer.publish(waiting)]
         else:
-            producer.pump(0)  # nothing to say: hear what the node says, and PING
+            producer.exchange(0)  # no line is waiting: handle answers and PING
 
 
 def main():
@@ -245,15 +250,19 @@ def main():
     parser.add_argument("--subject", required=True)
     parser.add_argument("file", nargs="?", default="-", help="a file, or - for standard input")
     args = parser.parse_args()
+    producer = None
     try:
         wire.check_name(args.subject)
         server = wire.server_of(args)
-        stream = sys.stdin.buffer if args.file == "-" else open(args.file, "rb")
+        # Not sys.stdin: Python closes it at exit, and aborts if read_lines is still waiting for a line from it.
+        stream = open(sys.stdin.fileno(), "rb", closefd=False) if args.file == "-" else open(args.file, "rb")
         producer = Producer(
             lambda where: wire.Connection.dial(*(where or server), SOFTWARE), args.subject
         )
         run(producer, stream)
         producer.close()
+    except KeyboardInterrupt:
+        sys.exit("tidewire_producer: interrupted; %d records are stored" % (producer.acked if producer else 0))
     except (wire.Closed, wire.NodeError, wire.Malformed, OSError, ValueError, RuntimeError) as err:
         sys.exit("tidewire_producer: %s" % err)
     if producer.acked == 0:

@@ -1,8 +1,8 @@
 """The Tidewire protocol, version 1: frames, batches and a connection.
 
-Written from docs/protocol.md alone, with nothing but the standard library; numbers in comments
-are sections of that page. It is made to be read: the table-driven CRC-32C takes most of the time
-when much data is moved.
+This module was written from docs/protocol.md alone and needs only the standard library. Numbers in
+comments are sections of that page. The code is meant for reading, not for speed: with much data, the
+table-driven CRC-32C takes most of the time.
 """
 
 import os
@@ -20,18 +20,18 @@ METADATA, TOPOLOGY = 16, 17
 OPEN, OPENED, PUBLISH, ACK, CLOSE = 32, 33, 34, 35, 36
 RECORDS, SUBSCRIBE, CREDIT, UNSUBSCRIBE = 49, 50, 51, 52
 
-KNOWN = {WELCOME, PING, PONG, GOAWAY, ERROR, OK, TOPOLOGY, OPENED, ACK, RECORDS}  # what a node sends
+KNOWN = {WELCOME, PING, PONG, GOAWAY, ERROR, OK, TOPOLOGY, OPENED, ACK, RECORDS}  # ops that a node sends
 
 MORE = 1  # flag
 
-FRAME_LIMIT = 1572864  # the Length this program takes; at least 1,314,816 (1)
+FRAME_LIMIT = 1572864  # the largest Length that this program accepts; must be at least 1,314,816 (1)
 MAX_HELLO_FRAME = 4096
 MAX_BATCH = 1 << 20
 MAX_FILTERED_BATCH = (1 << 20) + (256 << 10)
 
 RETRIABLE, ENDS_CORR, ENDS_CONNECTION, ONE_BATCH = 1, 2, 4, 8  # bits of ERROR (10)
 
-# Codes this program decides on (10); all others are handled by their bits and shown.
+# Names of the codes (10). What to do about an error depends mostly on its bits.
 CODES = {
     1: "INTERNAL", 2: "MALFORMED", 3: "TOO_LARGE", 4: "UNSUPPORTED", 5: "STATE", 6: "AUTH", 7: "DENIED",
     8: "IDLE", 9: "SHUTDOWN", 10: "OVERLOADED", 11: "WRONG_CLUSTER", 20: "UNKNOWN_STREAM",
@@ -50,11 +50,11 @@ class Malformed(Exception):
 
 
 class Closed(Exception):
-    """The connection is gone; what was unanswered may be sent again on a new one."""
+    """The connection is lost. Unanswered requests can be sent again on a new one."""
 
 
 def server_arguments(parser):
-    """Adds --server, --host and --port; server_of gives (host, port) of what was parsed."""
+    """Adds --server, --host and --port. server_of returns (host, port) from the parsed arguments."""
     parser.add_argument("--server", help="HOST:PORT of a node (default TIDEWIRE_SERVER, or 127.0.0.1:7420)")
     parser.add_argument("--host", help="instead of --server")
     parser.add_argument("--port", type=int, help="instead of --server")
@@ -62,7 +62,7 @@ def server_arguments(parser):
 
 def server_of(args):
     if args.server is not None and (args.host is not None or args.port is not None):
-        raise ValueError("give --server, or --host and --port")
+        raise ValueError("use either --server, or --host and --port")
     text = args.server
     if text is None and args.host is None and args.port is None:
         text = os.environ.get("TIDEWIRE_SERVER", "").split(",")[0].strip() or None
@@ -77,22 +77,22 @@ def server_of(args):
 
 
 class Unreachable(Closed):
-    """Nobody answered at an address."""
+    """No node answered at an address."""
 
     def __init__(self, host, port, why):
         super().__init__("cannot reach %s:%d: %s" % (host, port, why))
         self.where = "%s:%d" % (host, port)
 
 
-class Patience:
-    """Says once in a round of attempts that a node is not there and is tried again."""
+class FailureReport:
+    """Reports the first failure in a series of attempts to reach a node."""
 
     def __init__(self):
-        self.told = False
+        self.printed = False
 
     def failed(self, err):
-        if isinstance(err, Unreachable) and not self.told:
-            self.told = True
+        if isinstance(err, Unreachable) and not self.printed:
+            self.printed = True
             print("cannot reach %s, trying again …" % err.where, file=sys.stderr, flush=True)
 
 
@@ -152,7 +152,7 @@ def uvarint(value):
 
 
 def varint(value):
-    """value is a signed integer of 64 bits; larger ones wrap, as times do (6)."""
+    """Encodes a signed integer of 64 bits. Larger values wrap, which times need (6)."""
     value = (value + (1 << 63)) % (1 << 64) - (1 << 63)
     return uvarint(value << 1 if value >= 0 else (-value << 1) - 1)
 
@@ -166,7 +166,7 @@ def string(text):
 
 
 class Reader:
-    """Takes fields off the bytes it was given, and refuses what has more than one encoding."""
+    """Reads one field after the other. It refuses any encoding but the shortest."""
 
     def __init__(self, data, start=0, end=None):
         self.data, self.at = data, start
@@ -177,7 +177,7 @@ class Reader:
 
     def take(self, n):
         if n > self.left():
-            raise Malformed("cut short: %d bytes wanted, %d left" % (n, self.left()))
+            raise Malformed("the data ends too early: a field needs %d bytes, %d are left" % (n, self.left()))
         self.at += n
         return self.data[self.at - n : self.at]
 
@@ -202,7 +202,7 @@ class Reader:
                 break
             shift += 7
         if value >> bits or (byte == 0 and shift):
-            raise Malformed("a varint that is not minimal, or above %d bits" % bits)
+            raise Malformed("a varint is not minimal, or has more than %d bits" % bits)
         return value
 
     def varint(self):
@@ -216,7 +216,7 @@ class Reader:
         try:
             return self.blob().decode()
         except UnicodeDecodeError:
-            raise Malformed("a string that is not UTF-8") from None
+            raise Malformed("a string is not UTF-8") from None
 
     def list(self, read):
         count = self.uvarint()
@@ -226,7 +226,7 @@ class Reader:
 
     def done(self):
         if self.left():
-            raise Malformed("%d bytes behind the last field" % self.left())
+            raise Malformed("%d bytes after the last field" % self.left())
 
 
 # --- Bodies of frames ---
@@ -256,7 +256,7 @@ def frame(op, corr, body=b"", flags=0):
 
 
 def hello(software, cluster=bytes(16)):
-    fields = struct.pack("<BBBII", 1, 1, 1, 0, FRAME_LIMIT)  # versions 1 to 1, role client, no features
+    fields = struct.pack("<BBBII", 1, 1, 1, 0, FRAME_LIMIT)  # versions 1 to 1, the role of a client, no features
     return frame(HELLO, 0, fields + cluster + string(software) + string("") + blob(b""))
 
 
@@ -358,7 +358,7 @@ def batch_overhead(subject):
 
 
 def encode_batch(subject, sequence, base_time, count, records):
-    """A batch of one subject; records is what encode_record gave, one behind the other."""
+    """Encodes a batch with one subject. records is the concatenation of results of encode_record."""
     name = subject.encode()
     length = BATCH_HEADER.size - 4 + len(name) + len(records)
     head = BATCH_HEADER.pack(length, 0, 1, 0, count, sequence, base_time, len(name))
@@ -367,7 +367,7 @@ def encode_batch(subject, sequence, base_time, count, records):
 
 
 def read_batch(r):
-    """Reads the header of a batch. The CRC is not checked here: see check_crc."""
+    """Reads a batch, but does not decode its records. check_crc checks the CRC."""
     start = r.at
     length = r.fixed(4)
     if not 30 <= length <= MAX_FILTERED_BATCH - 4:
@@ -376,14 +376,14 @@ def read_batch(r):
     whole = r.take(4 + length)
     _, crc, kind, attributes, count, sequence, base_time, subject_length = BATCH_HEADER.unpack_from(whole)
     if kind != 1 or attributes & 7 > ZSTD:
-        raise Malformed("batch format %d, compression %d: this program is too old for them" % (kind, attributes & 7))
+        raise Malformed("batch format %d, compression %d: this program does not know them" % (kind, attributes & 7))
     if attributes & ~(ZSTD | MIXED | FILTERED) or not count or bool(attributes & MIXED) == bool(subject_length):
         raise Malformed("a batch with attributes %#x, %d records, a subject of %d bytes" % (attributes, count, subject_length))
     rest = Reader(whole, BATCH_HEADER.size)
     try:
         subject = rest.take(subject_length).decode()
     except UnicodeDecodeError:
-        raise Malformed("a subject that is not UTF-8") from None
+        raise Malformed("a subject is not UTF-8") from None
     span = rest.fixed(2) if attributes & FILTERED else count
     if span < count:
         raise Malformed("%d records in a span of %d" % (count, span))
@@ -404,14 +404,14 @@ def raw_records(batch):
     try:
         from compression import zstd
     except ImportError:
-        raise Malformed("the batch is compressed with zstd, which Python reads from 3.14 on") from None
+        raise Malformed("the batch is compressed with zstd, which needs Python 3.14 or later") from None
     decoder = zstd.ZstdDecompressor()
     try:
         raw = decoder.decompress(r.take(r.left()), raw_length + 1)
     except zstd.ZstdError as err:
         raise Malformed("zstd: %s" % err) from None
     if len(raw) != raw_length or not decoder.eof or decoder.unused_data:
-        raise Malformed("the records do not decompress to the %d bytes told" % raw_length)
+        raise Malformed("the records do not decompress to %d bytes, as the batch says" % raw_length)
     return raw
 
 
@@ -422,7 +422,7 @@ def read_records_of(batch, base):
     for place in range(batch.count):
         delta = r.uvarint() if batch.attributes & FILTERED else place
         if not last < delta < batch.span:
-            raise Malformed("offset delta %d behind %d in a span of %d" % (delta, last, batch.span))
+            raise Malformed("offset delta %d after %d in a span of %d" % (delta, last, batch.span))
         last = delta
         one = Reader(r.blob())
         stamp = batch.base_time + one.varint()
@@ -440,7 +440,7 @@ _REFUSED |= set(range(0x2000, 0x200B)) | {ord("/"), ord("\\")}
 
 
 def check_name(text, wildcards=False):
-    """Raises ValueError if text is no subject (or, with wildcards, no filter)."""
+    """Raises ValueError if text is not a valid subject or, with wildcards, not a valid filter."""
     kind = "filter" if wildcards else "subject"
     if not 1 <= len(text.encode()) <= 255:
         raise ValueError("a %s has 1 to 255 bytes, not %d" % (kind, len(text.encode())))
@@ -451,16 +451,17 @@ def check_name(text, wildcards=False):
         if wildcards and (token == "*" or token == ">" and i == len(tokens) - 1):
             continue
         if any(c in "*>" or ord(c) in _REFUSED for c in token):
-            raise ValueError("%s %r has a character that may not be there" % (kind, text))
+            raise ValueError("%s %r has a character that is not allowed" % (kind, text))
 
 
 # --- A connection (3, 4) ---
 
 
 class Connection:
-    """One connection to a node. recv gives frames; PING is answered, and sent when it is due.
+    """One connection to a node.
 
-    A dead connection raises Closed; an ERROR that ends the connection raises NodeError.
+    recv returns frames. Meanwhile it answers PING, and sends PING when it is time. If the connection
+    is lost, the methods raise Closed. If an ERROR ends the connection, they raise NodeError.
     """
 
     def __init__(self, sock, software):
@@ -468,14 +469,14 @@ class Connection:
         self.received = bytearray()
         self.corr = 0
         self.limit = MAX_HELLO_FRAME
-        self.idle = 5.0  # the whole handshake has as long
+        self.idle = 5.0  # the time limit of the whole handshake
         self.going_away = False
         self.send(MAGIC + hello(software))
         answer = self.recv(5.0)
         if answer is None:
             raise Closed("no answer to HELLO within 5 s")
         if answer.op != WELCOME:
-            raise Malformed("op %d in answer to HELLO" % answer.op)
+            raise Malformed("the answer to HELLO has op %d" % answer.op)
         self.welcome = decode(read_welcome, answer.body)
         self.limit = FRAME_LIMIT
         self.idle = self.welcome.idle
@@ -502,22 +503,22 @@ class Connection:
             self.sock.settimeout(60)
             self.sock.sendall(data)
         except OSError as err:
-            raise Closed("the connection broke: %s" % err) from None
-        self.said = time.monotonic()
+            raise Closed("the connection was lost: %s" % err) from None
+        self.last_sent = time.monotonic()
 
     def recv(self, timeout):
-        """Gives the next frame of interest; None if there is none within timeout seconds."""
+        """Returns the next frame for the caller, or None if there is none within timeout seconds."""
         deadline = time.monotonic() + timeout
         while True:
-            got = self._take()
+            got = self._next_frame()
             if got is None:
-                if not self._fill(deadline):
+                if not self._receive(deadline):
                     return None
-            elif self._interesting(got):
+            elif self._for_caller(got):
                 return got
 
-    def _take(self):
-        """Cuts the first frame off what was received, if it is whole."""
+    def _next_frame(self):
+        """Removes the first frame from the received bytes and returns it, or None if it is incomplete."""
         if len(self.received) < 4:
             return None
         length = int.from_bytes(self.received[:4], "little")
@@ -532,13 +533,13 @@ class Connection:
             raise Malformed("op %d with flags %#x" % (op, version_flags))
         return Frame(op, version_flags >> 4, version_flags & MORE, corr, body)
 
-    def _fill(self, deadline):
-        """Receives something, sending PING when it is due; False when the deadline passes."""
+    def _receive(self, deadline):
+        """Receives more bytes. Sends PING when it is time. Returns False if the deadline passes first."""
         while True:
             now = time.monotonic()
             wait = deadline - now
             if self.idle:
-                due = self.said + self.idle / 3 - now
+                due = self.last_sent + self.idle / 3 - now
                 if due <= 0:
                     self.send(frame(PING, 0, bytes(8)))
                     continue
@@ -551,15 +552,15 @@ class Connection:
                     return False
                 continue
             except OSError as err:
-                raise Closed("the connection broke: %s" % err) from None
+                raise Closed("the connection was lost: %s" % err) from None
             if not data:
                 raise Closed("the node closed the connection")
             self.received += data
             return True
 
-    def _interesting(self, got):
+    def _for_caller(self, got):
         if got.op not in KNOWN or got.version:
-            return False  # of a later version: passed over (2)
+            return False  # from a later version: ignored (2)
         if got.op == PING:
             self.send(frame(PONG, got.corr, got.body))
         elif got.op == GOAWAY:
@@ -571,7 +572,7 @@ class Connection:
         return False
 
     def ask(self, request, corr, want, read, timeout=30.0):
-        """Sends a request and gives its one answer; frames of other conversations are dropped."""
+        """Sends a request and returns its only answer. Frames of other conversations are dropped."""
         self.send(request)
         deadline = time.monotonic() + timeout
         while True:
@@ -583,7 +584,7 @@ class Connection:
             if got.op == ERROR:
                 raise decode(read_error, got.body)
             if got.op != want:
-                raise Malformed("op %d where %d was due" % (got.op, want))
+                raise Malformed("got op %d instead of %d" % (got.op, want))
             return decode(read, got.body)
 
     def close(self):
@@ -591,6 +592,6 @@ class Connection:
 
 
 def address(text):
-    """Splits host:port; [::1]:7420 has its brackets for the colons."""
+    """Splits host:port. An IPv6 address is in brackets: [::1]:7420."""
     host, _, port = text.rpartition(":")
     return host.strip("[]"), int(port)

@@ -23,7 +23,7 @@ const (
 
 type GetConfigRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only settings whose keys begin with it.
+	// Return only settings whose keys begin with this text.
 	KeyPrefix     string `protobuf:"bytes,1,opt,name=key_prefix,json=keyPrefix,proto3" json:"key_prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -68,7 +68,7 @@ func (x *GetConfigRequest) GetKeyPrefix() string {
 
 type GetConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The settings, by key.
+	// The settings, ordered by key.
 	Settings      []*Setting `protobuf:"bytes,1,rep,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -111,22 +111,22 @@ func (x *GetConfigResponse) GetSettings() []*Setting {
 	return nil
 }
 
-// Setting is one setting.
+// Setting describes one setting.
 type Setting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its key in the file, such as limits.connections.
+	// Key in the configuration file, such as limits.connections.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The value in force, as it would stand in the file; empty for a secret.
+	// Current value, written as in the configuration file. Empty for a secret.
 	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	// Where value comes from: "default", "file", "env" or "flag", and which.
+	// Source of the value: "default", "file", "env" or "flag", with the name of the file, variable or flag.
 	Origin string `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
-	// What it is where nobody sets it.
+	// Value that applies if the setting is not set.
 	DefaultValue string `protobuf:"bytes,4,opt,name=default_value,json=defaultValue,proto3" json:"default_value,omitempty"`
-	// What it means.
+	// Description of the setting.
 	Doc string `protobuf:"bytes,5,opt,name=doc,proto3" json:"doc,omitempty"`
-	// A reload takes it over; otherwise only a restart does.
+	// Whether a reload applies a new value. Otherwise the node must be restarted.
 	Reloadable bool `protobuf:"varint,6,opt,name=reloadable,proto3" json:"reloadable,omitempty"`
-	// It is a secret: its value is not told.
+	// Whether the setting is a secret, so that its value is not returned.
 	Secret        bool `protobuf:"varint,7,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -249,9 +249,9 @@ func (*ReloadConfigRequest) Descriptor() ([]byte, []int) {
 
 type ReloadConfigResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Keys whose values changed and are in force now.
+	// Keys whose values changed and apply now.
 	Changed []string `protobuf:"bytes,1,rep,name=changed,proto3" json:"changed,omitempty"`
-	// Keys whose values changed and wait for a restart.
+	// Keys whose values changed and apply after a restart.
 	RestartNeeded []string `protobuf:"bytes,2,rep,name=restart_needed,json=restartNeeded,proto3" json:"restart_needed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -27,12 +27,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ConfigService shows the settings of the node that is asked, and has it read them again.
+// ConfigService returns the settings of the node that you ask, and makes it reload them.
 type ConfigServiceClient interface {
-	// GetConfig shows every setting. The values of secrets are not told.
+	// GetConfig returns every setting. It does not return the values of secrets.
 	GetConfig(ctx context.Context, in *GetConfigRequest, opts ...grpc.CallOption) (*GetConfigResponse, error)
-	// ReloadConfig reads the configuration again and takes over what can be taken over while running: all of
-	// it, or nothing if any of it is wrong.
+	// ReloadConfig reads the configuration again and applies every setting that can change while the node runs. If any setting is
+	// wrong, it applies nothing.
 	ReloadConfig(ctx context.Context, in *ReloadConfigRequest, opts ...grpc.CallOption) (*ReloadConfigResponse, error)
 }
 
@@ -68,12 +68,12 @@ func (c *configServiceClient) ReloadConfig(ctx context.Context, in *ReloadConfig
 // All implementations must embed UnimplementedConfigServiceServer
 // for forward compatibility.
 //
-// ConfigService shows the settings of the node that is asked, and has it read them again.
+// ConfigService returns the settings of the node that you ask, and makes it reload them.
 type ConfigServiceServer interface {
-	// GetConfig shows every setting. The values of secrets are not told.
+	// GetConfig returns every setting. It does not return the values of secrets.
 	GetConfig(context.Context, *GetConfigRequest) (*GetConfigResponse, error)
-	// ReloadConfig reads the configuration again and takes over what can be taken over while running: all of
-	// it, or nothing if any of it is wrong.
+	// ReloadConfig reads the configuration again and applies every setting that can change while the node runs. If any setting is
+	// wrong, it applies nothing.
 	ReloadConfig(context.Context, *ReloadConfigRequest) (*ReloadConfigResponse, error)
 	mustEmbedUnimplementedConfigServiceServer()
 }

@@ -1,3 +1,3 @@
-// Package adminv1 is the gRPC admin API of a node: the .proto files beside this one, and what `make generate`
-// makes of them. docs/reference/admin-api.md is for its users.
+// Package adminv1 is the gRPC admin API of a node. `make generate` generates its code from the .proto files in this directory.
+// docs/reference/admin-api.md describes the API for its users.
 package adminv1

@@ -16,14 +16,35 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-var update = flag.Bool("update", false, "write docs/reference/admin-api.md")
+var update = flag.Bool("update", false, "write the references of the gRPC APIs")
 
-// described is the .proto files as they were when the code was made, with their comments.
-func described(t *testing.T) []*descriptorpb.FileDescriptorProto {
+// api is one of the gRPC APIs.
+type api struct {
+	dir, pkg  string
+	reference string // the page that has its tables
+	files     []protoreflect.FileDescriptor
+}
+
+var apis = []api{
+	{".", "tidewire.admin.v1", "../../../docs/reference/admin-api.md", []protoreflect.FileDescriptor{adminv1.File_admin_v1_stream_proto, adminv1.File_admin_v1_node_proto,
+		adminv1.File_admin_v1_config_proto, adminv1.File_admin_v1_cluster_proto, adminv1.File_admin_v1_access_proto, adminv1.File_admin_v1_consumer_proto}},
+	{"../../log/v1", "tidewire.log.v1", "../../../docs/reference/log-api.md", []protoreflect.FileDescriptor{logv1.File_log_v1_log_proto}},
+}
+
+// each runs a test for each API.
+func each(t *testing.T, test func(*testing.T, api)) {
+	for _, a := range apis {
+		t.Run(a.pkg, func(t *testing.T) { test(t, a) })
+	}
+}
+
+// described returns the .proto files, with their comments, as they were when the code was generated.
+func (a api) described(t *testing.T) []*descriptorpb.FileDescriptorProto {
 	t.Helper()
-	b, err := os.ReadFile("descriptor.binpb")
+	b, err := os.ReadFile(filepath.Join(a.dir, "descriptor.binpb"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,10 +55,12 @@ func described(t *testing.T) []*descriptorpb.FileDescriptorProto {
 	return set.File
 }
 
-// A .proto that was changed without `make generate` is seen by its hash; making the code again needs
-// tools that a test should not have to download. The compiled code must be of the same files.
-func TestGeneratedIsCurrent(t *testing.T) {
-	files, err := filepath.Glob("*.proto")
+// The hash shows whether a .proto file was changed without `make generate`. The test does not generate the code again, because it would
+// have to download tools. The compiled code must match the same files.
+func TestGeneratedIsCurrent(t *testing.T) { each(t, testGeneratedIsCurrent) }
+
+func testGeneratedIsCurrent(t *testing.T, a api) {
+	files, err := filepath.Glob(filepath.Join(a.dir, "*.proto"))
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
 	}
@@ -47,43 +70,43 @@ func TestGeneratedIsCurrent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		fmt.Fprintf(sum, "%s %d\n%s", f, len(text), text)
+		fmt.Fprintf(sum, "%s %d\n%s", filepath.Base(f), len(text), text)
 	}
-	recorded, err := os.ReadFile("generated.sum")
+	recorded, err := os.ReadFile(filepath.Join(a.dir, "generated.sum"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := fmt.Sprintf("%x\n", sum.Sum(nil)); got != string(recorded) {
-		t.Error("a .proto was changed and the Go code was not made again: make generate")
+		t.Error("a .proto file was changed, but the Go code was not generated again: run make generate")
 	}
 	compiled := map[string]protoreflect.FileDescriptor{}
-	for _, f := range []protoreflect.FileDescriptor{adminv1.File_admin_v1_stream_proto, adminv1.File_admin_v1_node_proto, adminv1.File_admin_v1_config_proto} {
+	for _, f := range a.files {
 		compiled[f.Path()] = f
 	}
 	if len(compiled) != len(files) {
-		t.Errorf("%d files, %d of them known here", len(files), len(compiled))
+		t.Errorf("there are %d files, but this test knows %d", len(files), len(compiled))
 	}
-	for _, f := range described(t) {
+	for _, f := range a.described(t) {
 		f.SourceCodeInfo = nil
 		if code := compiled[f.GetName()]; code == nil || !proto.Equal(protodesc.ToFileDescriptorProto(code), f) {
-			t.Errorf("%s and its Go code differ: make generate", f.GetName())
+			t.Errorf("%s and its Go code differ: run make generate", f.GetName())
 		}
 	}
 }
 
-// element is something of the API with a name and, if it has one, a comment.
+// element is a part of the API that has a name and perhaps a comment.
 type element struct {
 	kind, name, typ, comment string
 	number                   int32
 }
 
-// elements walks a file in its order.
+// elements returns the parts of a file in their order.
 func elements(f *descriptorpb.FileDescriptorProto) (all []element) {
 	comments := map[string]string{}
 	for _, l := range f.GetSourceCodeInfo().GetLocation() {
 		comments[fmt.Sprint(l.Path)] = strings.Join(strings.Fields(l.GetLeadingComments()), " ")
 	}
-	short := func(s string) string { return strings.TrimPrefix(s, ".tidewire.admin.v1.") }
+	short := func(s string) string { return strings.TrimPrefix(s, "."+f.GetPackage()+".") }
 	for i, s := range f.Service {
 		all = append(all, element{kind: "service", name: s.GetName(), comment: comments[fmt.Sprint([]int32{6, int32(i)})]})
 		for j, m := range s.Method {
@@ -108,12 +131,14 @@ func elements(f *descriptorpb.FileDescriptorProto) (all []element) {
 	return all
 }
 
-// What a linter would say: each RPC has a request and a response of its own named for it, everything has
-// a comment, numbers of fields have no gaps.
-func TestStyle(t *testing.T) {
+// TestStyle checks what a linter would check: each RPC has its own request and
+// response, named after it; everything has a comment; and field numbers have no gaps.
+func TestStyle(t *testing.T) { each(t, testStyle) }
+
+func testStyle(t *testing.T, a api) {
 	used := map[string]string{}
-	for _, f := range described(t) {
-		if f.GetPackage() != "tidewire.admin.v1" {
+	for _, f := range a.described(t) {
+		if f.GetPackage() != a.pkg {
 			t.Errorf("%s: package %s", f.GetName(), f.GetPackage())
 		}
 		next := int32(1)
@@ -125,7 +150,7 @@ func TestStyle(t *testing.T) {
 				}
 			case "rpc":
 				if e.typ != e.name+"Request "+e.name+"Response" {
-					t.Errorf("rpc %s takes and gives %s", e.name, e.typ)
+					t.Errorf("rpc %s has the messages %s", e.name, e.typ)
 				}
 				if used[e.typ] != "" {
 					t.Errorf("rpc %s shares its messages with %s", e.name, used[e.typ])
@@ -150,12 +175,12 @@ func TestStyle(t *testing.T) {
 	}
 }
 
-const reference = "../../../docs/reference/admin-api.md"
+// The tables in the references are generated from the .proto files.
+func TestReferenceIsCurrent(t *testing.T) { each(t, testReferenceIsCurrent) }
 
-// The tables of the reference are made of the .proto files.
-func TestReferenceIsCurrent(t *testing.T) {
+func testReferenceIsCurrent(t *testing.T, a api) {
 	var b strings.Builder
-	files := described(t)
+	files := a.described(t)
 	slices.SortFunc(files, func(x, y *descriptorpb.FileDescriptorProto) int { return strings.Compare(y.GetName(), x.GetName()) })
 	cell := func(s string) string { return strings.ReplaceAll(s, "|", `\|`) }
 	for _, f := range files {
@@ -183,20 +208,20 @@ func TestReferenceIsCurrent(t *testing.T) {
 		b.WriteString("\n")
 	}
 	const mark = "<!-- from here on made by make generate -->\n\n"
-	page, err := os.ReadFile(reference)
+	page, err := os.ReadFile(a.reference)
 	if err != nil {
 		t.Fatal(err)
 	}
 	head, tables, ok := strings.Cut(string(page), mark)
 	if !ok {
-		t.Fatalf("%s lacks the line %s", reference, mark)
+		t.Fatalf("%s lacks the line %s", a.reference, mark)
 	}
 	want := strings.TrimRight(b.String(), "\n") + "\n"
 	if *update {
-		if err := os.WriteFile(reference, []byte(head+mark+want), 0o644); err != nil {
+		if err := os.WriteFile(a.reference, []byte(head+mark+want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	} else if tables != want {
-		t.Errorf("%s is not what the .proto files say: make generate", reference)
+		t.Errorf("%s does not match the .proto files: run make generate", a.reference)
 	}
 }

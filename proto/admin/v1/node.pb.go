@@ -104,38 +104,38 @@ func (x *GetNodeResponse) GetNode() *Node {
 	return nil
 }
 
-// Node is one node.
+// Node describes one node.
 type Node struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number in the cluster.
+	// Number of the node in the cluster.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Counts how often the node came with an empty disk.
+	// How many times the node has joined with an empty disk.
 	Incarnation uint64 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// The cluster it belongs to, 32 hexadecimal digits.
+	// Id of the node's cluster, 32 hexadecimal digits.
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Version of the software.
+	// Version of the node's software.
 	Version string `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
-	// Version of Go it was built with.
+	// Version of Go with which it was built.
 	GoVersion string `protobuf:"bytes,5,opt,name=go_version,json=goVersion,proto3" json:"go_version,omitempty"`
 	// Operating system and architecture, such as linux/amd64.
 	Platform string `protobuf:"bytes,6,opt,name=platform,proto3" json:"platform,omitempty"`
-	// When the node began to serve.
+	// When the node started to serve clients.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// How long it has served.
+	// How long the node has served clients.
 	Uptime *durationpb.Duration `protobuf:"bytes,8,opt,name=uptime,proto3" json:"uptime,omitempty"`
-	// Where it listens, host:port.
+	// Addresses on which the node listens, host:port.
 	Addresses []string `protobuf:"bytes,9,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// It is stopping: it takes no new work.
+	// Whether the node is stopping and accepts no new work.
 	Draining bool `protobuf:"varint,10,opt,name=draining,proto3" json:"draining,omitempty"`
-	// Connections there are, of clients, HTTP and gRPC.
+	// Number of open client, HTTP and gRPC connections.
 	Connections uint64 `protobuf:"varint,11,opt,name=connections,proto3" json:"connections,omitempty"`
-	// Streams that are not deleted.
+	// Number of streams that are not deleted.
 	Streams uint64 `protobuf:"varint,12,opt,name=streams,proto3" json:"streams,omitempty"`
-	// Partitions open here.
+	// Number of partitions that are open on this node.
 	Partitions uint64 `protobuf:"varint,13,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	// Limits in force.
+	// Current limits.
 	Limits []*Limit `protobuf:"bytes,14,rep,name=limits,proto3" json:"limits,omitempty"`
-	// The disk of its data directory.
+	// File system of the node's data directory.
 	Disk          *Disk `protobuf:"bytes,15,opt,name=disk,proto3" json:"disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -276,14 +276,14 @@ func (x *Node) GetDisk() *Disk {
 	return nil
 }
 
-// Limit is one limit in force.
+// Limit describes one limit of a node.
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name, such as max_connections.
+	// Name of the limit, such as max_connections.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its value; bytes, milliseconds or a count, as unit says.
+	// Value in bytes, milliseconds or as a count; see unit.
 	Value int64 `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
-	// What value counts: "bytes", "ms" or "count".
+	// Unit of value: "bytes", "ms" or "count".
 	Unit          string `protobuf:"bytes,3,opt,name=unit,proto3" json:"unit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -340,12 +340,12 @@ func (x *Limit) GetUnit() string {
 	return ""
 }
 
-// Disk is the space of a file system.
+// Disk describes the space of a file system.
 type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its size in bytes; 0 if it cannot be told.
+	// Size in bytes; 0 if it is not known.
 	TotalBytes uint64 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	// What the node may still write, in bytes.
+	// Number of bytes that the node can still write.
 	FreeBytes     uint64 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -395,6 +395,487 @@ func (x *Disk) GetFreeBytes() uint64 {
 	return 0
 }
 
+type GetForecastRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetForecastRequest) Reset() {
+	*x = GetForecastRequest{}
+	mi := &file_admin_v1_node_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetForecastRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetForecastRequest) ProtoMessage() {}
+
+func (x *GetForecastRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_node_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetForecastRequest.ProtoReflect.Descriptor instead.
+func (*GetForecastRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{5}
+}
+
+type GetForecastResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The forecast of the node that answers.
+	Forecast      *Forecast `protobuf:"bytes,1,opt,name=forecast,proto3" json:"forecast,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetForecastResponse) Reset() {
+	*x = GetForecastResponse{}
+	mi := &file_admin_v1_node_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetForecastResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetForecastResponse) ProtoMessage() {}
+
+func (x *GetForecastResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_node_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetForecastResponse.ProtoReflect.Descriptor instead.
+func (*GetForecastResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GetForecastResponse) GetForecast() *Forecast {
+	if x != nil {
+		return x.Forecast
+	}
+	return nil
+}
+
+// Forecast is what a node foretells from its own history.
+type Forecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the node in the cluster.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// When the node made the forecast. Missing if it has made none since its start.
+	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	// Bytes a second that the node stores, for all streams.
+	Stored *RateForecast `protobuf:"bytes,3,opt,name=stored,proto3" json:"stored,omitempty"`
+	// When the disk is full. Missing if stored has no values.
+	Disk *DiskForecast `protobuf:"bytes,4,opt,name=disk,proto3" json:"disk,omitempty"`
+	// Consumers that are behind, and whose streams have a forecast.
+	Consumers     []*ConsumerForecast `protobuf:"bytes,5,rep,name=consumers,proto3" json:"consumers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Forecast) Reset() {
+	*x = Forecast{}
+	mi := &file_admin_v1_node_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Forecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Forecast) ProtoMessage() {}
+
+func (x *Forecast) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_node_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
+func (*Forecast) Descriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Forecast) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Forecast) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Forecast) GetStored() *RateForecast {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *Forecast) GetDisk() *DiskForecast {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+func (x *Forecast) GetConsumers() []*ConsumerForecast {
+	if x != nil {
+		return x.Consumers
+	}
+	return nil
+}
+
+// RateForecast is a rate in each half hour of the next day.
+type RateForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why there are no values; empty if there are.
+	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	// From when the node will answer. Missing if there are values.
+	AnswerTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=answer_time,json=answerTime,proto3" json:"answer_time,omitempty"`
+	// When the first half hour begins.
+	StartTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// The expected mean of each half hour.
+	Mean []float64 `protobuf:"fixed64,4,rep,packed,name=mean,proto3" json:"mean,omitempty"`
+	// 90% of the half hours should lie between low and high.
+	Low []float64 `protobuf:"fixed64,5,rep,packed,name=low,proto3" json:"low,omitempty"`
+	// See low.
+	High []float64 `protobuf:"fixed64,6,rep,packed,name=high,proto3" json:"high,omitempty"`
+	// Whether the node knows a week or more, and has compared enough forecasts with what came.
+	Sure bool `protobuf:"varint,7,opt,name=sure,proto3" json:"sure,omitempty"`
+	// How many earlier forecasts the node has compared with what came.
+	Compared uint32 `protobuf:"varint,8,opt,name=compared,proto3" json:"compared,omitempty"`
+	// Mean error of those forecasts, as a part of the mean rate.
+	Error float64 `protobuf:"fixed64,9,opt,name=error,proto3" json:"error,omitempty"`
+	// Mean error of "the same as yesterday at this time" meanwhile.
+	YesterdayError float64 `protobuf:"fixed64,10,opt,name=yesterday_error,json=yesterdayError,proto3" json:"yesterday_error,omitempty"`
+	// Highest half hour that the node knows. It knows up to eight weeks.
+	Highest       float64 `protobuf:"fixed64,11,opt,name=highest,proto3" json:"highest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RateForecast) Reset() {
+	*x = RateForecast{}
+	mi := &file_admin_v1_node_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RateForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RateForecast) ProtoMessage() {}
+
+func (x *RateForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_node_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RateForecast.ProtoReflect.Descriptor instead.
+func (*RateForecast) Descriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RateForecast) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *RateForecast) GetAnswerTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AnswerTime
+	}
+	return nil
+}
+
+func (x *RateForecast) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
+func (x *RateForecast) GetMean() []float64 {
+	if x != nil {
+		return x.Mean
+	}
+	return nil
+}
+
+func (x *RateForecast) GetLow() []float64 {
+	if x != nil {
+		return x.Low
+	}
+	return nil
+}
+
+func (x *RateForecast) GetHigh() []float64 {
+	if x != nil {
+		return x.High
+	}
+	return nil
+}
+
+func (x *RateForecast) GetSure() bool {
+	if x != nil {
+		return x.Sure
+	}
+	return false
+}
+
+func (x *RateForecast) GetCompared() uint32 {
+	if x != nil {
+		return x.Compared
+	}
+	return 0
+}
+
+func (x *RateForecast) GetError() float64 {
+	if x != nil {
+		return x.Error
+	}
+	return 0
+}
+
+func (x *RateForecast) GetYesterdayError() float64 {
+	if x != nil {
+		return x.YesterdayError
+	}
+	return 0
+}
+
+func (x *RateForecast) GetHighest() float64 {
+	if x != nil {
+		return x.Highest
+	}
+	return 0
+}
+
+// DiskForecast says when the disk is full: the node then refuses publishes.
+type DiskForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When that is expected. Missing if it is not within a week.
+	FullTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=full_time,json=fullTime,proto3" json:"full_time,omitempty"`
+	// It is full before this time with a probability of 10%. Missing if that is not within a week.
+	EarlyTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=early_time,json=earlyTime,proto3" json:"early_time,omitempty"`
+	// It is full before this time with a probability of 90%. Missing if that is not within a week.
+	LateTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=late_time,json=lateTime,proto3" json:"late_time,omitempty"`
+	// It is full before this time with a probability of 30%. Warnings use this time. Missing if that is not within a week.
+	AlarmTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=alarm_time,json=alarmTime,proto3" json:"alarm_time,omitempty"`
+	// The stream that grows most. Empty if none grows, or if you may not see it.
+	Stream string `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Bytes that the node can take now.
+	FreeBytes     uint64 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskForecast) Reset() {
+	*x = DiskForecast{}
+	mi := &file_admin_v1_node_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskForecast) ProtoMessage() {}
+
+func (x *DiskForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_node_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskForecast.ProtoReflect.Descriptor instead.
+func (*DiskForecast) Descriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DiskForecast) GetFullTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FullTime
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetEarlyTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EarlyTime
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetLateTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LateTime
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetAlarmTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.AlarmTime
+	}
+	return nil
+}
+
+func (x *DiskForecast) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *DiskForecast) GetFreeBytes() uint64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+// ConsumerForecast says whether a consumer catches up at its present speed, in the partitions that the node leads.
+type ConsumerForecast struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Name of the consumer.
+	Consumer string `protobuf:"bytes,2,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// Number of records that it has not finished.
+	LeftRecords uint64 `protobuf:"varint,3,opt,name=left_records,json=leftRecords,proto3" json:"left_records,omitempty"`
+	// Number of records that it finishes in a second.
+	Speed float64 `protobuf:"fixed64,4,opt,name=speed,proto3" json:"speed,omitempty"`
+	// When it has caught up. Missing if that is not within a week.
+	CaughtUpTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=caught_up_time,json=caughtUpTime,proto3" json:"caught_up_time,omitempty"`
+	// When retention begins to delete records that it has not finished. Missing if that is not within a week, or not before it has caught up.
+	LosesTime     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=loses_time,json=losesTime,proto3" json:"loses_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsumerForecast) Reset() {
+	*x = ConsumerForecast{}
+	mi := &file_admin_v1_node_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsumerForecast) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsumerForecast) ProtoMessage() {}
+
+func (x *ConsumerForecast) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_node_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsumerForecast.ProtoReflect.Descriptor instead.
+func (*ConsumerForecast) Descriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ConsumerForecast) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *ConsumerForecast) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *ConsumerForecast) GetLeftRecords() uint64 {
+	if x != nil {
+		return x.LeftRecords
+	}
+	return 0
+}
+
+func (x *ConsumerForecast) GetSpeed() float64 {
+	if x != nil {
+		return x.Speed
+	}
+	return 0
+}
+
+func (x *ConsumerForecast) GetCaughtUpTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CaughtUpTime
+	}
+	return nil
+}
+
+func (x *ConsumerForecast) GetLosesTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LosesTime
+	}
+	return nil
+}
+
 var File_admin_v1_node_proto protoreflect.FileDescriptor
 
 const file_admin_v1_node_proto_rawDesc = "" +
@@ -433,9 +914,52 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes2_\n" +
+	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\"\x14\n" +
+	"\x12GetForecastRequest\"N\n" +
+	"\x13GetForecastResponse\x127\n" +
+	"\bforecast\x18\x01 \x01(\v2\x1b.tidewire.admin.v1.ForecastR\bforecast\"\xff\x01\n" +
+	"\bForecast\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x127\n" +
+	"\x06stored\x18\x03 \x01(\v2\x1f.tidewire.admin.v1.RateForecastR\x06stored\x123\n" +
+	"\x04disk\x18\x04 \x01(\v2\x1f.tidewire.admin.v1.DiskForecastR\x04disk\x12A\n" +
+	"\tconsumers\x18\x05 \x03(\v2#.tidewire.admin.v1.ConsumerForecastR\tconsumers\"\xe1\x02\n" +
+	"\fRateForecast\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12;\n" +
+	"\vanswer_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"answerTime\x129\n" +
+	"\n" +
+	"start_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12\x12\n" +
+	"\x04mean\x18\x04 \x03(\x01R\x04mean\x12\x10\n" +
+	"\x03low\x18\x05 \x03(\x01R\x03low\x12\x12\n" +
+	"\x04high\x18\x06 \x03(\x01R\x04high\x12\x12\n" +
+	"\x04sure\x18\a \x01(\bR\x04sure\x12\x1a\n" +
+	"\bcompared\x18\b \x01(\rR\bcompared\x12\x14\n" +
+	"\x05error\x18\t \x01(\x01R\x05error\x12'\n" +
+	"\x0fyesterday_error\x18\n" +
+	" \x01(\x01R\x0eyesterdayError\x12\x18\n" +
+	"\ahighest\x18\v \x01(\x01R\ahighest\"\xad\x02\n" +
+	"\fDiskForecast\x127\n" +
+	"\tfull_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bfullTime\x129\n" +
+	"\n" +
+	"early_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tearlyTime\x127\n" +
+	"\tlate_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\blateTime\x129\n" +
+	"\n" +
+	"alarm_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\talarmTime\x12\x16\n" +
+	"\x06stream\x18\x05 \x01(\tR\x06stream\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\"\xfc\x01\n" +
+	"\x10ConsumerForecast\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1a\n" +
+	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12!\n" +
+	"\fleft_records\x18\x03 \x01(\x04R\vleftRecords\x12\x14\n" +
+	"\x05speed\x18\x04 \x01(\x01R\x05speed\x12@\n" +
+	"\x0ecaught_up_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fcaughtUpTime\x129\n" +
+	"\n" +
+	"loses_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlosesTime2\xbd\x01\n" +
 	"\vNodeService\x12P\n" +
-	"\aGetNode\x12!.tidewire.admin.v1.GetNodeRequest\x1a\".tidewire.admin.v1.GetNodeResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
+	"\aGetNode\x12!.tidewire.admin.v1.GetNodeRequest\x1a\".tidewire.admin.v1.GetNodeResponse\x12\\\n" +
+	"\vGetForecast\x12%.tidewire.admin.v1.GetForecastRequest\x1a&.tidewire.admin.v1.GetForecastResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
 var (
 	file_admin_v1_node_proto_rawDescOnce sync.Once
@@ -449,29 +973,50 @@ func file_admin_v1_node_proto_rawDescGZIP() []byte {
 	return file_admin_v1_node_proto_rawDescData
 }
 
-var file_admin_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_admin_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_admin_v1_node_proto_goTypes = []any{
 	(*GetNodeRequest)(nil),        // 0: tidewire.admin.v1.GetNodeRequest
 	(*GetNodeResponse)(nil),       // 1: tidewire.admin.v1.GetNodeResponse
 	(*Node)(nil),                  // 2: tidewire.admin.v1.Node
 	(*Limit)(nil),                 // 3: tidewire.admin.v1.Limit
 	(*Disk)(nil),                  // 4: tidewire.admin.v1.Disk
-	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 6: google.protobuf.Duration
+	(*GetForecastRequest)(nil),    // 5: tidewire.admin.v1.GetForecastRequest
+	(*GetForecastResponse)(nil),   // 6: tidewire.admin.v1.GetForecastResponse
+	(*Forecast)(nil),              // 7: tidewire.admin.v1.Forecast
+	(*RateForecast)(nil),          // 8: tidewire.admin.v1.RateForecast
+	(*DiskForecast)(nil),          // 9: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),      // 10: tidewire.admin.v1.ConsumerForecast
+	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
 }
 var file_admin_v1_node_proto_depIdxs = []int32{
-	2, // 0: tidewire.admin.v1.GetNodeResponse.node:type_name -> tidewire.admin.v1.Node
-	5, // 1: tidewire.admin.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	6, // 2: tidewire.admin.v1.Node.uptime:type_name -> google.protobuf.Duration
-	3, // 3: tidewire.admin.v1.Node.limits:type_name -> tidewire.admin.v1.Limit
-	4, // 4: tidewire.admin.v1.Node.disk:type_name -> tidewire.admin.v1.Disk
-	0, // 5: tidewire.admin.v1.NodeService.GetNode:input_type -> tidewire.admin.v1.GetNodeRequest
-	1, // 6: tidewire.admin.v1.NodeService.GetNode:output_type -> tidewire.admin.v1.GetNodeResponse
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: tidewire.admin.v1.GetNodeResponse.node:type_name -> tidewire.admin.v1.Node
+	11, // 1: tidewire.admin.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	12, // 2: tidewire.admin.v1.Node.uptime:type_name -> google.protobuf.Duration
+	3,  // 3: tidewire.admin.v1.Node.limits:type_name -> tidewire.admin.v1.Limit
+	4,  // 4: tidewire.admin.v1.Node.disk:type_name -> tidewire.admin.v1.Disk
+	7,  // 5: tidewire.admin.v1.GetForecastResponse.forecast:type_name -> tidewire.admin.v1.Forecast
+	11, // 6: tidewire.admin.v1.Forecast.time:type_name -> google.protobuf.Timestamp
+	8,  // 7: tidewire.admin.v1.Forecast.stored:type_name -> tidewire.admin.v1.RateForecast
+	9,  // 8: tidewire.admin.v1.Forecast.disk:type_name -> tidewire.admin.v1.DiskForecast
+	10, // 9: tidewire.admin.v1.Forecast.consumers:type_name -> tidewire.admin.v1.ConsumerForecast
+	11, // 10: tidewire.admin.v1.RateForecast.answer_time:type_name -> google.protobuf.Timestamp
+	11, // 11: tidewire.admin.v1.RateForecast.start_time:type_name -> google.protobuf.Timestamp
+	11, // 12: tidewire.admin.v1.DiskForecast.full_time:type_name -> google.protobuf.Timestamp
+	11, // 13: tidewire.admin.v1.DiskForecast.early_time:type_name -> google.protobuf.Timestamp
+	11, // 14: tidewire.admin.v1.DiskForecast.late_time:type_name -> google.protobuf.Timestamp
+	11, // 15: tidewire.admin.v1.DiskForecast.alarm_time:type_name -> google.protobuf.Timestamp
+	11, // 16: tidewire.admin.v1.ConsumerForecast.caught_up_time:type_name -> google.protobuf.Timestamp
+	11, // 17: tidewire.admin.v1.ConsumerForecast.loses_time:type_name -> google.protobuf.Timestamp
+	0,  // 18: tidewire.admin.v1.NodeService.GetNode:input_type -> tidewire.admin.v1.GetNodeRequest
+	5,  // 19: tidewire.admin.v1.NodeService.GetForecast:input_type -> tidewire.admin.v1.GetForecastRequest
+	1,  // 20: tidewire.admin.v1.NodeService.GetNode:output_type -> tidewire.admin.v1.GetNodeResponse
+	6,  // 21: tidewire.admin.v1.NodeService.GetForecast:output_type -> tidewire.admin.v1.GetForecastResponse
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_node_proto_init() }
@@ -485,7 +1030,7 @@ func file_admin_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_node_proto_rawDesc), len(file_admin_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,34 +24,46 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Stream is one stream.
+// Stream describes one stream.
 type Stream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the stream; unique among those that are not deleted.
+	// Name of the stream. It is unique among the streams that are not deleted.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Number of the stream in this cluster, never given twice. Set by the node.
+	// Number of the stream in this cluster, which is never used for another stream. Set by the node. For a new stream with restoring, it is
+	// the number that the stream had before. The stream gets it again if it is free, so that saved positions stay right.
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	// Filters of the subjects it captures. Default when it is made: name and name.>
+	// Filters for the subjects that the stream captures. Default for a new stream: name and name.>
 	Subjects []string `protobuf:"bytes,3,rep,name=subjects,proto3" json:"subjects,omitempty"`
-	// How many partitions it has. Default 1. It cannot be changed yet.
+	// Number of partitions. Default 1. It can grow, but not shrink. A key can belong to another partition afterwards, so the order of its
+	// records is not kept across the change.
 	Partitions uint32 `protobuf:"varint,4,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	// How many nodes hold each partition. Default 1. It cannot be changed yet.
+	// Number of nodes that have a replica of each partition. Default: 3, or the number of nodes if there are fewer. After a change, the
+	// nodes copy or remove replicas by themselves; ClusterService.ListMoves reports the progress.
 	Replicas uint32 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// What is kept. Default: everything.
+	// Which records the stream keeps. Default: all records.
 	Retention *Retention `protobuf:"bytes,6,opt,name=retention,proto3" json:"retention,omitempty"`
-	// When it was made. Set by the node.
+	// When the stream was created. Set by the node.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// When it was deleted; absent while it lives. Set by the node.
+	// When the stream was deleted. Absent if it is not deleted. Set by the node.
 	DeleteTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
-	// When a deleted stream is purged; absent while it lives. Set by the node.
+	// When the deleted stream will be purged. Absent if it is not deleted. Set by the node.
 	PurgeTime *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=purge_time,json=purgeTime,proto3" json:"purge_time,omitempty"`
-	// Changes with every change of the stream's definition. A call that gives it is refused if the stream has changed since.
+	// Changes whenever the definition of the stream changes. If a call contains an etag and the stream has changed since, the call
+	// is refused.
 	Etag string `protobuf:"bytes,10,opt,name=etag,proto3" json:"etag,omitempty"`
-	// Its partitions as this node sees them; empty where they are not asked for. Set by the node.
+	// The partitions as this node sees them. Empty unless the request asks for them. Set by the node.
 	PartitionStates []*Partition `protobuf:"bytes,11,rep,name=partition_states,json=partitionStates,proto3" json:"partition_states,omitempty"`
-	// Of a deleted stream: bytes its files take on the disk of the node that is asked, which its purge frees. 0 where
-	// partition_states are not asked for. Set by the node.
-	DeletedBytes  uint64 `protobuf:"varint,12,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
+	// For a deleted stream: bytes that its files use on the disk of the node that you ask. Purging the stream frees them. 0 unless
+	// the request asks for partition_states. Set by the node.
+	DeletedBytes uint64 `protobuf:"varint,12,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
+	// How many of the newest records of each key the stream keeps, at most 64. The key of a record without a key is its subject. Default: 0,
+	// which keeps all records. It can be changed, but not from or to 0.
+	KeepLatest uint32 `protobuf:"varint,13,opt,name=keep_latest,json=keepLatest,proto3" json:"keep_latest,omitempty"`
+	// Whether the stream is being restored from a backup. Until that is done, clients cannot publish to it, and retention deletes nothing.
+	// It can be set only for a new stream. To end it, update it to false.
+	Restoring bool `protobuf:"varint,14,opt,name=restoring,proto3" json:"restoring,omitempty"`
+	// Which records move from the disks of the nodes to the object store of the setting tiering.store. Absent if none ever did.
+	Tiering       *Tiering `protobuf:"bytes,15,opt,name=tiering,proto3" json:"tiering,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -170,14 +182,92 @@ func (x *Stream) GetDeletedBytes() uint64 {
 	return 0
 }
 
-// Retention says how much a stream keeps. What is beyond any of the limits may go, oldest first; 0 or absent: no limit.
+func (x *Stream) GetKeepLatest() uint32 {
+	if x != nil {
+		return x.KeepLatest
+	}
+	return 0
+}
+
+func (x *Stream) GetRestoring() bool {
+	if x != nil {
+		return x.Restoring
+	}
+	return false
+}
+
+func (x *Stream) GetTiering() *Tiering {
+	if x != nil {
+		return x.Tiering
+	}
+	return nil
+}
+
+// Tiering says which records of a stream move to the object store. Readers get them from there, and retention counts them. Whole segments
+// move, after any of the limits lets all their records move. Without limits no more records move, and those that have moved stay there.
+type Tiering struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Records that are older move. Whole milliseconds.
+	After *durationpb.Duration `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
+	// Number of bytes that stay on disk in each partition. The oldest of the others move.
+	LocalBytes    uint64 `protobuf:"varint,2,opt,name=local_bytes,json=localBytes,proto3" json:"local_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Tiering) Reset() {
+	*x = Tiering{}
+	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tiering) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tiering) ProtoMessage() {}
+
+func (x *Tiering) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tiering.ProtoReflect.Descriptor instead.
+func (*Tiering) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Tiering) GetAfter() *durationpb.Duration {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Tiering) GetLocalBytes() uint64 {
+	if x != nil {
+		return x.LocalBytes
+	}
+	return 0
+}
+
+// Retention limits how much a stream keeps. Records that exceed any of the limits may be deleted, the oldest first. 0 or an
+// absent field means no limit.
 type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Records older than this may go. Whole milliseconds.
+	// Older records may be deleted. Whole milliseconds.
 	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// Bytes kept in each partition.
+	// Number of bytes to keep in each partition.
 	MaxBytes uint64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	// Records kept in each partition.
+	// Number of records to keep in each partition.
 	MaxRecords    uint64 `protobuf:"varint,3,opt,name=max_records,json=maxRecords,proto3" json:"max_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -185,7 +275,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	mi := &file_admin_v1_stream_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -197,7 +287,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	mi := &file_admin_v1_stream_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -210,7 +300,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{1}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Retention) GetMaxAge() *durationpb.Duration {
@@ -234,28 +324,32 @@ func (x *Retention) GetMaxRecords() uint64 {
 	return 0
 }
 
-// Partition is the state of one partition.
+// Partition describes the state of one partition.
 type Partition struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its number in the stream, from 0.
+	// Number of the partition in the stream, from 0.
 	Number uint32 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	// The node that leads it; 0: none is known, or it is starting.
+	// The node that leads the partition. 0 if no leader is known or the leader is starting.
 	Leader uint64 `protobuf:"varint,2,opt,name=leader,proto3" json:"leader,omitempty"`
 	// Leader epoch: the Raft term.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The first offset there is.
+	// Offset of the first record that the partition still has.
 	StartOffset uint64 `protobuf:"varint,4,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
-	// The first offset that is not yet committed: the number of records is this less start_offset.
+	// The first offset that is not committed yet. The number of records is high_watermark - start_offset.
 	HighWatermark uint64 `protobuf:"varint,5,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
-	// Bytes on disk.
-	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Size on disk in bytes.
+	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// The replicas, the preferred leader first. Only GetStream returns them.
+	Replicas []*Replica `protobuf:"bytes,7,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// Size of the records that are in the object store, in bytes.
+	ArchivedBytes uint64 `protobuf:"varint,8,opt,name=archived_bytes,json=archivedBytes,proto3" json:"archived_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	mi := &file_admin_v1_stream_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -267,7 +361,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	mi := &file_admin_v1_stream_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -280,7 +374,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{2}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Partition) GetNumber() uint32 {
@@ -325,13 +419,110 @@ func (x *Partition) GetBytes() uint64 {
 	return 0
 }
 
+func (x *Partition) GetReplicas() []*Replica {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *Partition) GetArchivedBytes() uint64 {
+	if x != nil {
+		return x.ArchivedBytes
+	}
+	return 0
+}
+
+// Replica describes one node's copy of a partition.
+type Replica struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node that has the replica.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// "leader", "voter", or "learner" for a new replica that is catching up. Empty if it is not known because the node does not
+	// answer.
+	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	// Whether the leader hears from this replica.
+	Reachable bool `protobuf:"varint,3,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	// The first offset that the replica does not have. 0 if role is empty.
+	EndOffset uint64 `protobuf:"varint,4,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	// Number of records that the leader has and this replica still lacks.
+	Lag           uint64 `protobuf:"varint,5,opt,name=lag,proto3" json:"lag,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replica) Reset() {
+	*x = Replica{}
+	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replica) ProtoMessage() {}
+
+func (x *Replica) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replica.ProtoReflect.Descriptor instead.
+func (*Replica) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Replica) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Replica) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Replica) GetReachable() bool {
+	if x != nil {
+		return x.Reachable
+	}
+	return false
+}
+
+func (x *Replica) GetEndOffset() uint64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
+func (x *Replica) GetLag() uint64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
 type CreateStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to make. Fields set by the node are ignored.
+	// The stream to create. Fields that the node sets are ignored.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	// Check only.
+	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	// Makes the call safe to repeat: at most 64 bytes, chosen by the caller, a UUID say.
+	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
 	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -339,7 +530,7 @@ type CreateStreamRequest struct {
 
 func (x *CreateStreamRequest) Reset() {
 	*x = CreateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[3]
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -351,7 +542,7 @@ func (x *CreateStreamRequest) String() string {
 func (*CreateStreamRequest) ProtoMessage() {}
 
 func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[3]
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -364,7 +555,7 @@ func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamRequest.ProtoReflect.Descriptor instead.
 func (*CreateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{3}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CreateStreamRequest) GetStream() *Stream {
@@ -390,7 +581,7 @@ func (x *CreateStreamRequest) GetRequestId() string {
 
 type CreateStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The stream that was made.
+	// The created stream.
 	Stream        *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -398,7 +589,7 @@ type CreateStreamResponse struct {
 
 func (x *CreateStreamResponse) Reset() {
 	*x = CreateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +601,7 @@ func (x *CreateStreamResponse) String() string {
 func (*CreateStreamResponse) ProtoMessage() {}
 
 func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +614,7 @@ func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamResponse.ProtoReflect.Descriptor instead.
 func (*CreateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CreateStreamResponse) GetStream() *Stream {
@@ -437,7 +628,7 @@ type GetStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Number of the stream instead of its name; the only way to name a deleted one.
+	// Number of the stream, instead of its name. A deleted stream can only be found by its number.
 	Id            uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -445,7 +636,7 @@ type GetStreamRequest struct {
 
 func (x *GetStreamRequest) Reset() {
 	*x = GetStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -457,7 +648,7 @@ func (x *GetStreamRequest) String() string {
 func (*GetStreamRequest) ProtoMessage() {}
 
 func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -470,7 +661,7 @@ func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamRequest.ProtoReflect.Descriptor instead.
 func (*GetStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetStreamRequest) GetName() string {
@@ -497,7 +688,7 @@ type GetStreamResponse struct {
 
 func (x *GetStreamResponse) Reset() {
 	*x = GetStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -509,7 +700,7 @@ func (x *GetStreamResponse) String() string {
 func (*GetStreamResponse) ProtoMessage() {}
 
 func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -522,7 +713,7 @@ func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamResponse.ProtoReflect.Descriptor instead.
 func (*GetStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetStreamResponse) GetStream() *Stream {
@@ -534,15 +725,16 @@ func (x *GetStreamResponse) GetStream() *Stream {
 
 type ListStreamsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most so many streams, 1 to 1,000. Default 100; more is taken as 1,000.
+	// Number of streams in a page, 1 to 1,000. Default 100. Larger numbers count as 1,000.
 	PageSize int32 `protobuf:"varint,1,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before; the other fields must be as they were there.
+	// The next_page_token of the previous page. The other fields must be the same as for that page.
 	PageToken string `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Only streams whose names begin with it.
+	// Return only streams whose names begin with this text.
 	NamePrefix string `protobuf:"bytes,3,opt,name=name_prefix,json=namePrefix,proto3" json:"name_prefix,omitempty"`
-	// The deleted streams too.
+	// Also return deleted streams.
 	ShowDeleted bool `protobuf:"varint,4,opt,name=show_deleted,json=showDeleted,proto3" json:"show_deleted,omitempty"`
-	// The state of each partition too; otherwise partition_states is empty. A page then holds at most 10,000 partitions, and one stream at least.
+	// Also return the state of each partition; otherwise partition_states is empty. A page then has at most 10,000 partitions, but
+	// at least one stream.
 	ShowPartitions bool `protobuf:"varint,5,opt,name=show_partitions,json=showPartitions,proto3" json:"show_partitions,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -550,7 +742,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +754,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +767,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListStreamsRequest) GetPageSize() int32 {
@@ -615,9 +807,9 @@ func (x *ListStreamsRequest) GetShowPartitions() bool {
 
 type ListStreamsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The page.
+	// The streams of this page.
 	Streams []*Stream `protobuf:"bytes,1,rep,name=streams,proto3" json:"streams,omitempty"`
-	// Token of the next page; empty: there is none.
+	// Token for the next page. Empty if there are no more pages.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -625,7 +817,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +829,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +842,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*Stream {
@@ -669,14 +861,14 @@ func (x *ListStreamsResponse) GetNextPageToken() string {
 
 type UpdateStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The stream by its name, with the values to set; its etag, if given, must be the present one.
+	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
-	// The fields to set: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records.
-	// Without a mask, those of stream that are set. Subjects can be added, not removed.
+	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
+	// tiering, replicas, partitions, restoring (only to false). Without a mask, all fields that are set in stream. Subjects and partitions can be added, but not removed.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
-	// Check only.
+	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	// Makes the call safe to repeat: at most 64 bytes, chosen by the caller, a UUID say.
+	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
 	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -684,7 +876,7 @@ type UpdateStreamRequest struct {
 
 func (x *UpdateStreamRequest) Reset() {
 	*x = UpdateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +888,7 @@ func (x *UpdateStreamRequest) String() string {
 func (*UpdateStreamRequest) ProtoMessage() {}
 
 func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +901,7 @@ func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamRequest.ProtoReflect.Descriptor instead.
 func (*UpdateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UpdateStreamRequest) GetStream() *Stream {
@@ -742,15 +934,17 @@ func (x *UpdateStreamRequest) GetRequestId() string {
 
 type UpdateStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The stream as it is now.
-	Stream        *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The stream after the change.
+	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// What has to move for new numbers of replicas or partitions. Absent if the request changes neither.
+	Work          *Work `protobuf:"bytes,2,opt,name=work,proto3" json:"work,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateStreamResponse) Reset() {
 	*x = UpdateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -762,7 +956,7 @@ func (x *UpdateStreamResponse) String() string {
 func (*UpdateStreamResponse) ProtoMessage() {}
 
 func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -775,7 +969,7 @@ func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamResponse.ProtoReflect.Descriptor instead.
 func (*UpdateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpdateStreamResponse) GetStream() *Stream {
@@ -785,15 +979,22 @@ func (x *UpdateStreamResponse) GetStream() *Stream {
 	return nil
 }
 
+func (x *UpdateStreamResponse) GetWork() *Work {
+	if x != nil {
+		return x.Work
+	}
+	return nil
+}
+
 type DeleteStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// If given, it must be the present one.
+	// If set, it must be the current etag.
 	Etag string `protobuf:"bytes,2,opt,name=etag,proto3" json:"etag,omitempty"`
-	// Check only.
+	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	// Makes the call safe to repeat: at most 64 bytes, chosen by the caller, a UUID say.
+	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
 	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -801,7 +1002,7 @@ type DeleteStreamRequest struct {
 
 func (x *DeleteStreamRequest) Reset() {
 	*x = DeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -813,7 +1014,7 @@ func (x *DeleteStreamRequest) String() string {
 func (*DeleteStreamRequest) ProtoMessage() {}
 
 func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -826,7 +1027,7 @@ func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteStreamRequest) GetName() string {
@@ -859,7 +1060,7 @@ func (x *DeleteStreamRequest) GetRequestId() string {
 
 type DeleteStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The stream as it is now, with its purge_time.
+	// The deleted stream, with its purge_time.
 	Stream        *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -867,7 +1068,7 @@ type DeleteStreamResponse struct {
 
 func (x *DeleteStreamResponse) Reset() {
 	*x = DeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +1080,7 @@ func (x *DeleteStreamResponse) String() string {
 func (*DeleteStreamResponse) ProtoMessage() {}
 
 func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +1093,7 @@ func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteStreamResponse) GetStream() *Stream {
@@ -904,15 +1105,15 @@ func (x *DeleteStreamResponse) GetStream() *Stream {
 
 type UndeleteStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name the deleted stream had. If several deleted ones had it, give the id.
+	// Name of the deleted stream. If several deleted streams had this name, use id.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Number of the deleted stream, instead of its name.
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	// If given, it must be the present one.
+	// If set, it must be the current etag.
 	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`
-	// Check only.
+	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	// Makes the call safe to repeat: at most 64 bytes, chosen by the caller, a UUID say.
+	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
 	RequestId     string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -920,7 +1121,7 @@ type UndeleteStreamRequest struct {
 
 func (x *UndeleteStreamRequest) Reset() {
 	*x = UndeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -932,7 +1133,7 @@ func (x *UndeleteStreamRequest) String() string {
 func (*UndeleteStreamRequest) ProtoMessage() {}
 
 func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -945,7 +1146,7 @@ func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UndeleteStreamRequest) GetName() string {
@@ -985,7 +1186,7 @@ func (x *UndeleteStreamRequest) GetRequestId() string {
 
 type UndeleteStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The stream as it is now.
+	// The restored stream.
 	Stream        *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -993,7 +1194,7 @@ type UndeleteStreamResponse struct {
 
 func (x *UndeleteStreamResponse) Reset() {
 	*x = UndeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1206,7 @@ func (x *UndeleteStreamResponse) String() string {
 func (*UndeleteStreamResponse) ProtoMessage() {}
 
 func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1219,7 @@ func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UndeleteStreamResponse) GetStream() *Stream {
@@ -1030,17 +1231,17 @@ func (x *UndeleteStreamResponse) GetStream() *Stream {
 
 type PurgeStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the stream. If several deleted ones had it, give the id.
+	// Name of the stream. If several deleted streams had this name, use id.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Number of the stream, instead of its name.
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
-	// A stream that is not deleted too.
+	// Also purge the stream if it is not deleted.
 	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
-	// If given, it must be the present one.
+	// If set, it must be the current etag.
 	Etag string `protobuf:"bytes,4,opt,name=etag,proto3" json:"etag,omitempty"`
-	// Check only.
+	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
-	// Makes the call safe to repeat: at most 64 bytes, chosen by the caller, a UUID say.
+	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
 	RequestId     string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1048,7 +1249,7 @@ type PurgeStreamRequest struct {
 
 func (x *PurgeStreamRequest) Reset() {
 	*x = PurgeStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1060,7 +1261,7 @@ func (x *PurgeStreamRequest) String() string {
 func (*PurgeStreamRequest) ProtoMessage() {}
 
 func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1073,7 +1274,7 @@ func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamRequest.ProtoReflect.Descriptor instead.
 func (*PurgeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PurgeStreamRequest) GetName() string {
@@ -1120,7 +1321,7 @@ func (x *PurgeStreamRequest) GetRequestId() string {
 
 type PurgeStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The stream that is no more.
+	// The purged stream.
 	Stream        *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1128,7 +1329,7 @@ type PurgeStreamResponse struct {
 
 func (x *PurgeStreamResponse) Reset() {
 	*x = PurgeStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1341,7 @@ func (x *PurgeStreamResponse) String() string {
 func (*PurgeStreamResponse) ProtoMessage() {}
 
 func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1354,7 @@ func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamResponse.ProtoReflect.Descriptor instead.
 func (*PurgeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PurgeStreamResponse) GetStream() *Stream {
@@ -1163,11 +1364,623 @@ func (x *PurgeStreamResponse) GetStream() *Stream {
 	return nil
 }
 
+// EraseRecordsRequest says which records go. A record goes if it fits all that is given. Give at least one of subject, key and
+// before. Records that are published after the call stay.
+type EraseRecordsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A filter for the subjects of the records.
+	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The key of the records.
+	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// Only records before this place.
+	//
+	// Types that are valid to be assigned to Before:
+	//
+	//	*EraseRecordsRequest_Offset
+	//	*EraseRecordsRequest_Time
+	//	*EraseRecordsRequest_Next
+	Before isEraseRecordsRequest_Before `protobuf_oneof:"before"`
+	// Only records of this partition.
+	Partition *uint32 `protobuf:"varint,7,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// Count the records, but change nothing. Counting stops after a few seconds; see Erasure.complete.
+	ValidateOnly bool `protobuf:"varint,8,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Makes the call safe to repeat, and becomes the id of the erasure. At most 64 bytes, chosen by the caller, for example a UUID.
+	RequestId     string `protobuf:"bytes,9,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EraseRecordsRequest) Reset() {
+	*x = EraseRecordsRequest{}
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseRecordsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseRecordsRequest) ProtoMessage() {}
+
+func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseRecordsRequest.ProtoReflect.Descriptor instead.
+func (*EraseRecordsRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *EraseRecordsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EraseRecordsRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *EraseRecordsRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *EraseRecordsRequest) GetBefore() isEraseRecordsRequest_Before {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *EraseRecordsRequest) GetOffset() uint64 {
+	if x != nil {
+		if x, ok := x.Before.(*EraseRecordsRequest_Offset); ok {
+			return x.Offset
+		}
+	}
+	return 0
+}
+
+func (x *EraseRecordsRequest) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		if x, ok := x.Before.(*EraseRecordsRequest_Time); ok {
+			return x.Time
+		}
+	}
+	return nil
+}
+
+func (x *EraseRecordsRequest) GetNext() bool {
+	if x != nil {
+		if x, ok := x.Before.(*EraseRecordsRequest_Next); ok {
+			return x.Next
+		}
+	}
+	return false
+}
+
+func (x *EraseRecordsRequest) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *EraseRecordsRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *EraseRecordsRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+type isEraseRecordsRequest_Before interface {
+	isEraseRecordsRequest_Before()
+}
+
+type EraseRecordsRequest_Offset struct {
+	// An offset. If the stream has several partitions, it needs partition.
+	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3,oneof"`
+}
+
+type EraseRecordsRequest_Time struct {
+	// The time when the broker got the first record that stays.
+	Time *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3,oneof"`
+}
+
+type EraseRecordsRequest_Next struct {
+	// All records that are stored now.
+	Next bool `protobuf:"varint,6,opt,name=next,proto3,oneof"`
+}
+
+func (*EraseRecordsRequest_Offset) isEraseRecordsRequest_Before() {}
+
+func (*EraseRecordsRequest_Time) isEraseRecordsRequest_Before() {}
+
+func (*EraseRecordsRequest_Next) isEraseRecordsRequest_Before() {}
+
+type EraseRecordsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The erasure in each partition.
+	Erasures      []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EraseRecordsResponse) Reset() {
+	*x = EraseRecordsResponse{}
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EraseRecordsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EraseRecordsResponse) ProtoMessage() {}
+
+func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EraseRecordsResponse.ProtoReflect.Descriptor instead.
+func (*EraseRecordsResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *EraseRecordsResponse) GetErasures() []*Erasure {
+	if x != nil {
+		return x.Erasures
+	}
+	return nil
+}
+
+// Erasure is the removal of records from one partition.
+type Erasure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request_id of the call that began it, or an id that the node chose.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Number of the partition.
+	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// All records from this offset on stay.
+	Below uint64 `protobuf:"varint,3,opt,name=below,proto3" json:"below,omitempty"`
+	// Number of records that fit. Only with validate_only.
+	Records uint64 `protobuf:"varint,4,opt,name=records,proto3" json:"records,omitempty"`
+	// Size of these records in bytes, before compression. Only with validate_only.
+	Bytes uint64 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Whether all records were looked at. Otherwise there may be more. Only with validate_only.
+	Complete bool `protobuf:"varint,6,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The replicas that may still have the records. Only ListErasures returns them.
+	Replicas []*ErasingReplica `protobuf:"bytes,7,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	// When the erasure began. Only ListErasures returns it.
+	BeginTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=begin_time,json=beginTime,proto3" json:"begin_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Erasure) Reset() {
+	*x = Erasure{}
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Erasure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Erasure) ProtoMessage() {}
+
+func (x *Erasure) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Erasure.ProtoReflect.Descriptor instead.
+func (*Erasure) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Erasure) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Erasure) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *Erasure) GetBelow() uint64 {
+	if x != nil {
+		return x.Below
+	}
+	return 0
+}
+
+func (x *Erasure) GetRecords() uint64 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *Erasure) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Erasure) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *Erasure) GetReplicas() []*ErasingReplica {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *Erasure) GetBeginTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BeginTime
+	}
+	return nil
+}
+
+// ErasingReplica describes a replica that may still have records that are to be erased.
+type ErasingReplica struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node that has the replica.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Whether the node answers. If not, it removes the records when it is back.
+	Reachable bool `protobuf:"varint,2,opt,name=reachable,proto3" json:"reachable,omitempty"`
+	// About how many bytes it still has to look at.
+	BytesLeft uint64 `protobuf:"varint,3,opt,name=bytes_left,json=bytesLeft,proto3" json:"bytes_left,omitempty"`
+	// Why it does not go on at present. Empty if it does.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErasingReplica) Reset() {
+	*x = ErasingReplica{}
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErasingReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErasingReplica) ProtoMessage() {}
+
+func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErasingReplica.ProtoReflect.Descriptor instead.
+func (*ErasingReplica) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ErasingReplica) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *ErasingReplica) GetReachable() bool {
+	if x != nil {
+		return x.Reachable
+	}
+	return false
+}
+
+func (x *ErasingReplica) GetBytesLeft() uint64 {
+	if x != nil {
+		return x.BytesLeft
+	}
+	return 0
+}
+
+func (x *ErasingReplica) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type ListErasuresRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListErasuresRequest) Reset() {
+	*x = ListErasuresRequest{}
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListErasuresRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListErasuresRequest) ProtoMessage() {}
+
+func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListErasuresRequest.ProtoReflect.Descriptor instead.
+func (*ListErasuresRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *ListErasuresRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListErasuresResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The erasures that are not finished, by partition.
+	Erasures []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
+	// Partitions that have no leader at present. They may have erasures that are not listed.
+	UnknownPartitions []uint32 `protobuf:"varint,2,rep,packed,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ListErasuresResponse) Reset() {
+	*x = ListErasuresResponse{}
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListErasuresResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListErasuresResponse) ProtoMessage() {}
+
+func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListErasuresResponse.ProtoReflect.Descriptor instead.
+func (*ListErasuresResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListErasuresResponse) GetErasures() []*Erasure {
+	if x != nil {
+		return x.Erasures
+	}
+	return nil
+}
+
+func (x *ListErasuresResponse) GetUnknownPartitions() []uint32 {
+	if x != nil {
+		return x.UnknownPartitions
+	}
+	return nil
+}
+
+type RestoreRecordsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the stream.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Number of the partition.
+	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// Runs of records in the order of their offsets, as RECORDS of the native protocol carries them, at most 1 MiB. The first may begin
+	// before the end of the partition; what the partition has is skipped. Offsets between the runs stay free.
+	Runs []byte `protobuf:"bytes,3,opt,name=runs,proto3" json:"runs,omitempty"`
+	// Offsets below this one that have no record stay free. 0: the partition ends after the last record.
+	EndOffset uint64 `protobuf:"varint,4,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	// All records below this offset count as deleted by retention. Give it in the last call. 0: none.
+	StartOffset   uint64 `protobuf:"varint,5,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreRecordsRequest) Reset() {
+	*x = RestoreRecordsRequest{}
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreRecordsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreRecordsRequest) ProtoMessage() {}
+
+func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreRecordsRequest.ProtoReflect.Descriptor instead.
+func (*RestoreRecordsRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RestoreRecordsRequest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RestoreRecordsRequest) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *RestoreRecordsRequest) GetRuns() []byte {
+	if x != nil {
+		return x.Runs
+	}
+	return nil
+}
+
+func (x *RestoreRecordsRequest) GetEndOffset() uint64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
+func (x *RestoreRecordsRequest) GetStartOffset() uint64 {
+	if x != nil {
+		return x.StartOffset
+	}
+	return 0
+}
+
+type RestoreRecordsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Where the partition ends now. The next call continues here.
+	EndOffset     uint64 `protobuf:"varint,1,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreRecordsResponse) Reset() {
+	*x = RestoreRecordsResponse{}
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreRecordsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreRecordsResponse) ProtoMessage() {}
+
+func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreRecordsResponse.ProtoReflect.Descriptor instead.
+func (*RestoreRecordsResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *RestoreRecordsResponse) GetEndOffset() uint64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
 var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf7\x03\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x04\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -1186,19 +1999,36 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x04etag\x18\n" +
 	" \x01(\tR\x04etag\x12G\n" +
 	"\x10partition_states\x18\v \x03(\v2\x1c.tidewire.admin.v1.PartitionR\x0fpartitionStates\x12#\n" +
-	"\rdeleted_bytes\x18\f \x01(\x04R\fdeletedBytes\"}\n" +
+	"\rdeleted_bytes\x18\f \x01(\x04R\fdeletedBytes\x12\x1f\n" +
+	"\vkeep_latest\x18\r \x01(\rR\n" +
+	"keepLatest\x12\x1c\n" +
+	"\trestoring\x18\x0e \x01(\bR\trestoring\x124\n" +
+	"\atiering\x18\x0f \x01(\v2\x1a.tidewire.admin.v1.TieringR\atiering\"[\n" +
+	"\aTiering\x12/\n" +
+	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
+	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +
+	"localBytes\"}\n" +
 	"\tRetention\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x04R\bmaxBytes\x12\x1f\n" +
 	"\vmax_records\x18\x03 \x01(\x04R\n" +
-	"maxRecords\"\xb1\x01\n" +
+	"maxRecords\"\x90\x02\n" +
 	"\tPartition\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\x04R\x06leader\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12!\n" +
 	"\fstart_offset\x18\x04 \x01(\x04R\vstartOffset\x12%\n" +
 	"\x0ehigh_watermark\x18\x05 \x01(\x04R\rhighWatermark\x12\x14\n" +
-	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"\x8c\x01\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x126\n" +
+	"\breplicas\x18\a \x03(\v2\x1a.tidewire.admin.v1.ReplicaR\breplicas\x12%\n" +
+	"\x0earchived_bytes\x18\b \x01(\x04R\rarchivedBytes\"\x80\x01\n" +
+	"\aReplica\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12\x1c\n" +
+	"\treachable\x18\x03 \x01(\bR\treachable\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x04 \x01(\x04R\tendOffset\x12\x10\n" +
+	"\x03lag\x18\x05 \x01(\x04R\x03lag\"\x8c\x01\n" +
 	"\x13CreateStreamRequest\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12#\n" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12\x1d\n" +
@@ -1228,9 +2058,10 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"updateMask\x12#\n" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"I\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"v\n" +
 	"\x14UpdateStreamResponse\x121\n" +
-	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\"\x81\x01\n" +
+	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12+\n" +
+	"\x04work\x18\x02 \x01(\v2\x17.tidewire.admin.v1.WorkR\x04work\"\x81\x01\n" +
 	"\x13DeleteStreamRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\tR\x04etag\x12#\n" +
@@ -1257,7 +2088,54 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\"H\n" +
 	"\x13PurgeStreamResponse\x121\n" +
-	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream2\xad\x05\n" +
+	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\"\xb6\x02\n" +
+	"\x13EraseRecordsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x18\n" +
+	"\x06offset\x18\x04 \x01(\x04H\x00R\x06offset\x120\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12\x14\n" +
+	"\x04next\x18\x06 \x01(\bH\x00R\x04next\x12!\n" +
+	"\tpartition\x18\a \x01(\rH\x01R\tpartition\x88\x01\x01\x12#\n" +
+	"\rvalidate_only\x18\b \x01(\bR\fvalidateOnly\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\t \x01(\tR\trequestIdB\b\n" +
+	"\x06beforeB\f\n" +
+	"\n" +
+	"_partition\"N\n" +
+	"\x14EraseRecordsResponse\x126\n" +
+	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\"\x93\x02\n" +
+	"\aErasure\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x14\n" +
+	"\x05below\x18\x03 \x01(\x04R\x05below\x12\x18\n" +
+	"\arecords\x18\x04 \x01(\x04R\arecords\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x1a\n" +
+	"\bcomplete\x18\x06 \x01(\bR\bcomplete\x12=\n" +
+	"\breplicas\x18\a \x03(\v2!.tidewire.admin.v1.ErasingReplicaR\breplicas\x129\n" +
+	"\n" +
+	"begin_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tbeginTime\"y\n" +
+	"\x0eErasingReplica\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1c\n" +
+	"\treachable\x18\x02 \x01(\bR\treachable\x12\x1d\n" +
+	"\n" +
+	"bytes_left\x18\x03 \x01(\x04R\tbytesLeft\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\")\n" +
+	"\x13ListErasuresRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"}\n" +
+	"\x14ListErasuresResponse\x126\n" +
+	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12-\n" +
+	"\x12unknown_partitions\x18\x02 \x03(\rR\x11unknownPartitions\"\x9b\x01\n" +
+	"\x15RestoreRecordsRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
+	"\x04runs\x18\x03 \x01(\fR\x04runs\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x04 \x01(\x04R\tendOffset\x12!\n" +
+	"\fstart_offset\x18\x05 \x01(\x04R\vstartOffset\"7\n" +
+	"\x16RestoreRecordsResponse\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x01 \x01(\x04R\tendOffset2\xd6\a\n" +
 	"\rStreamService\x12_\n" +
 	"\fCreateStream\x12&.tidewire.admin.v1.CreateStreamRequest\x1a'.tidewire.admin.v1.CreateStreamResponse\x12V\n" +
 	"\tGetStream\x12#.tidewire.admin.v1.GetStreamRequest\x1a$.tidewire.admin.v1.GetStreamResponse\x12\\\n" +
@@ -1265,7 +2143,10 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\fUpdateStream\x12&.tidewire.admin.v1.UpdateStreamRequest\x1a'.tidewire.admin.v1.UpdateStreamResponse\x12_\n" +
 	"\fDeleteStream\x12&.tidewire.admin.v1.DeleteStreamRequest\x1a'.tidewire.admin.v1.DeleteStreamResponse\x12e\n" +
 	"\x0eUndeleteStream\x12(.tidewire.admin.v1.UndeleteStreamRequest\x1a).tidewire.admin.v1.UndeleteStreamResponse\x12\\\n" +
-	"\vPurgeStream\x12%.tidewire.admin.v1.PurgeStreamRequest\x1a&.tidewire.admin.v1.PurgeStreamResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
+	"\vPurgeStream\x12%.tidewire.admin.v1.PurgeStreamRequest\x1a&.tidewire.admin.v1.PurgeStreamResponse\x12_\n" +
+	"\fEraseRecords\x12&.tidewire.admin.v1.EraseRecordsRequest\x1a'.tidewire.admin.v1.EraseRecordsResponse\x12_\n" +
+	"\fListErasures\x12&.tidewire.admin.v1.ListErasuresRequest\x1a'.tidewire.admin.v1.ListErasuresResponse\x12e\n" +
+	"\x0eRestoreRecords\x12(.tidewire.admin.v1.RestoreRecordsRequest\x1a).tidewire.admin.v1.RestoreRecordsResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
 var (
 	file_admin_v1_stream_proto_rawDescOnce sync.Once
@@ -1279,65 +2160,91 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
-	(*Retention)(nil),              // 1: tidewire.admin.v1.Retention
-	(*Partition)(nil),              // 2: tidewire.admin.v1.Partition
-	(*CreateStreamRequest)(nil),    // 3: tidewire.admin.v1.CreateStreamRequest
-	(*CreateStreamResponse)(nil),   // 4: tidewire.admin.v1.CreateStreamResponse
-	(*GetStreamRequest)(nil),       // 5: tidewire.admin.v1.GetStreamRequest
-	(*GetStreamResponse)(nil),      // 6: tidewire.admin.v1.GetStreamResponse
-	(*ListStreamsRequest)(nil),     // 7: tidewire.admin.v1.ListStreamsRequest
-	(*ListStreamsResponse)(nil),    // 8: tidewire.admin.v1.ListStreamsResponse
-	(*UpdateStreamRequest)(nil),    // 9: tidewire.admin.v1.UpdateStreamRequest
-	(*UpdateStreamResponse)(nil),   // 10: tidewire.admin.v1.UpdateStreamResponse
-	(*DeleteStreamRequest)(nil),    // 11: tidewire.admin.v1.DeleteStreamRequest
-	(*DeleteStreamResponse)(nil),   // 12: tidewire.admin.v1.DeleteStreamResponse
-	(*UndeleteStreamRequest)(nil),  // 13: tidewire.admin.v1.UndeleteStreamRequest
-	(*UndeleteStreamResponse)(nil), // 14: tidewire.admin.v1.UndeleteStreamResponse
-	(*PurgeStreamRequest)(nil),     // 15: tidewire.admin.v1.PurgeStreamRequest
-	(*PurgeStreamResponse)(nil),    // 16: tidewire.admin.v1.PurgeStreamResponse
-	(*timestamppb.Timestamp)(nil),  // 17: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 18: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 19: google.protobuf.FieldMask
+	(*Tiering)(nil),                // 1: tidewire.admin.v1.Tiering
+	(*Retention)(nil),              // 2: tidewire.admin.v1.Retention
+	(*Partition)(nil),              // 3: tidewire.admin.v1.Partition
+	(*Replica)(nil),                // 4: tidewire.admin.v1.Replica
+	(*CreateStreamRequest)(nil),    // 5: tidewire.admin.v1.CreateStreamRequest
+	(*CreateStreamResponse)(nil),   // 6: tidewire.admin.v1.CreateStreamResponse
+	(*GetStreamRequest)(nil),       // 7: tidewire.admin.v1.GetStreamRequest
+	(*GetStreamResponse)(nil),      // 8: tidewire.admin.v1.GetStreamResponse
+	(*ListStreamsRequest)(nil),     // 9: tidewire.admin.v1.ListStreamsRequest
+	(*ListStreamsResponse)(nil),    // 10: tidewire.admin.v1.ListStreamsResponse
+	(*UpdateStreamRequest)(nil),    // 11: tidewire.admin.v1.UpdateStreamRequest
+	(*UpdateStreamResponse)(nil),   // 12: tidewire.admin.v1.UpdateStreamResponse
+	(*DeleteStreamRequest)(nil),    // 13: tidewire.admin.v1.DeleteStreamRequest
+	(*DeleteStreamResponse)(nil),   // 14: tidewire.admin.v1.DeleteStreamResponse
+	(*UndeleteStreamRequest)(nil),  // 15: tidewire.admin.v1.UndeleteStreamRequest
+	(*UndeleteStreamResponse)(nil), // 16: tidewire.admin.v1.UndeleteStreamResponse
+	(*PurgeStreamRequest)(nil),     // 17: tidewire.admin.v1.PurgeStreamRequest
+	(*PurgeStreamResponse)(nil),    // 18: tidewire.admin.v1.PurgeStreamResponse
+	(*EraseRecordsRequest)(nil),    // 19: tidewire.admin.v1.EraseRecordsRequest
+	(*EraseRecordsResponse)(nil),   // 20: tidewire.admin.v1.EraseRecordsResponse
+	(*Erasure)(nil),                // 21: tidewire.admin.v1.Erasure
+	(*ErasingReplica)(nil),         // 22: tidewire.admin.v1.ErasingReplica
+	(*ListErasuresRequest)(nil),    // 23: tidewire.admin.v1.ListErasuresRequest
+	(*ListErasuresResponse)(nil),   // 24: tidewire.admin.v1.ListErasuresResponse
+	(*RestoreRecordsRequest)(nil),  // 25: tidewire.admin.v1.RestoreRecordsRequest
+	(*RestoreRecordsResponse)(nil), // 26: tidewire.admin.v1.RestoreRecordsResponse
+	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 28: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 29: google.protobuf.FieldMask
+	(*Work)(nil),                   // 30: tidewire.admin.v1.Work
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
-	1,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	17, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	17, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	17, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
-	2,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
-	18, // 5: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	0,  // 6: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 7: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 8: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 9: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
-	0,  // 10: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	19, // 11: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 12: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 13: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 14: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 15: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	3,  // 16: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	5,  // 17: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	7,  // 18: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	9,  // 19: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	11, // 20: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	13, // 21: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	15, // 22: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	4,  // 23: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	6,  // 24: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	8,  // 25: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	10, // 26: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	12, // 27: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	14, // 28: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	16, // 29: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	23, // [23:30] is the sub-list for method output_type
-	16, // [16:23] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	2,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
+	27, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	27, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	27, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	3,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
+	1,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
+	28, // 6: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	28, // 7: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	4,  // 8: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
+	0,  // 9: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 10: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 11: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 12: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
+	0,  // 13: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	29, // 14: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 15: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	30, // 16: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	0,  // 17: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 18: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 19: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	27, // 20: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	21, // 21: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	22, // 22: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	27, // 23: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	21, // 24: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	5,  // 25: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	7,  // 26: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	9,  // 27: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	11, // 28: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	13, // 29: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	15, // 30: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	17, // 31: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	19, // 32: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	23, // 33: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	25, // 34: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	6,  // 35: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	8,  // 36: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	10, // 37: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	12, // 38: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	14, // 39: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	16, // 40: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	18, // 41: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	20, // 42: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	24, // 43: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	26, // 44: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	35, // [35:45] is the sub-list for method output_type
+	25, // [25:35] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -1345,13 +2252,19 @@ func file_admin_v1_stream_proto_init() {
 	if File_admin_v1_stream_proto != nil {
 		return
 	}
+	file_admin_v1_cluster_proto_init()
+	file_admin_v1_stream_proto_msgTypes[19].OneofWrappers = []any{
+		(*EraseRecordsRequest_Offset)(nil),
+		(*EraseRecordsRequest_Time)(nil),
+		(*EraseRecordsRequest_Next)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

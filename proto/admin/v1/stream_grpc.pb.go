@@ -26,35 +26,48 @@ const (
 	StreamService_DeleteStream_FullMethodName   = "/tidewire.admin.v1.StreamService/DeleteStream"
 	StreamService_UndeleteStream_FullMethodName = "/tidewire.admin.v1.StreamService/UndeleteStream"
 	StreamService_PurgeStream_FullMethodName    = "/tidewire.admin.v1.StreamService/PurgeStream"
+	StreamService_EraseRecords_FullMethodName   = "/tidewire.admin.v1.StreamService/EraseRecords"
+	StreamService_ListErasures_FullMethodName   = "/tidewire.admin.v1.StreamService/ListErasures"
+	StreamService_RestoreRecords_FullMethodName = "/tidewire.admin.v1.StreamService/RestoreRecords"
 )
 
 // StreamServiceClient is the client API for StreamService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// StreamService makes, shows, changes and deletes streams.
+// StreamService creates, returns, changes and deletes streams.
 //
-// Every call that changes something takes validate_only: everything is checked, nothing is done, and the
-// answer is what it would have been, without numbers that are only given when it is done. It also takes
-// a request_id: a call that was answered with success is remembered under it (the last 1,024 of the
-// cluster, for an hour), and the same call under the same id is answered with what the first did; another
-// call under that id is refused.
+// Every call that changes something has the fields validate_only and request_id. With validate_only, the node checks the request
+// and changes nothing. The answer is the same as for the real call, but without numbers that the node assigns only then.
+// request_id makes a call safe to repeat. The cluster remembers the last 1,024 successful calls with a request_id for an hour. If
+// you repeat the same call with the same request_id, you get the result of the first call. A different call with that request_id
+// is refused.
 type StreamServiceClient interface {
-	// CreateStream makes a stream, and answers when its partitions take publishes.
+	// CreateStream creates a stream. It returns when the partitions accept publishes.
 	CreateStream(ctx context.Context, in *CreateStreamRequest, opts ...grpc.CallOption) (*CreateStreamResponse, error)
-	// GetStream shows one stream.
+	// GetStream returns one stream.
 	GetStream(ctx context.Context, in *GetStreamRequest, opts ...grpc.CallOption) (*GetStreamResponse, error)
-	// ListStreams shows streams in the order of their names, those of one name the newest first, a page at a time.
+	// ListStreams returns the streams in pages, ordered by name. Streams with the same name are ordered from the newest to the
+	// oldest.
 	ListStreams(ctx context.Context, in *ListStreamsRequest, opts ...grpc.CallOption) (*ListStreamsResponse, error)
 	// UpdateStream changes the fields that update_mask names.
 	UpdateStream(ctx context.Context, in *UpdateStreamRequest, opts ...grpc.CallOption) (*UpdateStreamResponse, error)
-	// DeleteStream deletes a stream softly: nobody can publish or read any more, its name and subjects are free,
-	// and its records stay on disk until its purge time.
+	// DeleteStream deletes a stream, but keeps its records on disk until its purge time. Nobody can publish to it or read from it,
+	// and other streams can use its name and subjects.
 	DeleteStream(ctx context.Context, in *DeleteStreamRequest, opts ...grpc.CallOption) (*DeleteStreamResponse, error)
-	// UndeleteStream brings a deleted stream back, with every record, as long as it was not purged.
+	// UndeleteStream restores a deleted stream with all its records, unless it has been purged.
 	UndeleteStream(ctx context.Context, in *UndeleteStreamRequest, opts ...grpc.CallOption) (*UndeleteStreamResponse, error)
-	// PurgeStream removes the records of a deleted stream at once and for good.
+	// PurgeStream deletes the records of a deleted stream immediately. This cannot be undone.
 	PurgeStream(ctx context.Context, in *PurgeStreamRequest, opts ...grpc.CallOption) (*PurgeStreamResponse, error)
+	// EraseRecords permanently removes single records of a stream from the disks of all replicas. Offsets do not change. It returns
+	// when the erasure is stored; the replicas then remove the records in the background, also if they or the leader restart
+	// meanwhile. ListErasures says which replicas still have them.
+	EraseRecords(ctx context.Context, in *EraseRecordsRequest, opts ...grpc.CallOption) (*EraseRecordsResponse, error)
+	// ListErasures returns the erasures of a stream that are not finished.
+	ListErasures(ctx context.Context, in *ListErasuresRequest, opts ...grpc.CallOption) (*ListErasuresResponse, error)
+	// RestoreRecords adds records from a backup to a partition of a stream that is being restored (Stream.restoring). They keep their
+	// offsets and times. The node skips what the partition has, so a call can be repeated. `tidewire backup restore` uses it.
+	RestoreRecords(ctx context.Context, in *RestoreRecordsRequest, opts ...grpc.CallOption) (*RestoreRecordsResponse, error)
 }
 
 type streamServiceClient struct {
@@ -135,33 +148,73 @@ func (c *streamServiceClient) PurgeStream(ctx context.Context, in *PurgeStreamRe
 	return out, nil
 }
 
+func (c *streamServiceClient) EraseRecords(ctx context.Context, in *EraseRecordsRequest, opts ...grpc.CallOption) (*EraseRecordsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EraseRecordsResponse)
+	err := c.cc.Invoke(ctx, StreamService_EraseRecords_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *streamServiceClient) ListErasures(ctx context.Context, in *ListErasuresRequest, opts ...grpc.CallOption) (*ListErasuresResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListErasuresResponse)
+	err := c.cc.Invoke(ctx, StreamService_ListErasures_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *streamServiceClient) RestoreRecords(ctx context.Context, in *RestoreRecordsRequest, opts ...grpc.CallOption) (*RestoreRecordsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RestoreRecordsResponse)
+	err := c.cc.Invoke(ctx, StreamService_RestoreRecords_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StreamServiceServer is the server API for StreamService service.
 // All implementations must embed UnimplementedStreamServiceServer
 // for forward compatibility.
 //
-// StreamService makes, shows, changes and deletes streams.
+// StreamService creates, returns, changes and deletes streams.
 //
-// Every call that changes something takes validate_only: everything is checked, nothing is done, and the
-// answer is what it would have been, without numbers that are only given when it is done. It also takes
-// a request_id: a call that was answered with success is remembered under it (the last 1,024 of the
-// cluster, for an hour), and the same call under the same id is answered with what the first did; another
-// call under that id is refused.
+// Every call that changes something has the fields validate_only and request_id. With validate_only, the node checks the request
+// and changes nothing. The answer is the same as for the real call, but without numbers that the node assigns only then.
+// request_id makes a call safe to repeat. The cluster remembers the last 1,024 successful calls with a request_id for an hour. If
+// you repeat the same call with the same request_id, you get the result of the first call. A different call with that request_id
+// is refused.
 type StreamServiceServer interface {
-	// CreateStream makes a stream, and answers when its partitions take publishes.
+	// CreateStream creates a stream. It returns when the partitions accept publishes.
 	CreateStream(context.Context, *CreateStreamRequest) (*CreateStreamResponse, error)
-	// GetStream shows one stream.
+	// GetStream returns one stream.
 	GetStream(context.Context, *GetStreamRequest) (*GetStreamResponse, error)
-	// ListStreams shows streams in the order of their names, those of one name the newest first, a page at a time.
+	// ListStreams returns the streams in pages, ordered by name. Streams with the same name are ordered from the newest to the
+	// oldest.
 	ListStreams(context.Context, *ListStreamsRequest) (*ListStreamsResponse, error)
 	// UpdateStream changes the fields that update_mask names.
 	UpdateStream(context.Context, *UpdateStreamRequest) (*UpdateStreamResponse, error)
-	// DeleteStream deletes a stream softly: nobody can publish or read any more, its name and subjects are free,
-	// and its records stay on disk until its purge time.
+	// DeleteStream deletes a stream, but keeps its records on disk until its purge time. Nobody can publish to it or read from it,
+	// and other streams can use its name and subjects.
 	DeleteStream(context.Context, *DeleteStreamRequest) (*DeleteStreamResponse, error)
-	// UndeleteStream brings a deleted stream back, with every record, as long as it was not purged.
+	// UndeleteStream restores a deleted stream with all its records, unless it has been purged.
 	UndeleteStream(context.Context, *UndeleteStreamRequest) (*UndeleteStreamResponse, error)
-	// PurgeStream removes the records of a deleted stream at once and for good.
+	// PurgeStream deletes the records of a deleted stream immediately. This cannot be undone.
 	PurgeStream(context.Context, *PurgeStreamRequest) (*PurgeStreamResponse, error)
+	// EraseRecords permanently removes single records of a stream from the disks of all replicas. Offsets do not change. It returns
+	// when the erasure is stored; the replicas then remove the records in the background, also if they or the leader restart
+	// meanwhile. ListErasures says which replicas still have them.
+	EraseRecords(context.Context, *EraseRecordsRequest) (*EraseRecordsResponse, error)
+	// ListErasures returns the erasures of a stream that are not finished.
+	ListErasures(context.Context, *ListErasuresRequest) (*ListErasuresResponse, error)
+	// RestoreRecords adds records from a backup to a partition of a stream that is being restored (Stream.restoring). They keep their
+	// offsets and times. The node skips what the partition has, so a call can be repeated. `tidewire backup restore` uses it.
+	RestoreRecords(context.Context, *RestoreRecordsRequest) (*RestoreRecordsResponse, error)
 	mustEmbedUnimplementedStreamServiceServer()
 }
 
@@ -192,6 +245,15 @@ func (UnimplementedStreamServiceServer) UndeleteStream(context.Context, *Undelet
 }
 func (UnimplementedStreamServiceServer) PurgeStream(context.Context, *PurgeStreamRequest) (*PurgeStreamResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PurgeStream not implemented")
+}
+func (UnimplementedStreamServiceServer) EraseRecords(context.Context, *EraseRecordsRequest) (*EraseRecordsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EraseRecords not implemented")
+}
+func (UnimplementedStreamServiceServer) ListErasures(context.Context, *ListErasuresRequest) (*ListErasuresResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListErasures not implemented")
+}
+func (UnimplementedStreamServiceServer) RestoreRecords(context.Context, *RestoreRecordsRequest) (*RestoreRecordsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RestoreRecords not implemented")
 }
 func (UnimplementedStreamServiceServer) mustEmbedUnimplementedStreamServiceServer() {}
 func (UnimplementedStreamServiceServer) testEmbeddedByValue()                       {}
@@ -340,6 +402,60 @@ func _StreamService_PurgeStream_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StreamService_EraseRecords_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EraseRecordsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StreamServiceServer).EraseRecords(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StreamService_EraseRecords_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StreamServiceServer).EraseRecords(ctx, req.(*EraseRecordsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StreamService_ListErasures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListErasuresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StreamServiceServer).ListErasures(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StreamService_ListErasures_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StreamServiceServer).ListErasures(ctx, req.(*ListErasuresRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StreamService_RestoreRecords_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreRecordsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StreamServiceServer).RestoreRecords(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StreamService_RestoreRecords_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StreamServiceServer).RestoreRecords(ctx, req.(*RestoreRecordsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // StreamService_ServiceDesc is the grpc.ServiceDesc for StreamService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -374,6 +490,18 @@ var StreamService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PurgeStream",
 			Handler:    _StreamService_PurgeStream_Handler,
+		},
+		{
+			MethodName: "EraseRecords",
+			Handler:    _StreamService_EraseRecords_Handler,
+		},
+		{
+			MethodName: "ListErasures",
+			Handler:    _StreamService_ListErasures_Handler,
+		},
+		{
+			MethodName: "RestoreRecords",
+			Handler:    _StreamService_RestoreRecords_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1,0 +1,45 @@
+// Tests every commit. On the branch main, it also builds the packages and the image, publishes the image, and updates the cluster on Kubernetes.
+// .github/workflows/pipeline.yaml does the same. The steps are scripts, so both stay alike.
+//
+// The agent needs root, Go, make, buildah, skopeo, helm and kubectl. Jenkins needs two credentials: tidewire-registry, a user name and password for
+// the registry, and tidewire-kubeconfig, a file for kubectl.
+pipeline {
+    agent any
+    options {
+        timeout(time: 3, unit: 'HOURS')
+        disableConcurrentBuilds()
+    }
+    environment {
+        IMAGE = 'ghcr.io/tidewire/tidewire'
+    }
+    stages {
+        stage('Test') {
+            steps {
+                sh '.ci/run'
+            }
+        }
+        stage('Package') {
+            when { branch 'main' }
+            steps {
+                sh 'make release'
+                archiveArtifacts artifacts: 'build/release/*', fingerprint: true
+            }
+        }
+        stage('Image') {
+            when { branch 'main' }
+            steps {
+                withCredentials([usernamePassword(credentialsId: 'tidewire-registry', usernameVariable: 'REGISTRY_USER', passwordVariable: 'REGISTRY_PASSWORD')]) {
+                    sh 'deploy/pipeline/push.sh'
+                }
+            }
+        }
+        stage('Deploy') {
+            when { branch 'main' }
+            steps {
+                withCredentials([file(credentialsId: 'tidewire-kubeconfig', variable: 'KUBECONFIG')]) {
+                    sh 'deploy/pipeline/deploy.sh'
+                }
+            }
+        }
+    }
+}

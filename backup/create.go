@@ -1,0 +1,458 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+
+	"github.com/tidewire/tidewire/archive"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ChunkBytes is about the size of the largest objects with records.
+const ChunkBytes = 32 << 20
+
+const (
+	// mostSmall is how many small chunks may follow each other at the end of a partition. The next backup then writes them anew, as one.
+	mostSmall  = 16
+	smallChunk = 4 << 20
+	// thinsAfter is the age of a backup from which on a stream that keeps the newest records of each key is read as a whole. The cluster keeps the
+	// deletion of a key for a day. Without the deletion, an older chunk would bring the key back.
+	thinsAfter = 12 * time.Hour
+	// readPatience is how long a partition may give no records before the backup fails.
+	readPatience = 2 * time.Minute
+)
+
+// Source is the cluster that is backed up.
+type Source interface {
+	// FetchRuns is that of client.Client.
+	FetchRuns(ctx context.Context, stream string, partition uint32, from uint64) (*client.Runs, error)
+}
+
+// Creation says what to back up.
+type Creation struct {
+	Source Source
+	// Cluster, Version, Streams and Rules go into the manifest. Partitions have Start and End: what the cluster had acknowledged when the backup
+	// began.
+	Cluster, Version string
+	Began            time.Time
+	Streams          []Stream
+	Rules            []Rule
+
+	Full     bool // use no records of earlier backups
+	Parallel int  // partitions that are read at a time; default 4, each with ChunkBytes of memory
+	Rate     int  // bytes a second that are read at most; 0: no limit
+	// Note is called with what the user should know, such as a stream that was deleted meanwhile. It may be called by several goroutines.
+	Note func(string)
+	// Progress counts the records. It may be nil.
+	Progress *Progress
+}
+
+// Progress counts records. Total is 0 until it is known.
+type Progress struct{ Done, Total, Bytes atomic.Int64 }
+
+// Result says what a backup has cost.
+type Result struct {
+	*Manifest
+	NewRecords uint64 // records that were read, and not used from an earlier backup
+	NewBytes   int64
+}
+
+// Create makes a backup. After an error there is none, but the next one continues where this one has ended.
+func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, error) {
+	if c.Parallel == 0 {
+		c.Parallel = 4
+	}
+	if c.Progress == nil {
+		c.Progress = new(Progress)
+	}
+	if c.Note == nil {
+		c.Note = func(string) {}
+	}
+	b := &creator{Creation: c, store: store, limit: rate.NewLimiter(rate.Inf, archive.MaxBlockBytes)}
+	if c.Rate > 0 {
+		b.limit.SetLimit(rate.Limit(c.Rate))
+	}
+	if err := b.earlier(ctx); err != nil {
+		return nil, err
+	}
+	var jobs []*job
+	for i := range c.Streams {
+		for n := range c.Streams[i].Partitions {
+			jobs = append(jobs, &job{creator: b, stream: &c.Streams[i], number: n, part: &c.Streams[i].Partitions[n]})
+		}
+	}
+	if err := each(ctx, 4*c.Parallel, jobs, (*job).reuse); err != nil {
+		return nil, err
+	}
+	total := int64(0)
+	for _, j := range jobs {
+		total += int64(j.part.End - min(j.from, j.part.End))
+	}
+	c.Progress.Total.Store(total)
+	if err := each(ctx, c.Parallel, jobs, (*job).read); err != nil {
+		return nil, err
+	}
+	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules}
+	for i := range c.Streams {
+		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
+			m.Streams = append(m.Streams, c.Streams[i])
+		}
+	}
+	if err := m.write(ctx, store); err != nil {
+		return nil, err
+	}
+	return &Result{m, b.records.Load(), b.bytes.Load()}, nil
+}
+
+// each calls f for each item, parallel at a time, and returns the first error.
+func each[T any](ctx context.Context, parallel int, items []T, f func(T, context.Context) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallel)
+	for _, item := range items {
+		if ctx.Err() != nil {
+			break
+		}
+		g.Go(func() error { return f(item, ctx) })
+	}
+	return g.Wait()
+}
+
+type creator struct {
+	*Creation
+	store   objects.Store
+	limit   *rate.Limiter
+	before  map[uint64]*earlier // by stream
+	gone    sync.Map            // ids of streams that were deleted meanwhile
+	records atomic.Uint64
+	bytes   atomic.Int64
+}
+
+// earlier is a stream in the last backup that has it.
+type earlier struct {
+	stream *Stream
+	began  time.Time
+}
+
+// earlier finds each stream in the last backup that has it. Only a few backups are looked at, in case that each had other streams.
+func (b *creator) earlier(ctx context.Context) error {
+	b.before = map[uint64]*earlier{}
+	if b.Full {
+		return nil
+	}
+	ids, err := IDs(ctx, b.store)
+	if err != nil {
+		return err
+	}
+	slices.Reverse(ids)
+	for _, id := range ids[:min(len(ids), 8)] {
+		m, err := Load(ctx, b.store, id)
+		if errors.Is(err, ErrDamaged) || errors.Is(err, ErrNoBackup) {
+			b.Note(fmt.Sprintf("backup %s is not used: %v", id, err))
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if m.Cluster != b.Cluster {
+			continue
+		}
+		missing := false
+		for i := range b.Streams {
+			want := b.Streams[i].ID
+			if b.before[want] != nil {
+				continue
+			}
+			if at := slices.IndexFunc(m.Streams, func(s Stream) bool { return s.ID == want }); at >= 0 {
+				b.before[want] = &earlier{&m.Streams[at], m.Began}
+			} else {
+				missing = true
+			}
+		}
+		if !missing {
+			break
+		}
+	}
+	return nil
+}
+
+// job is the backup of one partition.
+type job struct {
+	*creator
+	stream *Stream
+	number int
+	part   *Partition
+	prefix string
+	from   uint64 // the first offset to read
+}
+
+func (j *job) where() string { return fmt.Sprintf("stream %s, partition %d", j.stream.Name, j.number) }
+
+// reuse finds the objects of earlier backups that the new one can use.
+func (j *job) reuse(ctx context.Context) error {
+	p := j.part
+	j.from = p.Start
+	j.prefix = partitionPrefix(j.Cluster, j.stream.ID, j.number)
+	if p.Start >= p.End || j.Full {
+		return nil
+	}
+	before := j.before[j.stream.ID]
+	if j.stream.KeepLatest > 0 && (before == nil || j.Began.Sub(before.began) > thinsAfter) {
+		return nil
+	}
+	var chunks []Chunk
+	if before != nil && j.number < len(before.stream.Partitions) {
+		chunks = before.stream.Partitions[j.number].Chunks
+		p.Lost = slices.Clone(before.stream.Partitions[j.number].Lost)
+	}
+	chunks = slices.Clone(chunks)
+	if j.stream.KeepLatest == 0 {
+		var err error
+		if chunks, err = j.leftOver(ctx, chunks); err != nil {
+			return err
+		}
+	}
+	chunks = slices.DeleteFunc(chunks, func(c Chunk) bool { return c.End <= p.Start || c.End > p.End })
+	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End <= p.Start })
+	if same, err := j.same(ctx, chunks); err != nil || !same {
+		p.Lost = nil
+		return err
+	}
+	small := len(chunks)
+	for small > 0 && chunks[small-1].Bytes < smallChunk {
+		small--
+	}
+	if len(chunks)-small >= mostSmall {
+		chunks = chunks[:small]
+	}
+	p.Chunks = chunks
+	if n := len(chunks); n > 0 {
+		j.from = max(p.Start, chunks[n-1].End)
+	}
+	return nil
+}
+
+// leftOver adds chunks that follow, and that a backup has left which did not end.
+func (j *job) leftOver(ctx context.Context, chunks []Chunk) ([]Chunk, error) {
+	end, after := j.part.Start, ""
+	if n := len(chunks); n > 0 {
+		end, after = chunks[n-1].End, chunks[n-1].name(j.prefix)
+	}
+	for info, err := range j.store.List(ctx, j.prefix, after) {
+		if err != nil {
+			return nil, err
+		}
+		name := strings.Split(strings.TrimPrefix(info.Name, j.prefix), "-")
+		if len(name) != 3 {
+			continue
+		}
+		first, err1 := strconv.ParseUint(name[0], 10, 64)
+		last, err2 := strconv.ParseUint(name[1], 10, 64)
+		if err1 != nil || err2 != nil || first != end && !(len(chunks) == 0 && first <= end && last > end) {
+			continue
+		}
+		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: info.Name}, info.Size)
+		if errors.Is(err, archive.ErrCorrupt) || errors.Is(err, archive.ErrVersion) || errors.Is(err, objects.ErrNotFound) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		s := a.Summary()
+		if s.First != first || s.End != last {
+			continue
+		}
+		chunks = append(chunks, chunkOf(&s, name[2]))
+		end = last
+	}
+	return chunks, nil
+}
+
+func chunkOf(s *archive.Summary, sum string) Chunk {
+	return Chunk{First: s.First, End: s.End, Records: s.Records, Bytes: s.Bytes, FirstTime: s.FirstTime, LastTime: s.LastTime, LastEpoch: s.LastEpoch, Sum: sum}
+}
+
+// objectReader reads parts of an object.
+type objectReader struct {
+	ctx   context.Context
+	store objects.Store
+	name  string
+}
+
+func (r *objectReader) ReadAt(b []byte, at int64) (int, error) {
+	o, err := r.store.Get(r.ctx, r.name, at, int64(len(b)))
+	if err != nil {
+		return 0, err
+	}
+	defer o.Close()
+	return io.ReadFull(o, b)
+}
+
+// same reports whether the cluster still has the last record of the chunks as it was. If a node began again with an older copy of its data, other
+// records can have the same offsets.
+func (j *job) same(ctx context.Context, chunks []Chunk) (bool, error) {
+	for n := len(chunks) - 1; n >= 0; n-- {
+		last := &chunks[n]
+		if last.Records == 0 {
+			continue
+		}
+		got, err := j.fetch(ctx, max(last.End-1, j.part.Start))
+		if e, ok := errors.AsType[*client.Error](err); ok && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
+			return false, nil
+		}
+		if err != nil || got == nil {
+			return false, err
+		}
+		if len(got.Runs) == 0 || got.Runs[0].Base >= last.End {
+			return true, nil // the record is gone, so nothing can be said against it
+		}
+		if run := got.Runs[0]; run.Epoch != last.LastEpoch || run.Time != last.LastTime {
+			j.Note(fmt.Sprintf("%s: the records differ from those of the last backup: it is read as a whole", j.where()))
+			return false, nil
+		}
+		return true, nil
+	}
+	return true, nil
+}
+
+// fetch reads from an offset on. It returns nil if the stream was deleted.
+func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
+	if _, gone := j.gone.Load(j.stream.ID); gone {
+		return nil, nil
+	}
+	reading, cancel := context.WithTimeoutCause(ctx, readPatience, fmt.Errorf("no node has given the records from offset %d on for %s", from, readPatience))
+	defer cancel()
+	got, err := j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
+	if errors.Is(err, client.ErrUnknownStream) || err == nil && got.Stream != j.stream.ID {
+		if _, before := j.gone.Swap(j.stream.ID, true); !before {
+			j.Note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", j.stream.Name))
+		}
+		return nil, nil
+	}
+	if err != nil {
+		if cause := context.Cause(reading); cause != nil {
+			err = cause
+		}
+		return nil, fmt.Errorf("%s: %w", j.where(), err)
+	}
+	size := 0
+	for _, r := range got.Runs {
+		size += len(r.Batches)
+	}
+	return got, j.limit.WaitN(ctx, size)
+}
+
+// read reads the records from j.from up to the mark, and stores them.
+func (j *job) read(ctx context.Context) error {
+	p, at := j.part, j.from
+	if at >= p.End {
+		return nil
+	}
+	o := output{job: j}
+	for at < p.End {
+		got, err := j.fetch(ctx, at)
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
+			switch e.Code {
+			case wire.CodeOffsetRange: // retention was faster
+				at = e.Value
+				continue
+			case wire.CodeDataLoss:
+				lost := Range{at, min(e.Value, p.End)}
+				p.Lost = append(p.Lost, lost)
+				j.Note(fmt.Sprintf("%s: offsets %d to %d are damaged, and no good copy exists: the backup lacks them", j.where(), lost.First, lost.End-1))
+				at = e.Value
+				continue
+			}
+		}
+		if err != nil || got == nil {
+			return err
+		}
+		if got.Next <= at {
+			return fmt.Errorf("%s ends at offset %d, and had records up to %d before", j.where(), at, p.End)
+		}
+		for i := range got.Runs {
+			if err := o.add(ctx, &got.Runs[i], at); err != nil {
+				return err
+			}
+		}
+		j.Progress.Done.Add(int64(min(got.Next, p.End) - at))
+		at = got.Next
+	}
+	return o.flush(ctx, p.End)
+}
+
+// output collects the records of one chunk.
+type output struct {
+	*job
+	buffer bytes.Buffer
+	w      *archive.Writer
+	last   uint64 // end of the last chunk
+}
+
+// add adds the batches of a run that have offsets in [from, End).
+func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
+	wanted := *run
+	offset, rest := run.Base, run.Batches
+	for len(rest) > 0 && offset < o.part.End {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return fmt.Errorf("%s, offset %d: %w", o.where(), offset, err)
+		}
+		rest = rest[len(b.Bytes):]
+		if offset += uint64(b.Span); offset <= from {
+			wanted.Base, wanted.Batches = offset, rest
+		}
+	}
+	wanted.Batches = wanted.Batches[:len(wanted.Batches)-len(rest)]
+	if len(wanted.Batches) == 0 {
+		return nil
+	}
+	if o.w == nil {
+		first := min(wanted.Base, max(o.last, o.from)) // the log may start in the middle of a batch
+		o.buffer.Reset()
+		o.w = archive.NewWriter(&o.buffer, first)
+	}
+	if err := o.w.Add(&wanted); err != nil {
+		return fmt.Errorf("%s: %w", o.where(), err)
+	}
+	if o.w.Size() >= ChunkBytes {
+		return o.flush(ctx, o.w.End())
+	}
+	return nil
+}
+
+// flush stores the chunk, which covers the offsets up to end.
+func (o *output) flush(ctx context.Context, end uint64) error {
+	if o.w == nil {
+		return nil
+	}
+	s, err := o.w.Finish(end)
+	if err != nil {
+		return err
+	}
+	o.w, o.last = nil, end
+	sum := sha256.Sum256(o.buffer.Bytes())
+	c := chunkOf(&s, sumOf(sum[:]))
+	if err := o.store.Put(ctx, c.name(o.prefix), bytes.NewReader(o.buffer.Bytes()), s.Bytes); err != nil {
+		return err
+	}
+	o.part.Chunks = append(o.part.Chunks, c)
+	o.records.Add(c.Records)
+	o.bytes.Add(c.Bytes)
+	o.Progress.Bytes.Add(c.Bytes)
+	return nil
+}

@@ -1,0 +1,230 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/archive"
+	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// messageBytes is about how many bytes of records go to the cluster at a time.
+const messageBytes = 1 << 20
+
+// Target is the cluster that gets the records. It waits for as long as the cluster may need, and repeats calls whose outcome is unknown.
+type Target interface {
+	// Restore adds runs to a partition, as the call RestoreRecords of the admin API does, and returns where the partition ends then.
+	Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error)
+	// Last returns the run with the last record below an offset of the partition, or nil if that record is gone.
+	Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error)
+}
+
+// Restoration says which stream to restore, and where to.
+type Restoration struct {
+	Manifest *Manifest
+	Stream   *Stream // of the manifest
+	Target   Target
+	ID       uint64 // of the new stream, which has as many partitions and is being restored
+	Name     string // of the new stream
+	// Rename gives the records other subjects. nil: they keep theirs.
+	Rename func(subject []byte) string
+	// Until leaves out the records that the broker received at this time or later. Zero: none.
+	Until    time.Time
+	Parallel int       // partitions at a time; default 4
+	Progress *Progress // counts records; may be nil
+}
+
+// ErrOtherRecords means that a stream that is being restored has records that are not those of the backup.
+var ErrOtherRecords = errors.New("the stream has other records than the backup")
+
+// Restore copies the records of one stream. If the stream has some of them, it continues there.
+func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records uint64, err error) {
+	if r.Parallel == 0 {
+		r.Parallel = 4
+	}
+	if r.Progress == nil {
+		r.Progress = new(Progress)
+	}
+	jobs := make([]*restoring, len(r.Stream.Partitions))
+	for n := range jobs {
+		jobs[n] = &restoring{Restoration: r, store: store, number: n, part: &r.Stream.Partitions[n], prefix: partitionPrefix(r.Manifest.Cluster, r.Stream.ID, n)}
+	}
+	err = each(ctx, r.Parallel, jobs, (*restoring).run)
+	for _, j := range jobs {
+		records += j.records
+	}
+	return records, err
+}
+
+// restoring is the restoration of one partition.
+type restoring struct {
+	*Restoration
+	store   objects.Store
+	number  int
+	part    *Partition
+	prefix  string
+	at      uint64 // where the partition ends
+	checked bool   // the records that were there before are those of the backup
+	message []byte
+	records uint64
+}
+
+func (r *restoring) run(ctx context.Context) (err error) {
+	if r.at, err = r.send(ctx, nil, 0, 0); err != nil {
+		return err
+	}
+	r.checked = r.at == 0
+	until := uint64(1<<63 - 1)
+	if !r.Until.IsZero() {
+		until = uint64(max(r.Until.UnixMilli(), 0))
+	}
+	end := r.part.End
+	for i := range r.part.Chunks {
+		c := &r.part.Chunks[i]
+		if c.End <= r.at && r.checked || c.End < r.at {
+			r.Progress.Done.Add(int64(c.Records))
+			continue
+		}
+		full, err := r.chunk(ctx, c, until)
+		if err != nil {
+			return err
+		}
+		if !full {
+			end = r.at
+			break
+		}
+	}
+	if end < r.at {
+		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d", ErrOtherRecords, r.number, r.Name, r.at, end)
+	}
+	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
+	return err
+}
+
+func (r *restoring) send(ctx context.Context, runs []byte, end, start uint64) (uint64, error) {
+	return r.Target.Restore(ctx, r.ID, r.number, runs, end, start)
+}
+
+// chunk copies a chunk from r.at on. It returns false if it has reached the time until.
+func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full bool, err error) {
+	p := part{r.Stream.Name, r.number, r.prefix, c}
+	b, err := objects.ReadAll(ctx, r.store, c.name(r.prefix), c.Bytes)
+	if errors.Is(err, objects.ErrNotFound) {
+		return false, p.fault("missing")
+	}
+	if err != nil {
+		return false, err
+	}
+	if sum := sha256.Sum256(b); sumOf(sum[:]) != c.Sum {
+		return false, p.fault("changed: its checksum is wrong")
+	}
+	a, err := archive.Open(bytes.NewReader(b), int64(len(b)))
+	if err != nil {
+		return false, p.fault(err.Error())
+	}
+	for run, err := range a.Runs(max(r.at, 1) - 1) {
+		if err != nil {
+			return false, p.fault(err.Error())
+		}
+		if run.Time >= until {
+			return false, r.flush(ctx, 0)
+		}
+		if err := r.add(ctx, &run); err != nil {
+			return false, err
+		}
+	}
+	return true, r.flush(ctx, 0)
+}
+
+// add sends a run together with others. It splits a large one.
+func (r *restoring) add(ctx context.Context, run *wire.Run) error {
+	if !r.checked {
+		if err := r.check(ctx, run); err != nil {
+			return err
+		}
+	}
+	offset, part := run.Base, *run
+	part.Batches = nil
+	for rest := run.Batches; len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return err
+		}
+		if offset += uint64(b.Span); offset > r.at {
+			if size := len(r.message) + len(part.Batches) + len(b.Bytes); size > messageBytes && size > len(b.Bytes) {
+				if len(part.Batches) > 0 {
+					r.message = part.AppendTo(r.message)
+				}
+				if err := r.flush(ctx, 0); err != nil {
+					return err
+				}
+				part.Batches = nil
+			}
+			if len(part.Batches) == 0 {
+				part.Base = offset - uint64(b.Span)
+			}
+			if r.Rename == nil {
+				part.Batches = append(part.Batches, b.Bytes...)
+			} else if part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename); err != nil {
+				return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
+			}
+			r.records += uint64(b.Count)
+			r.Progress.Done.Add(int64(b.Count))
+		}
+		rest = rest[len(b.Bytes):]
+	}
+	if len(part.Batches) > 0 {
+		r.message = part.AppendTo(r.message)
+	}
+	return nil
+}
+
+// flush sends the runs that are collected.
+func (r *restoring) flush(ctx context.Context, end uint64) (err error) {
+	if len(r.message) > 0 {
+		r.Progress.Bytes.Add(int64(len(r.message)))
+		r.at, err = r.send(ctx, r.message, end, 0)
+		r.message = r.message[:0]
+	}
+	return err
+}
+
+// check compares the last record that the partition had before with the backup. run is the first one that ends at r.at or later.
+func (r *restoring) check(ctx context.Context, run *wire.Run) error {
+	r.checked = true
+	last, err := r.Target.Last(ctx, r.Name, r.number, r.at)
+	if err != nil || last == nil {
+		return err
+	}
+	there, base := batchAt(last, r.at-1)
+	here, want := batchAt(run, r.at-1)
+	if there == nil || here == nil { // the record is gone in one of them
+		return nil
+	}
+	if base != want || last.Time != run.Time || there.Sequence != here.Sequence || there.BaseTime != here.BaseTime || there.Span != here.Span {
+		return fmt.Errorf("%w: partition %d of stream %s differs at offset %d", ErrOtherRecords, r.number, r.Name, r.at-1)
+	}
+	return nil
+}
+
+// batchAt returns the batch of a run that has an offset, and where it begins. It returns nil if there is none.
+func batchAt(run *wire.Run, at uint64) (b *wire.Batch, base uint64) {
+	base = run.Base
+	for rest := run.Batches; len(rest) > 0 && base <= at; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return nil, 0
+		}
+		if at < base+uint64(b.Span) {
+			return &b, base
+		}
+		base += uint64(b.Span)
+		rest = rest[len(b.Bytes):]
+	}
+	return nil, 0
+}

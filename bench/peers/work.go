@@ -1,0 +1,56 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/tidewire/tidewire/bench"
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// work acknowledges each record of a queue, as its only worker. It ends when the server has stored all acks.
+func work(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
+	c, err := client.Connect(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	r := &bench.Result{Workload: "queue", Subject: subject, Partitions: 1, Connections: 1}
+	began := time.Now()
+	q, err := c.Queue(ctx, "workers", spec.filter())
+	if err != nil {
+		return nil, err
+	}
+	defer q.Close()
+	for d, err := range q.All(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		d.Ack()
+		r.Bytes += uint64(len(d.Value))
+		if r.Records++; r.Records == spec.Records {
+			break
+		}
+	}
+	err = q.Flush(ctx)
+	r.Took = time.Since(began)
+	return r, err
+}
+
+// replayAcks does the same with a durable pull consumer. It uses a callback, which was faster than requests for batches.
+func (j *jetStream) replayAcks(ctx context.Context, js jetstream.JetStream, spec Spec, count func(jetstream.Msg)) error {
+	c, err := js.CreateConsumer(ctx, subject, jetstream.ConsumerConfig{Durable: "workers", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1})
+	if err != nil {
+		return err
+	}
+	err = consumeAll(ctx, c, spec.Records, func(m jetstream.Msg) error { count(m); return m.Ack() })
+	for err == nil { // an ack has no answer, so ask how far the server has come
+		var info *jetstream.ConsumerInfo
+		if info, err = c.Info(ctx); err == nil && info.AckFloor.Stream >= spec.Records {
+			break
+		}
+	}
+	return err
+}

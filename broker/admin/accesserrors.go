@@ -1,0 +1,36 @@
+package admin
+
+import (
+	"errors"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+)
+
+// ErrNoTokens refuses to make a token that no node would accept.
+var ErrNoTokens = errors.New("this node has no certificates, so it accepts no tokens: others could read them on the way")
+
+// ErrNoCA refuses to make a token for nodes that could get no certificate with it.
+var ErrNoCA = errors.New("no node that can be reached has ca.key, so nodes would get no certificate with this token")
+
+// accessFailure returns the failure for an error about rules or tokens that has no code in the wire protocol, or nil.
+func accessFailure(err error) *failure {
+	switch {
+	case errors.Is(err, auth.ErrRule):
+		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "rule", err.Error()}
+	case errors.Is(err, cluster.ErrToken):
+		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "token", err.Error()}
+	case errors.Is(err, cluster.ErrUnknownRule):
+		return &failure{explain.UnknownRule, "UNKNOWN_RULE", codes.NotFound, "", err.Error()}
+	case errors.Is(err, cluster.ErrLockout):
+		return &failure{explain.Lockout, "LOCKOUT", codes.FailedPrecondition, "", err.Error()}
+	case errors.Is(err, ErrNoTokens):
+		return &failure{explain.NoTokens, "NO_TOKENS", codes.FailedPrecondition, "", err.Error()}
+	case errors.Is(err, ErrNoCA):
+		return &failure{explain.NoNodeCA, "NO_CA", codes.FailedPrecondition, "", err.Error()}
+	}
+	return nil
+}

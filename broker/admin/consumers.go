@@ -1,0 +1,394 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Consumers answers questions about the consumers in all partitions. Its methods are safe for concurrent use.
+type Consumers interface {
+	// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name is empty. silent are
+	// the partitions that did not answer: they may have it too.
+	Consumers(ctx context.Context, name string) (found []ConsumerState, silent []SilentPartition)
+	// ChangeConsumer moves or removes a consumer. It returns the states before the change, of the partitions where it was made. err can
+	// also say that some nodes do not answer.
+	ChangeConsumer(ctx context.Context, change ConsumerChange) (changed []ConsumerState, err error)
+	// Redrive publishes dead letters again.
+	Redrive(ctx context.Context, r Redrive) (Redriven, error)
+}
+
+// ConsumerChange says where a consumer goes on, or removes it.
+type ConsumerChange struct {
+	Name      string
+	Remove    bool
+	Start     wire.Start
+	Check     bool     // change nothing
+	Streams   []uint64 // only in these streams
+	Partition *uint32  // only in this partition of the streams; nil: in all
+}
+
+// SilentPartition is a partition without a leader that answers.
+type SilentPartition struct {
+	Stream    *cluster.Stream
+	Partition uint32
+}
+
+// ConsumerState is what the leader of a partition says about one consumer.
+type ConsumerState struct {
+	Name              string
+	Config            wire.ConsumerConfig
+	Stream            *cluster.Stream
+	Partition         uint32
+	Members           []string
+	Owner             string        // with positions
+	Stalled           time.Duration // the owner has had records for so long and finished none of them; 0: it makes progress
+	Floor             uint64        // all records below it are finished
+	Above             uint64        // finished records above Floor
+	InFlight, Waiting uint64        // records of a queue
+	Start, High       uint64        // of the partition
+	Left              uint64        // unfinished records that match the filters
+	AtMost            bool          // Left is an upper limit
+	Counted           bool          // false if an older node has sent this; then Left is not known
+	Bytes             uint64        // about how many are unfinished
+	Oldest            int64         // when the broker got the first unfinished record, Unix ms; 0: not known, or there is none
+	To                uint64        // after a move: the new position
+}
+
+// Unfinished returns the number of records that the consumer has left, with those that its filters leave out.
+func (c *ConsumerState) Unfinished() uint64 {
+	first := max(c.Floor, c.Start)
+	if first >= c.High {
+		return 0
+	}
+	return c.High - first - min(c.Above, c.High-first)
+}
+
+func (s *Server) consumers() (Consumers, error) {
+	if s.cfg.Consumers == nil {
+		return nil, &failure{explain.NoCluster, "NO_CONSUMERS", codes.FailedPrecondition, "", "this node cannot tell about consumers"}
+	}
+	return s.cfg.Consumers, nil
+}
+
+// merge makes one consumer of its states in all partitions.
+func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *adminv1.Consumer {
+	first := &states[0]
+	c := &adminv1.Consumer{Name: first.Name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
+	if first.Config.Kind == wire.KindQueue {
+		c.Kind = "queue"
+		c.Queue = &adminv1.QueueSettings{AckWait: durationpb.New(cmp.Or(first.Config.AckWait, defaultAckWait)), MaxDeliveries: first.Config.MaxDeliveries, DeadLetter: first.Config.DeadLetter}
+		for _, wait := range first.Config.Backoff {
+			c.Queue.Backoff = append(c.Queue.Backoff, durationpb.New(wait))
+		}
+	}
+	if first.Config.Expire > 0 {
+		c.Expire = durationpb.New(first.Config.Expire)
+	}
+	c.UnknownPartitions = uint32(len(silentFor(states, silent, nil)))
+	members := make(map[string]struct{})
+	for i := range states {
+		st := &states[i]
+		for _, m := range st.Members {
+			members[m] = struct{}{}
+		}
+		for _, f := range st.Config.Filters { // programs may have used the same name for different streams
+			if !slices.Contains(c.Filters, f) {
+				c.Filters = append(c.Filters, f)
+			}
+		}
+		lag := &adminv1.Lag{Records: st.Left, AtMost: st.AtMost, Bytes: st.Bytes}
+		if !st.Counted {
+			lag.Records = st.Unfinished()
+			lag.AtMost = lag.Records > 0
+		}
+		if st.Oldest != 0 && lag.Records > 0 {
+			lag.Oldest = timestamppb.New(time.UnixMilli(st.Oldest))
+		}
+		c.Lag.Records += lag.Records
+		c.Lag.AtMost = c.Lag.AtMost || lag.AtMost
+		c.Lag.Bytes += lag.Bytes
+		if lag.Oldest != nil && (c.Lag.Oldest == nil || lag.Oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {
+			c.Lag.Oldest = lag.Oldest
+		}
+		if partitions {
+			c.PartitionStates = append(c.PartitionStates, &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
+				Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
+				StartOffset: st.Start, HighWatermark: st.High, Lag: lag})
+			if st.Stalled > 0 {
+				c.PartitionStates[len(c.PartitionStates)-1].Stalled = durationpb.New(st.Stalled)
+			}
+		}
+	}
+	c.Members = slices.Sorted(maps.Keys(members))
+	return c
+}
+
+// silentFor names the silent partitions that a consumer reads. It does not name those that the caller may not see.
+func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
+	for _, p := range silent {
+		if !reads(states[0].Config.Filters, p.Stream) {
+			continue
+		}
+		name := "one of a stream that you may not see"
+		if sees != nil && sees(p.Stream) {
+			name = fmt.Sprintf("%s/%d", p.Stream.Name, p.Partition)
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+// defaultAckWait is the value that 0 stands for.
+const defaultAckWait = 30 * time.Second
+
+func reads(filters []string, st *cluster.Stream) bool {
+	return slices.ContainsFunc(filters, func(f string) bool {
+		return slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(f, s) })
+	})
+}
+
+func byPartition(a, b ConsumerState) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Partition, b.Partition))
+}
+
+// ListConsumers implements adminv1.ConsumerServiceServer. It leaves out partitions of streams that the caller may not see.
+func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error) {
+	all, err := s.consumers()
+	if err != nil {
+		return nil, err
+	}
+	after, err := base64.RawURLEncoding.DecodeString(r.PageToken)
+	if err != nil {
+		return nil, badField("page_token", "did not come from ListConsumers: begin without one")
+	}
+	found, silent := all.Consumers(ctx, "")
+	sees := s.sees(ctx)
+	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+		return c.Name <= string(after) || r.Stream != "" && c.Stream.Name != r.Stream || !sees(c.Stream)
+	})
+	slices.SortFunc(found, byPartition)
+	size := int(r.PageSize)
+	if size <= 0 {
+		size = 100
+	}
+	out := &adminv1.ListConsumersResponse{Unanswered: unanswered(silent, func(st *cluster.Stream) bool { return (r.Stream == "" || st.Name == r.Stream) && sees(st) })}
+	for len(found) > 0 {
+		last := len(out.Consumers) - 1
+		if last+1 == min(size, 1000) {
+			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[last].Name))
+			break
+		}
+		n := slices.IndexFunc(found, func(c ConsumerState) bool { return c.Name != found[0].Name })
+		if n < 0 {
+			n = len(found)
+		}
+		out.Consumers = append(out.Consumers, merge(found[:n], silent, false))
+		found = found[n:]
+	}
+	return out, nil
+}
+
+// unanswered lists silent partitions by stream.
+func unanswered(silent []SilentPartition, sees func(*cluster.Stream) bool) (out []*adminv1.UnansweredPartitions) {
+	of := make(map[uint64]*adminv1.UnansweredPartitions)
+	for _, p := range silent {
+		if !sees(p.Stream) {
+			continue
+		}
+		one := of[p.Stream.ID]
+		if one == nil {
+			one = &adminv1.UnansweredPartitions{Stream: p.Stream.Name}
+			of[p.Stream.ID], out = one, append(out, one)
+		}
+		one.Partitions = append(one.Partitions, p.Partition)
+	}
+	slices.SortFunc(out, func(a, b *adminv1.UnansweredPartitions) int { return cmp.Compare(a.Stream, b.Stream) })
+	return out
+}
+
+// find returns the states of one consumer. The caller must be allowed to read what the consumer reads.
+func (s *Server) find(ctx context.Context, name string) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
+	if all, err = s.consumers(); err != nil {
+		return nil, nil, nil, err
+	}
+	if err := wire.ValidConsumerName(name); err != nil {
+		return nil, nil, nil, badField("consumer", "%v", err)
+	}
+	found, silent = all.Consumers(ctx, name)
+	if len(found) == 0 {
+		why := "there is no consumer " + name
+		if len(silent) > 0 {
+			why += ", or only in partitions that do not answer"
+		}
+		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", why}
+	}
+	// Consumers of several programs may have the same name, in different streams.
+	may := make(map[string]bool)
+	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+		filters := strings.Join(c.Config.Filters, " ")
+		if _, asked := may[filters]; !asked {
+			may[filters] = s.cfg.Node.Authorize(Caller(ctx), auth.Read, "", c.Config.Filters...) == nil
+		}
+		return !may[filters]
+	})
+	if len(found) == 0 {
+		return nil, nil, nil, &auth.DeniedError{Identity: Caller(ctx).String(), Action: auth.Read, Resource: name,
+			Advice: "it needs the right read on all that the consumer reads, which an administrator can give with `tidewire acl allow`"}
+	}
+	slices.SortFunc(found, byPartition)
+	return all, found, silent, nil
+}
+
+// GetConsumer implements adminv1.ConsumerServiceServer.
+func (s *Server) GetConsumer(ctx context.Context, r *adminv1.GetConsumerRequest) (*adminv1.GetConsumerResponse, error) {
+	_, found, silent, err := s.find(ctx, r.Consumer)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.GetConsumerResponse{Consumer: merge(found, silent, true)}, nil
+}
+
+// SeekConsumer implements adminv1.ConsumerServiceServer. It moves nothing if a partition does not answer, or if the place does not exist in one.
+func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
+	start, err := startOf(r)
+	if err != nil {
+		return nil, err
+	}
+	all, found, silent, err := s.find(ctx, r.Consumer)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.allAnswer(ctx, found, silent); err != nil {
+		return nil, err
+	}
+	change := ConsumerChange{Name: r.Consumer, Start: start, Check: true, Partition: r.Partition}
+	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
+	})
+	switch {
+	case r.Partition != nil && r.Stream == "":
+		return nil, badField("partition", "needs a stream")
+	case len(found) == 0:
+		return nil, badField("stream", "the consumer does not read this stream or partition")
+	case start.From == wire.FromOffset && len(found) > 1:
+		return nil, badField("offset", "the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
+	case start.From == wire.FromOffset && start.Value > found[0].High: // another node's refusal would come without its code
+		return nil, &wire.Error{Code: wire.CodeOffsetRange, Value: found[0].High, Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, found[0].High)}
+	}
+	change.Streams = streamsOf(found)
+	moved, err := changeAll(ctx, all, change, len(found)) // nothing moves if the place does not exist in one of the partitions
+	if err == nil && !r.ValidateOnly {
+		change.Check = false
+		moved, err = changeAll(ctx, all, change, len(found))
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := new(adminv1.SeekConsumerResponse)
+	for i := range moved {
+		out.Seeks = append(out.Seeks, seekOf(&moved[i]))
+	}
+	return out, nil
+}
+
+// streamsOf returns the numbers of the streams that states belong to.
+func streamsOf(states []ConsumerState) (ids []uint64) {
+	for _, c := range states {
+		if !slices.Contains(ids, c.Stream.ID) {
+			ids = append(ids, c.Stream.ID)
+		}
+	}
+	return ids
+}
+
+// changeAll changes a consumer in this number of partitions.
+func changeAll(ctx context.Context, all Consumers, change ConsumerChange, partitions int) ([]ConsumerState, error) {
+	changed, err := all.ChangeConsumer(ctx, change)
+	slices.SortFunc(changed, byPartition)
+	switch {
+	case len(changed) >= partitions: // a node that does not answer leads none of them
+		return changed, nil
+	case err == nil:
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has changed its leader"}
+	}
+	if change.Check {
+		return nil, err
+	}
+	return nil, fmt.Errorf("%d of %d partitions were changed; repeat the call: %w", len(changed), partitions, err)
+}
+
+// allAnswer returns an error if partitions may have the consumer, but do not answer.
+func (s *Server) allAnswer(ctx context.Context, found []ConsumerState, silent []SilentPartition) error {
+	missing := silentFor(found, silent, s.sees(ctx))
+	if len(missing) == 0 {
+		return nil
+	}
+	const most = 5
+	more := ""
+	if len(missing) > most {
+		more = fmt.Sprintf(" and %d more", len(missing)-most)
+		missing = missing[:most]
+	}
+	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+		Message: "nothing was changed, because these partitions do not answer: " + strings.Join(missing, ", ") + more}
+}
+
+func startOf(r *adminv1.SeekConsumerRequest) (wire.Start, error) {
+	switch to := r.To.(type) {
+	case *adminv1.SeekConsumerRequest_First:
+		return wire.Start{From: wire.FromFirst}, nil
+	case *adminv1.SeekConsumerRequest_Next:
+		return wire.Start{From: wire.FromNext}, nil
+	case *adminv1.SeekConsumerRequest_Offset:
+		return wire.Start{From: wire.FromOffset, Value: to.Offset}, nil
+	case *adminv1.SeekConsumerRequest_Time:
+		if err := to.Time.CheckValid(); err != nil {
+			return wire.Start{}, badField("time", "%v", err)
+		}
+		return wire.Start{From: wire.FromTime, Value: uint64(max(0, to.Time.AsTime().UnixMilli()))}, nil
+	}
+	return wire.Start{}, badField("to", "give first, next, offset or time")
+}
+
+// seekOf says what moving a consumer repeats and skips.
+func seekOf(c *ConsumerState) *adminv1.Seek {
+	from := max(c.Floor, c.Start) // retention may have removed the records at the position
+	out := &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To}
+	if c.To < from {
+		out.Repeated = from - c.To + c.Above
+	} else {
+		out.Skipped = c.To - from - min(c.Above, c.To-from)
+	}
+	return out
+}
+
+// DeleteConsumer implements adminv1.ConsumerServiceServer.
+func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRequest) (*adminv1.DeleteConsumerResponse, error) {
+	all, found, silent, err := s.find(ctx, r.Consumer)
+	if err == nil {
+		err = s.allAnswer(ctx, found, silent)
+	}
+	if err == nil {
+		_, err = changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Remove: true, Streams: streamsOf(found)}, len(found))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return new(adminv1.DeleteConsumerResponse), nil
+}

@@ -1,0 +1,33 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// GetForecast implements adminv1.NodeServiceServer. It leaves out the streams that the caller may not see.
+func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest) (*adminv1.GetForecastResponse, error) {
+	var latest *adminv1.Forecast
+	if s.cfg.Forecast != nil {
+		latest = s.cfg.Forecast()
+	}
+	if latest == nil {
+		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.cfg.Node.Info().ID,
+			Stored: &adminv1.RateForecast{Reason: "the node has just started"}}}, nil
+	}
+	state, sees := s.cfg.Node.State(), s.sees(ctx)
+	hidden := func(stream string) bool {
+		st := state.Stream(stream)
+		return st == nil || !sees(st)
+	}
+	out := proto.CloneOf(latest)
+	if out.Disk != nil && hidden(out.Disk.Stream) {
+		out.Disk.Stream = ""
+	}
+	out.Consumers = slices.DeleteFunc(out.Consumers, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
+	return &adminv1.GetForecastResponse{Forecast: out}, nil
+}

@@ -1,0 +1,34 @@
+package admin
+
+import (
+	"context"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Restore adds records from a backup to a partition; see RestoreRecordsRequest in proto/admin/v1.
+type Restore struct {
+	Stream    uint64 `json:"stream"`
+	Partition uint32 `json:"partition"`
+	Runs      []byte `json:"runs"`
+	End       uint64 `json:"end,omitempty"`
+	Start     uint64 `json:"start,omitempty"`
+}
+
+// RestoreRecords implements adminv1.StreamServiceServer.
+func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
+	switch {
+	case s.cfg.Restore == nil:
+		return nil, &failure{explain.NoCluster, "NO_RESTORE", codes.FailedPrecondition, "", "this node cannot restore records"}
+	case r.Id == 0:
+		return nil, badField("id", "is missing")
+	}
+	end, err := s.cfg.Restore(ctx, Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset})
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.RestoreRecordsResponse{EndOffset: end}, nil
+}

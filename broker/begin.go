@@ -1,0 +1,241 @@
+package broker
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Nodes with the same Config.Nodes and empty directories begin a cluster together. Only the first of the list may begin one, and only after each of
+// the others has said that it has no data either. So a node that has lost its disk never begins a second cluster: another node of the list is a member
+// of the old one, or does not answer. All others join.
+//
+// A node without a cluster therefore answers at its address before it has an identity. Other nodes shake hands with it as always, and its claim names no
+// cluster.
+
+// errNoCluster means that a node of the list has no data, and waits for a cluster as well.
+var errNoCluster = errors.New("it has no data yet, and waits as well")
+
+// errWaits is the answer of a node without data to a member of a cluster.
+var errWaits = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second,
+	Message: "this node has no data yet: it waits to join"}
+
+// beginAgain is how long a node waits before it asks the others again.
+const beginAgain = 300 * time.Millisecond
+
+// beginOrJoin gives a node of Config.Nodes, whose directory is empty, its identity.
+func (n *Node) beginOrJoin(ctx context.Context) (identity, error) {
+	if n.secret == "" {
+		return identity{}, errNoJoinSecret
+	}
+	w, err := n.awaitCluster()
+	if err != nil {
+		return identity{}, err
+	}
+	defer w.close()
+	nodes, told := splitAddresses(n.config().Nodes), time.Time{}
+	for {
+		own, empty := slices.Index(nodes, advertised(n.config(), nil)), 0
+		var why []string
+		for i, address := range append(slices.Clone(nodes), w.members()...) {
+			if i == own {
+				continue
+			}
+			id, err := n.joinAt(ctx, address, w.run)
+			switch {
+			case err == nil:
+				return id, nil
+			case errors.Is(err, errSelf): // the list names this node otherwise than Advertise
+				own = i
+				continue
+			case final(err):
+				return identity{}, refusedByCluster(fmt.Errorf("joining the cluster at %s: %w", address, err))
+			case errors.Is(err, errNoCluster):
+				empty++
+			}
+			why = append(why, fmt.Sprintf("%s: %v", address, err))
+		}
+		if own == 0 && empty == len(nodes)-1 && len(w.members()) == 0 {
+			n.log.Info("no node of cluster.nodes has data: this one begins a new cluster, and the others join it", zap.Strings("nodes", nodes))
+			return newCluster(), nil
+		}
+		if own < 0 && empty == len(nodes) {
+			why = append(why, "this node's own address is not in the list, so it can only join")
+		}
+		if time.Since(told) > 10*time.Second {
+			told = time.Now()
+			n.log.Warn("waiting for a cluster: it begins when all nodes of cluster.nodes are there, or continues when most of its members are", zap.Strings("nodes", why))
+		}
+		select {
+		case <-time.After(beginAgain):
+		case <-ctx.Done():
+			return identity{}, fmt.Errorf("waiting for the nodes of cluster.nodes: %w: %s", ctx.Err(), strings.Join(why, "; "))
+		}
+	}
+}
+
+// waiter answers at the address of a node that has no cluster yet: other nodes, and probes.
+type waiter struct {
+	node      *Node
+	run       string             // tells the node itself from others
+	listeners []*net.TCPListener // for clients and, if the node has a separate address for that, for HTTP
+	serving   sync.WaitGroup
+	places    chan struct{} // holds one item for each connection
+
+	mu    sync.Mutex
+	conns map[net.Conn]struct{}
+	known []string // addresses of members of a cluster that have connected
+}
+
+// waiterConnections is how many connections a waiter serves at once. More wait in the kernel's queue.
+const waiterConnections = 64
+
+// awaitCluster begins to answer at the node's addresses.
+func (n *Node) awaitCluster() (*waiter, error) {
+	name := make([]byte, 8)
+	_, _ = rand.Read(name) // never fails: crypto/rand
+	w := &waiter{node: n, run: hex.EncodeToString(name), places: make(chan struct{}, waiterConnections), conns: make(map[net.Conn]struct{})}
+	for _, address := range []string{n.config().Address, n.config().AdminAddress} {
+		if address == "" {
+			continue
+		}
+		l, err := listenTCP(address)
+		if err != nil {
+			w.close()
+			return nil, err
+		}
+		w.listeners = append(w.listeners, l)
+		w.serving.Go(func() { w.accept(l) })
+	}
+	return w, nil
+}
+
+func (w *waiter) accept(l *net.TCPListener) {
+	for {
+		c, err := l.AcceptTCP()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // out of files, for example
+			time.Sleep(beginAgain)
+			continue
+		}
+		w.places <- struct{}{}
+		w.mu.Lock()
+		w.conns[c] = struct{}{}
+		w.mu.Unlock()
+		w.serving.Go(func() {
+			w.serve(c)
+			_ = c.Close()
+			w.mu.Lock()
+			delete(w.conns, c)
+			w.mu.Unlock()
+			<-w.places
+		})
+	}
+}
+
+// close ends all connections, and frees the addresses.
+func (w *waiter) close() {
+	for _, l := range w.listeners {
+		_ = l.Close()
+	}
+	w.mu.Lock()
+	for c := range w.conns {
+		_ = c.Close()
+	}
+	w.mu.Unlock()
+	w.serving.Wait()
+}
+
+// members are the addresses of members of a cluster that have connected. They know the secret, so there is a cluster to join, whatever
+// Config.Nodes says.
+func (w *waiter) members() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.known)
+}
+
+func (w *waiter) serve(socket *net.TCPConn) {
+	n := w.node
+	_ = socket.SetDeadline(time.Now().Add(handshakeTime))
+	c := net.Conn(socket)
+	if n.certs != nil {
+		c = tls.Server(socket, n.tls)
+	}
+	said, first, err := readOpening(c)
+	if err != nil {
+		return
+	}
+	c = &replayed{c, io.MultiReader(bytes.NewReader(first), c)}
+	switch said {
+	case protoHTTP1:
+		w.probe(c)
+		linger(socket)
+		return
+	case protoWire:
+	default:
+		return
+	}
+	h, err := readHello(c)
+	if err == nil && (h.Role != wire.RolePeer || h.Mechanism != secretMechanism) {
+		err = errWaits
+	}
+	if err == nil {
+		_, err = acceptHandshake(c, n.secret, h.Credentials, claim{Run: w.run}, w.admit)
+	}
+	if we, ok := errors.AsType[*wire.Error](err); ok {
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		linger(socket)
+	}
+}
+
+// admit lets other nodes without data see that this one has none. A member of a cluster must not see that: it would take it for a member of another.
+func (w *waiter) admit(theirs *claim) error {
+	if theirs.Cluster == "" {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if theirs.Address != "" && !slices.Contains(w.known, theirs.Address) && len(w.known) < waiterConnections {
+		w.known = append(w.known, theirs.Address)
+	}
+	return errWaits
+}
+
+// probe answers an HTTP request: the process lives, and is not ready.
+func (w *waiter) probe(c net.Conn) {
+	r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(c, 16<<10)))
+	if err != nil {
+		return
+	}
+	status, body := "503 Service Unavailable", "[-] cluster: the node has no data yet: it waits for the nodes of cluster.nodes\nnot ok\n"
+	if r.URL.Path == "/livez" {
+		status, body = "200 OK", "ok\n"
+	}
+	_, _ = fmt.Fprintf(c, "HTTP/1.1 %s\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
+}
+
+// replayed is a connection from which some bytes were read before.
+type replayed struct {
+	net.Conn
+	all io.Reader
+}
+
+func (r *replayed) Read(b []byte) (int, error) { return r.all.Read(b) }

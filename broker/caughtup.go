@@ -1,0 +1,72 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// After a start, a node has to fetch the records that it has missed. Until then the cluster has one good copy less, so the next node should not be
+// stopped yet. /readyz?replicas says when it may be. Later the check always passes: replicas lag a little whenever clients publish, and a node must not
+// become unready because another one has failed.
+
+// The node compares its replicas with those of the leaders every catchUpAgain. If they take long, it does so less often, but at least every
+// catchUpLimit, because each time all nodes list their replicas.
+const (
+	catchUpAgain = 500 * time.Millisecond
+	catchUpLimit = 5 * time.Second
+)
+
+// checkReplicas returns an error until the node's replicas have caught up once since its start.
+func (n *Node) checkReplicas() error {
+	if behind := n.behind.Load(); n.peers != nil && behind != 0 {
+		if behind < 0 {
+			return fmt.Errorf("the node does not know yet what its replicas have missed")
+		}
+		return fmt.Errorf("%d replicas are catching up after the start of the node: stop no other node until they have", behind)
+	}
+	return nil
+}
+
+// awaitReplicas compares this node's replicas with those of the leaders until none lacks more than was published since the last look.
+func (n *Node) awaitReplicas() {
+	began := time.Now()
+	high := make(map[uint64]uint64) // by group, what the leader had at the last look
+	for {
+		if high = n.compareReplicas(high); n.behind.Load() == 0 {
+			return
+		}
+		select {
+		case <-time.After(min(max(time.Since(began)/10, catchUpAgain), catchUpLimit)):
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
+
+// compareReplicas counts the replicas here that lack records which their leader had at the last look. It returns what the leaders have now. A replica
+// without a leader that answers counts as well.
+func (n *Node) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
+	state, own := n.catalog.State(), n.identity.Node
+	replicas := replicasOf((&adminCluster{n}).statuses(n.ctx, state))
+	high = make(map[uint64]uint64)
+	behind := int64(0)
+	for _, st := range state.Living() {
+		for _, p := range st.Partitions {
+			if !slices.Contains(p.Nodes, own) || slices.Contains(p.Joining, own) {
+				continue // the replica is new, and the others are enough
+			}
+			on := replicas[p.Group]
+			leader, led := on[n.nodeOf(on.leader())]
+			if led {
+				high[p.Group] = leader.High
+			}
+			seen, known := before[p.Group]
+			if mine, ok := on[own]; !ok || !mine.Votes || !led || !known || mine.End < seen {
+				behind++
+			}
+		}
+	}
+	n.behind.Store(behind)
+	return high
+}

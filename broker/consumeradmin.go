@@ -1,0 +1,246 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// adminConsumers answers the admin API about consumers (admin.Consumers). Only the leaders of partitions know their members, so it asks all nodes.
+type adminConsumers struct{ n *Node }
+
+// consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
+type consumersRequest struct {
+	Name   string                `json:"name,omitempty"` // empty: all
+	Change *admin.ConsumerChange `json:"change,omitempty"`
+
+	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
+	First uint64 `json:"first,omitempty"`
+}
+
+// consumerState is admin.ConsumerState with the number of the stream. A node may not know the stream yet that another one names.
+type consumerState struct {
+	admin.ConsumerState
+	StreamID uint64
+
+	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
+	// ignore this element, since its stream does not exist, and do not send one.
+	Leads []uint64
+
+	id   uint64            // of the consumer
+	left []consumers.Range // unfinished records, whether they match the filters or not
+}
+
+// consumersHere answers for the partitions that this node leads.
+func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error) {
+	if r.First != 0 {
+		p, err := n.find(r.First, 0)
+		if err == nil && !p.raft.IsLeader() {
+			err = &raft.NotLeaderError{Group: p.group}
+		}
+		if err != nil {
+			return nil, err
+		}
+		return p.consumers.states(""), nil
+	}
+	budget := int64(countBytes)
+	for _, p := range n.partitions.all() {
+		if p.gone.Load() || !p.raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
+			continue
+		}
+		states := p.consumers.states(r.Name)
+		if r.Change == nil {
+			p.countLeft(states, r.Name == "", &budget)
+		}
+		for i := range states {
+			if r.Change != nil {
+				if err := p.consumers.change(&states[i], r.Change); err != nil {
+					return all, fmt.Errorf("stream %q partition %d: %w", p.stream().Name, p.number, err)
+				}
+			}
+		}
+		all = append(all, states...)
+	}
+	return all, nil
+}
+
+// consumersAndLeads is consumersHere, and says for which partitions it answers.
+func (n *Node) consumersAndLeads(r consumersRequest) ([]consumerState, error) {
+	if r.First != 0 || r.Change != nil {
+		return n.consumersHere(r)
+	}
+	leading := make([]*partition, 0)
+	for _, p := range n.partitions.all() {
+		if p.raft.IsLeader() {
+			leading = append(leading, p)
+		}
+	}
+	states, err := n.consumersHere(r)
+	leads := make([]uint64, 0, len(leading))
+	for _, p := range leading {
+		if p.raft.IsLeader() { // otherwise states may lack its consumers
+			leads = append(leads, p.group)
+		}
+	}
+	return append(states, consumerState{Leads: leads}), err
+}
+
+// mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each takes a read.
+const mostAged = 100
+
+func concerns(c *admin.ConsumerChange, p *partition) bool {
+	return slices.Contains(c.Streams, p.stream().ID) && (c.Partition == nil || *c.Partition == p.number)
+}
+
+// states describes the consumer with this name, or all.
+func (a *attendance) states(name string) (all []consumerState) {
+	p := a.part
+	start, high, bounds := uint64(p.raft.LogStart()), uint64(p.raft.HighWatermark()), p.raft.Log().Bounds()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	found := a.state.Consumers()
+	if name != "" {
+		found = found[:0]
+		if c := a.state.Consumer(name); c != nil {
+			found = append(found, c)
+		}
+	}
+	for _, c := range found {
+		s := consumerState{StreamID: p.stream().ID, id: c.ID, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.number, Floor: c.Floor, Above: c.Done(),
+			Start: start, High: high}}
+		if records, first := uint64(bounds.End-bounds.Start), max(c.Floor, start); records > 0 && high > first {
+			left := high - first - min(s.Above, high-first)
+			s.Bytes = uint64(float64(bounds.Bytes) * float64(left) / float64(records))
+		}
+		if g := a.groups[c.Name]; g != nil {
+			for _, m := range g.members {
+				s.Members = append(s.Members, m.name)
+			}
+			if g.owner != nil {
+				s.Owner = g.owner.name
+			}
+			if !g.stalled.IsZero() {
+				s.Stalled = time.Since(g.stalled)
+			}
+			if g.queue != nil {
+				held, waiting := g.queue.InFlight()
+				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
+			}
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// change has a consumer go on elsewhere, or removes it. Members of a moved consumer have to consume again. With c.Check it only finds out where a move would lead.
+func (a *attendance) change(s *consumerState, c *admin.ConsumerChange) (err error) {
+	if !c.Remove {
+		if s.To, err = a.part.resolve(c.Start); err != nil {
+			return err
+		}
+	}
+	if c.Check {
+		return nil
+	}
+	err = a.command(func(commands *consumers.Commands) {
+		switch now := a.state.Consumer(s.Name); { // command holds mu
+		case now == nil: // another request has removed it
+		case c.Remove:
+			commands.Remove(now.ID)
+		default:
+			commands.Seek(now.ID, s.To)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if g := a.groups[s.Name]; g != nil && g.consumer != a.state.Consumer(s.Name) {
+		why := &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was moved: consume again", s.Name)}
+		if c.Remove { // otherwise its members would make it again
+			why = &wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", s.Name)}
+		}
+		g.endLocked(why)
+	}
+	return nil
+}
+
+// everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
+// valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing.
+func (a *adminConsumers) everywhere(ctx context.Context, r consumersRequest) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
+	n := a.n
+	answered = make(map[uint64]bool)
+	var mu sync.Mutex
+	var errs []error
+	var asked sync.WaitGroup
+	catalog := n.catalog.State()
+	add := func(id uint64, who string, states []consumerState, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if last := len(states) - 1; last >= 0 && states[last].Leads != nil {
+			for _, group := range states[last].Leads {
+				answered[group] = true
+			}
+		} else if err == nil { // an older version does not say what it leads
+			for _, st := range catalog.Streams {
+				for _, p := range st.Partitions {
+					answered[p.Group] = answered[p.Group] || slices.Contains(p.Nodes, id)
+				}
+			}
+		}
+		for _, s := range states {
+			if s.Stream = catalog.Streams[s.StreamID]; s.Stream != nil {
+				all = append(all, s.ConsumerState)
+			}
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", who, err))
+		}
+	}
+	if n.peers != nil {
+		for id, m := range catalog.Nodes {
+			if id == n.identity.Node {
+				continue
+			}
+			asked.Go(func() {
+				var states []consumerState
+				err := n.peers.ask(ctx, m.Server(), askConsumers, r, &states)
+				add(id, fmt.Sprintf("node %d", id), states, err)
+			})
+		}
+	}
+	states, err := n.consumersAndLeads(r)
+	add(n.identity.Node, "this node", states, err)
+	asked.Wait()
+	return all, answered, errors.Join(errs...)
+}
+
+// Consumers implements admin.Consumers.
+func (a *adminConsumers) Consumers(ctx context.Context, name string) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, statusTime)
+	defer cancel()
+	found, answered, _ := a.everywhere(ctx, consumersRequest{Name: name}) // answered says more than the error
+	for _, st := range a.n.catalog.State().Living() {
+		for i, p := range st.Partitions {
+			if !answered[p.Group] {
+				silent = append(silent, admin.SilentPartition{Stream: st, Partition: uint32(i)})
+			}
+		}
+	}
+	return found, silent
+}
+
+// ChangeConsumer implements admin.Consumers.
+func (a *adminConsumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
+	changed, _, err := a.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change})
+	return changed, err
+}

@@ -1,0 +1,65 @@
+package broker
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/raft"
+)
+
+const (
+	// watchEvery is how often a node looks for groups without a leader.
+	watchEvery = 250 * time.Millisecond
+	// leaderlessFor is how long a group has no leader, while enough of its voters are connected, before one of them stands for
+	// election. The heartbeats of a leader come sooner.
+	leaderlessFor = time.Second
+)
+
+// watch looks for groups that stay without a leader, for example after a start of all nodes, or after an election that no replica won. This
+// node's replicas then stand for election. Raft's own timers would take up to six seconds. It returns when the node stops.
+func (d *detector) watch() {
+	n := d.peers.node
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	since := make(map[*raft.Group]time.Time) // when a group was first seen without a leader
+	for {
+		select {
+		case <-tick.C:
+		case <-n.ctx.Done():
+			return
+		}
+		now, up, still := time.Now(), d.connected(), make(map[*raft.Group]time.Time)
+		for _, g := range n.groups() {
+			if g.Leader() != "" {
+				continue
+			}
+			turn, stands := d.turn(g, "", up)
+			first, seen := since[g]
+			if !seen || !stands {
+				still[g] = now
+				continue
+			}
+			still[g] = first
+			if now.Sub(first) < leaderlessFor+time.Duration(turn)*campaignEvery {
+				continue
+			}
+			still[g] = now
+			if err := g.Campaign(); err != nil {
+				n.log.Debug("cannot stand for election", zap.Uint64("group", g.ID()), zap.Error(err))
+			}
+		}
+		since = still
+	}
+}
+
+// connected returns the servers to which this node has a link, and this one.
+func (d *detector) connected() []raft.ServerID {
+	servers := []raft.ServerID{d.peers.node.server}
+	for _, l := range d.peers.mux.Links() {
+		if l.Up {
+			servers = append(servers, l.To)
+		}
+	}
+	return servers
+}

@@ -1,0 +1,26 @@
+// Package erase removes single records from all replicas of a partition, for good.
+//
+//	Erasure  which records go, without the words that would give them away
+//	State    the erasures of a partition that are not finished. It is replicated: every replica applies the same commands
+//	Sweep    removes the records of these erasures from one replica
+//	Expiry   removes the records of one replica whose time to live is over
+//
+// # Commands
+//
+// An erasure begins with a control entry of the partition, and ends with another one when no replica has its records any more. Both are
+// JSON objects:
+//
+//	{"begin": {"id": "…", "subject": ["…", "*"], "key": "…", "below": 4711}}
+//	{"end": "…"}
+//	{"expire": true}
+//
+// The last one notes that the partition has records that expire. Replicas of all others need not look for them.
+//
+// The log keeps these entries for a while. So they have digests of the key and of the words in the subject, not the words themselves.
+//
+// # Snapshot
+//
+//	{"erasures": [{"id": …}, …], "expire": true}
+//
+// There is no snapshot if there is neither.
+package erase

@@ -1,0 +1,184 @@
+package broker
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// diary publishes records of several people, and remembers what must stay when those of alice go.
+type diary struct {
+	number int
+	stays  []string
+}
+
+const secret = "SECRET-of-alice"
+
+// publish publishes batches of 10 records, every other one compressed. The third record of each is alice's.
+func (d *diary) publish(p *peer, st wire.StreamInfo, batches int) {
+	p.t.Helper()
+	corr, _ := p.open(st, wire.Open{})
+	for sequence := range batches {
+		var all []message
+		for i := range 10 {
+			d.number++
+			who := fmt.Sprint("person-", i)
+			m := message{"users." + who, who, fmt.Sprintf("%d %s", d.number, strings.Repeat("diary ", 60))}
+			if i == 2 {
+				m = message{"users.alice", "alice", fmt.Sprintf("%s %d", secret, d.number)}
+			} else {
+				d.stays = append(d.stays, m.value)
+			}
+			all = append(all, m)
+		}
+		p.send(wire.AppendPublish(nil, corr, encode(p.t, uint64(sequence*10), sequence%2 == 0, all...)))
+		var a wire.Ack
+		if err := a.Decode(p.recv(wire.OpAck).Body); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+	p.send(wire.AppendEmpty(nil, wire.OpClose, corr))
+	p.recv(wire.OpOK)
+}
+
+// filesWith returns the files below dir that contain a text.
+func filesWith(t testing.TB, dir, text string) (found []string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return nil // a node removes files meanwhile
+		}
+		if b, err := os.ReadFile(path); err == nil && bytes.Contains(b, []byte(text)) {
+			found = append(found, path)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found
+}
+
+// erased waits until the leader of a stream's first partition has ended all erasures. A follower may not even know of them yet.
+func erased(t *testing.T, stream uint64, nodes ...*Node) {
+	t.Helper()
+	eventually(t, "the end of the erasure", func() bool {
+		return slices.ContainsFunc(nodes, func(n *Node) bool {
+			p := n.partitions.all()[partKey{stream, 0}]
+			return p != nil && p.raft.IsLeader() && len(p.erasures.all()) == 0
+		})
+	})
+}
+
+// One replica is down when an erasure begins, and the leader stops directly afterwards. In the end, no disk has a byte of the erased records,
+// and all others are there.
+func TestErasure(t *testing.T) {
+	for _, keep := range []uint32{0, 64} {
+		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
+			small := func(c *Config) { c.SegmentBytes = 64 << 10 }
+			nodes := startCluster(t, 3, small)
+			st := connectLatest(t, nodes[0]).create(wire.CreateStream{Name: "users", Subjects: []string{"users.>"}, Replicas: 3, KeepLatest: keep})
+			leads := func(n *Node) bool {
+				p := n.partitions.all()[partKey{st.ID, 0}]
+				return p != nil && p.raft.IsLeader()
+			}
+			leader := func() (found int) {
+				t.Helper()
+				eventually(t, "a leader", func() bool { found = slices.IndexFunc(nodes, leads); return found >= 0 })
+				return found
+			}
+			var d diary
+			at := leader()
+			d.publish(connect(t, nodes[at]), st, 25)
+			away := (at + 1) % 3
+			stopNode(t, nodes[away])
+			d.publish(connect(t, nodes[at]), st, 25)
+			begun, why := (&adminErasures{nodes[at]}).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"})
+			if len(begun) != 1 || begun[0].Below != 500 { // why says that a node is down
+				t.Fatalf("%+v, %v", begun, why)
+			}
+			stopNode(t, nodes[at])
+			other := nodes[3-at-away]
+			for _, i := range []int{away, at} {
+				nodes[i] = startNode(t, nodes[i].data.dir, small, inCluster(other))
+			}
+			c, err := client.Connect(t.Context(), other.Addr().String()) // the leader may still change
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			if _, err := c.Publish(t.Context(), client.Message{Subject: "users.alice", Value: []byte(secret)}); err != nil {
+				t.Fatal(err)
+			}
+			d.stays = append(d.stays, secret) // it came after the erasure
+			erased(t, st.ID, nodes...)
+			for _, n := range nodes {
+				got := fetchAll(t, n, n.catalog.State().Streams[st.ID])
+				slices.Sort(got)
+				slices.Sort(d.stays)
+				if !slices.Equal(got, d.stays) {
+					t.Errorf("node %d has %d records, want %d", n.identity.Node, len(got), len(d.stays))
+				}
+				for i := 3; i <= 500; i += 10 {
+					if found := filesWith(t, n.data.dir, fmt.Sprintf("%s %d", secret, i)); len(found) > 0 {
+						t.Fatalf("node %d still has record %d in %v", n.identity.Node, i, found)
+					}
+				}
+			}
+		})
+	}
+}
+
+// A refusal is the same at each node, whichever leads the partition.
+func TestRefusedErasureAnywhere(t *testing.T) {
+	nodes := startCluster(t, 3)
+	st := connect(t, nodes[0]).create(wire.CreateStream{Name: "users", Replicas: 3})
+	beyond := wire.Start{From: wire.FromOffset, Value: 999}
+	for _, n := range nodes {
+		eventually(t, "the refusal", func() bool { // there may be no leader yet
+			_, err := (&adminErasures{n}).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Before: &beyond})
+			return errors.Is(err, &wire.Error{Code: wire.CodeOffsetRange})
+		})
+	}
+}
+
+// While one node is too old, nothing is erased, and no record gets a time to live.
+func TestAnOldNodeHoldsBackErasures(t *testing.T) {
+	nodes := startCluster(t, 3)
+	announce(t, nodes, cluster.FormatErasures-1)
+	created := createOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})
+	leader := leaderOf(t, nodes, created)
+	e := admin.Erase{ID: "e", Stream: created.ID, Key: []byte("k")}
+	refused := "node 2.1"
+	if begun, err := (&adminErasures{leader}).Erase(t.Context(), e); len(begun) > 0 || err == nil || !strings.Contains(err.Error(), refused) {
+		t.Errorf("%+v, %v", begun, err)
+	}
+	c, err := client.Connect(t.Context(), leader.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	m := client.Message{Subject: "a", TTL: time.Hour}
+	if _, err := c.Publish(t.Context(), m); !errors.Is(err, client.ErrUnsupported) || !strings.Contains(err.Error(), refused) {
+		t.Errorf("a record with a time to live: %v", err)
+	}
+	announce(t, nodes, 0)
+	if _, err := (&adminErasures{leader}).Erase(t.Context(), e); err != nil {
+		t.Error(err)
+	}
+	if _, err := c.Publish(t.Context(), m); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,88 @@
+package broker
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// expiredBy returns the time at which readers find out whether a record has expired, in Unix milliseconds. It returns 0 if no record of the
+// partition can expire.
+func (p *partition) expiredBy() int64 {
+	if !p.erasures.expire.Load() {
+		return 0
+	}
+	return p.erasures.node.config().Clock().UnixMilli()
+}
+
+// expiryNote is how long the client waits until it sends its first batch with records that expire again.
+const expiryNote = 20 * time.Millisecond
+
+// expectExpiry has the partition note that it has records that expire. Until that is committed, their batches are refused: a new leader would not know
+// of them. It runs on a loop.
+func (p *partition) expectExpiry() error {
+	e := &p.erasures
+	if p.tiered() {
+		return errNoExpiry(p.stream())
+	}
+	if err := e.node.allRead(cluster.FormatErasures); err != nil {
+		return err
+	}
+	if e.asking.CompareAndSwap(false, true) && !e.node.requests.Go(func() {
+		defer e.asking.Store(false)
+		if err := p.raft.Control(erase.Expire()); err != nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+			e.node.log.Warn("a partition cannot note that its records expire", zap.String("stream", p.stream().Name), zap.Error(err))
+		}
+	}) {
+		e.asking.Store(false)
+	}
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: expiryNote,
+		Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
+}
+
+const (
+	// expiryInterval is how often a replica removes expired records.
+	expiryInterval = 5 * time.Minute
+	// expiryDelay is how old the records of a segment get before the segment is sealed for that.
+	expiryDelay = time.Hour
+)
+
+// expireRecords removes expired records from one replica. now is the time by a clock that is trusted.
+func (n *Node) expireRecords(p *partition, now time.Time) {
+	e := &p.erasures
+	if !e.expire.Load() {
+		return
+	}
+	e.expiring.Lock()
+	defer e.expiring.Unlock()
+	if now.Sub(e.expired).Abs() < expiryInterval || !n.mayDelete() || n.space.full.Load() {
+		return
+	}
+	e.expired = now
+	if e.expiry == nil {
+		e.expiry = erase.NewExpiry(p.raft, p.latest, n.halfTime())
+	}
+	err := n.expireBefore(p, now)
+	if err != nil && n.ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+		n.log.Warn("expired records could not be removed; the node will try again", zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number), zap.Error(err))
+	}
+}
+
+func (n *Node) expireBefore(p *partition, now time.Time) error {
+	old, err := p.raft.Log().FindTime(now.Add(-expiryDelay).UnixMilli())
+	if err != nil {
+		return err
+	}
+	if _, err := p.raft.SettleBelow(min(old, p.raft.HighWatermark()), false); err != nil { // if it is not settled yet, the next call removes its records
+		return err
+	}
+	// The log start stays, even if nothing is left of the oldest records. Otherwise, consumers that have not read them would get an error.
+	return p.erasures.expiry.Run(now.UnixMilli())
+}

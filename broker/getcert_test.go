@@ -1,0 +1,186 @@
+package broker
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/auth/ca"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// newAuthority makes the directory of a new CA, as `tidewire cert init` does.
+func newAuthority(t testing.TB) *ca.Authority {
+	t.Helper()
+	a, err := ca.Init(filepath.Join(t.TempDir(), "certs"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// joinToken makes a token with which nodes join the cluster of n.
+func joinToken(t testing.TB, n *Node, change ...func(*cluster.Token)) creds.Token {
+	t.Helper()
+	token := creds.NewToken(creds.FingerprintOf(n.certs.CA()))
+	hash := token.Hash()
+	entry := cluster.Token{ID: token.ID, Node: true, Hash: hash[:]}
+	for _, f := range change {
+		f(&entry)
+	}
+	if _, err := n.catalog.AddToken(t.Context(), entry, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	return token
+}
+
+// TestJoinWithToken has nodes join that have nothing but a token. The first node makes its own certificate from ca.key.
+func TestJoinWithToken(t *testing.T) {
+	authority := newAuthority(t)
+	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
+	token := joinToken(t, first).String()
+	second := startNode(t, t.TempDir(), func(c *Config) { c.Join, c.Token = first.Addr().String(), token })
+	file := filepath.Join(t.TempDir(), "join.token")
+	if err := os.WriteFile(file, []byte(token+"\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	third := startNode(t, t.TempDir(), func(c *Config) { c.Join, c.Token = second.Addr().String(), file }) // second has no ca.key
+	for _, n := range []*Node{first, second, third} {
+		eventually(t, "all nodes know each other", func() bool { return len(n.catalog.State().Nodes) == 3 })
+	}
+	connectTLS(t, third, authority.Dir())
+	certs := filepath.Join(third.data.dir, certsDir)
+	if info, err := os.Stat(filepath.Join(certs, creds.Node.KeyFile())); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the key: %v, %v", info.Mode(), err)
+	}
+
+	// The certificate expires soon: the node gets a new one for the same key.
+	cert, key, err := authority.Issue(creds.Holder{Role: creds.Node, Name: "n3"}, nil, time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, content := range map[string][]byte{creds.Node.CertFile(): cert, creds.Node.KeyFile(): key} {
+		if err := os.WriteFile(filepath.Join(certs, name), content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	third.refreshCerts()
+	if err := third.renewCert(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if leaf := third.certs.Leaf(); time.Until(leaf.NotAfter) < time.Hour || third.certs.Holder().Name != "n3" {
+		t.Errorf("the certificate of %s still expires on %s", third.certs.Holder().Name, leaf.NotAfter)
+	}
+
+	stopNode(t, third)
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	startNode(t, third.data.dir, func(c *Config) { c.Join, c.Token = second.Addr().String(), file }) // needs no token again
+}
+
+// TestJoinWithBadToken has nodes fail to join. The error says why, and does not repeat the secret.
+func TestJoinWithBadToken(t *testing.T) {
+	authority := newAuthority(t)
+	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
+	good := joinToken(t, first)
+	mistyped, foreign := good, good
+	mistyped.Secret = strings.Repeat("A", len(good.Secret))
+	foreign.CA[0]++
+	client := joinToken(t, first, func(t *cluster.Token) { t.Node, t.Name = false, "ann" })
+	unreadable := filepath.Join(t.TempDir(), "none")
+	for name, tc := range map[string]struct{ token, why string }{
+		"mistyped":              {mistyped.String(), "not valid here"},
+		"of another cluster":    {foreign.String(), "another CA"},
+		"of a client":           {client.String(), "for a client"},
+		"cut":                   {good.String()[:40], "not a token"},
+		"a file that is absent": {unreadable, unreadable},
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		n, err := Start(ctx, Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Join: first.Addr().String(), Token: tc.token})
+		cancel()
+		if n != nil {
+			stopNode(t, n)
+		}
+		if ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), tc.why) {
+			t.Errorf("%s: %s: %v, want %q", name, ErrorID(err), err, tc.why)
+		}
+		if err != nil && (strings.Contains(err.Error(), good.Secret) || strings.Contains(err.Error(), client.Secret)) {
+			t.Errorf("%s: the error has the secret", name)
+		}
+	}
+}
+
+// TestNodeMakesItsCertificate checks for which hosts the certificate is that a node makes itself.
+func TestNodeMakesItsCertificate(t *testing.T) {
+	n := startNode(t, t.TempDir(), func(c *Config) { c.Certs, c.Advertise = newAuthority(t).Dir(), "node1.example.org:7420" })
+	for _, host := range []string{"node1.example.org", "127.0.0.1", "localhost"} {
+		if err := n.certs.Leaf().VerifyHostname(host); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// TestTokenReplacesExpiredCertificate starts a node whose certificate expired while it was off.
+func TestTokenReplacesExpiredCertificate(t *testing.T) {
+	authority := newAuthority(t)
+	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
+	join := func(c *Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
+	second := startNode(t, t.TempDir(), join)
+	stopNode(t, second)
+	certs := second.config().ownCerts()
+	cert, key, err := authority.Issue(creds.Holder{Role: creds.Node, Name: "n2"}, nil, -time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, content := range map[string][]byte{creds.Node.CertFile(): cert, creds.Node.KeyFile(): key} {
+		if err := os.WriteFile(filepath.Join(certs, name), content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err = Start(t.Context(), Config{Address: "127.0.0.1:0", DataDir: second.data.dir, Join: first.Addr().String()})
+	if ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), "expired on") {
+		t.Errorf("without a token: %v", err)
+	}
+	second = startNode(t, second.data.dir, join)
+	if left := time.Until(second.certs.Leaf().NotAfter); left < time.Hour || second.identity.Node != 2 {
+		t.Errorf("node %d has a certificate for %s", second.identity.Node, left)
+	}
+}
+
+// TestCertificateFollowsNode starts a node that joined with a token at a new address.
+func TestCertificateFollowsNode(t *testing.T) {
+	authority := newAuthority(t)
+	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
+	join := func(c *Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
+	second := startNode(t, t.TempDir(), join)
+	stopNode(t, second)
+	second = startNode(t, second.data.dir, join, func(c *Config) { c.AdminAddress, c.Address = "127.0.0.1:0", "127.0.0.2:0" })
+	eventually(t, "the certificate is for the new address", func() bool { return second.certs.Leaf().VerifyHostname("127.0.0.2") == nil })
+	if err := second.certs.Leaf().VerifyHostname("127.0.0.1"); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestNodeTokenNeedsKey asks for a token for nodes where no node can make certificates.
+func TestNodeTokenNeedsKey(t *testing.T) {
+	ca := newCA(t)
+	nodes := startSecureCluster(t, ca, 3)
+	create := func() error {
+		_, err := (&accessService{n: nodes[0]}).CreateToken(t.Context(), &adminv1.CreateTokenRequest{Node: true})
+		return err
+	}
+	if err := create(); err == nil || !strings.Contains(err.Error(), "ca.key") {
+		t.Errorf("without ca.key: %v", err)
+	}
+	ca.writeKey(nodes[1].certs.Path())
+	if err := create(); err != nil {
+		t.Errorf("when the other node has ca.key: %v", err)
+	}
+}

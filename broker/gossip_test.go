@@ -1,0 +1,60 @@
+package broker
+
+import (
+	"net"
+	"testing"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/deaf"
+)
+
+// gossips reports whether the node takes part in gossip.
+func gossips(n *Node) bool {
+	g := n.peers.gossip
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.serf != nil
+}
+
+// TestGossipStarts checks that gossip starts with the first other node. A node whose UDP port is in use runs without gossip.
+func TestGossipStarts(t *testing.T) {
+	first := startNode(t, t.TempDir(), inCluster(nil))
+	if gossips(first) {
+		t.Error("a lone node takes part in gossip")
+	}
+	taken, err := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	second := startNode(t, t.TempDir(), inCluster(first), func(c *Config) { c.Address = taken.LocalAddr().String() })
+	third := startNode(t, t.TempDir(), inCluster(first))
+	eventually(t, "the first and the third gossip", func() bool { return gossips(first) && gossips(third) })
+	if gossips(second) {
+		t.Error("a node takes part in gossip on a port that another program uses")
+	}
+}
+
+// TestReported checks that a node takes the address of another one from gossip, unless that is about an older start, or about a node that
+// the catalog does not know.
+func TestReported(t *testing.T) {
+	nodes := startCluster(t, 3)
+	p, other := nodes[0].peers, nodes[1].peers.self()
+	is := func(want string) {
+		t.Helper()
+		if at := p.address(other.Server()); at != want {
+			t.Errorf("the other node is at %s, want %s", at, want)
+		}
+	}
+	is(other.Address)
+	later := deaf.Address(t)
+	p.reported(cluster.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 2, Run: "later", Address: later})
+	is(later)
+	p.reported(cluster.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 1, Run: "late", Address: deaf.Address(t)})
+	is(later)
+	stranger := cluster.Node{ID: 9, Incarnation: 1, Boot: 1, Run: "strange", Address: deaf.Address(t)}
+	p.reported(stranger)
+	if at := p.address(stranger.Server()); at != "" {
+		t.Errorf("a node that the catalog does not know is at %s", at)
+	}
+}

@@ -1,0 +1,95 @@
+package broker
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// inheritance is how a partition that a stream has got later takes over the stream's consumers. attendance.mu guards it.
+//
+// Each partition has its own state of a consumer. Usually a member makes it when it joins. But perhaps no member of the consumer runs when the
+// stream gets the partition. The next one may ask to begin with new records only, and would miss what was published there meanwhile. So the
+// first leader of the partition makes all consumers that partition 0 has, and they begin with the first record.
+type inheritance struct {
+	open       bool // the partition's log can be written
+	inheriting bool // the partition may lack consumers of the stream, so no member makes one
+	asking     bool // a goroutine runs inherit
+}
+
+// opened is called when the partition's log can be written.
+func (a *attendance) opened() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.open = true
+	a.inheritLocked()
+}
+
+// inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.
+func (a *attendance) inheritLocked() {
+	a.inheriting = a.leads && a.part.number > 0 && a.part.stream().MapVersion > 1 && !a.state.Used()
+	if a.inheriting && a.open && !a.asking {
+		a.asking = a.node.requests.Go(a.inherit)
+	}
+}
+
+// The wait before partition 0 is asked again doubles each time.
+const (
+	firstInheritPause = 20 * time.Millisecond
+	lastInheritPause  = time.Second
+)
+
+// inherit takes over the consumers as soon as the leader of partition 0 answers.
+func (a *attendance) inherit() {
+	for pause := firstInheritPause; ; pause = min(2*pause, lastInheritPause) {
+		err := a.inheritNow()
+		a.mu.Lock()
+		if err == nil || !a.inheriting || a.part.gone.Load() { // another node may lead now
+			a.inheriting, a.asking = false, false
+			a.mu.Unlock()
+			return
+		}
+		a.mu.Unlock()
+		a.node.log.Debug("the consumers of a stream are not known in a new partition yet", zap.String("stream", a.part.stream().Name),
+			zap.Uint32("partition", a.part.number), zap.Error(err))
+		select {
+		case <-time.After(pause):
+		case <-a.node.ctx.Done():
+			return
+		}
+	}
+}
+
+func (a *attendance) inheritNow() error {
+	ctx, cancel := context.WithTimeout(a.node.ctx, statusTime)
+	defer cancel()
+	found, err := a.node.firstConsumers(ctx, a.part.stream())
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	return a.command(func(c *consumers.Commands) {
+		for i := range found {
+			c.Configure(found[i].Name, 0, &found[i].Config)
+		}
+	})
+}
+
+// firstConsumers returns the consumers in partition 0 of a stream, wherever it is led.
+func (n *Node) firstConsumers(ctx context.Context, st *cluster.Stream) (found []consumerState, err error) {
+	r := consumersRequest{First: st.ID}
+	if found, err = n.consumersHere(r); err == nil || n.peers == nil {
+		return found, err
+	}
+	first := *st
+	first.Partitions = st.Partitions[:1]
+	for _, at := range n.lookAt(ctx, []*cluster.Stream{&first}, true) {
+		if at.Leader != "" && at.Leader != n.server {
+			err = n.peers.ask(ctx, at.Leader, askConsumers, r, &found)
+		}
+	}
+	return found, err
+}

@@ -1,0 +1,213 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// passInterval is how often the node looks for records that are no longer among the newest of their key.
+const passInterval = 5 * time.Second
+
+// latestMemory is how much memory the node has for the newest records of keys, in bytes.
+const latestMemory = 32 << 20
+
+// newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
+func (n *Node) newKeeper(p *partition, st *cluster.Stream) (*latest.Keeper, error) {
+	return latest.New(p.raft, latest.Config{Keep: int(st.KeepLatest), Cache: n.latestCache, Now: p.expiredBy, Pause: n.halfTime(),
+		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {
+			ctx, cancel := context.WithTimeout(n.ctx, fetchRecordsTime)
+			defer cancel()
+			return p.raft.Group().Records(ctx, from, to)
+		},
+		Damaged: func(c *storage.CorruptError) bool {
+			n.foundDamage(p, c)
+			return p.replicated() && p.damage.repairable()
+		},
+	})
+}
+
+// halfTime returns a function for work in the background that reads and writes much. The work calls it from time to time. It waits so that the
+// work goes on half of the time, however fast the disk is. The rest is for publishers.
+func (n *Node) halfTime() (pause func(int64) error) {
+	began := time.Now()
+	return func(int64) error {
+		rest := time.NewTimer(min(time.Since(began), time.Second))
+		defer rest.Stop()
+		select {
+		case <-rest.C:
+			began = time.Now()
+			return nil
+		case <-n.ctx.Done():
+			return n.ctx.Err()
+		}
+	}
+}
+
+// fetchRecordsTime bounds how long the records of a damaged range may take to arrive from another node.
+const fetchRecordsTime = time.Minute
+
+// keepLatest removes older records from streams that keep only the newest of each key, and expired records from all streams, until the node stops.
+func (n *Node) keepLatest() {
+	lowerPriority()
+	tick := time.NewTicker(passInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-n.ctx.Done():
+			return
+		}
+		for _, p := range n.partitions.all() {
+			if now := n.trusted.Load(); now != nil && n.ctx.Err() == nil {
+				n.expireRecords(p, *now)
+			}
+			if p.latest != nil && n.ctx.Err() == nil {
+				n.passOver(p)
+			}
+		}
+	}
+}
+
+// passOver looks at one partition.
+func (n *Node) passOver(p *partition) {
+	if !n.mayDelete() || n.space.full.Load() {
+		return
+	}
+	done, err := p.latest.Pass()
+	log := n.log.With(zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number))
+	if done.Segments > 0 {
+		log.Debug("removed records that are not among the newest of their key", zap.Uint64("records", done.Removed), zap.Int64("bytes", done.Bytes))
+	}
+	if err != nil && n.ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
+		log.Warn("records that are not among the newest of their key could not be removed", zap.Error(err))
+	}
+}
+
+// fetchLatest serves a FETCH for the newest records of a key.
+func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *partition) error {
+	if p.latest == nil {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest records "+
+			"of each key can find them by key", p.stream().Name)}
+	}
+	wanted, least := q.Read, q.MinOffset
+	if waits := int64(s.backlog()) + s.held; waits > s.node.config().backlog() {
+		return s.unreadAnswers(waits)
+	}
+	count := int(min(q.Latest, wire.MaxKeepLatest))
+	behind := func() bool {
+		return wanted == wire.ReadLinearizable && p.replicated() || wanted == wire.ReadMinOffset && uint64(p.raft.HighWatermark()) <= least
+	}
+	if s.conversations[corr] == nil && !behind() {
+		high := p.raft.HighWatermark() // read first, so the answer has all records of the key below it
+		if runs, ok := p.latest.GetCached(q.Key, q.Subject, count); ok {
+			s.sendLatest(corr, p, high, runs)
+			return nil
+		}
+	}
+	key, subject := slices.Clone(q.Key), q.Subject
+	var runs []*wire.Run
+	var high storage.Offset
+	return s.later(corr, func(ctx context.Context) (err error) {
+		if behind() && p.replicated() {
+			if err := s.node.confirm(ctx, []*partition{p}); err != nil {
+				return err
+			}
+		}
+		high = p.raft.HighWatermark()
+		if wanted == wire.ReadMinOffset && uint64(high) <= least {
+			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: uint64(high),
+				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", least, high)}
+		}
+		if runs, err = p.latest.Get(key, subject, count); err != nil {
+			return s.node.findGoodCopy(p, err)
+		}
+		return nil
+	}, func() {
+		if err := s.authorize(auth.Read, "", p.stream().Subjects...); err != nil { // the rules may have changed
+			s.refuseRequest(corr, err)
+			return
+		}
+		s.sendLatest(corr, p, high, runs)
+	})
+}
+
+// sendLatest answers a FETCH for the newest records of a key.
+func (s *session) sendLatest(corr uint32, p *partition, high storage.Offset, runs []*wire.Run) {
+	h := wire.RecordsHeader{Stream: p.stream().ID, Partition: p.number, LogStart: uint64(p.raft.LogStart()), HighWatermark: uint64(high), Next: uint64(high)}
+	out, at := wire.BeginRecords(s.output(), corr, &h)
+	for _, run := range fitting(runs, s.frameLimit) {
+		out = run.AppendTo(out)
+	}
+	s.out = wire.EndRecords(out, at)
+}
+
+// fitting returns the newest of runs that fit into a frame, but at least one.
+func fitting(runs []*wire.Run, limit int) []*wire.Run {
+	size := frameHead
+	for i := len(runs) - 1; i >= 0; i-- {
+		if size += len(runs[i].Batches) + 40; size > limit && i < len(runs)-1 {
+			return runs[i+1:]
+		}
+	}
+	return runs
+}
+
+// fetchNewest serves a FETCH for the newest record of each key.
+func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *partition) error {
+	switch {
+	case p.latest == nil:
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest records "+
+			"of each key can find them", p.stream().Name)}
+	case q.Start.From != wire.FromFirst && q.Start.From != wire.FromOffset:
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the newest records of all keys are read from the first record or an offset"}
+	}
+	if waits := int64(s.backlog()) + s.held; waits > s.node.config().backlog() {
+		return s.unreadAnswers(waits)
+	}
+	from, read, least := storage.Offset(q.Start.Value), q.Read, q.MinOffset
+	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
+	var runs []wire.Run
+	var next, high storage.Offset
+	return s.later(corr, func(ctx context.Context) (err error) {
+		if (read == wire.ReadLinearizable || uint64(p.raft.HighWatermark()) <= max(least, uint64(from))) && p.replicated() {
+			if err := s.node.confirm(ctx, []*partition{p}); err != nil {
+				return err
+			}
+		}
+		runs, next, high, err = p.latest.List(from, what)
+		if err != nil {
+			return s.node.findGoodCopy(p, err)
+		}
+		if from > high || read == wire.ReadMinOffset && uint64(high) <= least {
+			return &wire.Error{Code: wire.CodeOffsetRange, Value: uint64(high), Message: fmt.Sprintf("offset %d is above the high watermark %d", max(uint64(from), least), high)}
+		}
+		return nil
+	}, func() {
+		if err := s.authorize(auth.Read, "", what.Filter); err != nil { // the rules may have changed
+			s.refuseRequest(corr, err)
+			return
+		}
+		h := wire.RecordsHeader{Stream: p.stream().ID, Partition: p.number, LogStart: uint64(p.raft.LogStart()), HighWatermark: uint64(high),
+			First: uint64(min(from, next)), Next: uint64(next)}
+		out, at := wire.BeginRecords(s.output(), corr, &h)
+		for i := range runs {
+			out = runs[i].AppendTo(out)
+		}
+		s.out = wire.EndRecords(out, at)
+	})
+}
+
+// frameHead is more than a RECORDS frame has besides its runs.
+const frameHead = 100

@@ -1,0 +1,90 @@
+package latest
+
+import (
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Cache keeps records in memory that Get has read, for all Keepers of a node. A record at an offset never changes, so nothing in the cache
+// is ever wrong.
+type Cache struct {
+	limit int64
+
+	mu    sync.Mutex // guards the fields below
+	runs  map[cached]*wire.Run
+	bytes int64
+}
+
+// cached names a record of a partition.
+type cached struct {
+	keeper *Keeper
+	offset storage.Offset
+}
+
+// NewCache returns a cache of about limit bytes.
+func NewCache(limit int64) *Cache { return &Cache{limit: limit, runs: make(map[cached]*wire.Run)} }
+
+// cacheOverhead is about how much memory a record needs beside its batch, in bytes.
+const cacheOverhead = 200
+
+func sizeOf(r *wire.Run) int64 { return int64(cap(r.Batches)) + cacheOverhead }
+
+func (c *Cache) get(key cached) *wire.Run {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.runs[key]
+}
+
+// put adds a record. If there is no room, others go, whichever the map returns first.
+func (c *Cache) put(key cached, r *wire.Run) {
+	if c == nil || sizeOf(r) > c.limit/16 {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.runs[key] != nil {
+		return
+	}
+	c.runs[key] = r
+	c.bytes += sizeOf(r)
+	for other, old := range c.runs {
+		if c.bytes <= c.limit {
+			return
+		}
+		delete(c.runs, other)
+		c.bytes -= sizeOf(old)
+	}
+}
+
+// remove removes a record that was erased.
+func (c *Cache) remove(key cached) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.runs[key]; r != nil {
+		delete(c.runs, key)
+		c.bytes -= sizeOf(r)
+	}
+}
+
+// forget removes the records of a Keeper that is no longer used.
+func (c *Cache) forget(k *Keeper) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, r := range c.runs {
+		if key.keeper == k {
+			delete(c.runs, key)
+			c.bytes -= sizeOf(r)
+		}
+	}
+}

@@ -1,0 +1,266 @@
+package latest
+
+import (
+	"crypto/sha256"
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// DeletedHeader is the header of a record that deletes its key.
+const DeletedHeader = "Tidewire-Deleted"
+
+// digest stands for a key, however long the key is. Nobody can find two keys with the same digest.
+type digest [16]byte
+
+// digestOf returns the digest of a record's key.
+func digestOf(key, subject []byte) (d digest) {
+	var room [256]byte
+	b := append(room[:0], 'k')
+	if len(key) == 0 {
+		b[0], key = 's', subject
+	}
+	sum := sha256.Sum256(append(b, key...))
+	copy(d[:], sum[:])
+	return d
+}
+
+// Deletes reports whether a record deletes its key.
+func Deletes(r *wire.Record) bool {
+	return len(r.Value) == 0 && len(r.Key) > 0 && marked(r)
+}
+
+// marked reports whether a record has the header of deletions.
+func marked(r *wire.Record) bool {
+	for h := range r.Headers {
+		if string(h.Name) == DeletedHeader {
+			return true
+		}
+	}
+	return false
+}
+
+// place is the offset of a record, and whether the record deletes its key.
+type place uint64
+
+func placeOf(o storage.Offset, deletion bool) place {
+	if deletion {
+		return place(o)<<1 | 1
+	}
+	return place(o) << 1
+}
+
+func (p place) offset() storage.Offset { return storage.Offset(p >> 1) }
+func (p place) deletion() bool         { return p&1 != 0 }
+
+// directory has the newest records of each key. It is safe for concurrent use.
+type directory struct {
+	keep int // records of each key
+
+	mu     sync.RWMutex
+	newest map[digest]place
+	start  storage.Offset     // trim has removed what is below it
+	older  map[digest][]place // up to keep-1 places before the newest, ascending
+}
+
+func newDirectory(keep int) *directory {
+	return &directory{keep: keep, newest: make(map[digest]place), older: make(map[digest][]place)}
+}
+
+// setKeep changes how many records of each key the directory has.
+func (d *directory) setKeep(n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.keep = n
+	for key, all := range d.older {
+		if n == 1 {
+			delete(d.older, key)
+		} else if over := len(all) - (n - 1); over > 0 {
+			d.older[key] = slices.Clone(all[over:])
+		}
+	}
+}
+
+// add adds a record. Records must be added in the order of their offsets.
+func (d *directory) add(key digest, p place) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if before, ok := d.newest[key]; ok && d.keep > 1 {
+		all := d.older[key]
+		if len(all) == d.keep-1 {
+			all = all[:copy(all, all[1:])]
+		}
+		d.older[key] = append(all, before)
+	}
+	d.newest[key] = p
+}
+
+// get returns the places of a key's records, the newest first.
+func (d *directory) get(key digest) []place {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.getLocked(key)
+}
+
+// tryGet does the same as get, but does not wait for a writer. ok is false if there is one.
+func (d *directory) tryGet(key digest) (all []place, ok bool) {
+	if !d.mu.TryRLock() {
+		return nil, false
+	}
+	defer d.mu.RUnlock()
+	return d.getLocked(key), true
+}
+
+// newestBelow reports whether no record of the key lies between the one at o and end, as far as the directory can tell.
+func (d *directory) newestBelow(key digest, o, end storage.Offset) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	p, ok := d.newest[key]
+	return !ok || p.offset() <= o || p.offset() >= end
+}
+
+// tryNewest returns the place of a key's newest record. ok is false if a writer is in the way.
+func (d *directory) tryNewest(key digest) (p place, found, ok bool) {
+	for range 8 { // a writer rarely takes longer than a few attempts
+		if d.mu.TryRLock() {
+			defer d.mu.RUnlock()
+			p, found = d.newest[key]
+			return p, found, true
+		}
+	}
+	return 0, false, false
+}
+
+func (d *directory) getLocked(key digest) []place {
+	p, ok := d.newest[key]
+	if !ok {
+		return nil
+	}
+	all := []place{p}
+	for i := len(d.older[key]) - 1; i >= 0; i-- {
+		all = append(all, d.older[key][i])
+	}
+	return all
+}
+
+// standing says what is to be done with a record.
+type standing uint8
+
+const (
+	stays   standing = iota // it is one of the newest of its key, or the directory does not know the key
+	goes                    // it is not
+	expires                 // it deletes its key, and the grace time is over
+)
+
+// standing returns the standing of the record of a key at an offset. Deletions below expired are over.
+func (d *directory) standing(key digest, o, expired storage.Offset) standing {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	p, ok := d.newest[key]
+	switch {
+	case !ok || o > p.offset():
+		return stays
+	case p.deletion() && p.offset() < expired:
+		if o == p.offset() {
+			return expires
+		}
+		return goes
+	case o == p.offset():
+		return stays
+	}
+	for _, q := range d.older[key] {
+		if q.offset() == o {
+			return stays
+		}
+	}
+	return goes
+}
+
+// forget removes a key whose deletion was removed from the log, and everything before that deletion.
+func (d *directory) forget(key digest, deletion storage.Offset) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p, ok := d.newest[key]; ok && p.offset() <= deletion {
+		delete(d.newest, key)
+		delete(d.older, key)
+		return
+	}
+	all := d.older[key]
+	for len(all) > 0 && all[0].offset() <= deletion {
+		all = all[1:]
+	}
+	if len(all) == 0 {
+		delete(d.older, key)
+	} else {
+		d.older[key] = all
+	}
+}
+
+// expire notes that the record of a key at an offset counts as a deletion from now on, if it is the newest one.
+func (d *directory) expire(key digest, o storage.Offset) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p, ok := d.newest[key]; ok && p.offset() == o {
+		d.newest[key] = placeOf(o, true)
+	}
+}
+
+// remove removes a record that was erased. An older record of the key may become the newest one.
+func (d *directory) remove(key digest, o storage.Offset) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	older := d.older[key]
+	if p, ok := d.newest[key]; ok && p.offset() == o {
+		if len(older) == 0 {
+			delete(d.newest, key)
+			return
+		}
+		d.newest[key], older = older[len(older)-1], older[:len(older)-1]
+	} else {
+		older = slices.DeleteFunc(older, func(p place) bool { return p.offset() == o })
+	}
+	if d.older[key] = older; len(older) == 0 {
+		delete(d.older, key)
+	}
+}
+
+// trim forgets the keys whose newest record is below the log start.
+func (d *directory) trim(start storage.Offset) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if start <= d.start {
+		return
+	}
+	d.start = start
+	for key, p := range d.newest {
+		if p.offset() < start {
+			delete(d.newest, key)
+			delete(d.older, key)
+		}
+	}
+}
+
+// eachStep is how many keys each visits before it lets writers in.
+const eachStep = 1 << 12
+
+// each calls visit for the places of every key, the newest first. Keys that change meanwhile are visited once, or not at all if they are new.
+func (d *directory) each(visit func(newest place, older []place)) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	n := 0
+	for key, p := range d.newest {
+		visit(p, d.older[key])
+		if n++; n%eachStep == 0 {
+			d.mu.RUnlock()
+			d.mu.RLock()
+		}
+	}
+}
+
+func (d *directory) size() int {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return len(d.newest)
+}

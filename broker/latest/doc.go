@@ -1,0 +1,27 @@
+// Package latest keeps the newest records of each key of a partition, as Bitcask does for its keys.
+//
+// The key of a record is its Key or, if that is empty, its subject. A Keeper has a directory in memory: for each key the offsets of its
+// newest records. The directory follows the partition's high watermark, so it only knows committed records. Get reads through it.
+//
+// From time to time, Pass settles the partition's old entries (raft.Partition.Settle) and rewrites the segments in which many records are no
+// longer the newest of their key. Offsets do not change. Every replica does this for itself. Replicas may differ in how many old records
+// they still have, but never in the newest ones.
+//
+// # Deletions
+//
+// A record with a key, an empty value and the header Tidewire-Deleted deletes its key. It stays for a grace time, so that readers and
+// replicas that were away learn of the deletion. Then it goes together with the key's older records. It must not go before them: after a
+// restart, the newest of them would be the value of the key again. So Pass removes a deletion only if no earlier segment has records that
+// are still to be removed.
+//
+// # Hints
+//
+// After it has written a segment, Pass stores the keys and offsets of the segment's records beside it (storage.Log.SaveHints). After a
+// restart, the directory is built from these hints, without reading the values:
+//
+//	Version u8 = 1 | Records uvarint | Stuck uvarint | Stuck times a digest of 16 bytes | each key: Digest 16 bytes, Offset uvarint
+//
+// Records is the number of records in the segment. Stuck lists the keys of those that should go, but are in compressed batches that would get
+// larger without them. Deletions of these keys stay, too. Offset is that of the record minus that of the previous one in the list, times 2, plus 1
+// for a deletion.
+package latest

@@ -1,0 +1,46 @@
+package latest
+
+import (
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Erasing says which records Erase removes.
+type Erasing struct {
+	// Below is the offset from which on all records stay. The caller has settled all entries below it (raft.Partition.SettleBelow).
+	Below storage.Offset
+	// Has reports whether a segment has records that Match names.
+	Has func(storage.SettledSegment) (bool, error)
+	// Match reports whether a record goes. The record is valid only until Match returns.
+	Match func(storage.Offset, *wire.Record) bool
+}
+
+// Erase removes records, whether they are the newest of their key or not. It also removes all records below e.Below that need not stay.
+// Otherwise, one of them could become the newest of its key. When it returns nil, the segments have no such record any more.
+func (k *Keeper) Erase(e Erasing) error {
+	k.passing.Lock()
+	defer k.passing.Unlock()
+	_, err := k.pass(&e)
+	k.part.ForgetKeys() // after the directory has forgotten them
+	return err
+}
+
+// choose marks the segments that have to be rewritten.
+func (e *Erasing) choose(parts []part) error {
+	if e == nil {
+		return nil
+	}
+	for i := range parts {
+		p := &parts[i]
+		if p.Base >= e.Below {
+			break
+		}
+		p.damaged = false // if it still is, the erasure has to wait for a repair
+		has, err := e.Has(p.SettledSegment)
+		if err != nil {
+			return err
+		}
+		p.chosen = p.chosen || has || p.dead() > 0
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package latest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Get returns up to n of the newest committed records of a key, each in a run of its own, in the order of their offsets. The last one may be
+// a deletion. If key is empty, it looks for records without a key on subject. It may read the disk.
+func (k *Keeper) Get(key []byte, subject string, n int) ([]*wire.Run, error) {
+	dir, err := k.advance()
+	if err != nil {
+		return nil, err
+	}
+	places, now := dir.get(digestOf(key, []byte(subject))), k.cfg.Now()
+	var runs []*wire.Run
+	for i, p := range places[:min(n, len(places))] {
+		run, err := k.fetch(key, subject, p.offset())
+		if err != nil {
+			return nil, err
+		}
+		if run == nil { // retention has removed it, or it went with a deletion
+			break
+		}
+		if expired(run, now) {
+			if i == 0 { // the key has no value any more
+				return nil, nil
+			}
+			continue
+		}
+		runs = append(runs, run)
+	}
+	slices.Reverse(runs)
+	return runs, nil
+}
+
+// GetCached does the same as Get, but only if the directory is up to date and the records are in the cache. It never waits and reads no disk,
+// so an event loop may call it. ok is false if the caller must call Get.
+func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run, ok bool) {
+	if !k.mu.TryLock() {
+		return nil, false
+	}
+	dir, current := k.dir, k.started && k.restored == k.part.Restored() && k.at >= k.part.HighWatermark()
+	k.mu.Unlock()
+	if !current {
+		return nil, false
+	}
+	places, ok := dir.tryGet(digestOf(key, []byte(subject)))
+	if !ok {
+		return nil, false
+	}
+	now := k.cfg.Now()
+	for _, p := range places[:min(n, len(places))] {
+		run := k.cfg.Cache.get(cached{k, p.offset()})
+		if run == nil || p.offset() < k.part.LogStart() || expired(run, now) {
+			return nil, false
+		}
+		runs = append(runs, run)
+	}
+	slices.Reverse(runs)
+	return runs, true
+}
+
+// Newest returns the newest committed record of a key. It takes all records below known into account. It never waits and reads no disk, so an
+// event loop may call it. ok is false if the caller must call Advance first, or try again.
+func (k *Keeper) Newest(key, subject []byte) (newest raft.Newest, known storage.Offset, ok bool) {
+	now := k.current.Load()
+	if now == nil || now.restored != k.part.Restored() {
+		return newest, 0, false
+	}
+	p, found, ok := now.dir.tryNewest(digestOf(key, subject))
+	if found {
+		newest = raft.Newest{End: p.offset() + 1, Deleted: p.deletion()}
+	}
+	return newest, now.at, ok
+}
+
+// fetch reads the record of a key at an offset. It returns nil if the record is gone.
+func (k *Keeper) fetch(key []byte, subject string, at storage.Offset) (*wire.Run, error) {
+	if at < k.part.LogStart() {
+		return nil, nil
+	}
+	name := cached{k, at}
+	if run := k.cfg.Cache.get(name); run != nil {
+		return run, nil
+	}
+	var run *wire.Run
+	err := k.part.Log().EntryAt(at, func(e storage.Entry) (err error) {
+		run, err = raft.Single(e, at, func(r *wire.Record) bool {
+			return bytes.Equal(r.Key, key) && (len(key) > 0 || string(r.Subject) == subject)
+		})
+		return err
+	})
+	if errors.Is(err, storage.ErrOutOfRange) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("latest: reading offset %d: %w", at, err)
+	}
+	if run != nil {
+		k.cfg.Cache.put(name, run)
+	}
+	return run, nil
+}
+
+// Close frees the memory that the Keeper uses in the cache. Calls of other methods must have returned.
+func (k *Keeper) Close() { k.cfg.Cache.forget(k) }

@@ -1,0 +1,236 @@
+package latest
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Config says what a Keeper keeps. A zero field means its default.
+type Config struct {
+	// Keep is how many records of each key stay. Default 1; at most MaxKeep. Each needs memory: about 50 bytes for a key, and 8 for each
+	// older record of it.
+	Keep int
+	// Grace is how long the record of a deletion stays, by the times of later records. Default 24 hours. A replica that was away for longer
+	// than half of it fetches all records again.
+	Grace time.Duration
+	// Cache keeps records that Get has read. Default: none.
+	Cache *Cache
+	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
+	// Default: none can.
+	Now func() int64
+	// Pause is called while a Pass reads and writes, after each MiB or so, with the number of bytes. It may wait. An error ends the Pass.
+	// Default: no pause.
+	Pause func(bytes int64) error
+	// Fetch returns entries of another replica that hold the records [from, to), for Repair. Default: none, and Repair fails.
+	Fetch func(from, to storage.Offset) ([]storage.Entry, error)
+	// Damaged is called with damage that a Pass has met. It returns whether that may soon be repaired. Then the entries stay as they are. It
+	// must not call the Keeper. Default: none.
+	Damaged func(*storage.CorruptError) (wait bool)
+}
+
+// MaxKeep is the largest number of records of a key that a Keeper keeps.
+const MaxKeep = wire.MaxKeepLatest
+
+func (c Config) withDefaults() Config {
+	if c.Keep == 0 {
+		c.Keep = 1
+	}
+	if c.Grace == 0 {
+		c.Grace = 24 * time.Hour
+	}
+	if c.Now == nil {
+		c.Now = func() int64 { return 0 }
+	}
+	if c.Damaged == nil {
+		c.Damaged = func(*storage.CorruptError) bool { return false }
+	}
+	return c
+}
+
+// Validate returns an error for every invalid field.
+func (c Config) Validate() error {
+	var errs []error
+	if c.Keep < 0 || c.Keep > MaxKeep {
+		errs = append(errs, fmt.Errorf("latest: Keep is %d, not in [1, %d]", c.Keep, MaxKeep))
+	}
+	if c.Grace < 0 {
+		errs = append(errs, fmt.Errorf("latest: Grace is %s", c.Grace))
+	}
+	return errors.Join(errs...)
+}
+
+// Keeper keeps the newest records of each key of one replica of a partition. It is safe for concurrent use. It has no goroutine.
+type Keeper struct {
+	part *raft.Partition
+	cfg  Config
+
+	mu       sync.Mutex // held while the directory moves forward; guards the fields below
+	dir      *directory
+	at       storage.Offset // the directory knows all records below it
+	restored uint64         // raft.Partition.Restored when the directory was begun
+	started  bool
+	contents map[uint64]content // of compacted segments, by ID
+
+	current atomic.Pointer[progress] // for Newest
+
+	passing sync.Mutex      // held during a Pass; taken before mu; guards the field below
+	damaged map[uint64]bool // segments that cannot be rewritten, by ID
+}
+
+// New returns a Keeper. It reads nothing yet.
+func New(p *raft.Partition, cfg Config) (*Keeper, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	return &Keeper{part: p, cfg: cfg.withDefaults(), damaged: make(map[uint64]bool)}, nil
+}
+
+// Refresh calls change, which may bring back records that were damaged. If change returns true, the directory is made anew. No Pass runs
+// meanwhile: it would remove these records, because the directory does not know them.
+func (k *Keeper) Refresh(change func() bool) {
+	k.passing.Lock()
+	defer k.passing.Unlock()
+	if change() {
+		k.mu.Lock()
+		k.started = false
+		k.mu.Unlock()
+	}
+}
+
+// Keep changes how many records of each key stay. It calls number while it holds the Keeper's lock, so that the last of several calls sees
+// the present number. A higher number brings back no older records.
+func (k *Keeper) Keep(number func() int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if n := number(); n != k.cfg.Keep {
+		k.cfg.Keep = n
+		if k.dir != nil {
+			k.dir.setKeep(n)
+		}
+	}
+}
+
+// advanceBytes is how much Advance reads at a time.
+const advanceBytes = 1 << 20
+
+// Advance brings the directory up to the high watermark. The first call reads the whole partition, mostly from hints. Get and Pass call it,
+// but the caller may call it more often, while the records are still in memory.
+func (k *Keeper) Advance() error {
+	_, err := k.advance()
+	return err
+}
+
+// advance returns the directory after it has brought it up to the high watermark.
+func (k *Keeper) advance() (*directory, error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if now := k.part.Restored(); !k.started || now != k.restored {
+		// At first, or if the log was replaced by that of another replica, which may lack deletions that the directory knows.
+		k.dir, k.contents, k.restored = newDirectory(k.cfg.Keep), make(map[uint64]content), now
+		k.at, k.started = k.part.LogStart(), true
+		if err := k.load(); err != nil {
+			k.started = false
+			return nil, err
+		}
+	}
+	if high := k.part.HighWatermark(); k.at < high {
+		if err := k.read(high, nil); err != nil {
+			return k.dir, err
+		}
+	}
+	if now := k.current.Load(); now == nil || now.dir != k.dir || now.at != k.at {
+		k.current.Store(&progress{k.dir, k.at, k.restored})
+	}
+	return k.dir, nil
+}
+
+// progress is how far a directory has come.
+type progress struct {
+	dir      *directory
+	at       storage.Offset // it knows all records below
+	restored uint64         // as in Keeper
+}
+
+// load reads the settled segments, from their hints if there are any.
+func (k *Keeper) load() error {
+	for _, s := range k.part.Log().Settled() {
+		if s.End <= k.at {
+			continue
+		}
+		if s.Compacted && s.Base >= k.at {
+			b, err := k.part.Log().Hints(s.ID)
+			if err != nil {
+				b, _, err = k.makeHints(s)
+			}
+			if err == nil {
+				if n, err := readHints(b, s.Base, s.End, k.dir.add); err == nil {
+					k.contents[s.ID], k.at = n, s.End
+					continue
+				}
+			}
+		}
+		var n uint64
+		if err := k.read(s.End, &n); err != nil {
+			return err
+		}
+		if s.Compacted {
+			k.contents[s.ID] = content{records: n}
+		}
+	}
+	return nil
+}
+
+// read adds the records below end, and their number to count if that is not nil.
+func (k *Keeper) read(end storage.Offset, count *uint64) error {
+	r := k.part.Reader(k.at)
+	defer r.Close()
+	for k.at < end {
+		entries, err := r.Next(end, advanceBytes)
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > k.at {
+			// The newest record of a key may be lost here. Then an older one stays.
+			k.at = min(damage.End, end)
+			r.Seek(k.at)
+			continue
+		}
+		if errors.Is(err, storage.ErrOutOfRange) && k.part.Log().Bounds().Start > k.at {
+			k.at = k.part.Log().Bounds().Start
+			r.Seek(k.at)
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("latest: reading from offset %d: %w", k.at, err)
+		}
+		for i := range entries {
+			err := raft.Records(entries[i], func(o storage.Offset, rec *wire.Record) {
+				if count != nil {
+					*count++
+				}
+				if o >= k.at && o < end {
+					k.dir.add(digestOf(rec.Key, rec.Subject), placeOf(o, Deletes(rec)))
+				}
+			})
+			if err != nil {
+				return fmt.Errorf("latest: reading offset %d: %w", entries[i].Base, err)
+			}
+		}
+		k.at = min(max(k.at, r.Position()), end)
+	}
+	return nil
+}
+
+// Keys returns how many keys the directory has, with those whose deletion has not expired.
+func (k *Keeper) Keys() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.dir == nil {
+		return 0
+	}
+	return k.dir.size()
+}

@@ -1,0 +1,114 @@
+package latest
+
+import (
+	"errors"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// listBytes is about how many bytes of records one List reads.
+const listBytes = 8 << 20
+
+// Listing says what List returns.
+type Listing struct {
+	Filter   string // of subjects
+	KeysOnly bool   // without values
+	MaxBytes int    // the result ends with the batch that reaches this size
+}
+
+// lister reads records for List.
+type lister struct {
+	Listing
+	dir        *directory
+	from, high storage.Offset
+	now        int64  // as for Record.Expired; 0 if no record can expire
+	raw        []byte // for decompressing
+	runs       []wire.Run
+	size       int
+}
+
+// List returns the newest record of each key, of the keys whose newest record is at or after an offset. Deletions count as records. The caller
+// continues at next until that is high, the high watermark. If keys change between the calls, it gets their later records too.
+//
+// It reads all records from the offset on. After a Pass there are few others than the newest.
+func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next, high storage.Offset, err error) {
+	high = k.part.HighWatermark() // first, so the directory has all records below it
+	dir, err := k.advance()
+	if err != nil {
+		return nil, from, high, err
+	}
+	l := &lister{Listing: what, dir: dir, from: max(from, k.part.LogStart()), high: high, now: k.cfg.Now()}
+	r := k.part.Reader(l.from)
+	defer r.Close()
+	for read := 0; l.from < high && l.size < what.MaxBytes && read < listBytes; {
+		entries, err := r.Next(high, min(advanceBytes, what.MaxBytes-l.size))
+		if errors.Is(err, storage.ErrOutOfRange) && k.part.LogStart() > l.from {
+			l.from = k.part.LogStart()
+			r.Seek(l.from)
+			continue
+		}
+		if err != nil {
+			return nil, from, high, err
+		}
+		if len(entries) == 0 {
+			l.from = high
+		}
+		for _, e := range entries {
+			read += len(e.Payload)
+			if full, err := l.entry(e); full || err != nil {
+				return l.runs, l.from, high, err
+			}
+		}
+	}
+	return l.runs, l.from, high, nil
+}
+
+// entry adds the newest records of an entry. It returns true if the result is full before its end.
+func (l *lister) entry(e storage.Entry) (full bool, err error) {
+	base := e.Base
+	for rest := raft.Batches(e); len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return false, err
+		}
+		if l.size >= l.MaxBytes {
+			l.from = max(l.from, base)
+			return true, nil
+		}
+		rest = rest[len(b.Bytes):]
+		if b.Mixed() || wire.Match(l.Filter, b.Subject) {
+			if err := l.batch(&b, base, e); err != nil {
+				return false, err
+			}
+		}
+		base += storage.Offset(b.Span)
+	}
+	l.from = min(max(l.from, e.Base+storage.Offset(e.Records)), l.high) // the last offsets of an entry may be free
+	return false, nil
+}
+
+func (l *lister) batch(b *wire.Batch, base storage.Offset, e storage.Entry) error {
+	raw, err := b.Raw(l.raw)
+	if err != nil {
+		return err
+	}
+	if b.Compressed() {
+		l.raw = raw[:0]
+	}
+	out, err := wire.AppendKeys(nil, b, raw, func(rec *wire.Record) (keep, value bool) {
+		subject, at := b.Subject, base+storage.Offset(rec.OffsetDelta)
+		if b.Mixed() {
+			subject = rec.Subject
+		}
+		keep = at >= l.from && at < l.high && wire.Match(l.Filter, subject) && l.dir.newestBelow(digestOf(rec.Key, subject), at, l.high) &&
+			(l.now == 0 || !rec.Expired(e.Time, l.now))
+		return keep, !l.KeysOnly || marked(rec) // without its value, a marked record would delete the key
+	})
+	if len(out) > 0 {
+		l.runs = append(l.runs, wire.Run{Base: uint64(base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: out})
+		l.size += len(out) + 40
+	}
+	return err
+}

@@ -1,0 +1,355 @@
+package latest
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sort"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// mergedBytes is about the largest size of a segment that Pass writes.
+	mergedBytes = 64 << 20
+	// smallSegments is how many small segments in a row Pass merges even if all their records stay.
+	smallSegments = 8
+)
+
+// Result says what a Pass did.
+type Result struct {
+	Segments int    // segments that were rewritten
+	Into     int    // segments that replaced them
+	Removed  uint64 // records
+	Bytes    int64  // by which the log is smaller
+}
+
+// part is a settled segment, and what the directory says of its records.
+type part struct {
+	storage.SettledSegment
+	total   uint64   // records in it
+	live    uint64   // records that stay
+	expired uint64   // records of deletions whose grace time is over; they may go, but only after all older records of their keys
+	stuck   []digest // the keys of records that may go, but stay because their batches are compressed and would get larger without them
+	damaged bool
+	chosen  bool
+}
+
+// dead returns the number of records that may go now. live is never above total, except for a moment after retention removed records.
+func (p *part) dead() uint64 { return p.total - min(p.total, p.live+p.expired) }
+
+// removable returns the number of records that a Pass would remove.
+func (p *part) removable() uint64 {
+	if p.damaged {
+		return 0
+	}
+	return p.dead() - min(p.dead(), uint64(len(p.stuck)))
+}
+
+// content is what a compacted segment has.
+type content struct {
+	records uint64
+	stuck   []digest // see part
+}
+
+// worth returns about how many bytes of the segment stay.
+func (p *part) worth() int64 {
+	if p.total == 0 {
+		return 0
+	}
+	return int64(float64(p.Bytes) * float64(min(p.live+p.expired, p.total)) / float64(p.total))
+}
+
+// Pass settles old entries, and rewrites the segments in which at least half of the records may go. It also rewrites each segment that it has
+// not written yet: a compacted segment has hints, and entries so small that a single record can be read quickly. Pass needs memory for the hints of one segment, and for one
+// batch. Only one Pass runs at a time.
+func (k *Keeper) Pass() (Result, error) {
+	k.passing.Lock()
+	defer k.passing.Unlock()
+	if err := k.part.Settle(k.cfg.Grace, k.cfg.Damaged); err != nil {
+		return Result{}, err
+	}
+	return k.pass(nil)
+}
+
+// pass rewrites segments. If erase is not nil, it removes all records that erase names, and all that need not stay before them.
+func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
+	dir, err := k.advance()
+	if err != nil {
+		return done, err
+	}
+	expired := k.part.LastTime() - k.cfg.Grace.Milliseconds()
+	dir.trim(k.part.LogStart())
+	parts, over, err := k.parts(dir, expired)
+	if err != nil {
+		return done, err
+	}
+	choose(parts)
+	if err := erase.choose(parts); err != nil {
+		return done, err
+	}
+	for from := 0; from < len(parts); {
+		to := group(parts, from)
+		if to == from {
+			from++
+			continue
+		}
+		before := parts[from:to]
+		after, err := k.rewrite(dir, before, over, keysBefore(parts[:from]), erase, nil)
+		if err != nil && erase != nil {
+			return done, err
+		}
+		if errors.Is(err, storage.ErrNotFound) { // retention has removed a segment
+			return done, nil
+		}
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok { // leave this segment out until it is repaired
+			k.cfg.Damaged(damage)
+			if i := slices.IndexFunc(before, func(p part) bool { return damage.Start >= p.Base && damage.Start < p.End }); i >= 0 && !before[i].damaged {
+				before[i].damaged, before[i].chosen = true, false
+				k.damaged[before[i].ID] = true
+				continue
+			}
+			from = to
+			continue
+		}
+		if err != nil {
+			return done, err
+		}
+		done.Segments += len(before)
+		done.Into++
+		for _, p := range before {
+			done.Removed += p.total
+			done.Bytes += p.Bytes
+		}
+		done.Removed -= min(after.total, done.Removed)
+		done.Bytes -= after.Bytes
+		parts = slices.Replace(parts, from, to, after)
+		from++
+	}
+	return done, nil
+}
+
+// parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
+// record from the time expired on.
+func (k *Keeper) parts(dir *directory, expired int64) (parts []part, over storage.Offset, err error) {
+	for _, s := range k.part.Log().Settled() {
+		n, err := k.count(s)
+		if errors.Is(err, storage.ErrNotFound) {
+			break
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+		parts = append(parts, part{SettledSegment: s, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
+		if s.LastRecord < expired && (len(parts) == 1 || over == s.Base) {
+			over = s.End
+		}
+	}
+	at := func(p place) *part {
+		i := sort.Search(len(parts), func(i int) bool { return parts[i].End > p.offset() })
+		if i == len(parts) || parts[i].Base > p.offset() {
+			return nil
+		}
+		return &parts[i]
+	}
+	dir.each(func(newest place, older []place) {
+		in := at(newest)
+		if in != nil && newest.deletion() && newest.offset() < over {
+			in.expired++
+			return
+		}
+		if in != nil {
+			in.live++
+		}
+		for _, p := range older {
+			if in := at(p); in != nil {
+				in.live++
+			}
+		}
+	})
+	return parts, over, nil
+}
+
+// count returns what is in a segment.
+func (k *Keeper) count(s storage.SettledSegment) (content, error) {
+	if !s.Compacted {
+		return content{records: uint64(s.End - s.Base)}, nil
+	}
+	k.mu.Lock()
+	n, ok := k.contents[s.ID]
+	k.mu.Unlock()
+	if ok {
+		return n, nil
+	}
+	if _, n, err := k.makeHints(s); err == nil { // another replica has sent it
+		k.mu.Lock()
+		k.contents[s.ID] = n
+		k.mu.Unlock()
+		return n, nil
+	}
+	counter := &Keeper{part: k.part, dir: newDirectory(1), at: s.Base}
+	if err := counter.read(s.End, &n.records); err != nil {
+		return n, err
+	}
+	k.mu.Lock()
+	k.contents[s.ID] = n
+	k.mu.Unlock()
+	return n, nil
+}
+
+// choose marks the segments to be rewritten.
+func choose(parts []part) {
+	deletions := 0 // the segments before this one must have no record that may go, so that deletions can go from it
+	for i := range parts {
+		p := &parts[i]
+		if !p.Compacted && !p.damaged || p.removable() > 0 && 2*p.removable() >= p.total {
+			p.chosen = true
+		}
+		if p.expired > 0 && !p.damaged && 2*(p.removable()+p.expired) >= p.total {
+			p.chosen, deletions = true, i
+		}
+	}
+	for i := range parts[:deletions] {
+		parts[i].chosen = parts[i].chosen || parts[i].removable() > 0
+	}
+}
+
+// group returns the end of the segments from parts[from] on that are to be rewritten into one; from if there is nothing to do. It adds
+// segments that are not chosen only if they are small, because then one larger segment is better.
+func group(parts []part, from int) (to int) {
+	var size int64
+	chosen := false
+	for to = from; to < len(parts); to++ {
+		p := &parts[to]
+		if size += p.worth(); to > from && size > mergedBytes || p.damaged || !p.chosen && p.worth() > mergedBytes/smallSegments {
+			break
+		}
+		chosen = chosen || p.chosen
+	}
+	if !chosen && to-from < smallSegments {
+		return from
+	}
+	return to
+}
+
+// keysBefore returns the keys of which the segments may have old records, or nil if these may be any keys.
+func keysBefore(parts []part) map[digest]bool {
+	keys := make(map[digest]bool)
+	for i := range parts {
+		if parts[i].removable() > 0 || parts[i].damaged {
+			return nil
+		}
+		for _, key := range parts[i].stuck {
+			keys[key] = true
+		}
+	}
+	return keys
+}
+
+// rewrite rewrites segments into one. Deletions below over are over. They go, except for those of the keys in before, or all if that is nil.
+// lost has the records that were in damaged ranges; nil if damage is an error.
+func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, before map[digest]bool, erase *Erasing, lost *lostRecords) (part, error) {
+	type deletion struct {
+		key digest
+		at  storage.Offset
+	}
+	var (
+		segments []storage.SettledSegment
+		noted    hints
+		gone     []deletion
+		refused  []deletion // records of the last batches that need not stay
+		erased   []deletion
+		after    part
+	)
+	for _, p := range old {
+		segments = append(segments, p.SettledSegment)
+	}
+	keep := func(o storage.Offset, r *wire.Record) bool {
+		key := digestOf(r.Key, r.Subject)
+		if erase != nil && erase.Match(o, r) {
+			erased = append(erased, deletion{key, o})
+			return false
+		}
+		if lost.fetching() && !lost.take(o, key) {
+			return false
+		}
+		switch dir.standing(key, o, over) {
+		case goes:
+			if len(refused) == 2*math.MaxUint16 { // a batch has at most half as many
+				refused = refused[:copy(refused, refused[math.MaxUint16:])]
+			}
+			refused = append(refused, deletion{key, o})
+			return false
+		case expires:
+			if before != nil && !before[key] {
+				gone = append(gone, deletion{key, o})
+				return false
+			}
+			after.expired++
+		default:
+			after.live++
+		}
+		noted.add(key, placeOf(o, Deletes(r)))
+		return true
+	}
+	isStuck := func(from storage.Offset) {
+		for i := len(refused) - 1; i >= 0 && refused[i].at >= from; i-- {
+			after.stuck = append(after.stuck, refused[i].key)
+			if before != nil {
+				before[refused[i].key] = true
+			}
+		}
+		for n := len(gone); n > 0 && gone[n-1].at >= from; n-- {
+			after.stuck = append(after.stuck, gone[n-1].key)
+			gone = gone[:n-1]
+		}
+	}
+	how := raft.Thinning{Keep: keep, Stuck: isStuck, All: erase != nil || lost != nil}
+	if lost != nil {
+		mayGo := func(key digest, p place) bool {
+			switch s := dir.standing(key, p.offset(), over); {
+			case s == goes, p.offset() < k.part.LogStart():
+				return true
+			case s == stays:
+				return p.offset() < lost.erased && !p.deletion()
+			}
+			return before != nil && !before[key]
+		}
+		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
+			return lost.fetch(damage, add, mayGo)
+		}
+	}
+	left, err := k.part.Rewrite(segments, how, k.cfg.Pause)
+	if err != nil {
+		return part{}, err
+	}
+	for _, d := range gone {
+		dir.forget(d.key, d.at)
+	}
+	for _, d := range erased {
+		dir.remove(d.key, d.at)
+		k.cfg.Cache.remove(cached{k, d.at})
+	}
+	after.total = left
+	for _, s := range k.part.Log().Settled() {
+		if s.Base == segments[0].Base && s.End == segments[len(segments)-1].End {
+			after.SettledSegment = s
+		}
+	}
+	if after.ID == 0 {
+		return after, fmt.Errorf("%w: the segment that was just written", storage.ErrNotFound)
+	}
+	k.mu.Lock()
+	for _, s := range segments {
+		delete(k.contents, s.ID)
+	}
+	k.contents[after.ID] = content{left, after.stuck}
+	k.mu.Unlock()
+	if err := k.part.Log().SaveHints(after.ID, noted.encode(content{left, after.stuck})); err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
+		return after, fmt.Errorf("latest: saving the hints of a segment: %w", err)
+	}
+	return after, nil
+}

@@ -1,0 +1,141 @@
+package logapi
+
+import (
+	"context"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+const (
+	// idleTime is how long a client stays connected without calls.
+	idleTime = time.Minute
+	// connectTimeout bounds how long a new client waits for this node.
+	connectTimeout = 5 * time.Second
+	// closeTimeout is how long the client of an ended stream waits for its last answers. Nobody needs them.
+	closeTimeout = 100 * time.Millisecond
+)
+
+// key tells callers apart. Callers with the same key share a client, so that their records share batches, and the cluster needs to remember
+// few producers.
+type key struct {
+	name, token string
+	host        netip.Addr
+}
+
+// shared is a client for all calls with the same key.
+type shared struct {
+	ready  chan struct{} // closed when client and err are set
+	client *client.Client
+	err    error
+	calls  int         // that use it
+	idle   *time.Timer // disconnects it; nil while there are calls
+}
+
+// clients are the shared clients.
+type clients struct {
+	connect func(context.Context, *auth.Identity) (*client.Client, error)
+
+	mu     sync.Mutex // guards the fields below, and calls and idle of all clients
+	open   map[key]*shared
+	closed bool
+	ending sync.WaitGroup
+}
+
+// acquire returns the client for a caller. The caller of acquire calls release when it does not need the client any more.
+func (c *clients) acquire(ctx context.Context, id *auth.Identity) (_ *client.Client, release func(), err error) {
+	k := key{id.Name, id.Token, id.Remote.Addr()}
+	c.mu.Lock()
+	if c.closed {
+		c.mu.Unlock()
+		return nil, nil, errDraining
+	}
+	s := c.open[k]
+	if s == nil {
+		s = &shared{ready: make(chan struct{})}
+		c.open[k] = s
+		as := *id
+		c.ending.Go(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+			defer cancel()
+			s.client, s.err = c.connect(ctx, &as)
+			close(s.ready)
+		})
+	}
+	s.calls++
+	if s.idle != nil {
+		s.idle.Stop()
+		s.idle = nil
+	}
+	c.mu.Unlock()
+	release = func() { c.release(k, s) }
+	select {
+	case <-s.ready:
+		err = s.err
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		release()
+		return nil, nil, err
+	}
+	return s.client, release, nil
+}
+
+func (c *clients) release(k key, s *shared) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.calls--; s.calls > 0 || c.closed {
+		return
+	}
+	wait := idleTime
+	select {
+	case <-s.ready:
+		if s.err != nil { // the next call tries again
+			wait = 0
+		}
+	default:
+	}
+	if wait == 0 {
+		delete(c.open, k)
+		return
+	}
+	s.idle = time.AfterFunc(wait, func() { c.expire(k, s) })
+}
+
+// expire disconnects a client, unless a call has begun to use it.
+func (c *clients) expire(k key, s *shared) {
+	c.mu.Lock()
+	if s.calls > 0 || c.closed || c.open[k] != s {
+		c.mu.Unlock()
+		return
+	}
+	delete(c.open, k)
+	c.ending.Add(1)
+	c.mu.Unlock()
+	defer c.ending.Done()
+	s.disconnect()
+}
+
+func (s *shared) disconnect() {
+	if <-s.ready; s.client != nil {
+		_ = s.client.Close() // every call has got its answer
+	}
+}
+
+func (c *clients) close() {
+	c.mu.Lock()
+	c.closed = true
+	for _, s := range c.open {
+		if s.idle != nil {
+			s.idle.Stop()
+		}
+		c.ending.Go(s.disconnect)
+	}
+	clear(c.open)
+	c.mu.Unlock()
+	c.ending.Wait()
+}

@@ -1,0 +1,317 @@
+package logapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// window is how many bytes the nodes may send ahead to the client of one ConsumeStream.
+const window = 256 << 10
+
+// source is what a ConsumeStream reads from.
+type source interface {
+	// read passes the records on until the reading ends.
+	read(ctx context.Context, f *feed)
+	// request serves a request after the first.
+	request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error
+	// closed is called when the client has closed its direction. It reports whether the call ends then.
+	closed(ctx context.Context) (done bool, err error)
+}
+
+// inOrder reads all records: from a subscription or a consumer.
+type inOrder struct {
+	all       func(context.Context) iter.Seq2[client.Record, error]
+	committer *committer // nil: the cluster does not remember positions
+}
+
+// received is a request of the client, or the end of its direction.
+type received struct {
+	request *logv1.ConsumeStreamRequest
+	err     error
+}
+
+// ConsumeStream implements logv1.LogServiceServer. Each call has a client of its own, so a slow reader delays no other call.
+func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse]) error {
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	requests := make(chan received)
+	go func() { // ends soon after the handler, which ends Recv
+		for {
+			r, err := stream.Recv()
+			select {
+			case requests <- received{r, err}:
+			case <-ctx.Done():
+				return
+			}
+			if err != nil {
+				return
+			}
+		}
+	}()
+	var first received
+	select {
+	case first = <-requests:
+	case <-s.draining:
+		return errDraining
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if errors.Is(first.err, io.EOF) {
+		return badField("filter", "the first request has to say what to read")
+	}
+	if first.err != nil {
+		return first.err
+	}
+	c, err := s.connect(ctx, admin.Caller(ctx))
+	if err != nil {
+		return err
+	}
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	defer c.Close()
+	defer cancel()
+	f := newFeed(first.request.Credit)
+	from, err := open(ctx, c, first.request, f, reading.Go)
+	if err != nil {
+		return err
+	}
+	if err := stream.SendHeader(nil); err != nil { // the client knows that it misses nothing from now on
+		return err
+	}
+	reading.Go(func() { from.read(ctx, f) })
+	for {
+		out, done, err := f.take()
+		for _, r := range out {
+			if err := stream.Send(r); err != nil {
+				return err
+			}
+		}
+		if done {
+			return err
+		}
+		select {
+		case <-f.wake:
+		case r := <-requests:
+			switch {
+			case errors.Is(r.err, io.EOF):
+				requests = nil
+				if done, err := from.closed(ctx); done {
+					return err
+				}
+			case r.err != nil:
+				return r.err
+			default:
+				if err := from.request(ctx, r.request, f); err != nil {
+					return err
+				}
+			}
+		case <-s.draining:
+			return errDraining
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// open begins to read what the first request asks for. spawn starts a goroutine that the call waits for.
+func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, spawn func(func())) (source, error) {
+	if r.Queue != "" {
+		return openQueue(ctx, c, r, f)
+	}
+	if r.Consumer != "" {
+		if len(r.Positions) > 0 {
+			return nil, badField("positions", "the cluster knows where a consumer continues: leave them out, or read without a consumer")
+		}
+		start, err := startOf(r.Start, client.FromFirst())
+		if err != nil {
+			return nil, err
+		}
+		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, start, client.ManualCommit())
+		if err != nil {
+			return nil, openError(err)
+		}
+		return &inOrder{consumer.All, newCommitter(consumer, f, spawn)}, nil
+	}
+	usual := client.FromNext()
+	if len(r.Positions) > 0 { // a partition that is not in the list is newer than the list
+		usual = client.FromFirst()
+	}
+	start, err := startOf(r.Start, usual)
+	if err != nil {
+		return nil, err
+	}
+	options := []client.SubscribeOption{client.Window(window), start}
+	if len(r.Positions) > 0 {
+		positions := make([]client.Position, 0, len(r.Positions))
+		for _, p := range r.Positions {
+			id := p.StreamId
+			if id == 0 {
+				st, err := c.Stream(ctx, p.Stream)
+				if err != nil {
+					return nil, &requestError{error: wireError(err), field: "positions"}
+				}
+				id = st.ID
+			}
+			positions = append(positions, client.Position{Stream: p.Stream, StreamID: id, Partition: p.Partition, Offset: p.Offset})
+		}
+		options = append(options, client.FromPositions(positions))
+	}
+	sub, err := c.Subscribe(ctx, r.Filter, options...)
+	if err != nil {
+		return nil, openError(err)
+	}
+	return &inOrder{all: sub.All}, nil
+}
+
+func openError(err error) error {
+	if errors.Is(err, client.ErrBadName) {
+		return &requestError{error: wireError(err), field: "filter"}
+	}
+	return wireError(err)
+}
+
+func (s *inOrder) read(ctx context.Context, f *feed) {
+	var last error
+	for rec, err := range s.all(ctx) {
+		if last = err; err != nil {
+			if p := problemOf(err); p != nil {
+				f.add(&logv1.ConsumeStreamResponse{Problem: p})
+			}
+			continue
+		}
+		if s.committer != nil {
+			s.committer.read(rec)
+		}
+		if !f.put(ctx, recordOf(&rec)) {
+			break
+		}
+	}
+	f.end(wireError(last))
+}
+
+// closed does nothing: the client only reads from now on.
+func (*inOrder) closed(context.Context) (done bool, err error) { return false, nil }
+
+// onlyFirst refuses a later request that says what to read.
+func onlyFirst(r *logv1.ConsumeStreamRequest) error {
+	if r.Filter != "" || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil {
+		return badField("filter", "only the first request says what to read: begin another call")
+	}
+	return nil
+}
+
+func (s *inOrder) request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
+	if err := onlyFirst(r); err != nil {
+		return err
+	}
+	if len(r.Answers) > 0 {
+		return badField("answers", "only records of a queue have answers: name one in the first request")
+	}
+	f.give(r.Credit)
+	if len(r.Positions) == 0 {
+		return nil
+	}
+	if s.committer == nil {
+		return badField("positions", "without a consumer, the cluster does not remember positions: name one in the first request, or store them yourself")
+	}
+	return s.committer.commit(ctx, r.Positions)
+}
+
+// place is a partition.
+type place struct {
+	stream    uint64
+	partition uint32
+}
+
+// committer stores the positions of a consumer. Those that come while it stores others go together.
+type committer struct {
+	consumer *client.Consumer
+	feed     *feed
+	spawn    func(func()) // starts a goroutine that the call waits for
+
+	mu      sync.Mutex // guards the fields below
+	seen    map[place]client.Record
+	names   map[string]uint64 // by name: the stream that was read last under it
+	wanted  map[place]*logv1.Position
+	running bool
+}
+
+func newCommitter(c *client.Consumer, f *feed, spawn func(func())) *committer {
+	return &committer{consumer: c, feed: f, spawn: spawn, seen: make(map[place]client.Record), names: make(map[string]uint64), wanted: make(map[place]*logv1.Position)}
+}
+
+// read notes a record that the consumer has yielded. A commit needs one of each partition.
+func (c *committer) read(r client.Record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := place{r.StreamID(), r.Partition}
+	if _, known := c.seen[at]; known {
+		return
+	}
+	r.Key, r.Value = nil, nil
+	c.seen[at] = r.Clone() // without the memory that the record shares with others
+	c.names[r.Stream] = at.stream
+}
+
+// commit stores positions in the background.
+func (c *committer) commit(ctx context.Context, positions []*logv1.Position) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, p := range positions {
+		at := place{p.StreamId, p.Partition}
+		if at.stream == 0 {
+			at.stream = c.names[p.Stream]
+		}
+		if _, known := c.seen[at]; !known {
+			return badField("positions", "this call has not read "+p.Stream+" in that partition")
+		}
+		if p.Offset == 0 {
+			continue // nothing is finished
+		}
+		if old := c.wanted[at]; old == nil || old.Offset < p.Offset {
+			c.wanted[at] = &logv1.Position{Stream: c.seen[at].Stream, StreamId: at.stream, Partition: at.partition, Offset: p.Offset}
+		}
+	}
+	if !c.running && len(c.wanted) > 0 {
+		c.running = true
+		c.spawn(func() { c.run(ctx) })
+	}
+	return nil
+}
+
+func (c *committer) run(ctx context.Context) {
+	for {
+		c.mu.Lock()
+		if len(c.wanted) == 0 || ctx.Err() != nil {
+			c.running = false
+			c.mu.Unlock()
+			return
+		}
+		var records []client.Record
+		var stored []*logv1.Position
+		for at, p := range c.wanted {
+			r := c.seen[at]
+			r.Offset = p.Offset - 1
+			records, stored = append(records, r), append(stored, p)
+		}
+		clear(c.wanted)
+		c.mu.Unlock()
+		err := c.consumer.Commit(ctx, records...)
+		if err == nil {
+			c.feed.add(&logv1.ConsumeStreamResponse{Committed: stored})
+		} else if p := problemOf(err); p != nil {
+			c.feed.add(&logv1.ConsumeStreamResponse{Problem: p})
+		} else if ctx.Err() == nil {
+			c.feed.end(wireError(err))
+		}
+	}
+}

@@ -1,0 +1,138 @@
+package logapi
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// feedBytes is about how many bytes wait for a client that reads slowly.
+	feedBytes = 128 << 10
+	// feedRecords is how many records one response has, at most.
+	feedRecords = 1000
+)
+
+// feed is between the goroutine that reads records and the handler that sends them. What gathers while the handler sends becomes the next
+// response.
+type feed struct {
+	wake chan struct{} // tells the handler that there is something to send
+	room chan struct{} // tells the reader that it may go on
+
+	mu      sync.Mutex // guards the fields below
+	out     []*logv1.ConsumeStreamResponse
+	bytes   int
+	limited bool // the client gives credit
+	credit  uint64
+	ended   bool
+	err     error // why the reading has ended
+}
+
+func newFeed(credit uint64) *feed {
+	return &feed{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), limited: credit > 0, credit: credit}
+}
+
+// put adds a record when there is room and credit for it. It returns false if ctx ends first.
+func (f *feed) put(ctx context.Context, rec *logv1.Record) bool {
+	size := proto.Size(rec)
+	f.mu.Lock()
+	for f.bytes > 0 && f.bytes+size > feedBytes || f.limited && f.credit == 0 {
+		f.mu.Unlock()
+		select {
+		case <-f.room:
+		case <-ctx.Done():
+			return false
+		}
+		f.mu.Lock()
+	}
+	if f.credit > 0 {
+		f.credit--
+	}
+	last := len(f.out) - 1
+	if last < 0 || f.out[last].Problem != nil || f.out[last].Committed != nil || len(f.out[last].Records) >= feedRecords {
+		f.out = append(f.out, new(logv1.ConsumeStreamResponse))
+		last++
+	}
+	f.out[last].Records = append(f.out[last].Records, rec)
+	f.bytes += size
+	f.mu.Unlock()
+	signal(f.wake)
+	return true
+}
+
+// await waits until there is credit. It returns false if ctx ends first.
+func (f *feed) await(ctx context.Context) bool {
+	for {
+		f.mu.Lock()
+		ready := !f.limited || f.credit > 0
+		f.mu.Unlock()
+		if ready {
+			return true
+		}
+		select {
+		case <-f.room:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// add adds a response without records.
+func (f *feed) add(r *logv1.ConsumeStreamResponse) {
+	f.mu.Lock()
+	f.out = append(f.out, r)
+	f.mu.Unlock()
+	signal(f.wake)
+}
+
+// limit lets the node send so many records and no more. It is called before the reading begins.
+func (f *feed) limit(credit uint64) { f.limited, f.credit = true, credit }
+
+// give lets the node send more records.
+func (f *feed) give(credit uint64) {
+	f.mu.Lock()
+	f.credit += min(credit, 1<<63-f.credit)
+	f.mu.Unlock()
+	signal(f.room)
+}
+
+// end says that nothing follows.
+func (f *feed) end(err error) {
+	f.mu.Lock()
+	if !f.ended {
+		f.ended, f.err = true, err
+	}
+	f.mu.Unlock()
+	signal(f.wake)
+}
+
+// take returns what is to be sent. done means that the call ends after that, with err.
+func (f *feed) take() (out []*logv1.ConsumeStreamResponse, done bool, err error) {
+	f.mu.Lock()
+	out, f.out, f.bytes = f.out, nil, 0
+	done, err = f.ended, f.err
+	f.mu.Unlock()
+	signal(f.room)
+	return out, done, err
+}
+
+// problemOf returns what the client gets for an error after which reading can continue; nil for other errors.
+func problemOf(err error) *logv1.Problem {
+	we, ok := wireError(err).(*wire.Error)
+	if !ok {
+		return nil
+	}
+	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message}
+	switch we.Code {
+	case wire.CodeOffsetRange, wire.CodeDataLoss:
+		p.Offset = we.Value
+	case wire.CodeUnknownStream, wire.CodeMalformed, wire.CodeBadChecksum, wire.CodeNotHeld:
+	default:
+		return nil
+	}
+	return p
+}

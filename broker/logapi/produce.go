@@ -1,0 +1,235 @@
+package logapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strconv"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// messageOf converts a message. It does not copy keys and values: the client does.
+func messageOf(m *logv1.Message) (out client.Message, err error) {
+	out = client.Message{Subject: m.GetSubject(), Key: m.GetKey(), Value: m.GetValue(), ID: m.GetId()}
+	if m.GetTime() != nil {
+		if err := m.Time.CheckValid(); err != nil {
+			return out, badField("message.time", err.Error())
+		}
+		out.Time = m.Time.AsTime()
+	}
+	for _, h := range m.GetHeaders() {
+		out.Headers = append(out.Headers, client.Header{Name: h.GetName(), Value: h.GetValue()})
+	}
+	return out, nil
+}
+
+func ackOf(number uint64, a *client.Ack) *logv1.Ack {
+	return &logv1.Ack{Message: number, Stream: a.Stream, Partition: a.Partition, Offset: a.Offset, Epoch: a.Epoch, Quorum: uint32(a.Quorum), Voters: uint32(a.Voters), Duplicate: a.Duplicate}
+}
+
+// publishError adds what the request did wrong.
+func publishError(err error) error {
+	err = wireError(err)
+	if errors.Is(err, &wire.Error{Code: wire.CodeBadName}) {
+		return &requestError{error: err, field: "message.subject"}
+	}
+	if errors.Is(err, &wire.Error{Code: wire.CodeTooLarge}) || errors.Is(err, &wire.Error{Code: wire.CodeMalformed}) {
+		return &requestError{error: err, field: "message"}
+	}
+	return err
+}
+
+// Produce implements logv1.LogServiceServer.
+func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.ProduceResponse, error) {
+	if s.stopping() {
+		return nil, errDraining
+	}
+	m, err := messageOf(r.Message)
+	if err != nil {
+		return nil, err
+	}
+	c, release, err := s.clients.acquire(ctx, admin.Caller(ctx))
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	ack, err := c.Publish(ctx, m)
+	if err != nil {
+		return nil, publishError(err)
+	}
+	return &logv1.ProduceResponse{Ack: ackOf(0, &ack)}, nil
+}
+
+// mostUnanswered is how many bytes and records a ProduceStream may have without an answer. At the limit the node reads no more requests.
+const (
+	mostUnansweredBytes = 4 << 20
+	mostUnanswered      = 16 << 10
+)
+
+// production is the state of one ProduceStream. A goroutine reads the requests and publishes, and the handler sends the acknowledgements.
+type production struct {
+	wake chan struct{} // tells the handler that something has changed
+	room chan struct{} // tells the reader that there is room again
+
+	mu         sync.Mutex // guards the fields below
+	acks       []*logv1.Ack
+	unanswered int
+	bytes      int
+	ended      bool  // no more records come
+	err        error // how the call ends; no more records are taken
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// ProduceStream implements logv1.LogServiceServer.
+func (s *Service) ProduceStream(stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse]) error {
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	if s.stopping() {
+		return errDraining
+	}
+	c, release, err := s.clients.acquire(ctx, admin.Caller(ctx))
+	if err != nil {
+		return err
+	}
+	defer release()
+	p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+	go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
+	draining := s.draining
+	for {
+		acks, done, err := p.take()
+		if len(acks) > 0 {
+			if err := stream.Send(&logv1.ProduceStreamResponse{Acks: acks}); err != nil {
+				return err
+			}
+			continue
+		}
+		if done {
+			return err
+		}
+		select {
+		case <-p.wake:
+		case <-draining:
+			draining = nil
+			p.end(errDraining)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// read publishes what the client sends.
+func (p *production) read(ctx context.Context, c *client.Client, stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse]) {
+	for number := uint64(0); ; {
+		r, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			err = nil
+		} else if err == nil {
+			for _, m := range r.Messages {
+				if !p.publish(ctx, c, number, m) {
+					return
+				}
+				number++
+			}
+			continue
+		}
+		p.end(err)
+		return
+	}
+}
+
+// publish publishes one record when there is room for it. It returns false if the call takes no more.
+func (p *production) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
+	size := len(m.GetKey()) + len(m.GetValue())
+	if !p.begin(ctx, size) {
+		return false
+	}
+	message, err := messageOf(m)
+	if err == nil {
+		err = c.PublishAsync(ctx, message, func(ack client.Ack, err error) { p.answered(number, size, &ack, err) })
+	}
+	if err != nil {
+		p.answered(number, size, nil, err)
+	}
+	return true
+}
+
+func (p *production) begin(ctx context.Context, size int) bool {
+	for {
+		p.mu.Lock()
+		switch {
+		case p.ended:
+			p.mu.Unlock()
+			return false
+		case p.unanswered == 0 || p.unanswered < mostUnanswered && p.bytes+size <= mostUnansweredBytes:
+			p.unanswered++
+			p.bytes += size
+			p.mu.Unlock()
+			return true
+		}
+		p.mu.Unlock()
+		select {
+		case <-p.room:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// answered notes the result of one record.
+func (p *production) answered(number uint64, size int, ack *client.Ack, err error) {
+	p.mu.Lock()
+	p.unanswered--
+	p.bytes -= size
+	if err == nil {
+		p.acks = append(p.acks, ackOf(number, ack))
+	} else {
+		p.failLocked(number, err)
+	}
+	p.mu.Unlock()
+	signal(p.room)
+	signal(p.wake)
+}
+
+// failLocked ends the call because of one record. If several fail, the client must know first that one of them may be stored.
+func (p *production) failLocked(number uint64, err error) {
+	p.ended = true
+	if p.err == nil || errors.Is(err, client.ErrUnknownOutcome) && !errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome}) {
+		e, ok := errors.AsType[*requestError](publishError(err))
+		if !ok {
+			e = &requestError{error: publishError(err)}
+		}
+		p.err = &requestError{error: e.error, field: e.field, metadata: map[string]string{"message": strconv.FormatUint(number, 10)}}
+	}
+}
+
+// end takes no more records. What was taken is still answered.
+func (p *production) end(err error) {
+	p.mu.Lock()
+	if !p.ended {
+		p.ended, p.err = true, err
+	}
+	p.mu.Unlock()
+	signal(p.room)
+	signal(p.wake)
+}
+
+// take returns the new acknowledgements. done means that everything is answered and the call ends with err.
+func (p *production) take() (acks []*logv1.Ack, done bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	acks, p.acks = p.acks, nil
+	return acks, p.ended && p.unanswered == 0, p.err
+}

@@ -1,0 +1,141 @@
+package logapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// worker is a ConsumeStream that shares the records of a work queue with others. The caller answers each record.
+//
+// The credit of the feed is how many records the caller may have in addition to those that it has. worker takes a record from the queue only if
+// there is credit, so that no record waits here while another program could process it.
+type worker struct {
+	queue *client.Queue
+
+	mu   sync.Mutex // guards the fields below
+	last uint64     // number of the last delivery
+	open map[uint64]client.Delivery
+}
+
+// ahead is from how much credit on the queue may send records before there is credit for them. They arrive faster then.
+const ahead = 100
+
+// openQueue joins the queue that the first request names.
+func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed) (source, error) {
+	if r.Consumer != "" {
+		return nil, badField("queue", "a call reads from a queue or from a consumer, not from both")
+	}
+	if len(r.Positions) > 0 {
+		return nil, badField("positions", "a queue remembers its records: leave the positions out")
+	}
+	start, err := startOf(r.Start, client.FromFirst())
+	if err != nil {
+		return nil, err
+	}
+	credit := max(r.Credit, 1)
+	f.limit(credit)
+	options := []client.QueueOption{start, client.MaxInFlight(int(min(credit, mostUnanswered)))}
+	if credit < ahead {
+		options = append(options, client.OnDemand())
+	}
+	if s := r.QueueSettings; s != nil {
+		backoff := make([]time.Duration, len(s.Backoff))
+		for i, d := range s.Backoff {
+			backoff[i] = d.AsDuration()
+		}
+		options = append(options, client.AckWait(s.AckWait.AsDuration()), client.MaxDeliveries(int(s.MaxDeliveries)), client.Backoff(backoff...), client.DeadLetter(s.DeadLetter))
+	}
+	q, err := c.Queue(ctx, r.Queue, r.Filter, options...)
+	if err != nil {
+		err = openError(err)
+		if _, said := errors.AsType[*wire.Error](err); !said && ctx.Err() == nil { // the client has refused the options
+			err = badField("queue_settings", err.Error())
+		}
+		return nil, err
+	}
+	return &worker{queue: q, open: make(map[uint64]client.Delivery)}, nil
+}
+
+func (w *worker) read(ctx context.Context, f *feed) {
+	var last error
+	if !f.await(ctx) {
+		return
+	}
+	for d, err := range w.queue.All(ctx) {
+		if last = err; err != nil {
+			if p := problemOf(err); p != nil {
+				f.add(&logv1.ConsumeStreamResponse{Problem: p})
+			}
+			continue
+		}
+		rec := recordOf(&d.Record)
+		w.mu.Lock()
+		w.last++
+		w.open[w.last] = d
+		rec.Delivery, rec.Deliveries = w.last, uint32(d.Deliveries)
+		w.mu.Unlock()
+		if !f.put(ctx, rec) || !f.await(ctx) {
+			break
+		}
+	}
+	f.end(wireError(last))
+}
+
+func (w *worker) request(_ context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
+	if err := onlyFirst(r); err != nil {
+		return err
+	}
+	if len(r.Positions) > 0 {
+		return badField("positions", "a queue gets an answer for each record, not positions")
+	}
+	f.give(r.Credit)
+	for _, a := range r.Answers {
+		if err := w.answer(a, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *worker) answer(a *logv1.Answer, f *feed) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	d, waits := w.open[a.Delivery]
+	switch {
+	case a.Delivery == 0 || a.Delivery > w.last:
+		return badField("answers.delivery", fmt.Sprintf("this call has not delivered a record with the number %d", a.Delivery))
+	case !waits:
+		return nil
+	}
+	switch o := a.Outcome.(type) {
+	case *logv1.Answer_Done:
+		if !o.Done {
+			return badField("answers.done", "to give a record back, use retry or reject")
+		}
+		d.Ack()
+	case *logv1.Answer_Retry:
+		d.Nak(o.Retry.AsDuration())
+	case *logv1.Answer_Reject:
+		d.Reject(o.Reject)
+	case *logv1.Answer_Extend:
+		d.Extend(o.Extend.AsDuration())
+		return nil
+	default:
+		return badField("answers.outcome", "an answer says what has become of the record: done, retry, reject or extend")
+	}
+	delete(w.open, a.Delivery)
+	f.give(1)
+	return nil
+}
+
+// closed ends the call when the answers are stored.
+func (w *worker) closed(ctx context.Context) (done bool, err error) {
+	return true, wireError(w.queue.Flush(ctx))
+}

@@ -1,0 +1,239 @@
+package nats
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// apiPrefix begins the subjects of requests to JetStream. The answer is a message on the reply subject.
+const apiPrefix = "$JS.API."
+
+// function is one function of the API. Those of a family stand together, each family in a file of its own.
+type function struct {
+	name string // how the subject goes on after apiPrefix
+	// args is how many tokens follow at least. The last argument has all further ones, with their dots.
+	args int
+	// answer is the type of the answer, without its common beginning. Empty: serve answers by itself.
+	answer string
+	// number is the err_code of errors that have none of their own.
+	number int
+	// serve returns what the answer has besides its type. Errors: *apiError, or any error of the node.
+	serve func(*call) (any, error)
+	// quick functions do not wait, so they run before the client's next operation is read.
+	quick bool
+}
+
+var functions = func() map[string]*function {
+	all := make(map[string]*function)
+	for _, family := range [][]function{accountFunctions, streamFunctions, getFunctions, consumerFunctions} {
+		for i := range family {
+			all[family[i].name] = &family[i]
+		}
+	}
+	return all
+}()
+
+// mostWords is how many tokens the name of a function has at most.
+const mostWords = 3
+
+var accountFunctions = []function{
+	{name: "INFO", answer: "account_info_response", serve: (*call).accountInfo},
+}
+
+// call is one request to the API.
+type call struct {
+	*conn
+	function *function
+	args     []string
+	body     []byte
+	reply    string
+}
+
+// jetstream serves what clients send to JetStream: requests, acks, and answers to flow control.
+func (c *conn) jetstream(o *operation) {
+	switch {
+	case bytes.HasPrefix(o.subject, []byte(apiPrefix)):
+		c.api(o)
+	case bytes.HasPrefix(o.subject, []byte(ackPrefix)):
+		if !c.elsewhere(streamOf(o.subject, 2), o) {
+			c.ack(o)
+		}
+	case bytes.HasPrefix(o.subject, []byte(flowPrefix)):
+		if !c.elsewhere(streamOf(o.subject, 2), o) {
+			c.flow(string(o.subject))
+		}
+	case len(o.reply) > 0:
+		c.server.noResponders(o.reply, o.subject)
+	}
+}
+
+// api serves a request to JetStream. Clients wait for seconds if there is no answer, so each request gets one.
+func (c *conn) api(o *operation) {
+	name, args := string(o.subject[len(apiPrefix):]), []string(nil)
+	words := strings.Split(name, ".")
+	var f *function
+	for n := min(len(words), mostWords); n > 0 && f == nil; n-- {
+		if f = functions[strings.Join(words[:n], ".")]; f != nil {
+			args = words[n:]
+		}
+	}
+	q := &call{conn: c, function: f, reply: string(o.reply)}
+	switch {
+	case f == nil:
+		q.function = &function{answer: "error"}
+		q.respond(nil, refuse(400, 10003, "Tidewire does not have the function %s of JetStream", name))
+		return
+	case len(args) < f.args || f.args == 0 && len(args) > 0:
+		q.respond(nil, refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
+		return
+	case f.args > 0 && len(args) > f.args:
+		args = append(args[:f.args-1:f.args-1], strings.Join(args[f.args-1:], "."))
+	}
+	if f.args > 0 {
+		stream, _, _ := strings.Cut(args[0], ".")
+		if c.elsewhere(stream, o) {
+			return
+		}
+	}
+	q.args = args
+	if f.quick {
+		q.body = o.data
+		q.run()
+		return
+	}
+	q.body = bytes.Clone(o.data)
+	c.later(q.run)
+}
+
+func (q *call) run() {
+	result, err := q.function.serve(q)
+	if q.function.answer != "" || err != nil {
+		q.respond(result, err)
+	}
+}
+
+// answerType begins the types of all answers.
+const answerType = "io.nats.jetstream.api.v1."
+
+// respond sends the answer to the client.
+func (q *call) respond(result any, err error) {
+	if err != nil {
+		result = struct {
+			Error *apiError `json:"error"`
+		}{q.server.apiErrorOf(err, q.function.number)}
+		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
+	}
+	fields, err := json.Marshal(result)
+	if err != nil {
+		q.log.Error("an answer cannot be encoded", zap.String("function", q.function.name), zap.Error(err))
+		return
+	}
+	kind := q.function.answer
+	if kind == "" {
+		kind = "error"
+	}
+	b := append(append([]byte(`{"type":"`), answerType...), kind...)
+	b = append(b, '"')
+	if len(fields) > len("{}") && fields[0] == '{' {
+		b = append(append(b, ','), fields[1:]...)
+	} else {
+		b = append(b, '}')
+	}
+	q.send(q.reply, nil, b)
+}
+
+// send sends a message to whoever subscribes to the subject.
+func (c *conn) send(to string, head, data []byte) bool {
+	return to != "" && c.server.router.deliver(&message{subject: []byte(to), head: head, data: data}, nil)
+}
+
+// decode reads the request's JSON. An empty request is an empty object.
+func (q *call) decode(into any) error {
+	if len(bytes.TrimSpace(q.body)) == 0 {
+		return nil
+	}
+	if err := json.Unmarshal(q.body, into); err != nil {
+		return refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	return nil
+}
+
+// page is what requests for lists have in common.
+type page struct {
+	Total  int `json:"total"`
+	Offset int `json:"offset"`
+	Limit  int `json:"limit"`
+}
+
+// paged cuts a list to the part that the client has asked for.
+func paged[T any](all []T, offset, limit int) ([]T, page) {
+	offset = min(max(offset, 0), len(all))
+	part := all[offset:min(offset+limit, len(all))]
+	if part == nil {
+		part = []T{} // clients expect a list
+	}
+	return part, page{len(all), offset, limit}
+}
+
+// accountInfo serves INFO. nats.js and the key-value clients ask it first.
+func (q *call) accountInfo() (any, error) {
+	streams := 0
+	for _, st := range q.server.node.Catalog().Living() {
+		if served(st) == nil {
+			streams++
+		}
+	}
+	type limits struct {
+		MaxMemory     int64 `json:"max_memory"`
+		MaxStorage    int64 `json:"max_storage"`
+		MaxStreams    int   `json:"max_streams"`
+		MaxConsumers  int   `json:"max_consumers"`
+		MaxAckPending int   `json:"max_ack_pending"`
+		MemoryMax     int64 `json:"memory_max_stream_bytes"`
+		StorageMax    int64 `json:"storage_max_stream_bytes"`
+		BytesRequired bool  `json:"max_bytes_required"`
+	}
+	return struct {
+		Memory    uint64         `json:"memory"`
+		Storage   uint64         `json:"storage"`
+		Reserved1 uint64         `json:"reserved_memory"`
+		Reserved2 uint64         `json:"reserved_storage"`
+		Streams   int            `json:"streams"`
+		Consumers int            `json:"consumers"`
+		Limits    limits         `json:"limits"`
+		API       map[string]int `json:"api"`
+	}{Streams: streams, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}, nil
+}
+
+// apiError is how JetStream refuses something. Clients show the description word for word.
+type apiError struct {
+	Code        int    `json:"code"` // as in HTTP
+	Number      int    `json:"err_code"`
+	Description string `json:"description"`
+}
+
+func (e *apiError) Error() string { return e.Description }
+
+func refuse(code, number int, format string, args ...any) *apiError {
+	return &apiError{code, number, fmt.Sprintf(format, args...)}
+}
+
+// mostCalls is how many requests of one client run at a time. The next one waits, and so does what the client sends after it.
+const mostCalls = 64
+
+// later runs f in another goroutine.
+func (c *conn) later(f func()) {
+	c.calls <- struct{}{}
+	c.server.done.Go(func() {
+		defer func() { <-c.calls }()
+		f()
+	})
+}
+
+// requestTime bounds how long a request waits for the cluster.
+const requestTime = 15 * time.Second

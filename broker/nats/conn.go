@@ -1,0 +1,414 @@
+package nats
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// conn is the connection of one client. One goroutine reads and serves it, another one writes.
+type conn struct {
+	server   *Server
+	id       uint64
+	socket   net.Conn
+	log      *zap.Logger
+	identity auth.Identity
+	since    time.Time
+	inside   bool // it comes from another node, see link
+	open     bool // the client may do everything
+
+	// Only the reading goroutine uses these.
+	options   options
+	unserved  int64 // bytes that the node counts for this connection
+	capturing capturing
+
+	naming    sync.Mutex     // guards publishes and release
+	publishes *client.Client // nil: nobody has needed it
+	release   func()         // releases publishes
+
+	deciding sync.Mutex // guards rights, rules and identity
+	rights   Rights
+	rules    any // those by which rights were last looked at
+
+	calls   chan struct{} // holds one item for each request to JetStream that runs
+	waiting atomic.Int64  // messages to streams without an answer
+
+	connected atomic.Bool  // the client has sent CONNECT, and may go on
+	heard     atomic.Int64 // when it last sent something, Unix ns
+	partial   atomic.Int64 // since when an operation has been arriving, Unix ns; 0: none is
+	pinged    atomic.Bool  // the client owes a PONG
+
+	mu   sync.Mutex // guards subs
+	subs map[string]*subscription
+
+	outbox
+	closer
+}
+
+// buffers of a connection have at least and at most so many bytes, unless an operation needs more.
+const (
+	smallBuffer = 4 << 10
+	largeBuffer = 64 << 10
+)
+
+func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
+	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
+		calls: make(chan struct{}, mostCalls)}
+	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
+	c.options = options{Verbose: true, Echo: true}
+	c.heard.Store(c.since.UnixNano())
+	c.outbox.init()
+	return c
+}
+
+// read serves what the client sends, until the connection ends.
+func (c *conn) read() {
+	defer c.end()
+	buf, have, need := make([]byte, smallBuffer), 0, 1
+	for {
+		if need > len(buf) || have == len(buf) {
+			size := min(max(2*len(buf), need), max(need, largeBuffer))
+			if !c.countUnserved(int64(size)) {
+				c.log.Info("connection closed: too many bytes of unfinished messages wait in this node")
+				return
+			}
+			buf = append(make([]byte, 0, size), buf[:have]...)[:size]
+		}
+		n, err := c.socket.Read(buf[have:])
+		if err != nil {
+			return
+		}
+		now := time.Now()
+		c.heard.Store(now.UnixNano())
+		have += n
+		if have < need {
+			continue
+		}
+		used, err := c.serve(buf[:have], &need)
+		if err != nil {
+			c.fatal(err)
+			return
+		}
+		have = copy(buf, buf[used:have])
+		switch {
+		case have == 0:
+			c.partial.Store(0)
+			if len(buf) > largeBuffer { // after a large message
+				buf = make([]byte, smallBuffer)
+				c.countUnserved(0)
+			}
+		case used > 0 || c.partial.Load() == 0:
+			c.partial.Store(now.UnixNano())
+		}
+	}
+}
+
+// countUnserved tells the node how large the buffer of this connection is. Small ones do not count.
+func (c *conn) countUnserved(size int64) bool {
+	if size <= largeBuffer {
+		size = 0
+	}
+	more := size - c.unserved
+	c.unserved = size
+	return more == 0 || c.server.node.Unserved(more) || more < 0
+}
+
+// serve serves the operations in b, and returns how many bytes they have. need is how many bytes there must be before the next call.
+func (c *conn) serve(b []byte, need *int) (used int, err error) {
+	for o := new(operation); used < len(b); {
+		n, err := parse(b[used:], o)
+		if errors.Is(err, errShort) {
+			*need = n
+			return used, nil
+		}
+		if err == nil {
+			err = c.do(o)
+		}
+		if err != nil {
+			return used, err
+		}
+		used += n
+	}
+	*need = 1
+	return used, nil
+}
+
+// do serves one operation. An error ends the connection.
+func (c *conn) do(o *operation) error {
+	if !c.connected.Load() && o.verb != verbConnect {
+		if c.server.node.Secure() {
+			return errAuthorization
+		}
+		c.connected.Store(true) // an open node does not have to know who the client is
+	}
+	switch o.verb {
+	case verbConnect:
+		if err := c.connect(o.options); err != nil {
+			return err
+		}
+	case verbPing:
+		c.say("PONG\r\n")
+		return nil
+	case verbPong:
+		c.pinged.Store(false)
+		return nil
+	case verbSub:
+		if !c.subscribe(o) {
+			return nil
+		}
+	case verbUnsub:
+		c.unsub(string(o.sid), o.max)
+	case verbPub:
+		if c.options.Verbose {
+			c.say("+OK\r\n")
+		}
+		c.publish(o)
+		return nil
+	}
+	if c.options.Verbose {
+		c.say("+OK\r\n")
+	}
+	return nil
+}
+
+// subscribe serves SUB. It returns false if the client may not do that.
+func (c *conn) subscribe(o *operation) bool {
+	s := &subscription{conn: c, sid: string(o.sid), filter: string(o.subject), queue: string(o.queue)}
+	var err error
+	if !validFilter(s.filter) {
+		err = errFilter
+	} else if !private(s.filter) {
+		err = c.may(auth.Read, "", s.filter)
+	}
+	if err != nil {
+		c.violates("Subscription", s.filter, err)
+		return false
+	}
+	c.mu.Lock()
+	if c.subs[s.sid] != nil { // a repetition changes nothing
+		c.mu.Unlock()
+		return true
+	}
+	c.subs[s.sid] = s
+	c.mu.Unlock()
+	if !private(s.filter) {
+		c.server.tails.add(s)
+	}
+	c.server.router.add(s)
+	c.server.subscribed(s)
+	return true
+}
+
+var errFilter = errors.New("the subject has an empty token, or > before its end")
+
+// private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these: each has
+// a long random name, which only those know whom the client asks.
+func private[S ~string | ~[]byte](filter S) bool {
+	const prefix, least = "_INBOX.", 20
+	if len(filter) < len(prefix)+least || string(filter[:len(prefix)]) != prefix {
+		return false
+	}
+	for _, c := range []byte(filter[len(prefix) : len(prefix)+least]) {
+		if c == '.' || c == '*' || c == '>' {
+			return false
+		}
+	}
+	return true
+}
+
+// violates tells the client that it may not use a subject. Clients go on after these texts, and close after others.
+func (c *conn) violates(what, subject string, err error) {
+	reason := strings.Map(func(r rune) rune {
+		if r < ' ' || r == '\'' {
+			return -1
+		}
+		return r
+	}, err.Error())
+	c.say("-ERR 'Permissions Violation for " + what + " to \"" + subject + "\": " + reason + "'\r\n")
+}
+
+// unsub serves UNSUB.
+func (c *conn) unsub(sid string, most int64) {
+	c.mu.Lock()
+	s := c.subs[sid]
+	c.mu.Unlock()
+	if s == nil { // clients say it again after the last message has come
+		return
+	}
+	s.max.Store(most)
+	if most == 0 || s.got.Load() >= most {
+		c.unsubscribe(s)
+	}
+}
+
+// unsubscribe ends a subscription.
+func (c *conn) unsubscribe(s *subscription) {
+	c.mu.Lock()
+	known := c.subs[s.sid] == s
+	if known {
+		delete(c.subs, s.sid)
+	}
+	c.mu.Unlock()
+	if known {
+		c.server.drop(s)
+	}
+}
+
+// publish serves PUB and HPUB.
+func (c *conn) publish(o *operation) {
+	if bytes.HasPrefix(o.subject, []byte("$JS.")) {
+		c.jetstream(o)
+		return
+	}
+	if err := c.mayPublish(o.subject); err != nil {
+		c.violates("Publish", string(o.subject), err)
+		return
+	}
+	if t := c.target(o.subject); t != nil {
+		c.store(t, o)
+		return
+	}
+	m := message{subject: o.subject, reply: o.reply, head: o.head, data: o.data}
+	without := c
+	if c.options.Echo {
+		without = nil
+	}
+	if !c.server.router.deliver(&m, without) && len(o.reply) > 0 && c.options.NoResponders {
+		c.server.noResponders(o.reply, o.subject)
+	}
+}
+
+// mayPublish returns an error if the client may not publish to the subject.
+func (c *conn) mayPublish(subject []byte) error {
+	if c.open || private(subject) {
+		return nil
+	}
+	return c.may(auth.Publish, "", string(subject))
+}
+
+// may returns an error if the client may not do something.
+func (c *conn) may(action auth.Action, resource string, subjects ...string) error {
+	if c.open {
+		return nil
+	}
+	c.deciding.Lock()
+	defer c.deciding.Unlock()
+	return c.rights(action, resource, subjects...)
+}
+
+// end releases everything after the connection has ended.
+func (c *conn) end() {
+	c.server.awaitAnswers(c)
+	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
+	c.outbox.stop()
+	c.mu.Lock()
+	subs := c.subs
+	c.subs = make(map[string]*subscription)
+	c.mu.Unlock()
+	for _, s := range subs {
+		c.server.drop(s)
+	}
+	c.countUnserved(0)
+	c.unlink("")
+	c.naming.Lock()
+	if c.release != nil {
+		c.release()
+	}
+	c.naming.Unlock()
+	c.server.forget(c)
+}
+
+// fatal tells the client why the connection ends.
+func (c *conn) fatal(err error) {
+	text, ok := errors.AsType[protocolError](err)
+	if !ok {
+		text = protocolError(err.Error())
+	}
+	c.log.Info("connection closed", zap.String("reason", string(text)))
+	c.say("-ERR '" + string(text) + "'\r\n")
+}
+
+// recheck looks whether the client still has the rights that it had.
+func (c *conn) recheck() {
+	if c.open || !c.connected.Load() {
+		return
+	}
+	c.deciding.Lock()
+	id, before := c.identity, c.rules
+	rules, err := c.server.node.Valid(&id)
+	c.rules = rules
+	c.deciding.Unlock()
+	if err != nil {
+		c.say("-ERR 'User Authentication Expired'\r\n")
+		c.log.Info("connection closed", zap.Error(err))
+		c.hangUpSoon()
+		return
+	}
+	if rules == before || before == nil {
+		return
+	}
+	c.mu.Lock()
+	var subs []*subscription
+	for _, s := range c.subs {
+		subs = append(subs, s)
+	}
+	c.mu.Unlock()
+	for _, s := range subs {
+		if private(s.filter) {
+			continue
+		}
+		if err := c.may(auth.Read, "", s.filter); err != nil {
+			c.violates("Subscription", s.filter, err)
+			c.unsubscribe(s)
+		}
+	}
+}
+
+// hangUpSoon ends the connection after the last line.
+func (c *conn) hangUpSoon() { _ = c.socket.SetReadDeadline(time.Now()) }
+
+// look closes the connection if the client does not do its part. It is called from time to time.
+func (c *conn) look(now time.Time, l *Limits) {
+	since := func(ns int64) time.Duration { return now.Sub(time.Unix(0, ns)) }
+	partial, silent := c.partial.Load(), since(c.heard.Load())
+	switch {
+	case !c.connected.Load() && now.Sub(c.since) > l.Handshake:
+		c.drop(ClosedHandshake, "the client did not say who it is")
+	case c.stuck(now, l.Slow):
+		c.drop(ClosedUnread, "the client does not read what it gets")
+	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4:
+		c.drop(ClosedFrame, "a message has not arrived whole")
+	case silent > l.Idle:
+		c.say("-ERR 'Stale Connection'\r\n")
+		c.drop(ClosedIdle, "the client was silent for too long")
+	case silent > l.Idle/2 && c.pinged.CompareAndSwap(false, true):
+		c.say("PING\r\n")
+	}
+}
+
+// drop closes the connection at once, after what can be sent without waiting.
+func (c *conn) drop(cause Cause, why string) {
+	c.server.node.Closed(cause)
+	c.log.Info("connection closed: " + why)
+	c.hangUp()
+}
+
+// identify finds out who the client is, by its token.
+func (c *conn) identify(token string) error {
+	ctx, cancel := context.WithTimeout(c.server.ctx, c.server.node.Limits().Handshake)
+	defer cancel()
+	return c.server.node.Identify(ctx, &c.identity, token)
+}
+
+func appendCount(b []byte, n int) []byte { return strconv.AppendInt(b, int64(n), 10) }

@@ -1,0 +1,258 @@
+package nats
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// consumerConfig has the settings of a consumer that mean something here.
+type consumerConfig struct {
+	Durable       string            `json:"durable_name,omitempty"`
+	Name          string            `json:"name,omitempty"`
+	Description   string            `json:"description,omitempty"`
+	Deliver       string            `json:"deliver_policy"`
+	StartSeq      uint64            `json:"opt_start_seq,omitempty"`
+	StartTime     *time.Time        `json:"opt_start_time,omitempty"`
+	Ack           string            `json:"ack_policy"`
+	AckWait       time.Duration     `json:"ack_wait,omitempty"`
+	MaxDeliver    int               `json:"max_deliver,omitempty"`
+	Backoff       []time.Duration   `json:"backoff,omitempty"`
+	Filter        string            `json:"filter_subject,omitempty"`
+	Filters       []string          `json:"filter_subjects,omitempty"`
+	Replay        string            `json:"replay_policy"`
+	MaxWaiting    int               `json:"max_waiting,omitempty"`
+	MaxAckPending int               `json:"max_ack_pending,omitempty"`
+	FlowControl   bool              `json:"flow_control,omitempty"`
+	HeadersOnly   bool              `json:"headers_only,omitempty"`
+	MaxBatch      int               `json:"max_batch,omitempty"`
+	MaxExpires    time.Duration     `json:"max_expires,omitempty"`
+	MaxBytes      int               `json:"max_bytes,omitempty"`
+	DeliverTo     string            `json:"deliver_subject,omitempty"`
+	DeliverGroup  string            `json:"deliver_group,omitempty"`
+	Heartbeat     time.Duration     `json:"idle_heartbeat,omitempty"`
+	Inactive      time.Duration     `json:"inactive_threshold,omitempty"`
+	Replicas      int               `json:"num_replicas"`
+	Memory        bool              `json:"mem_storage,omitempty"`
+	Metadata      map[string]string `json:"metadata,omitempty"`
+}
+
+// consumersLack says why a setting of consumers is refused.
+var consumersLack = map[string]string{
+	"priority_groups":  "Tidewire has no priority groups: make a consumer for each group",
+	"priority_policy":  "Tidewire has no priority groups: leave out priority_policy",
+	"priority_timeout": "Tidewire has no priority groups: leave out priority_timeout",
+	"pause_until":      "Tidewire cannot pause a consumer: stop the programs that use it",
+	"rate_limit_bps":   "Tidewire does not limit the rate of a consumer: limit max_ack_pending",
+	"sample_freq":      "Tidewire takes no samples of acks: `tidewire consumer show` tells how far a consumer is",
+	"direct":           "Tidewire does not know the setting direct of consumers: leave it out",
+}
+
+const (
+	defaultAckWait       = 30 * time.Second
+	defaultMaxAckPending = 1000
+	defaultMaxWaiting    = 512
+	defaultInactive      = 5 * time.Second
+	shortestHeartbeat    = 100 * time.Millisecond
+)
+
+// consumerFields are the names of all fields in JSON.
+var consumerFields = func() map[string]bool {
+	now := time.Now()
+	return fieldsOf(consumerConfig{Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now, AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1},
+		Filter: "a", Filters: []string{"a"}, MaxWaiting: 1, MaxAckPending: 1, FlowControl: true, HeadersOnly: true, MaxBatch: 1, MaxExpires: 1, MaxBytes: 1,
+		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, Metadata: map[string]string{"a": "a"}})
+}()
+
+// parseConsumerConfig reads what a client asks for, and fills in what it left out.
+func parseConsumerConfig(data json.RawMessage, name string) (*consumerConfig, error) {
+	var given map[string]json.RawMessage
+	if err := json.Unmarshal(data, &given); err != nil {
+		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	for _, field := range slices.Sorted(maps.Keys(given)) {
+		why, lacks := consumersLack[field]
+		switch {
+		case unset(given[field]):
+			delete(given, field)
+		case lacks:
+			return nil, refuse(500, 10012, "%s", why)
+		case !consumerFields[field]:
+			return nil, refuse(500, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
+		}
+	}
+	c := new(consumerConfig)
+	clean, err := json.Marshal(given)
+	if err == nil {
+		err = json.Unmarshal(clean, c)
+	}
+	if err != nil {
+		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	switch {
+	case c.Durable != "" && c.Name != "" && c.Durable != c.Name:
+		return nil, refuse(400, 10132, "Consumer Durable and Name have to be equal if both are provided")
+	case name != "" && c.Durable+c.Name != "" && c.Durable != name && c.Name != name:
+		return nil, refuse(400, 10017, "consumer name in subject does not match durable name in request")
+	}
+	if c.Name == "" {
+		c.Name = c.Durable
+	}
+	if c.Name == "" {
+		c.Name = name
+	}
+	return c, c.complete()
+}
+
+// complete fills in defaults, and refuses values that Tidewire does not have.
+func (c *consumerConfig) complete() error {
+	def := func(p *int, v int) {
+		if *p == 0 {
+			*p = v
+		}
+	}
+	for _, s := range []struct {
+		value *string
+		known []string // the first is the default
+	}{
+		{&c.Deliver, []string{"all", "last", "new", "by_start_sequence", "by_start_time", "last_per_subject"}},
+		{&c.Ack, []string{"none", "all", "explicit"}},
+		{&c.Replay, []string{"instant"}},
+	} {
+		if *s.value == "" {
+			*s.value = s.known[0]
+		}
+		if *s.value == "original" {
+			return refuse(500, 10012, "Tidewire delivers as fast as the client reads: leave out replay_policy")
+		}
+		if !slices.Contains(s.known, *s.value) {
+			return refuse(500, 10012, "Tidewire does not know %q", *s.value)
+		}
+	}
+	if c.Ack != "none" {
+		if len(c.Backoff) > 0 {
+			c.AckWait = c.Backoff[0]
+		}
+		if c.AckWait == 0 {
+			c.AckWait = defaultAckWait
+		}
+		def(&c.MaxAckPending, defaultMaxAckPending)
+	}
+	def(&c.MaxDeliver, -1)
+	if c.DeliverTo == "" {
+		def(&c.MaxWaiting, defaultMaxWaiting)
+	}
+	if c.Durable == "" && c.Inactive == 0 {
+		c.Inactive = defaultInactive
+	}
+	if strings.ContainsAny(c.Name, ".*> \t\r\n") {
+		return refuse(400, 10103, "durable name can not contain '.', '*', '>'")
+	}
+	if strings.ContainsAny(c.Name, `/\`) {
+		return refuse(400, 10127, "Consumer name can not contain path separators")
+	}
+	switch {
+	case c.Filter != "" && len(c.Filters) > 0:
+		return refuse(400, 10136, "consumer cannot have both FilterSubject and FilterSubjects specified")
+	case c.Deliver == "by_start_sequence" && c.StartSeq == 0:
+		return refuse(400, 10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
+	case c.Deliver == "by_start_time" && c.StartTime == nil:
+		return refuse(400, 10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
+	case c.Deliver == "last_per_subject" && len(c.filters()) == 0:
+		return refuse(400, 10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
+	case c.Deliver != "by_start_sequence" && c.StartSeq > 0, c.Deliver != "by_start_time" && c.StartTime != nil:
+		return refuse(400, 10094, "consumer delivery policy is deliver %s, but another start is set", c.Deliver)
+	case c.Ack == "none" && c.MaxAckPending > 0:
+		return refuse(400, 10082, "consumer requires ack policy for max ack pending")
+	case c.MaxDeliver > 0 && len(c.Backoff) > c.MaxDeliver:
+		return refuse(400, 10116, "max deliver is required to be > length of backoff values")
+	case c.AckWait < 0:
+		return refuse(400, 10183, "consumer ack wait needs to be positive")
+	case c.Heartbeat > 0 && c.Heartbeat < shortestHeartbeat:
+		return refuse(400, 10083, "consumer idle heartbeat needs to be >= 100ms")
+	case c.DeliverTo == "" && c.Heartbeat > 0:
+		return refuse(400, 10088, "consumer idle heartbeat requires a push based consumer")
+	case c.DeliverTo == "" && c.FlowControl:
+		return refuse(400, 10089, "consumer flow control requires a push based consumer")
+	case c.DeliverTo != "" && !literal(c.DeliverTo):
+		return refuse(400, 10079, "consumer deliver subject has wildcards")
+	case c.DeliverTo != "" && c.MaxWaiting > 0:
+		return refuse(400, 10080, "consumer in push mode can not set max waiting")
+	}
+	for i, f := range c.filters() {
+		if f == "" {
+			return refuse(400, 10139, "consumer filter in FilterSubjects cannot be empty")
+		}
+		if err := wire.ValidFilter(f); err != nil {
+			return err
+		}
+		for _, other := range c.Filters[:min(i, len(c.Filters))] {
+			if wire.Overlap(f, other) {
+				return refuse(400, 10138, "consumer subject filters cannot overlap")
+			}
+		}
+	}
+	return nil
+}
+
+// filters returns the filters; none if the consumer gets all.
+func (c *consumerConfig) filters() []string {
+	if c.Filter != "" {
+		return []string{c.Filter}
+	}
+	return c.Filters
+}
+
+// consumerNote begins the names of the notes with the settings of durable consumers.
+const consumerNote = "nats.consumer."
+
+// kept is a durable consumer as a note has it.
+type kept struct {
+	Config  *consumerConfig `json:"config"`
+	Created time.Time       `json:"created"`
+}
+
+// keptConsumers returns the names of the durable consumers of a stream, in order.
+func keptConsumers(st *cluster.Stream) (names []string) {
+	for name := range st.Notes {
+		if name, ok := strings.CutPrefix(name, consumerNote); ok {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+func keptConsumer(st *cluster.Stream, name string) *kept {
+	k := new(kept)
+	if note := st.Notes[consumerNote+name]; note == "" || json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
+		return nil
+	}
+	return k
+}
+
+// changes returns an error if a consumer that exists cannot get these settings.
+func (c *consumerConfig) changes(next *consumerConfig) error {
+	fixed := func(what, has, wants string) error {
+		if has == wants {
+			return nil
+		}
+		return refuse(500, 10012, "%s can not be updated: remove the consumer, and make another one", what)
+	}
+	for _, err := range []error{
+		fixed("deliver policy", c.Deliver, next.Deliver), fixed("ack policy", c.Ack, next.Ack), fixed("durable name", c.Durable, next.Durable),
+	} {
+		if err != nil {
+			return err
+		}
+	}
+	if (c.DeliverTo == "") != (next.DeliverTo == "") {
+		return refuse(500, 10012, "can not update a push consumer to a pull consumer, or the other way: make another one")
+	}
+	return nil
+}

@@ -1,0 +1,110 @@
+package nats
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// model is what an index has to say, found out in the simplest way.
+type model struct {
+	records []modelRecord
+	next    uint64
+}
+
+type modelRecord struct {
+	offset  uint64
+	subject string
+}
+
+func (m *model) matching(from uint64, filter string) (all []uint64) {
+	for _, r := range m.records {
+		if r.offset >= from && wire.Match(filter, r.subject) {
+			all = append(all, r.offset)
+		}
+	}
+	return all
+}
+
+func (m *model) remove(gone func(offset uint64) bool) {
+	m.records = slices.DeleteFunc(m.records, func(r modelRecord) bool { return gone(r.offset) })
+}
+
+func TestIndex(t *testing.T) {
+	for seed := range uint64(6) {
+		random := rand.New(rand.NewPCG(seed, 1))
+		per := []int{0, 1, 3}[seed%3]
+		first := uint64(random.IntN(10000))
+		x, m := newIndex(first, per), &model{next: first}
+		type reader struct {
+			cursor
+			filter string
+			from   uint64
+		}
+		var readers []*reader
+		pick := func() string {
+			return fmt.Sprintf("%c.%d", 'a'+random.IntN(2), random.IntN(1+int(seed)%5*3))
+		}
+		for range 40 {
+			switch random.IntN(10) {
+			case 0:
+				to := m.next - min(m.next-first, uint64(random.IntN(6000)))
+				x.trim(to)
+				m.remove(func(o uint64) bool { return o < to })
+			case 1:
+				at := m.next - min(m.next-first, uint64(random.IntN(100)))
+				x.hide(at)
+				m.remove(func(o uint64) bool { return o == at })
+			case 2:
+				r := &reader{filter: []string{">", "a.*", "b.1"}[random.IntN(3)], from: m.next - min(m.next-first, uint64(random.IntN(3000)))}
+				r.next, r.want = r.from, newSelection(r.filter)
+				x.open(&r.cursor)
+				readers = append(readers, r)
+			case 3:
+				m.next += uint64(random.IntN(3)) // compaction has removed records
+			default:
+				s := pick()
+				most := 1500
+				if per > 0 {
+					most = 30 // the model is slow then
+				}
+				for range random.IntN(most) {
+					if random.IntN(100) == 0 {
+						s = pick()
+					}
+					x.add(m.next, []byte(s))
+					m.records = append(m.records, modelRecord{m.next, s})
+					if same := m.matching(0, s); per > 0 && len(same) > per {
+						m.remove(func(o uint64) bool { return o == same[0] })
+					}
+					m.next++
+				}
+			}
+			for _, r := range readers {
+				want := m.matching(r.from, r.filter)
+				if r.left != uint64(len(want)) {
+					t.Fatalf("seed %d: %d records are left for %s from %d, want %d", seed, r.left, r.filter, r.from, len(want))
+				}
+				if len(want) > 0 && random.IntN(2) == 0 {
+					if got, left, ok := x.take(&r.cursor); !ok || got != want[0] || left != uint64(len(want)-1) {
+						t.Fatalf("seed %d: took %d, %d left, %v; want %d", seed, got, left, ok, want[0])
+					}
+					r.from = want[0] + 1
+				}
+			}
+			all := m.matching(0, ">")
+			if x.seen != uint64(len(all)) || len(all) > 0 && x.oldest() != all[0] {
+				t.Fatalf("seed %d: %d records from %d on, want %d", seed, x.seen, x.oldest(), len(all))
+			}
+			count := uint64(0)
+			x.each(newSelection("a.*"), func(s *subject) { count += s.count })
+			some := m.matching(0, "a.*")
+			if newest, found := x.newest(newSelection("a.*")); count != uint64(len(some)) || found != (len(some) > 0) || found && newest != some[len(some)-1] {
+				t.Fatalf("seed %d: a.* has %d records, the newest at %d, want %d", seed, count, newest, len(some))
+			}
+		}
+	}
+}

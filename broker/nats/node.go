@@ -1,0 +1,73 @@
+package nats
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Node is what the listener needs of its node. Its methods are safe for concurrent use.
+type Node interface {
+	// Limits returns the limits that hold at present.
+	Limits() Limits
+	// Unsent tells the node that more bytes wait for clients, or fewer, and returns how many may wait for one of them.
+	Unsent(more int64) (most int64)
+	// Unserved tells the node that more bytes of operations have arrived in part, or fewer. It returns false if there are too many.
+	Unserved(more int64) (fits bool)
+	// Closed tells the node that it has closed a connection because the client did not do its part.
+	Closed(Cause)
+
+	// Catalog returns the streams.
+	Catalog() *cluster.State
+	// CreateStream, UpdateStream and DeleteStream change a stream. They return when this node serves the change.
+	CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error)
+	UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error)
+	DeleteStream(ctx context.Context, name string) error
+	// Log returns this node's replica of a partition. Error: ErrStarting if it is about to serve.
+	Log(stream uint64, partition uint32) (Log, error)
+	// Leader returns the address of the node that leads a stream with one partition; empty if this node does, or nobody.
+	Leader(stream uint64) (address string)
+	// Dial connects to another node as this client (Server.ServeInside).
+	Dial(ctx context.Context, address string, id auth.Identity) (net.Conn, error)
+	// Connect returns a client of the cluster with this identity. The caller closes it.
+	Connect(ctx context.Context, id auth.Identity) (*client.Client, error)
+	// WireError returns how native clients learn of an error.
+	WireError(err error) *wire.Error
+
+	// Secure reports whether clients have to prove who they are.
+	Secure() bool
+	// Identify makes id that of the holder of a token.
+	Identify(ctx context.Context, id *auth.Identity, token string) error
+	// Valid returns an error if the client's proof of who it is has expired or was revoked. rules is another value after the rules have changed.
+	Valid(id *auth.Identity) (rules any, err error)
+	// Rights returns a function that returns an error if the client may not do something; nil if every client may do everything. Only one goroutine at
+	// a time may call it.
+	Rights(id auth.Identity) Rights
+}
+
+// Rights decides what a client may do. resource is the name of a stream, or empty.
+type Rights func(action auth.Action, resource string, subjects ...string) error
+
+// Limits are the settings of a node that concern connections.
+type Limits struct {
+	Handshake time.Duration // for TLS and CONNECT
+	Idle      time.Duration // a client may be silent for so long
+	Frame     time.Duration // an operation may take so long to arrive
+	Slow      time.Duration // a client may take so long to read 64 KiB
+}
+
+// Cause says why the node has closed a connection.
+type Cause uint8
+
+// The causes.
+const (
+	ClosedHandshake Cause = iota // the client did not say who it is in time
+	ClosedIdle                   // it was silent for too long
+	ClosedFrame                  // an operation took too long to arrive
+	ClosedUnread                 // it does not read what it gets
+)

@@ -1,0 +1,81 @@
+package nats
+
+import (
+	"context"
+	"net/netip"
+	"sync"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// publishers are native clients inside the node, which publish for NATS clients. Connections with the same identity share one, so that their messages
+// share batches. With a native client, each message goes to the leader of its stream, is stored once, and is subject to the same rights and limits as any
+// other.
+type publishers struct {
+	mu   sync.Mutex
+	open map[publisherKey]*publisher
+}
+
+// publisherKey tells identities apart.
+type publisherKey struct {
+	name, token string
+	host        netip.Addr
+}
+
+type publisher struct {
+	ready  chan struct{} // closed when client and err are set
+	client *client.Client
+	err    error
+	users  int
+}
+
+// acquire returns the client for a connection, which calls release when it ends.
+func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, release func(), err error) {
+	key := publisherKey{c.identity.Name, c.identity.Token, c.identity.Remote.Addr()}
+	p.mu.Lock()
+	shared := p.open[key]
+	first := shared == nil
+	if first {
+		shared = &publisher{ready: make(chan struct{})}
+		if p.open == nil {
+			p.open = make(map[publisherKey]*publisher)
+		}
+		p.open[key] = shared
+	}
+	shared.users++
+	p.mu.Unlock()
+	release = func() {
+		p.mu.Lock()
+		shared.users--
+		last := shared.users == 0
+		if last && p.open[key] == shared {
+			delete(p.open, key)
+		}
+		p.mu.Unlock()
+		if last && shared.client != nil {
+			_ = shared.client.Close() // waits for the last answers
+		}
+	}
+	if first {
+		shared.client, shared.err = c.server.node.Connect(ctx, c.identity)
+		if shared.err != nil {
+			p.mu.Lock()
+			if p.open[key] == shared { // the next connection tries again
+				delete(p.open, key)
+			}
+			p.mu.Unlock()
+		}
+		close(shared.ready)
+	}
+	select {
+	case <-shared.ready:
+		err = shared.err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		release()
+		return nil, nil, err
+	}
+	return shared.client, release, nil
+}

@@ -1,0 +1,227 @@
+package nats
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// pull is a client that waits for records of a consumer.
+type pull struct {
+	conn      *conn
+	reply     string
+	left      int // records that may still be sent
+	bytes     int // bytes that may still be sent; 0: no limit
+	got       int
+	noWait    bool      // ends when there are no more records
+	expires   time.Time // zero: never
+	heartbeat time.Duration
+	beat      time.Time // when it gets the next heartbeat
+}
+
+// pullRequest is what a client asks for. It may also be just the number of records.
+type pullRequest struct {
+	Batch     int           `json:"batch"`
+	Expires   time.Duration `json:"expires"`
+	MaxBytes  int           `json:"max_bytes"`
+	NoWait    bool          `json:"no_wait"`
+	Heartbeat time.Duration `json:"idle_heartbeat"`
+	Group     string        `json:"group"`
+}
+
+func parsePull(b []byte) (r pullRequest, err error) {
+	switch {
+	case len(b) == 0:
+	case b[0] == '{':
+		err = json.Unmarshal(b, &r)
+	default:
+		r.Batch, err = strconv.Atoi(string(b))
+	}
+	if r.Batch == 0 {
+		r.Batch = 1
+	}
+	switch {
+	case err != nil:
+	case r.Batch < 0 || r.MaxBytes < 0 || r.Expires < 0:
+		err = refuse(400, 10003, "a number is below 0")
+	case r.Heartbeat > 0 && r.Heartbeat*2 > r.Expires:
+		err = refuse(400, 10003, "heartbeat value too large")
+	case r.Group != "":
+		err = refuse(400, 10003, "Tidewire has no priority groups")
+	}
+	return r, err
+}
+
+// next serves a request for records. They come as messages of their own, and a status ends them.
+func (q *call) next() (any, error) {
+	q.pull(q.args[0], q.args[1], q.body, q.reply)
+	return nil, nil
+}
+
+func (c *conn) pull(stream, name string, body []byte, reply string) {
+	r, err := parsePull(body)
+	if err != nil {
+		c.send(reply, status("400 Bad Request - "+err.Error()), nil)
+		return
+	}
+	k, err := c.server.consumer(stream, name)
+	if err == nil {
+		err = c.mayConsume(k.stream.log.Stream().Subjects, k.shown.Load())
+	}
+	if err != nil { // as if nobody listened
+		c.send(reply, status("503", "Nats-Subject: "+apiPrefix+"CONSUMER.MSG.NEXT."+stream+"."+name), nil)
+		return
+	}
+	p := &pull{conn: c, reply: reply, left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait, heartbeat: r.Heartbeat}
+	now := time.Now()
+	if r.Expires > 0 {
+		p.expires = now.Add(r.Expires)
+	}
+	if r.Heartbeat > 0 {
+		p.beat = now.Add(r.Heartbeat)
+	}
+	if !k.do(func() { k.wait(p, &r) }) {
+		p.end("409 Consumer Deleted")
+	}
+}
+
+// mayConsume returns an error if the client may not read what a consumer delivers.
+func (c *conn) mayConsume(subjects []string, config *consumerConfig) error {
+	if f := config.filters(); len(f) > 0 {
+		subjects = f
+	}
+	return c.may(auth.Read, "", subjects...)
+}
+
+// wait takes a client that waits for records.
+func (k *consumer) wait(p *pull, r *pullRequest) {
+	c := k.config
+	k.used = time.Now()
+	switch {
+	case c.DeliverTo != "":
+		p.end("409 Consumer is push based")
+	case c.MaxBatch > 0 && r.Batch > c.MaxBatch:
+		p.end(fmt.Sprintf("409 Exceeded MaxRequestBatch of %d", c.MaxBatch))
+	case c.MaxExpires > 0 && r.Expires > c.MaxExpires:
+		p.end(fmt.Sprintf("409 Exceeded MaxRequestExpires of %v", c.MaxExpires))
+	case c.MaxBytes > 0 && r.MaxBytes > c.MaxBytes:
+		p.end(fmt.Sprintf("409 Exceeded MaxRequestMaxBytes of %d", c.MaxBytes))
+	case len(k.waiting) >= c.MaxWaiting && !k.forget():
+		p.end("409 Exceeded MaxWaiting")
+	default:
+		k.waiting = append(k.waiting, p)
+	}
+}
+
+// forget drops the clients that do not listen any more. It returns false if all do.
+func (k *consumer) forget() bool {
+	had := len(k.waiting)
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return !k.stream.server.router.listens(&message{subject: []byte(p.reply)}) })
+	return len(k.waiting) < had
+}
+
+// end tells the client that it gets no more records, and why.
+func (p *pull) end(why string, lines ...string) { p.conn.send(p.reply, status(why, lines...), nil) }
+
+// endUnfinished does the same, and tells how much the client has not got.
+func (p *pull) endUnfinished(why string) {
+	p.end(why, "Nats-Pending-Messages: "+strconv.Itoa(p.left), "Nats-Pending-Bytes: "+strconv.Itoa(p.bytes))
+}
+
+// pullAll delivers records to the clients that wait for some. They take turns.
+func (k *consumer) pullAll(now time.Time) {
+	for busy := 0; busy < len(k.waiting); {
+		p := k.waiting[0]
+		if !p.expires.IsZero() && !p.expires.After(now) {
+			k.waiting = k.waiting[1:]
+			p.endUnfinished("408 Request Timeout")
+			continue
+		}
+		if !p.conn.hasRoom(k) {
+			k.waiting = append(k.waiting[1:], p)
+			busy++
+			continue
+		}
+		r, left := k.next()
+		if r == nil {
+			break
+		}
+		size := len(r.subject) + len(r.head) + len(r.data) + 100
+		if p.bytes > 0 && size > p.bytes {
+			k.giveBack(r)
+			k.waiting = k.waiting[1:]
+			p.endUnfinished("409 Message Size Exceeds MaxBytes")
+			continue
+		}
+		if !k.deliver(p.reply, r, left, now) {
+			k.waiting = k.waiting[1:]
+			continue
+		}
+		busy = 0
+		p.left--
+		p.got++
+		if p.bytes > 0 {
+			if p.bytes -= size; p.bytes <= 0 {
+				p.left = 0
+			}
+		}
+		if k.waiting = k.waiting[1:]; p.left > 0 {
+			if p.heartbeat > 0 {
+				p.beat = now.Add(p.heartbeat)
+			}
+			k.waiting = append(k.waiting, p)
+		} else if p.bytes > 0 {
+			p.endUnfinished("409 Batch Completed")
+		}
+	}
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.idle(p, now) })
+}
+
+// idle looks after a client for which there is no record now. It returns true if the client does not wait any longer.
+func (k *consumer) idle(p *pull, now time.Time) (over bool) {
+	switch {
+	case !p.expires.IsZero() && !p.expires.After(now):
+		p.endUnfinished("408 Request Timeout")
+		return true
+	case p.noWait && (p.expires.IsZero() || p.got > 0):
+		p.end("404 No Messages")
+		return true
+	case p.heartbeat > 0 && !p.beat.After(now):
+		p.beat = now.Add(p.heartbeat)
+		return !p.conn.send(p.reply, k.heartbeat(), nil)
+	}
+	return false
+}
+
+// heartbeat is what clients get if there are no records for some time.
+func (k *consumer) heartbeat(lines ...string) []byte {
+	return status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", k.sent), fmt.Sprintf("Nats-Last-Stream: %d", k.last)}, lines...)...)
+}
+
+// deliver sends a record to a subject. If nobody listens there, the record is as if it had not been taken, and deliver returns false.
+func (k *consumer) deliver(to string, r *record, left uint64, now time.Time) bool {
+	if !k.stream.server.router.listens(&message{subject: []byte(to)}) {
+		k.giveBack(r)
+		return false
+	}
+	m := message{subject: []byte(to), shown: r.subject, head: r.head, data: r.data}
+	if k.config.HeadersOnly {
+		m.head, m.data = withSize(r.head, len(r.data)), nil
+	}
+	m.reply = k.hand(r, left, now)
+	k.stream.server.router.deliver(&m, nil) // if it is lost, it comes again
+	k.push.to = m.taker
+	return true
+}
+
+// withSize adds the header that tells how large a message is.
+func withSize(head []byte, size int) []byte {
+	if head == nil {
+		head = []byte(headLine + "\r\n\r\n")
+	}
+	return fmt.Appendf(head[:len(head)-2:len(head)-2], "Nats-Msg-Size: %d\r\n\r\n", size)
+}

@@ -1,0 +1,303 @@
+package nats
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// announced is the version of the NATS server that clients see. They choose their requests by it: below 2.10 they use older ones or refuse to
+// work, and from 2.11 on they ask for more than Tidewire has.
+const announced = "2.10.29"
+
+// Server serves the clients of one node.
+type Server struct {
+	node   Node
+	log    *zap.Logger
+	name   string // of the node
+	ctx    context.Context
+	cancel context.CancelFunc
+	ids    atomic.Uint64
+	router router
+	done   sync.WaitGroup
+
+	tails      tails
+	publishers publishers
+	room       room
+
+	mu      sync.Mutex // guards the fields below
+	conns   map[*conn]struct{}
+	streams map[uint64]*stream // by id
+	pushing map[*consumer]struct{}
+	ended   bool
+}
+
+// New returns a server. name is what clients show as the name of the server.
+func New(node Node, name string, log *zap.Logger) *Server {
+	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
+		pushing: make(map[*consumer]struct{})}
+	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[uint64]uint64)}
+	s.tails.changed()
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.done.Go(s.watch)
+	return s
+}
+
+// Secured is a connection after its TLS handshake, with the identity that the client's certificate gives.
+type Secured func() (net.Conn, auth.Identity, error)
+
+// Serve serves a client until its connection ends, and closes the connection. secure makes the TLS handshake, which comes after the first line of
+// the server; it is nil in a node without TLS.
+func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
+	c := newConn(s, socket, id)
+	info, _ := json.Marshal(s.info(c, secure != nil))
+	if secure != nil {
+		if _, err := fmt.Fprintf(socket, "INFO %s\r\n", info); err != nil {
+			_ = socket.Close()
+			return
+		}
+		var err error
+		if c.socket, c.identity, err = secure(); err != nil {
+			_ = socket.Close()
+			return
+		}
+	}
+	c.rights = s.node.Rights(c.identity)
+	c.open = c.rights == nil
+	if !s.add(c) {
+		_ = c.socket.Close()
+		return
+	}
+	if secure == nil {
+		c.say("INFO " + string(info) + "\r\n")
+	}
+	s.done.Go(c.write)
+	c.read()
+}
+
+// ServeInside serves a client of another node, which has found out who it is.
+func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
+	c := newConn(s, socket, id)
+	c.inside, c.rights = true, s.node.Rights(id)
+	c.open = c.rights == nil
+	c.connected.Store(true)
+	if !s.add(c) {
+		_ = socket.Close()
+		return
+	}
+	s.done.Go(c.write)
+	c.read()
+}
+
+// info is what the server says first.
+type info struct {
+	ServerID     string `json:"server_id"`
+	ServerName   string `json:"server_name"`
+	Version      string `json:"version"`
+	Proto        int    `json:"proto"`
+	Go           string `json:"go"`
+	Host         string `json:"host"`
+	Port         int    `json:"port"`
+	Headers      bool   `json:"headers"`
+	MaxPayload   int    `json:"max_payload"`
+	JetStream    bool   `json:"jetstream"`
+	ClientID     uint64 `json:"client_id"`
+	ClientIP     string `json:"client_ip,omitempty"`
+	AuthRequired bool   `json:"auth_required,omitempty"`
+	TLSRequired  bool   `json:"tls_required,omitempty"`
+}
+
+func (s *Server) info(c *conn, secure bool) *info {
+	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
+	number, _ := strconv.Atoi(port)
+	i := &info{ServerID: s.name, ServerName: s.name, Version: announced, Proto: 1, Go: "tidewire", Host: host, Port: number, Headers: true,
+		MaxPayload: maxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure}
+	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
+	return i
+}
+
+// options are what the client says in CONNECT. The others that there are do not matter here.
+type options struct {
+	Verbose      bool   `json:"verbose"`
+	Echo         bool   `json:"echo"`
+	NoResponders bool   `json:"no_responders"`
+	Token        string `json:"auth_token"`
+	Password     string `json:"pass"`
+	Name         string `json:"name"`
+	Lang         string `json:"lang"`
+	Version      string `json:"version"`
+}
+
+// errAuthorization refuses a client that the node does not know.
+const errAuthorization = protocolError("Authorization Violation")
+
+// connect serves CONNECT.
+func (c *conn) connect(given []byte) error {
+	o := options{Verbose: true, Echo: true}
+	if err := json.Unmarshal(given, &o); err != nil {
+		return errParser
+	}
+	token := o.Token
+	if token == "" { // many programs only know a name and a password
+		token = o.Password
+	}
+	o.Token, o.Password = "", ""
+	c.options = o
+	if c.server.node.Secure() && !c.connected.Load() {
+		c.deciding.Lock()
+		defer c.deciding.Unlock()
+		if err := c.identify(token); err != nil {
+			c.log.Info("a client is not known", zap.Error(err))
+			return errAuthorization
+		}
+		c.rights = c.server.node.Rights(c.identity)
+	}
+	if !c.connected.Swap(true) {
+		c.log.Debug("client connected", zap.String("name", o.Name), zap.String("software", o.Lang+" "+o.Version))
+	}
+	return nil
+}
+
+// noResponders tells a client that nobody has got its request.
+func (s *Server) noResponders(reply, subject []byte) {
+	head := append(append([]byte("NATS/1.0 503\r\nNats-Subject: "), subject...), "\r\n\r\n"...)
+	s.router.deliver(&message{subject: reply, head: head}, nil)
+}
+
+// drop ends a subscription.
+func (s *Server) drop(sub *subscription) {
+	s.router.remove(sub)
+	s.tails.remove(sub)
+}
+
+// StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
+func (s *Server) StreamsChanged() {
+	s.tails.changed()
+	s.mu.Lock()
+	streams := slices.Collect(maps.Values(s.streams))
+	s.mu.Unlock()
+	for _, one := range streams {
+		one.wakeAll() // they end if the stream is gone, or another node leads it
+	}
+}
+
+func (s *Server) add(c *conn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.ended {
+		s.conns[c] = struct{}{}
+	}
+	return !s.ended
+}
+
+func (s *Server) forget(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c)
+}
+
+func (s *Server) all() []*conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := make([]*conn, 0, len(s.conns))
+	for c := range s.conns {
+		all = append(all, c)
+	}
+	return all
+}
+
+// watch looks at the connections from time to time.
+func (s *Server) watch() {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case now := <-tick.C:
+			limits := s.node.Limits()
+			for _, c := range s.all() {
+				c.look(now, &limits)
+				c.recheck()
+			}
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// Connections returns how many clients are connected.
+func (s *Server) Connections() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns)
+}
+
+// Close disconnects all clients. What they have published is answered before, if that does not take longer than ctx.
+func (s *Server) Close(ctx context.Context) {
+	s.mu.Lock()
+	s.ended = true
+	s.mu.Unlock()
+	for _, c := range s.all() {
+		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
+	}
+	s.tails.close()
+	s.cancel()
+	stop := context.AfterFunc(ctx, func() {
+		for _, c := range s.all() {
+			c.hangUp()
+		}
+	})
+	defer stop()
+	s.done.Wait()
+}
+
+// lastWrites is how long a client may take to read its last answers.
+const lastWrites = 3 * time.Second
+
+// awaitAnswers waits until the messages of a client are answered, if the server stops. A client that has gone needs no answers.
+func (s *Server) awaitAnswers(c *conn) {
+	s.mu.Lock()
+	stopping := s.ended
+	s.mu.Unlock()
+	for end := time.Now().Add(lastWrites); stopping && c.waiting.Load() > 0 && time.Now().Before(end); {
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// hangUp closes the connection.
+func (c *conn) hangUp() { _ = c.socket.Close() }
+
+// finish closes the connection after the last byte was written. It first reads for a moment what still comes. Otherwise the client might not get
+// the last lines.
+func (c *conn) finish() {
+	c.out.Lock()
+	c.ended = true
+	counted := c.counted
+	c.counted = 0
+	c.out.Unlock()
+	c.server.node.Unsent(-counted)
+	if half, ok := c.socket.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+		_ = c.socket.SetReadDeadline(time.Now().Add(lingering))
+		if _, err := io.CopyN(io.Discard, c.socket, largestIgnored); err != nil && !errors.Is(err, io.EOF) {
+			c.log.Debug("the client has not closed its side", zap.Error(err))
+		}
+	}
+	c.hangUp()
+}
+
+const (
+	lingering      = time.Second
+	largestIgnored = 8 << 20
+)

@@ -1,0 +1,232 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// stream is what the server knows of a stream that this node leads.
+type stream struct {
+	server *Server
+	log    Log
+
+	reading sync.Mutex // held while the index is brought up to date; guards reader
+	reader  Reader     // nil: the index was never needed
+
+	mu        sync.Mutex // guards the fields below
+	index     *index     // nil: it was never needed
+	consumers map[string]*consumer
+
+	making sync.Mutex // held while a consumer begins to run; taken before the others
+}
+
+// wakeAll has all consumers look for something to do.
+func (s *stream) wakeAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, k := range s.consumers {
+		k.wake()
+	}
+}
+
+var errNoStream = refuse(404, 10059, "stream not found")
+
+// startTime is how long a request waits for a new stream.
+const startTime = 5 * time.Second
+
+func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
+	if err := served(st); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	known := s.streams[st.ID]
+	s.mu.Unlock()
+	if known != nil && !known.log.Gone() {
+		return known, nil
+	}
+	log, err := s.node.Log(st.ID, 0)
+	for end := time.Now().Add(startTime); errors.Is(err, ErrStarting) && time.Now().Before(end) && s.ctx.Err() == nil; { // it was just created
+		time.Sleep(startTime / 1000)
+		log, err = s.node.Log(st.ID, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if other := s.streams[st.ID]; other != nil && other != known {
+		return other, nil
+	}
+	if known != nil {
+		go known.close()
+	}
+	now := &stream{server: s, log: log}
+	s.streams[st.ID] = now
+	return now, nil
+}
+
+// close releases what the stream holds.
+func (s *stream) close() {
+	s.reading.Lock()
+	defer s.reading.Unlock()
+	if s.reader != nil {
+		s.reader.Close()
+		s.reader = nil
+	}
+}
+
+// visible returns the offsets of the first record that clients can see, and after the last one. Records beyond max_msgs and max_age are hidden at
+// once, although retention deletes them later.
+func (s *stream) visible() (first, end uint64, err error) {
+	keep := s.log.Stream().Retention
+	first, end, _ = s.log.Bounds()
+	if most := keep.MaxRecords; most > 0 && s.log.Stream().KeepLatest == 0 && end-first > most {
+		first = end - most
+	}
+	if keep.MaxAge > 0 {
+		young, err := s.log.OffsetAt(s.server.now().Add(-keep.MaxAge).UnixMilli())
+		if err != nil {
+			return 0, 0, err
+		}
+		first = max(first, min(young, end))
+	}
+	return first, end, nil
+}
+
+// look calls f with the index, which knows all records that are committed and visible. f must not block.
+func (s *stream) look(f func(*index)) error {
+	s.reading.Lock()
+	defer s.reading.Unlock()
+	first, end, err := s.visible()
+	if err != nil {
+		return err
+	}
+	keep := s.log.Stream()
+	s.mu.Lock()
+	if s.index == nil {
+		s.index = newIndex(first, int(keep.KeepLatest))
+	}
+	s.mu.Unlock()
+	if s.reader == nil {
+		s.reader = s.log.Reader(s.index.next)
+	}
+	for next := s.index.next; next < end; {
+		s.mu.Lock()
+		next, err = s.reader.Next(func(r *Record) {
+			s.index.add(r.Offset, r.Subject)
+			if r.HeaderCount() > 0 && keep.KeepLatest > 0 {
+				s.rollUp(r)
+			}
+		})
+		s.index.pass(next)
+		s.mu.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.index.keep(int(keep.KeepLatest))
+	s.index.trim(first)
+	if most := keep.Retention.MaxRecords; most > 0 {
+		for s.index.seen > most {
+			s.index.hide(s.index.oldest())
+		}
+	}
+	f(s.index)
+	return nil
+}
+
+// rollupHeader has a message replace the older ones of its subject.
+const rollupHeader = "Nats-Rollup"
+
+// rollUp hides the older records of a subject if the record replaces them.
+func (s *stream) rollUp(r *Record) {
+	for h := range r.Headers {
+		if string(h.Name) != rollupHeader || string(h.Value) != "sub" {
+			continue
+		}
+		want := newSelection(string(r.Subject))
+		for at, found := s.index.find(s.index.first, want); found && at < r.Offset; at, found = s.index.find(at+1, want) {
+			s.index.hide(at)
+			if s.index.byName[string(r.Subject)] == 0 {
+				break
+			}
+		}
+	}
+}
+
+// streamState is how a stream stands.
+type streamState struct {
+	Messages   uint64            `json:"messages"`
+	Bytes      uint64            `json:"bytes"`
+	FirstSeq   uint64            `json:"first_seq"`
+	FirstTime  time.Time         `json:"first_ts"`
+	LastSeq    uint64            `json:"last_seq"`
+	LastTime   time.Time         `json:"last_ts"`
+	Subjects   int               `json:"num_subjects,omitempty"`
+	BySubject  map[string]uint64 `json:"subjects,omitempty"`
+	NumDeleted int               `json:"num_deleted,omitempty"`
+	Consumers  int               `json:"consumer_count"`
+}
+
+// cheapIndex is up to how many records the node reads to describe a stream of which it has no index yet.
+const cheapIndex = 1 << 20
+
+// state describes the stream. With a filter it lists its subjects, too.
+func (s *stream) state(filter string) (out streamState, err error) {
+	first, end, err := s.visible()
+	if err != nil {
+		return out, err
+	}
+	start, _, bytes := s.log.Bounds()
+	out.Messages = end - first
+	s.mu.Lock()
+	known := s.index != nil
+	s.mu.Unlock()
+	if known || filter != "" || s.log.Stream().KeepLatest > 0 || end-first <= cheapIndex {
+		err := s.look(func(x *index) {
+			out.Messages, first, end = x.seen, x.oldest(), x.next
+			out.Subjects = len(x.byName)
+			out.NumDeleted = int(end - first - x.seen)
+			if filter == "" {
+				return
+			}
+			out.BySubject = make(map[string]uint64)
+			x.each(newSelection(filter), func(s *subject) { out.BySubject[s.name] = s.count })
+		})
+		if err != nil {
+			return out, err
+		}
+	}
+	s.mu.Lock()
+	out.Consumers = len(s.names(s.log.Stream()))
+	s.mu.Unlock()
+	if out.LastSeq = end; end == 0 {
+		return out, nil
+	}
+	out.FirstSeq = sequence(first)
+	if out.Messages == 0 {
+		return out, nil
+	}
+	if end > start { // the log has as many bytes as all its records
+		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
+	}
+	if _, err := s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) }); err != nil {
+		return out, err
+	}
+	_, err = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
+	return out, err
+}
+
+// now is the time by which the age of records is measured.
+func (s *Server) now() time.Time { return time.Now() }
+
+// bounded returns a context for what a request asks of the cluster.
+func (s *Server) bounded() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.ctx, requestTime)
+}

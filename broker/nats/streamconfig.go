@@ -1,0 +1,248 @@
+package nats
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// streamConfig has the settings of a stream that mean something here. Clients compare them with what they asked for, so the ones that Tidewire does
+// not need are kept as a note on the stream.
+type streamConfig struct {
+	Name         string            `json:"name"`
+	Description  string            `json:"description,omitempty"`
+	Subjects     []string          `json:"subjects,omitempty"`
+	Retention    string            `json:"retention"`
+	MaxConsumers int               `json:"max_consumers"`
+	MaxMsgs      int64             `json:"max_msgs"`
+	MaxBytes     int64             `json:"max_bytes"`
+	MaxAge       time.Duration     `json:"max_age"`
+	MaxPer       int64             `json:"max_msgs_per_subject"`
+	MaxSize      int64             `json:"max_msg_size"`
+	Discard      string            `json:"discard"`
+	Storage      string            `json:"storage"`
+	Replicas     int               `json:"num_replicas"`
+	Duplicates   time.Duration     `json:"duplicate_window"`
+	Compression  string            `json:"compression"`
+	AllowDirect  bool              `json:"allow_direct"`
+	MirrorDirect bool              `json:"mirror_direct"`
+	Sealed       bool              `json:"sealed"`
+	DenyDelete   bool              `json:"deny_delete"`
+	DenyPurge    bool              `json:"deny_purge"`
+	AllowRollup  bool              `json:"allow_rollup_hdrs"`
+	Limits       struct{}          `json:"consumer_limits"`
+	Metadata     map[string]string `json:"metadata,omitempty"`
+}
+
+// lacking says why a setting is refused, and what a user can do instead.
+var lacking = map[string]string{
+	"mirror":                    "Tidewire has no mirrors: read the stream itself, through any node of its cluster",
+	"mirror_direct":             "Tidewire has no mirrors: leave out mirror_direct",
+	"sources":                   "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
+	"no_ack":                    "Tidewire acknowledges every message that has a reply subject: publish without one instead",
+	"sealed":                    "Tidewire cannot seal a stream: take away the right to publish to it instead",
+	"republish":                 "Tidewire does not republish: subscribe to the subjects of the stream instead",
+	"first_seq":                 "Tidewire counts the messages of a stream from 1: leave out first_seq",
+	"subject_transform":         "Tidewire does not change subjects: publish to the subject that a message should have",
+	"allow_msg_ttl":             "Tidewire has no time to live of single messages for NATS clients: set max_age for the whole stream",
+	"subject_delete_marker_ttl": "Tidewire has no markers that expire: leave out subject_delete_marker_ttl",
+	"allow_msg_counter":         "Tidewire has no counters: store the sum yourself, under the condition that nobody has changed it",
+	"allow_msg_schedules":       "Tidewire does not schedule messages: publish them when it is time",
+	"allow_atomic":              "Tidewire has no atomic batches: publish the messages one after the other",
+	"allow_batched":             "Tidewire has no batches for NATS clients: publish asynchronously instead, which is as fast",
+	"persist_mode":              "Tidewire syncs each message to disk before it acknowledges it: leave out persist_mode",
+	"discard_new_per_subject":   "Tidewire cannot refuse new messages of a full subject: it drops the oldest ones",
+	"placement":                 "Tidewire chooses the nodes of a stream itself: leave out placement",
+	"consumer_limits":           "Tidewire has no limits for all consumers of a stream: set them for each consumer",
+}
+
+// parseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that would have no effect.
+func parseStreamConfig(data []byte) (*streamConfig, error) {
+	var given map[string]json.RawMessage
+	c := &streamConfig{}
+	if err := json.Unmarshal(data, &given); err != nil {
+		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	known := fieldsOf(streamConfig{})
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		why, lacks := lacking[name]
+		switch {
+		case unset(given[name]):
+			delete(given, name) // a number may stand for nothing
+		case lacks:
+			return nil, refuse(500, 10052, "%s", why)
+		case !known[name] && name != "pedantic":
+			return nil, refuse(500, 10052, "Tidewire does not know the setting %s of streams: leave it out", name)
+		}
+	}
+	clean, err := json.Marshal(given)
+	if err == nil {
+		err = json.Unmarshal(clean, c)
+	}
+	if err != nil {
+		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+	}
+	if err := c.complete(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// fieldsOf returns the names of the fields in JSON.
+func fieldsOf(v any) map[string]bool {
+	b, _ := json.Marshal(v)
+	var all map[string]json.RawMessage
+	_ = json.Unmarshal(b, &all)
+	names := map[string]bool{"description": true, "subjects": true, "metadata": true} // those are left out if they are empty
+	for name := range all {
+		names[name] = true
+	}
+	return names
+}
+
+// unset reports whether a value stands for none. Clients send all of these for what their user has not set.
+func unset(value json.RawMessage) bool {
+	switch string(bytes.TrimSpace(value)) {
+	case "", "null", "false", "0", "-1", `""`, "[]", "{}", `"0001-01-01T00:00:00Z"`:
+		return true
+	}
+	return false
+}
+
+// longestWindow is for how long the node remembers the ids of messages, at least.
+const longestWindow = 2 * time.Minute
+
+// complete fills in defaults, and refuses values that Tidewire does not have.
+func (c *streamConfig) complete() error {
+	for _, v := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxPer, &c.MaxSize} {
+		if *v <= 0 {
+			*v = -1
+		}
+	}
+	if c.MaxConsumers <= 0 {
+		c.MaxConsumers = -1
+	}
+	if len(c.Subjects) == 0 {
+		c.Subjects = []string{c.Name}
+	}
+	if c.Duplicates == 0 {
+		if c.Duplicates = longestWindow; c.MaxAge > 0 {
+			c.Duplicates = min(c.Duplicates, c.MaxAge)
+		}
+	}
+	for _, s := range []struct {
+		value *string
+		def   string
+		other string // means the same here
+	}{{&c.Retention, "limits", ""}, {&c.Discard, "old", "new"}, {&c.Storage, "file", "memory"}, {&c.Compression, "none", ""}} {
+		if *s.value == "" {
+			*s.value = s.def
+		}
+		if *s.value != s.def && *s.value != s.other {
+			return c.lacks(*s.value)
+		}
+	}
+	c.Storage = "file"
+	switch {
+	case strings.Contains(c.Name, "."):
+		return refuse(500, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
+	case c.MaxPer > wire.MaxKeepLatest:
+		return refuse(500, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
+	case c.Duplicates > longestWindow:
+		return refuse(500, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", longestWindow, c.Duplicates)
+	case c.MaxAge < 0 || c.Duplicates < 0 || c.Replicas < 0:
+		return refuse(500, 10052, "max_age, duplicate_window and num_replicas cannot be below 0")
+	}
+	for _, s := range c.Subjects {
+		if err := wire.ValidFilter(s); err != nil {
+			return err
+		}
+		for _, own := range ownSubjects {
+			if wire.Overlap(s, own) {
+				return refuse(500, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
+			}
+		}
+	}
+	return nil
+}
+
+// lacks says why a value is refused.
+func (c *streamConfig) lacks(value string) error {
+	switch value {
+	case "workqueue", "interest":
+		return refuse(500, 10052, "Tidewire has no retention by %s: use limits. A durable consumer gives each message to one worker, and max_age removes old ones", value)
+	case "s2":
+		return refuse(500, 10052, "Tidewire does not compress what NATS clients publish: leave out compression")
+	}
+	return refuse(500, 10052, "Tidewire does not know %q", value)
+}
+
+// ownSubjects are never stored.
+var ownSubjects = []string{"$JS.>", "$SYS.>", "_INBOX.>", "_R_.>"}
+
+// stored reports whether a stream may store a message with this subject.
+func stored(subject []byte) bool {
+	return len(subject) > 0 && (subject[0] != '$' && subject[0] != '_' ||
+		!bytes.HasPrefix(subject, []byte("$JS.")) && !bytes.HasPrefix(subject, []byte("$SYS.")) &&
+			!bytes.HasPrefix(subject, []byte("_INBOX.")) && !bytes.HasPrefix(subject, []byte("_R_.")))
+}
+
+// configNote is the name of the note with the settings that only NATS clients need.
+const configNote = "nats"
+
+func positive(n int64) uint64 { return uint64(max(n, 0)) }
+
+func (c *streamConfig) retention() wire.Retention {
+	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: positive(c.MaxBytes), MaxRecords: positive(c.MaxMsgs)}
+}
+
+func (c *streamConfig) notes() (cluster.Notes, error) {
+	b, err := json.Marshal(c)
+	return cluster.Notes{configNote: string(b)}, err
+}
+
+// configOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
+// present values.
+func configOf(st *cluster.Stream) *streamConfig {
+	c := new(streamConfig)
+	if note := st.Notes[configNote]; note != "" {
+		_ = json.Unmarshal([]byte(note), c) // made by notes
+	}
+	limit := func(n uint64) int64 {
+		if n == 0 {
+			return -1
+		}
+		return int64(n)
+	}
+	c.Name, c.Subjects, c.Replicas = st.Name, st.Subjects, int(st.Replicas)
+	c.MaxMsgs, c.MaxBytes, c.MaxPer = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes), limit(uint64(st.KeepLatest))
+	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
+		c.MaxAge = st.Retention.MaxAge
+	}
+	_ = c.complete()
+	return c
+}
+
+// same reports whether two clients ask for the same stream.
+func (c *streamConfig) same(other *streamConfig) bool {
+	a, _ := json.Marshal(c)
+	b, _ := json.Marshal(other)
+	return bytes.Equal(a, b)
+}
+
+// served returns an error if NATS clients cannot use the stream.
+func served(st *cluster.Stream) error {
+	switch {
+	case len(st.Partitions) != 1:
+		return refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1", st.Name, len(st.Partitions))
+	case strings.Contains(st.Name, "."):
+		return refuse(400, 10052, "the name of stream %s has a dot, and NATS clients cannot use it", st.Name)
+	}
+	return nil
+}

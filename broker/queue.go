@@ -1,0 +1,384 @@
+package broker
+
+import (
+	"cmp"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// pumpsAtOnce is how many queues may read at the same time. Each takes up to a few MB while it does.
+	pumpsAtOnce = 16
+	// pumpRounds is how many frames a queue may send before others get their turn.
+	pumpRounds = 16
+	// damageRetry is how long a queue waits before it tries again to read records that another replica may have.
+	damageRetry = time.Second
+)
+
+// keySeed makes the hashes of keys. Only this node uses them, as what workers have is not replicated.
+var keySeed = maphash.MakeSeed()
+
+// joinQueueLocked adds a worker to a queue.
+func (g *group) joinQueueLocked(m *member) {
+	if g.queue == nil {
+		g.queue = consumers.NewQueue(g.consumer)
+	}
+	g.queue.Join(&m.worker)
+	g.pumpLocked()
+	g.buryLocked()
+}
+
+// pumpLocked has a goroutine give out records, if the queue has any. An idle queue has no goroutine.
+func (g *group) pumpLocked() {
+	g.again = true
+	if g.pumping || g.ended {
+		return
+	}
+	g.setHungry(false)
+	g.pumping = g.attendance.node.requests.Go(func() { g.attendance.node.pump(g) })
+}
+
+// pump gives out records of a queue, as long as workers have room.
+func (n *Node) pump(g *group) {
+	p := pumps.Get().(*pump)
+	defer pumps.Put(p)
+	for more := true; more; {
+		n.pumps <- struct{}{}
+		more = p.run(g)
+		<-n.pumps
+	}
+}
+
+var pumps = sync.Pool{New: func() any { return new(pump) }}
+
+// pump reads records for a queue. It has the buffers that this needs.
+type pump struct {
+	reader  *storage.Reader
+	filters []string // of the consumer
+	records []found
+	stored  int64 // when the node got the records that it looks at, Unix ms
+	now     int64 // records that have expired at this time are left out; 0: none can expire
+	taken   []consumers.Delivery
+	frameBuilder
+}
+
+// found is a record that a queue wants.
+type found struct{ offset, key uint64 }
+
+// run gives out records for a few rounds. It returns false when the goroutine has to end.
+func (p *pump) run(g *group) (more bool) {
+	a := g.attendance
+	part := a.part.raft
+	p.reader = part.Reader(0)
+	p.now = a.part.expiredBy()
+	defer func() { p.reader.Close(); p.reader = nil }()
+	for range pumpRounds {
+		a.mu.Lock()
+		from, ok := p.nextLocked(g)
+		a.mu.Unlock()
+		if !ok {
+			return false
+		}
+		p.reader.Seek(storage.Offset(from))
+		entries, err := p.reader.Next(part.HighWatermark(), chunkBytes)
+		end := uint64(p.reader.Position())
+		if err == nil && end <= from {
+			err = errNothing
+		}
+		if err == nil {
+			err = p.look(entries, from)
+		}
+		if err != nil {
+			if !g.unreadable(err) {
+				return false
+			}
+			continue
+		}
+		p.giveOut(g, from, end, entries)
+	}
+	return true
+}
+
+// errNothing stands for a read below the high watermark that did not get on. That should not happen; the queue tries again later, and does not spin.
+var errNothing = errors.New("there are no records below the high watermark")
+
+// nextLocked returns where to read next. If there is nothing to give out, it notes what will wake the queue, and ends the pump.
+func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
+	a := g.attendance
+	for !g.ended {
+		g.again = false
+		now := nowMs()
+		g.queue.Expire(now, &a.commands)
+		g.buryLocked()
+		a.flushLocked()
+		from, ok := g.queue.Next(now)
+		if ok && from < uint64(a.part.raft.HighWatermark()) {
+			p.filters = g.consumer.Config.Filters
+			return from, true
+		}
+		// advanced looks at hungry after the high watermark has risen, so the watermark is read again after hungry is set.
+		g.setHungry(ok)
+		if ok && from < uint64(a.part.raft.HighWatermark()) || g.again {
+			g.setHungry(false)
+			continue
+		}
+		if wake := g.queue.Wake(); wake != 0 {
+			g.wakeAfter(time.Duration(max(wake-now, 1)) * time.Millisecond)
+		}
+		break
+	}
+	g.pumping = false
+	return 0, false
+}
+
+// wakeAfter has the queue look again after some time.
+func (g *group) wakeAfter(wait time.Duration) {
+	if g.timer != nil {
+		g.timer.Reset(wait)
+		return
+	}
+	g.timer = time.AfterFunc(wait, func() {
+		g.attendance.mu.Lock()
+		defer g.attendance.mu.Unlock()
+		g.pumpLocked()
+	})
+}
+
+// look finds the records from offset from on that the queue wants.
+func (p *pump) look(entries []storage.Entry, from uint64) error {
+	p.records = p.records[:0]
+	for _, e := range entries {
+		p.stored = e.Time
+		base := uint64(e.Base)
+		for rest := raft.Batches(e); len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil {
+				return err
+			}
+			rest = rest[len(b.Bytes):]
+			end := base + uint64(b.Span)
+			if end > from && (b.Mixed() || matches(p.filters, b.Subject)) {
+				if err := p.lookInto(&b, base, from); err != nil {
+					return err
+				}
+			}
+			base = end
+		}
+	}
+	return nil
+}
+
+func (p *pump) lookInto(b *wire.Batch, base, from uint64) error {
+	raw, err := p.open(b)
+	if err != nil {
+		return err
+	}
+	it := b.Iterate(raw)
+	for rec := (wire.Record{}); it.Next(&rec); {
+		offset := base + uint64(rec.OffsetDelta)
+		if offset < from || b.Mixed() && !matches(p.filters, rec.Subject) || p.now != 0 && rec.Expired(p.stored, p.now) {
+			continue
+		}
+		key := uint64(0)
+		if len(rec.Key) > 0 {
+			key = max(maphash.Bytes(keySeed, rec.Key), 1)
+		}
+		p.records = append(p.records, found{offset, key})
+	}
+	return it.Err()
+}
+
+func matches(filters []string, subject []byte) bool {
+	for _, f := range filters {
+		if wire.Match(f, subject) {
+			return true
+		}
+	}
+	return false
+}
+
+// giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
+func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
+	a := g.attendance
+	p.offer(g, from, end)
+	header := wire.RecordsHeader{Stream: a.part.stream().ID, Partition: a.part.number,
+		LogStart: uint64(a.part.raft.LogStart()), HighWatermark: uint64(a.part.raft.HighWatermark())}
+	for {
+		m := p.take(g, consumers.Range{Start: from, End: end})
+		if m == nil {
+			return
+		}
+		// Without the lock: loops wait for it.
+		frame, err := p.build((*frames.Get().(*[]byte))[:0], m, &header, p.taken, entries)
+		a.mu.Lock()
+		switch {
+		case m.gone:
+		case err != nil:
+			a.node.log.Error("records of a queue cannot be sent", zap.String("stream", a.part.stream().Name), zap.Error(err))
+			m.gone = true
+			g.leaveLocked(m, true)
+			m.evict(err)
+		default:
+			m.budget -= int64(len(frame))
+			m.pauseLocked()
+		}
+		a.mu.Unlock()
+		if err == nil {
+			m.send(frame, uint64(len(p.taken)))
+		}
+	}
+}
+
+// offer tells the queue of the records that look has found.
+func (p *pump) offer(g *group, from, end uint64) {
+	a := g.attendance
+	now := nowMs()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if g.ended {
+		return
+	}
+	g.queue.Exist(consumers.Range{Start: from, End: end}, func(offset uint64) bool {
+		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
+		return found
+	}, &a.commands)
+	for _, r := range p.records {
+		if !g.queue.Offer(r.offset, r.key, now) {
+			end = r.offset + 1
+			break
+		}
+	}
+	g.queue.Skip(end, &a.commands)
+}
+
+// take gives records of r to a worker, in taken. It returns nil if there are none, or if no worker has room.
+func (p *pump) take(g *group, r consumers.Range) *member {
+	g.attendance.mu.Lock()
+	defer g.attendance.mu.Unlock()
+	if g.ended {
+		return nil
+	}
+	var w *consumers.Worker
+	if w, p.taken = g.queue.Take(r, nowMs(), p.taken[:0]); w == nil {
+		return nil
+	}
+	return g.memberOf(w)
+}
+
+func (g *group) memberOf(w *consumers.Worker) *member {
+	for _, m := range g.members {
+		if &m.worker == w {
+			return m
+		}
+	}
+	panic("broker: a queue gave records to a worker that has left")
+}
+
+// pauseLocked has the queue give the member nothing while it has no credit, or does not read.
+func (m *member) pauseLocked() {
+	paused := m.budget <= 0 || m.parked
+	if was := m.worker.Paused; was != paused {
+		m.worker.Paused = paused
+		if was {
+			m.group.pumpLocked()
+		}
+	}
+}
+
+// send has the member's loop send a frame, or several, of a queue. It takes over frame.
+func (m *member) send(frame []byte, records uint64) {
+	m.session.loop.post(func() {
+		defer frames.Put(&frame)
+		s := m.session
+		defer s.contain()
+		if s.state >= stateClosing || s.conversations[m.corr] != conversation(m) {
+			return
+		}
+		s.write(frame)
+		m.spend(len(frame))
+		s.account()
+		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
+		m.part.count.Delivered.Add(1, records, uint64(len(frame)))
+		if !s.mayRead() {
+			m.park()
+		}
+	})
+}
+
+// park stops giving records to the member until its client has read what waits for it.
+func (m *member) park() {
+	a := &m.part.consumers
+	a.mu.Lock()
+	was := m.parked
+	m.parked = !m.gone && !m.session.mayRead()
+	if !m.gone {
+		m.pauseLocked()
+	}
+	parked := m.parked
+	a.mu.Unlock()
+	if parked && !was {
+		m.unparkLater()
+	}
+}
+
+func (m *member) unparkLater() {
+	time.AfterFunc(parkRetry, func() {
+		m.tell(func() {
+			m.session.account()
+			if m.session.mayRead() {
+				m.park()
+			} else {
+				m.unparkLater()
+			}
+		})
+	})
+}
+
+// unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
+func (g *group) unreadable(err error) (more bool) {
+	a := g.attendance
+	part := a.part.raft
+	err = a.node.findGoodCopy(a.part, err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var corrupt *storage.CorruptError
+	if g.ended {
+		g.pumping = false
+		return false
+	}
+	switch {
+	case errors.Is(err, storage.ErrOutOfRange): // retention has deleted records that the queue had not finished
+		g.queue.Pass(consumers.Range{Start: 0, End: uint64(part.LogStart())}, &a.commands)
+	case errors.As(err, &corrupt):
+		a.node.metrics.DamagedForReader()
+		a.node.foundDamage(a.part, corrupt)
+		a.node.log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.stream().Name),
+			zap.Uint32("partition", a.part.number), zap.Error(err))
+		g.queue.Pass(consumers.Range{Start: uint64(corrupt.Start), End: uint64(corrupt.End)}, &a.commands)
+	case errors.Is(err, storage.ErrClosed):
+		g.endLocked(&raft.NotLeaderError{Group: a.part.group})
+		g.pumping = false
+		return false
+	default:
+		if elsewhere, ok := errors.AsType[*goodCopyElsewhereError](err); ok {
+			a.node.yieldDamaged(a.part, elsewhere)
+		}
+		a.node.log.Error("a queue cannot read its records and tries again", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.stream().Name),
+			zap.Uint32("partition", a.part.number), zap.Error(err))
+		g.pumping = false
+		g.wakeAfter(damageRetry)
+		return false
+	}
+	a.flushLocked()
+	return true
+}

@@ -1,0 +1,286 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It stands in the partitions
+// with the letters, so it is replicated with them.
+//
+// A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
+// ID, and does not publish it twice.
+const (
+	redriveSuffix = ".redrive"
+	// redriveNotes is how many letters are published before that is noted.
+	redriveNotes = 64
+	// redriveBytes is about how many bytes of records are read at a time.
+	redriveBytes = 1 << 20
+)
+
+// redriveAnswer is what one node says.
+type redriveAnswer struct {
+	admin.Redriven
+	Partitions []uint32 // with dead letters, that the node leads
+	Error      string   `json:",omitempty"` // why it has stopped
+	Code       wire.Code
+	Bits       wire.ErrorBits
+}
+
+// Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
+func (a *adminConsumers) Redrive(ctx context.Context, r admin.Redrive) (out admin.Redriven, err error) {
+	n := a.n
+	state := n.catalog.State()
+	if err := state.AllRead(cluster.FormatRedrive); err != nil {
+		return out, err
+	}
+	st := state.StreamOf(r.DeadLetter)
+	if st == nil {
+		return out, cluster.UnknownStream(r.DeadLetter, "does not exist: no stream captures this subject of dead letters")
+	}
+	answers := []func(*redriveAnswer) error{func(did *redriveAnswer) error { *did = n.redriveHere(ctx, &r); return nil }}
+	if n.peers != nil {
+		for id, m := range state.Nodes {
+			if id != n.identity.Node {
+				answers = append(answers, func(did *redriveAnswer) error { return n.peers.ask(ctx, m.Server(), askRedrive, r, did) })
+			}
+		}
+	}
+	led := make(map[uint32]bool)
+	for _, answer := range answers {
+		var did redriveAnswer
+		if failed := answer(&did); failed != nil {
+			err = errors.Join(err, failed)
+			continue
+		}
+		out.Published += did.Published
+		r.Count -= did.Published
+		for _, l := range did.Letters {
+			out.Add(l)
+		}
+		for _, p := range did.Partitions {
+			led[p] = true
+		}
+		switch {
+		case did.Error != "":
+			return out, &wire.Error{Code: did.Code, Bits: did.Bits, Message: did.Error}
+		case r.Count <= 0 && !r.Check:
+			return out, nil
+		}
+	}
+	if len(led) == len(st.Partitions) {
+		return out, nil // nodes that did not answer lead none of them
+	}
+	return out, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
+		"%d of %d partitions of stream %q, which has the dead letters, do not answer: %v", len(st.Partitions)-len(led), len(st.Partitions), st.Name, err)}
+}
+
+// redriveHere publishes dead letters of the partitions that this node leads.
+func (n *Node) redriveHere(ctx context.Context, r *admin.Redrive) (out redriveAnswer) {
+	left := *r
+	for _, p := range n.partitions.all() {
+		if st := p.stream(); p.gone.Load() || !st.Captures(r.DeadLetter) || !p.raft.IsLeader() {
+			continue
+		}
+		out.Partitions = append(out.Partitions, p.number)
+		left.Count = r.Count - out.Published
+		if err := p.consumers.redrive(ctx, &left, &out.Redriven); err != nil {
+			out.Error, out.Code = err.Error(), wire.CodeInternal
+			if we := toWire(err); we != nil {
+				out.Code, out.Bits = we.Code, we.Bits
+				if we == err {
+					out.Error = we.Message
+				}
+			}
+			out.Error = fmt.Sprintf("stream %q partition %d: %s", p.stream().Name, p.number, out.Error)
+			return out
+		}
+	}
+	return out
+}
+
+// redrive publishes dead letters of this partition, and adds what it did to out.
+func (a *attendance) redrive(ctx context.Context, r *admin.Redrive, out *admin.Redriven) error {
+	if !a.redriving.TryLock() {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
+	}
+	defer a.redriving.Unlock()
+	notes := redriveNote{attendance: a, name: r.Consumer + redriveSuffix, check: r.Check, from: uint64(a.part.raft.LogStart())}
+	if err := notes.begin(r.DeadLetter); err != nil {
+		return err
+	}
+	published := 0
+	reader := a.part.raft.Reader(storage.Offset(notes.from))
+	defer reader.Close()
+	high := a.part.raft.HighWatermark()
+	for reader.Position() < high {
+		entries, err := reader.Next(high, redriveBytes)
+		damage, damaged := errors.AsType[*storage.CorruptError](err)
+		switch start := a.part.raft.Log().Bounds().Start; {
+		case damaged && damage.End > reader.Position():
+			reader.Seek(damage.End)
+			continue
+		case errors.Is(err, storage.ErrOutOfRange) && start > reader.Position(): // retention has deleted them meanwhile
+			reader.Seek(start)
+			continue
+		case err != nil:
+			return err
+		}
+		if len(entries) == 0 {
+			break
+		}
+		for _, e := range entries {
+			letters, err := notes.letters(e, r)
+			if err != nil {
+				return err
+			}
+			for _, l := range letters {
+				switch {
+				case !l.wanted:
+					err = notes.upTo(l.offset)
+					notes.from = l.offset + 1 // it stays
+				case r.Check:
+					out.Add(admin.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
+				case published == r.Count:
+					return notes.upTo(l.offset)
+				default:
+					if err := a.publishAgain(ctx, &l); err != nil {
+						return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
+					}
+					published++
+					out.Published++
+					if published%redriveNotes == 0 {
+						err = notes.upTo(l.offset + 1)
+					}
+				}
+				if err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return notes.upTo(uint64(high))
+}
+
+// letter is a dead letter that was not published again.
+type letter struct {
+	offset          uint64
+	subject, reason string
+	key, batch      []byte // the batch has the record as it was
+	wanted          bool
+}
+
+// letterOf returns the letter in a record; nil if it is not one of this queue.
+func letterOf(rec *wire.Record, r *admin.Redrive) *letter {
+	l, consumer := &letter{}, ""
+	var headers []wire.Header
+	for h := range rec.Headers {
+		switch name := string(h.Name); {
+		case name == "Tidewire-Subject":
+			l.subject = string(h.Value)
+		case name == "Tidewire-Reason":
+			l.reason = string(h.Value)
+		case name == "Tidewire-Consumer":
+			consumer = string(h.Value)
+		case !letterHeaders[name]:
+			headers = append(headers, h)
+		}
+	}
+	if consumer != r.Consumer {
+		return nil
+	}
+	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
+	l.wanted = wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) }) &&
+		strings.Contains(l.reason, r.Reason) && (r.Subject == "" || wire.Match(r.Subject, l.subject))
+	if !l.wanted || r.Check {
+		return l
+	}
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(l.subject, rec.Key, rec.Value, headers, rec.Time); err != nil {
+		panic(fmt.Sprintf("broker: a dead letter does not fit into a batch without its headers: %v", err))
+	}
+	l.key, l.batch = slices.Clone(rec.Key), b.Finish(0, false)
+	return l
+}
+
+// publishAgain publishes a letter, unless that was done before.
+func (a *attendance) publishAgain(ctx context.Context, l *letter) error {
+	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d", a.part.stream().ID, a.part.number, l.offset))
+	return a.node.publishOne(ctx, l.subject, l.key, l.batch, id[:])
+}
+
+// redriveNote notes which letters were published again.
+type redriveNote struct {
+	*attendance
+	name  string // of the queue that remembers them
+	check bool   // note nothing
+	from  uint64 // the records from here on are not noted yet
+}
+
+// begin makes the queue that remembers, unless there is one.
+func (n *redriveNote) begin(subject string) error {
+	n.mu.Lock()
+	c, used := n.state.Consumer(n.name), n.groups[n.name] != nil
+	isQueue := c == nil || c.Config.Kind == wire.KindQueue
+	if c != nil {
+		n.from = max(n.from, c.Floor)
+	}
+	n.mu.Unlock()
+	switch {
+	case used:
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: "programs read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
+	case !isQueue:
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer, but the redrive needs a queue of this name: remove the consumer"}
+	case c == nil && !n.check:
+		return n.command(func(out *consumers.Commands) {
+			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{subject}})
+		})
+	}
+	return nil
+}
+
+// letters returns the letters of an entry that were not published again.
+func (n *redriveNote) letters(e storage.Entry, r *admin.Redrive) (all []letter, err error) {
+	err = raft.Records(e, func(at storage.Offset, rec *wire.Record) {
+		if offset := uint64(at); offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
+			if l := letterOf(rec, r); l != nil {
+				l.offset = offset
+				all = append(all, *l)
+			}
+		}
+	})
+	return all, err
+}
+
+func (n *redriveNote) published(offset uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c := n.state.Consumer(n.name)
+	return c != nil && c.Next(offset) != offset
+}
+
+// upTo notes all records below the offset that are not noted yet.
+func (n *redriveNote) upTo(to uint64) error {
+	r := consumers.Range{Start: n.from, End: to}
+	n.from = max(n.from, to)
+	if n.check || r.Start >= r.End {
+		return nil
+	}
+	return n.command(func(out *consumers.Commands) {
+		if c := n.state.Consumer(n.name); c != nil && c.Next(r.Start) < r.End { // command holds mu
+			out.Done(c.ID, r)
+		}
+	})
+}

@@ -1,0 +1,72 @@
+package broker
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Dead letters are published again once each, through any node, also if a node has ended before it noted that.
+func TestRedrive(t *testing.T) {
+	nodes := startCluster(t, 3)
+	jobs, dead := createOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"}), createOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
+	leader := leaderOf(t, nodes, jobs)
+	publish(t, leader, jobs, values("jobs.new", 6, "%d")...)
+	publish(t, leaderOf(t, nodes, dead), dead, message{"dead.jobs", "", "no letter"})
+	config := queueOf("jobs.>")
+	config.DeadLetter = "dead.jobs"
+	p := connectConsumer(t, leader)
+	corr := p.consume(wire.StreamInfo{ID: jobs.ID}, 0, "workers", "a", config)
+	p.delivered(corr, 6)
+	for i := range uint64(6) {
+		p.send((&wire.Consumed{Stream: jobs.ID, Offset: i, Count: 1, Outcome: wire.OutcomeReject, Reason: []string{"even number", "odd number"}[i%2]}).AppendTo(nil, corr))
+	}
+	eventually(t, "all jobs are dead letters", func() bool { return len(fetchAll(t, leader, dead)) == 7 })
+	p.conn.Close()
+
+	ask := admin.Redrive{Consumer: "workers", Filters: config.Filters, DeadLetter: "dead.jobs", Count: 100}
+	redrive := func(what string, r admin.Redrive, want int, all string) admin.Redriven {
+		t.Helper()
+		got, err := (&adminConsumers{nodes[2]}).Redrive(t.Context(), r)
+		if err != nil || got.Published != want {
+			t.Errorf("%s: %+v, %v; want %d published", what, got, err, want)
+		}
+		if got := fmt.Sprint(fetchAll(t, leader, jobs)); got != "[0 1 2 3 4 5"+all+"]" {
+			t.Errorf("%s: the jobs are %s", what, got)
+		}
+		return got
+	}
+	check := ask
+	check.Check = true
+	if got := redrive("only a look", check, 0, ""); fmt.Sprint(got.Letters) != "[{even number jobs.new 3} {odd number jobs.new 3}]" {
+		t.Errorf("the letters are %+v", got.Letters)
+	}
+	some := ask
+	some.Reason, some.Count = "odd", 2
+	redrive("two with a reason", some, 2, " 1 3")
+	redrive("the last of them", some, 1, " 1 3 5")
+	redrive("no more of them", some, 0, " 1 3 5")
+	other := ask
+	other.Subject = "jobs.old.>"
+	redrive("another subject", other, 0, " 1 3 5")
+	foreign := ask
+	foreign.Filters = []string{"mails.>"}
+	redrive("letters with subjects that the queue does not get", foreign, 0, " 1 3 5")
+
+	a := &leaderOf(t, nodes, dead).partitions.all()[partKey{dead.ID, 0}].consumers
+	forget := func() {
+		t.Helper()
+		if err := a.command(func(c *consumers.Commands) { c.Remove(a.state.Consumer("workers" + redriveSuffix).ID) }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	forget()
+	redrive("after a kill", ask, 6, " 1 3 5 0 2 4")
+	forget()
+	redrive("after another kill", ask, 6, " 1 3 5 0 2 4")
+	redrive("when all are done", ask, 0, " 1 3 5 0 2 4")
+}

@@ -1,0 +1,205 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// holds reports whether this node has a replica of the partition.
+func (n *Node) holds(p *cluster.Partition) bool { return slices.Contains(p.Nodes, n.identity.Node) }
+
+// holdsAny reports whether this node has a replica of any partition of the stream.
+func (n *Node) holdsAny(st *cluster.Stream) bool {
+	return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return n.holds(&p) })
+}
+
+// hasData reports whether this node may have data of any partition of the stream, also of replicas that have moved to other nodes.
+func (n *Node) hasData(st *cluster.Stream) bool {
+	return n.holdsAny(st) || slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return n.leaves(&p) })
+}
+
+// replicaElsewhere returns a server that has a replica of a partition, if clients cannot read it here. It is the preferred leader, which knows
+// the present one.
+func (n *Node) replicaElsewhere(p *cluster.Partition) raft.ServerID {
+	state := n.catalog.State()
+	for _, id := range n.readNodes(p, nil) {
+		if m := state.Nodes[id]; m != nil && id != n.identity.Node {
+			return m.Server()
+		}
+	}
+	return ""
+}
+
+// groups returns all Raft groups that run here.
+func (n *Node) groups() []*raft.Group {
+	all := []*raft.Group{n.catalog.Group()}
+	for _, p := range n.partitions.all() {
+		all = append(all, p.raft.Group())
+	}
+	return all
+}
+
+// nodeOf returns the number of a node by its name in Raft; 0 if it is not a node of this cluster.
+func (n *Node) nodeOf(server raft.ServerID) uint64 {
+	if server == n.server {
+		return n.identity.Node
+	}
+	if m := n.memberOf(server); m != nil {
+		return m.ID
+	}
+	return 0
+}
+
+// addressOf is the address at which clients reach a server; "" if it is not known.
+func (n *Node) addressOf(server raft.ServerID) string {
+	switch {
+	case server == "":
+		return ""
+	case server == n.server:
+		return n.address
+	case n.peers == nil:
+		return ""
+	}
+	return n.peers.address(server)
+}
+
+// describe is what the node tells clients about a stream. looked is the result of lookAt, or nil.
+func (n *Node) describe(st *cluster.Stream, looked map[uint64]replicaState) wire.StreamInfo {
+	info := wire.StreamInfo{ID: st.ID, Name: st.Name, MapVersion: st.MapVersion, Created: uint64(st.Created),
+		Replicas: st.Replicas, Retention: st.Retention, Subjects: st.Subjects}
+	if st.Deleted != 0 {
+		info.Bits |= wire.StreamDeleted
+	}
+	all := n.partitions.all()
+	info.Partitions = make([]wire.PartitionInfo, 0, len(st.Partitions))
+	for i := range st.Partitions {
+		at, p := &st.Partitions[i], all[partKey{st.ID, uint32(i)}]
+		pi := wire.PartitionInfo{Replicas: n.readNodes(at, p)}
+		s, asked := looked[at.Group]
+		if p != nil && !asked && (!p.joining.Load() || p.raft.IsLeader()) {
+			s, asked = p.state(), true
+		}
+		switch {
+		case asked:
+			pi.Leader, pi.Epoch, pi.Start, pi.HighWatermark, pi.Bytes = n.nodeOf(s.Leader), s.Term, s.Start, s.High, s.Bytes
+		case !n.reads(at, p):
+			pi.Leader = n.nodeOf(n.replicaElsewhere(at)) // if that node does not lead, it knows the leader
+		}
+		info.Partitions = append(info.Partitions, pi)
+	}
+	return info
+}
+
+// nodes is what clients are told about the nodes of the cluster.
+func (n *Node) nodes(state *cluster.State) []wire.NodeInfo {
+	all := []wire.NodeInfo{n.info()}
+	for id, m := range state.Nodes {
+		if id != n.identity.Node && m.Address != "" {
+			all = append(all, wire.NodeInfo{ID: id, Address: n.addressOf(m.Server())})
+		}
+	}
+	return all
+}
+
+// lookAt asks other nodes about the partitions of streams that this node does not hold. With confirm, the replicas, also those of this
+// node, first apply all that was acknowledged before the call. If the leader of one does not confirm that within confirmTime, the result
+// has no leader for it. A partition is left out if no node answers for it.
+func (n *Node) lookAt(ctx context.Context, streams []*cluster.Stream, confirm bool) map[uint64]replicaState {
+	return n.lookFrom(ctx, streams, 0, confirm)
+}
+
+// lookFrom is lookAt for the partitions of each stream from number first on.
+func (n *Node) lookFrom(ctx context.Context, streams []*cluster.Stream, first int, confirm bool) map[uint64]replicaState {
+	if n.peers == nil {
+		return nil
+	}
+	all := n.partitions.all()
+	var here []*partition
+	there := make(map[raft.ServerID][]uint64)
+	for _, st := range streams {
+		for i := first; i < len(st.Partitions); i++ {
+			at := &st.Partitions[i]
+			if p := all[partKey{st.ID, uint32(i)}]; p != nil && !p.joining.Load() {
+				here = append(here, p)
+			} else if !n.reads(at, p) {
+				server := n.reachable(at)
+				there[server] = append(there[server], at.Group)
+			}
+		}
+	}
+	found := make(map[uint64]replicaState)
+	var mu sync.Mutex
+	add := func(states []replicaState) {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, s := range states {
+			found[s.Group] = s
+		}
+	}
+	var asked sync.WaitGroup
+	for server, groups := range there {
+		asked.Go(func() {
+			var states []replicaState
+			if err := n.peers.ask(ctx, server, askReplicas, replicasRequest{Groups: groups, Confirm: confirm}, &states); err == nil {
+				add(states)
+			}
+		})
+	}
+	if confirm {
+		add(replicaStates(ctx, here, true))
+	}
+	asked.Wait()
+	return found
+}
+
+// reachable returns a server with a replica of a partition that this node does not hold. It prefers one to which this node has a
+// connection.
+func (n *Node) reachable(p *cluster.Partition) raft.ServerID {
+	state := n.catalog.State()
+	for _, l := range n.peers.mux.Links() {
+		for _, id := range n.readNodes(p, nil) {
+			if m := state.Nodes[id]; m != nil && m.Server() == l.To && l.Up {
+				return l.To
+			}
+		}
+	}
+	return n.replicaElsewhere(p)
+}
+
+// replicated reports whether other nodes have replicas of the partition too.
+func (p *partition) replicated() bool {
+	_, voters := p.raft.Group().Quorum()
+	return voters != 1
+}
+
+// lags reports whether this replica may lack the position where a reader wants to begin, although the partition has it.
+func (p *partition) lags(start wire.Start) bool {
+	if p.tiered() && (start.From == wire.FromFirst || start.From == wire.FromOffset && start.Value < uint64(p.raft.LocalStart())) {
+		return true // this replica may not know yet which of its older records are in the object store
+	}
+	switch start.From {
+	case wire.FromNext, wire.FromLast, wire.FromTime: // this replica may lack the record of that time
+		return true
+	case wire.FromOffset:
+		return start.Value > uint64(p.raft.HighWatermark())
+	}
+	return false
+}
+
+// followerLag is how many entries the slowest follower lacks of a log that ends at last. Only the leader knows.
+func (p *partition) followerLag(last uint64) (lag uint64) {
+	if !p.replicated() {
+		return 0
+	}
+	for _, m := range p.raft.Group().Members() {
+		if held := uint64(m.Matched); held < last {
+			lag = max(lag, last-held)
+		}
+	}
+	return lag
+}

@@ -1,0 +1,134 @@
+package broker
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// restoringError refuses publishers of a stream that is being restored. They try again until it is done.
+func restoringError(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+		Message: fmt.Sprintf("stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
+}
+
+// restoreAnswer is what the leader of a partition answers to admin.Restore.
+type restoreAnswer struct {
+	End     uint64      `json:"end"`
+	Refused *wire.Error `json:"refused,omitempty"` // nil: the records are stored
+}
+
+// restoreRecords adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
+func (n *Node) restoreRecords(ctx context.Context, r admin.Restore) (uint64, error) {
+	if err := n.allRead(cluster.FormatRestore); err != nil {
+		return 0, err
+	}
+	end, err := n.restoreHere(ctx, &r)
+	var elsewhere *raft.NotLeaderError
+	if n.peers == nil || !errors.As(err, &elsewhere) {
+		return end, err
+	}
+	if elsewhere.Leader == "" {
+		if st := n.catalog.State().Streams[r.Stream]; st != nil && int(r.Partition) < len(st.Partitions) {
+			for _, s := range n.lookAt(ctx, []*cluster.Stream{st}, true) {
+				if s.Group == st.Partitions[r.Partition].Group {
+					elsewhere.Leader = s.Leader
+				}
+			}
+		}
+	}
+	if elsewhere.Leader == "" || elsewhere.Leader == n.server {
+		return end, err
+	}
+	var a restoreAnswer
+	if err := n.peers.ask(ctx, elsewhere.Leader, askRestore, &r, &a); err != nil {
+		return 0, err
+	}
+	if a.Refused != nil {
+		return a.End, a.Refused
+	}
+	return a.End, nil
+}
+
+// answerRestore answers another node.
+func (n *Node) answerRestore(ctx context.Context, request []byte) ([]byte, error) {
+	var r admin.Restore
+	if err := json.Unmarshal(request, &r); err != nil {
+		return nil, err
+	}
+	end, err := n.restoreHere(ctx, &r)
+	a := restoreAnswer{End: end}
+	if err != nil {
+		a.Refused = n.wireError(err)
+	}
+	return json.Marshal(a)
+}
+
+// restoreHere adds the records to a partition that this node leads.
+func (n *Node) restoreHere(ctx context.Context, r *admin.Restore) (uint64, error) {
+	p, err := n.find(r.Stream, r.Partition)
+	if err != nil {
+		return 0, err
+	}
+	if !p.raft.IsLeader() {
+		leader, _ := p.raft.Leader()
+		return 0, &raft.NotLeaderError{Group: p.group, Leader: leader}
+	}
+	if st := n.catalog.State().Streams[r.Stream]; st != nil && !st.Restoring {
+		return 0, &wire.Error{Code: wire.CodeUnsupported,
+			Message: fmt.Sprintf("stream %q is not being restored: records can be restored only into a new stream", st.Name)}
+	}
+	if n.space.full.Load() {
+		return 0, n.space.refusal()
+	}
+	var runs []wire.Run
+	for rest := r.Runs; len(rest) > 0; {
+		var run wire.Run
+		if run, rest, err = wire.NextRun(rest); err != nil {
+			return 0, err
+		}
+		if err := p.expectRestored(&run); err != nil {
+			return 0, err
+		}
+		runs = append(runs, run)
+	}
+	n.space.countWrite(int64(len(r.Runs)))
+	end, err := p.raft.Restore(ctx, runs, storage.Offset(r.End))
+	if errors.Is(err, raft.ErrFormat) {
+		err = badBatch(err)
+	}
+	if err == nil && r.Start > 0 && end >= storage.Offset(r.Start) {
+		err = p.raft.DeleteBelow(storage.Offset(r.Start))
+	}
+	return uint64(end), err
+}
+
+// expectRestored has the partition note that it has records that expire, if the run has some.
+func (p *partition) expectRestored(run *wire.Run) error {
+	if p.erasures.expire.Load() {
+		return nil
+	}
+	for rest := run.Batches; len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return err
+		}
+		rest = rest[len(b.Bytes):]
+		raw, err := b.Raw(nil)
+		if err != nil {
+			return badBatch(err)
+		}
+		if wire.MayExpire(raw) {
+			return p.expectExpiry()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,141 @@
+// Package tier moves old records of a partition to an object store, and reads them there.
+//
+// The leader of the partition copies whole segments that nobody is likely to read again into an object of package archive, reads the object
+// back, and compares it. Then it commits that the partition has this Chunk. Only after that do the replicas drop their own copies, as they do
+// for retention. So the records are always in the log of a majority or in a chunk that was read back, and all replicas know which chunks
+// there are. A chunk never changes. When retention deletes one, that is committed first, and the object goes after that.
+package tier
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// ErrFormat means that a newer program has written a command or a snapshot.
+var ErrFormat = errors.New("tier: unknown format")
+
+// Chunk is an object with all records of [First, End).
+type Chunk struct {
+	First storage.Offset `json:"f"`
+	End   storage.Offset `json:"e"`
+	Mark  int64          `json:"m"` // tells objects apart that begin at the same offset: when it was made, in Unix ms
+	Time  int64          `json:"t"` // of the last record, Unix ms
+	Bytes int64          `json:"b"` // size of the object
+}
+
+// Object returns the name of the chunk's object within its partition.
+func (c *Chunk) Object() string { return fmt.Sprintf("%020d-%d", uint64(c.First), c.Mark) }
+
+// command is one control entry. Exactly one field is set.
+type command struct {
+	Add     *Chunk         `json:"add,omitempty"`
+	Delete  storage.Offset `json:"delete,omitempty"`  // the chunks that end at or below this offset are deleted
+	Removed storage.Offset `json:"removed,omitempty"` // their objects are gone
+}
+
+// mark is the first byte of commands and snapshots. Those of the packages erase and consumers begin with others.
+const mark = 'T'
+
+// Written reports whether data are a command or a snapshot of this package.
+func Written(data []byte) bool { return len(data) > 0 && data[0] == mark }
+
+// Add returns the command that adds a chunk. The chunk must begin where the last one ends; otherwise the command changes nothing.
+func Add(c Chunk) []byte { return encode(command{Add: &c}) }
+
+// Delete returns the command that deletes the chunks that end at or below an offset. Their objects are still there.
+func Delete(below storage.Offset) []byte { return encode(command{Delete: below}) }
+
+// Removed returns the command that notes that the objects of deleted chunks are gone, up to an offset.
+func Removed(below storage.Offset) []byte { return encode(command{Removed: below}) }
+
+func encode(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(fmt.Sprintf("tier: %+v: %v", v, err)) // cannot happen: there are only numbers
+	}
+	return append([]byte{mark}, b...)
+}
+
+func decode(data []byte, v any) error {
+	if !Written(data) {
+		return ErrFormat
+	}
+	d := json.NewDecoder(bytes.NewReader(data[1:]))
+	d.DisallowUnknownFields()
+	if err := d.Decode(v); err != nil {
+		return fmt.Errorf("%w: %w", ErrFormat, err)
+	}
+	return nil
+}
+
+// State says which chunks a partition has. A State never changes: Apply returns another one.
+type State struct {
+	Chunks  []Chunk        `json:"chunks,omitempty"`  // without gaps
+	Deleted []Chunk        `json:"deleted,omitempty"` // their objects may still be there
+	End     storage.Offset `json:"end,omitempty"`     // where the last chunk ended, also if it was deleted
+	Count   uint64         `json:"count,omitempty"`   // of commands so far
+}
+
+// Apply returns the state after a command. Error: ErrFormat.
+func (s *State) Apply(data []byte) (*State, error) {
+	var c command
+	if err := decode(data, &c); err != nil {
+		return nil, err
+	}
+	next := *s // readers may use the old slices
+	next.Count++
+	below := func(end storage.Offset) func(Chunk) bool { return func(c Chunk) bool { return c.End <= end } }
+	switch {
+	case c.Add != nil:
+		if c.Add.End <= c.Add.First || c.Add.First < s.End || len(s.Chunks) > 0 && c.Add.First != s.End {
+			break
+		}
+		next.Chunks, next.End = append(slices.Clip(s.Chunks), *c.Add), c.Add.End
+	case c.Delete > 0:
+		n := sort.Search(len(s.Chunks), func(i int) bool { return s.Chunks[i].End > c.Delete })
+		next.Deleted, next.Chunks = append(slices.Clip(s.Deleted), s.Chunks[:n]...), s.Chunks[n:]
+	case c.Removed > 0:
+		next.Deleted = slices.DeleteFunc(slices.Clone(s.Deleted), below(c.Removed))
+	}
+	return &next, nil
+}
+
+// Snapshot returns the encoded state in one line, or nothing if there never was a command.
+func (s *State) Snapshot() []byte {
+	if s.Count == 0 {
+		return nil
+	}
+	return encode(s)
+}
+
+// Restore returns the state that Snapshot returned. Error: ErrFormat.
+func Restore(data []byte) (*State, error) {
+	s := new(State)
+	if len(data) == 0 {
+		return s, nil
+	}
+	return s, decode(data, s)
+}
+
+// Find returns the chunk with the records from an offset on, or nil.
+func (s *State) Find(at storage.Offset) *Chunk {
+	n := sort.Search(len(s.Chunks), func(i int) bool { return s.Chunks[i].End > at })
+	if n == len(s.Chunks) || s.Chunks[n].First > at {
+		return nil
+	}
+	return &s.Chunks[n]
+}
+
+// Bytes returns the size of all chunks.
+func (s *State) Bytes() (sum int64) {
+	for i := range s.Chunks {
+		sum += s.Chunks[i].Bytes
+	}
+	return sum
+}

@@ -1,0 +1,300 @@
+package broker
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func expired(c *x509.Certificate)     { c.NotAfter = time.Now().Add(-time.Second) }
+func notYetValid(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Minute) }
+
+// shake connects with a certificate and shakes hands. The client accepts every node.
+func shake(t testing.TB, n *Node, protocol, certs string, role creds.Role) (*peer, error) {
+	t.Helper()
+	p := dial(t, n)
+	cfg := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}}
+	if certs != "" {
+		own, err := tls.LoadX509KeyPair(filepath.Join(certs, role.CertFile()), filepath.Join(certs, role.KeyFile()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil } // sends it even if the CA is another
+	}
+	c := tls.Client(p.conn, cfg)
+	p.conn = c
+	return p, c.Handshake()
+}
+
+// TestTLSClientCertificates shows certificates to a node that it must not accept. The client learns why.
+func TestTLSClientCertificates(t *testing.T) {
+	ca := newCA(t)
+	n := startSecure(t, ca)
+	for name, tc := range map[string]struct{ certs, alert string }{
+		"foreign":       {newCA(t).client("admin"), "certificate"},
+		"expired":       {ca.client("admin", expired), "expired certificate"},
+		"not yet valid": {ca.client("admin", notYetValid), "expired certificate"}, // TLS has no alert of its own for this
+		"of a server": {ca.client("admin", func(c *x509.Certificate) {
+			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+		}), "bad certificate"},
+		"of two holders": {ca.client("admin", func(c *x509.Certificate) {
+			c.URIs = append(c.URIs, &url.URL{Scheme: "tidewire", Host: "client", Path: "/ann"})
+		}), "bad certificate"},
+	} {
+		before := n.handshakes.results[tlsCertificate].Load()
+		p, err := shake(t, n, creds.ProtocolClient, tc.certs, creds.Client)
+		if err == nil { // the node verifies the certificate after the client's handshake has ended
+			_, _ = p.conn.Write(hello().AppendTo([]byte(wire.Magic), 0))
+			_, err = p.read()
+		}
+		if err == nil || !strings.Contains(err.Error(), "remote error") || !strings.Contains(err.Error(), tc.alert) {
+			t.Errorf("%s: %v, want the alert %q", name, err, tc.alert)
+		}
+		eventually(t, name+" is counted", func() bool { return n.handshakes.results[tlsCertificate].Load() == before+1 }) // after the alert
+	}
+}
+
+// TestTLSNodeCertificates starts nodes with certificates that cannot work. None of them listens.
+func TestTLSNodeCertificates(t *testing.T) {
+	ca := newCA(t)
+	foreign := newCA(t).node("n1")
+	ca.write(foreign, creds.CAFile, "CERTIFICATE", ca.cert.Raw)
+	for name, tc := range map[string]struct{ certs, why string }{
+		"expired":            {ca.node("n1", expired), "expired on"},
+		"not yet valid":      {ca.node("n1", notYetValid), "clock"},
+		"foreign":            {foreign, "does not vouch"},
+		"of a client":        {ca.client("admin"), "node.crt"},
+		"not there":          {filepath.Join(t.TempDir(), "certs"), "no such file"},
+		"an empty directory": {t.TempDir(), "ca.crt"},
+		"without the URI": {ca.node("n1", func(c *x509.Certificate) {
+			c.URIs, c.DNSNames = nil, []string{"n1.example.org", "localhost"}
+		}), "URI:tidewire://node/NAME"},
+	} {
+		n, err := Start(t.Context(), Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: tc.certs})
+		if n != nil {
+			stopNode(t, n)
+		}
+		if ErrorID(err) != explain.Certificates || !strings.Contains(err.Error(), tc.why) {
+			t.Errorf("%s: %v, want %q", name, err, tc.why)
+		}
+	}
+}
+
+// TestTLSPlainClients connects without TLS to a node that has certificates. Each client gets an answer in its own protocol.
+func TestTLSPlainClients(t *testing.T) {
+	n := startSecure(t, newCA(t))
+	p := dial(t, n)
+	p.send(hello().AppendTo([]byte(wire.Magic), 0))
+	if e := p.recvError(wire.CodeAuth); !strings.Contains(e.Message, "TLS") {
+		t.Errorf("the error does not name TLS: %s", e.Message)
+	}
+	for name, opening := range map[string]string{"HTTP/1": "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", "HTTP/2": http2Preface} {
+		p := dial(t, n)
+		p.send([]byte(opening))
+		answer, err := io.ReadAll(p.conn)
+		if err != nil || !bytes.Contains(answer, []byte(onlyTLS)) {
+			t.Errorf("%s: %q, %v", name, answer, err)
+		}
+	}
+	p = dial(t, n)
+	p.send([]byte{0, 1, 2, 3, 4, 5, 6, 7})
+	p.recvEnd()
+	if got := n.handshakes.results[tlsPlain].Load(); got != 4 {
+		t.Errorf("%d plain clients counted, want 4", got)
+	}
+}
+
+// TestTLSOnPlainNode connects with TLS to a node without certificates.
+func TestTLSOnPlainNode(t *testing.T) {
+	n := startNode(t, t.TempDir(), func(c *Config) { c.AdminAddress = "127.0.0.1:0" })
+	for _, address := range []net.Addr{n.Addr(), n.AdminAddr()} {
+		c, err := tls.Dial("tcp", address.String(), &tls.Config{InsecureSkipVerify: true})
+		if err == nil {
+			c.Close()
+		}
+		plain, ok := errors.AsType[tls.RecordHeaderError](err)
+		if !ok {
+			t.Errorf("%s: %v", address, err)
+			continue
+		}
+		if string(plain.RecordHeader[:]) != "HTTP/" {
+			t.Errorf("%s: the answer begins with %q", address, plain.RecordHeader)
+		}
+		rest, err := io.ReadAll(plain.Conn)
+		if err != nil && !errors.Is(err, net.ErrClosed) || !strings.Contains(string(rest), "this node does not use TLS") && len(rest) > 0 {
+			t.Errorf("%s: %q, %v", address, rest, err)
+		}
+	}
+}
+
+// TestTLSSilence has clients say nothing before, in and after the handshake.
+func TestTLSSilence(t *testing.T) {
+	ca := newCA(t)
+	n := startSecure(t, ca, func(c *Config) { c.HandshakeTimeout = time.Second }) // enough for the third client, which finishes its handshake
+	p := dial(t, n)
+	p.recvEnd()
+	p = dial(t, n)
+	p.send([]byte{0x16, 3, 1, 2, 0, 1})
+	p.recvEnd()
+	p, err := shake(t, n, creds.ProtocolClient, ca.client("admin"), creds.Client)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.recvError(wire.CodeIdle)
+	if got := n.closures[closedHandshake].Load(); got != 3 {
+		t.Errorf("%d connections closed for their silence, want 3", got)
+	}
+}
+
+// TestTLSHalfOpen begins a thousand handshakes and ends none. An honest client still connects, and the oldest of the others have to go.
+func TestTLSHalfOpen(t *testing.T) {
+	ca := newCA(t)
+	const most = 100
+	n := startSecure(t, ca, func(c *Config) { c.HandshakeTimeout, c.MaxConnections = time.Hour, 4*most })
+	certs := ca.client("admin")
+	var first *peer
+	for i := range 1000 {
+		p := dial(t, n)
+		p.send([]byte{0x16, 3, 1, 2, 0, 1, 0, 1})
+		if i == 0 {
+			first = p
+		}
+	}
+	connectTLS(t, n, certs)
+	if _, err := first.read(); err == nil || errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the first handshake still goes on: %v", err)
+	}
+	if got := n.connections.Load(); got > 2*most {
+		t.Errorf("%d connections are open, want about %d", got, most)
+	}
+}
+
+// TestTLSRoles has clients try to speak to a node as another node does.
+func TestTLSRoles(t *testing.T) {
+	ca := newCA(t)
+	n := startSecure(t, ca)
+	client := ca.client("admin")
+	asNode := hello()
+	asNode.Role, asNode.Mechanism, asNode.Credentials = wire.RolePeer, secretMechanism, []byte("{}")
+	for name, certs := range map[string]string{"client": client, "nobody": ""} {
+		for _, protocol := range []string{creds.ProtocolPeer, creds.ProtocolClient} {
+			p, err := shake(t, n, protocol, certs, creds.Client)
+			if err != nil {
+				t.Fatal(err)
+			}
+			p.send(asNode.AppendTo([]byte(wire.Magic), 0))
+			if e := p.recvError(wire.CodeDenied); !strings.Contains(e.Message, "only a node") {
+				t.Errorf("%s with %s: %s", name, protocol, e.Message)
+			}
+			p.recvEnd()
+		}
+	}
+	p := connectTLS(t, n, client)
+	p.send((&wire.Raft{Group: 1, Kind: 1, Payload: []byte("x")}).AppendTo(nil, 1))
+	p.recvError(wire.CodeState)
+	p.recvEnd()
+
+	node := ca.node("n2")
+	p, err := shake(t, n, creds.ProtocolClient, node, creds.Node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.send(hello().AppendTo([]byte(wire.Magic), 0))
+	p.recvError(wire.CodeAuth)
+	p.recvEnd()
+	p, err = shake(t, n, creds.ProtocolPeer, node, creds.Node) // a node's certificate is not enough: HELLO has to be that of a node
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.send(hello().AppendTo([]byte(wire.Magic), 0))
+	p.recvError(wire.CodeDenied)
+	p.recvEnd()
+}
+
+// TestTLSReload replaces a node's certificate while a client is connected.
+func TestTLSReload(t *testing.T) {
+	ca := newCA(t)
+	certs, client := ca.node("n1"), ca.client("admin")
+	n := startNode(t, t.TempDir(), func(c *Config) { c.Certs = certs })
+	old := connectTLS(t, n, client)
+	serial := func(p *peer) string {
+		return p.conn.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.String()
+	}
+	ca.write(certs, creds.Node.KeyFile(), "PRIVATE KEY", []byte("broken"))
+	n.refreshCerts() // keeps the old certificate
+	between := connectTLS(t, n, client)
+	ca.issue(certs, creds.Holder{Role: creds.Node, Name: "n1"})
+	n.refreshCerts()
+	again := connectTLS(t, n, client)
+	if serial(old) != serial(between) || serial(old) == serial(again) {
+		t.Errorf("certificates %s, %s, %s: want the old one twice, and then the new one", serial(old), serial(between), serial(again))
+	}
+	old.streamOf("a.b") // still works
+}
+
+// TestForgottenCertificates starts a node without its certificates. It must not become open by mistake.
+func TestForgottenCertificates(t *testing.T) {
+	ca := newCA(t)
+	n := startSecure(t, ca)
+	stopNode(t, n)
+	_, err := Start(t.Context(), Config{Address: "127.0.0.1:0", DataDir: n.data.dir})
+	if ErrorID(err) != explain.CertsForgotten || !strings.Contains(err.Error(), n.certs.Path()) || !strings.Contains(err.Error(), "--certs") {
+		t.Errorf("without certificates: %v", err)
+	}
+	stopNode(t, startNode(t, n.data.dir, func(c *Config) { c.Certs = ca.node("n1") }))
+	stopNode(t, startNode(t, n.data.dir, func(c *Config) { c.Insecure = true }))
+	if _, err := Start(t.Context(), Config{Address: "127.0.0.1:0", DataDir: n.data.dir}); ErrorID(err) != explain.CertsForgotten {
+		t.Errorf("after a start with Insecure: %v", err)
+	}
+}
+
+// TestCertificateExpiresWhileConnected has a client stay connected until its certificate expires.
+func TestCertificateExpiresWhileConnected(t *testing.T) {
+	ca := newCA(t)
+	n := startSecure(t, ca)
+	certs := ca.client("admin", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(4 * time.Second) })
+	p := connectTLS(t, n, certs)
+	web, err := dialTLS(t, n, creds.Client, certs, "http/1.1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	web.send([]byte("GET /version HTTP/1.1\r\nHost: x\r\n\r\n"))
+	answer := bufio.NewReader(web.conn)
+	if r, err := http.ReadResponse(answer, nil); err != nil || r.StatusCode != http.StatusOK {
+		t.Fatalf("%+v, %v", r, err)
+	} else if _, err := io.Copy(io.Discard, r.Body); err != nil {
+		t.Fatal(err)
+	}
+	if e := p.recvError(wire.CodeAuth); e.Bits&wire.ErrorEndsConnection == 0 || !strings.Contains(e.Message, "the certificate of admin expired") {
+		t.Errorf("%+v", e)
+	}
+	p.recvEnd()
+	if _, err := answer.ReadByte(); !errors.Is(err, io.EOF) {
+		t.Errorf("the HTTP connection: %v", err)
+	}
+}
+
+func TestExpiryProblem(t *testing.T) {
+	now := time.Now()
+	if got := expiryProblem(3, now, time.Hour); !strings.Contains(got, "node 3 expires on") {
+		t.Error(got)
+	}
+	if got := expiryProblem(3, now, -time.Hour); !strings.Contains(got, "node 3 expired on") {
+		t.Error(got)
+	}
+}

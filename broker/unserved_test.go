@@ -1,0 +1,47 @@
+package broker
+
+import (
+	"testing"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// A partition whose only replica is on a node that is down has no leader. Otherwise readers would take it for an empty one.
+func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
+	nodes := startCluster(t, 3)
+	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3})
+	if err != nil {
+		t.Fatal(err)
+	}
+	holder := nodes[2].identity.Node
+	asked := nodes[0]
+	eventually(t, "it knows the stream", func() bool { return asked.catalog.State().Stream("single") != nil })
+	a := &adminCluster{asked}
+	eventually(t, "all partitions have leaders", func() bool {
+		info, err := a.Cluster(t.Context())
+		return err == nil && len(info.Leaderless) == 0
+	})
+	stopNode(t, nodes[2])
+
+	c, err := client.Connect(t.Context(), asked.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	listed, err := c.Streams(t.Context())
+	if err != nil || len(listed) != 1 {
+		t.Fatalf("%+v, %v", listed, err)
+	}
+	info, err := a.Cluster(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	told := (&adminNode{n: asked}).Partitions(st)
+	for i, p := range st.Partitions {
+		down := p.Nodes[0] == holder
+		if client, admin := listed[0].Partitions[i].Leader, told[i].Leader; (client == 0) != down || (admin == 0) != down || info.Leaderless[p.Group] != down {
+			t.Errorf("partition %d on node %d: leader %d, for the admin API %d; leaderless: %v", i, p.Nodes[0], client, admin, info.Leaderless[p.Group])
+		}
+	}
+}

@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// CatchUp yields records as All does, but ends when the subscription has caught up. Then it has yielded
+// every record, in all partitions, that matches the filter and was acknowledged before the call. It may
+// also yield newer records. It does not wait for new records: if there is nothing to read, it ends at once.
+//
+//	for rec, err := range sub.CatchUp(ctx) { … } // existing records
+//	for rec, err := range sub.All(ctx) { … }     // new records
+//
+// The errors are those of All. After the last match in a partition, the client may read
+// the rest of the partition a second time, to make sure that there are no more matches.
+func (s *Subscription) CatchUp(ctx context.Context) iter.Seq2[Record, error] {
+	return func(yield func(Record, error) bool) {
+		left, err := s.backlog(ctx)
+		if err != nil {
+			yield(Record{}, err)
+			return
+		}
+		s.iterate(ctx, left, yield)
+	}
+}
+
+// errCaughtUp ends an iteration without an error for the program.
+var errCaughtUp = errors.New("client: caught up")
+
+// backlog says what CatchUp still has to yield.
+type backlog struct {
+	s         *Subscription
+	ends      map[partitionKey]uint64 // by unfinished partition: the offset up to which to read
+	confirmed bool                    // for each of ends, a matching record before it is still to come
+}
+
+// backlog asks the leaders where all partitions end.
+func (s *Subscription) backlog(ctx context.Context) (*backlog, error) {
+	for attempt := 0; ; attempt++ {
+		left, err := s.backlogNow(ctx)
+		if err == nil {
+			return left, nil
+		}
+		if err = s.c.retry(ctx, attempt, false, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (s *Subscription) backlogNow(ctx context.Context) (*backlog, error) {
+	left := &backlog{s: s, ends: make(map[partitionKey]uint64)}
+	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
+	if errors.Is(err, ErrUnknownStream) {
+		return left, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := range top.Streams {
+		info := &top.Streams[i]
+		if info.Bits&wire.StreamDeleted != 0 {
+			continue
+		}
+		for n, p := range info.Partitions {
+			if p.Leader == 0 {
+				return nil, notServed(info.Name, uint32(n))
+			}
+			if key := (partitionKey{info.ID, uint32(n)}); s.nextOffset(key) < p.HighWatermark {
+				left.ends[key] = p.HighWatermark
+			}
+		}
+	}
+	return left, nil
+}
+
+// nextOffset returns the offset of the next record to deliver, or 0 in a new partition.
+func (s *Subscription) nextOffset(key partitionKey) uint64 {
+	if pos := s.positions.get(key); pos != nil {
+		return pos.next.Load()
+	}
+	return 0
+}
+
+// check returns errCaughtUp if nothing is left. It is called between two frames.
+func (b *backlog) check(ctx context.Context) error {
+	c := &b.s.cursor
+	if c.pos != nil && c.pos.next.Load() >= b.ends[c.pos.key] {
+		delete(b.ends, c.pos.key)
+	}
+	if len(b.ends) > 0 && !b.confirmed && !c.hasFrames() {
+		if err := b.confirm(ctx); err != nil {
+			return err
+		}
+	}
+	if len(b.ends) == 0 {
+		return errCaughtUp
+	}
+	return nil
+}
+
+// hasFrames reports whether frames have arrived that the iteration has not read.
+func (c *cursor) hasFrames() bool {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	return c.at < len(c.taken) || len(c.s.queue) > 0
+}
+
+// confirm moves each of ends to the last record that is still to come. The node does not report records
+// that the filter leaves out, so the subscription alone cannot tell whether a partition is finished.
+func (b *backlog) confirm(ctx context.Context) error {
+	keys := make([]partitionKey, 0, len(b.ends))
+	for key := range b.ends {
+		keys = append(keys, key)
+	}
+	last := make([]uint64, len(keys)) // offset after the last record that is still to come; 0: there is none
+	err := inParallel(ctx, len(keys), func(ctx context.Context, i int) error {
+		key, c := keys[i], b.s.c
+		st, end := c.topology.byID(key.stream), b.ends[key]
+		if st == nil {
+			return nil // the stream was deleted meanwhile
+		}
+		at, err := c.lastMatching(ctx, st, key.partition, b.s.filter, 1, b.s.nextOffset(key), end)
+		if err == nil && at < end {
+			last[i] = at + 1
+		}
+		if errors.Is(err, ErrUnknownStream) {
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		if b.ends[key] = last[i]; last[i] == 0 {
+			delete(b.ends, key)
+		}
+	}
+	b.confirmed = true
+	return nil
+}
+
+// notServed is the error for a partition without a leader: nobody knows where it ends.
+func notServed(stream string, partition uint32) error {
+	return &Error{Code: wire.CodeNotLeader, Retriable: true, Message: fmt.Sprintf("stream %s, partition %d has no leader at the moment", stream, partition)}
+}

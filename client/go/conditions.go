@@ -1,0 +1,286 @@
+package client
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// PublishAt does what Publish does, but stores the record only if it gets exactly this offset in its partition. So the program knows
+// that nobody has published there since it read the record before. If several programs try the same offset, one of them succeeds. The offset
+// belongs to the partition that the key chooses, which may be another one after the stream got more partitions.
+//
+// Otherwise the error is ErrUnexpectedOffset. Its Value is the offset that the record would have got, and nothing is stored.
+//
+// After ErrUnknownOutcome, the program can call PublishAt again with the same message. If the message has an ID and is stored, the Ack says
+// that it is a duplicate. Without an ID, the error is ErrUnexpectedOffset, and the program must look at the record to see whose it is.
+func (c *Client) PublishAt(ctx context.Context, m Message, offset uint64) (Ack, error) {
+	return c.publishAndWait(ctx, &m, &terms{id: wire.IDOf(m.ID), atOffset: true, offset: offset})
+}
+
+// deposedRounds is how often the client sends a batch again if its offset is above the end of the partition. With the default backoff that
+// takes over a second. By then a deposed leader knows that it does not lead.
+const deposedRounds = 7
+
+// terms are the conditions of one record. Ordinary records have none.
+type terms struct {
+	id       wire.ID
+	atOffset bool // the record must get this offset
+	key      wire.KeyCondition
+	offset   uint64
+}
+
+// alone reports whether the record needs a batch of its own.
+func (t *terms) alone() bool { return t.atOffset || t.key != 0 }
+
+func termsOf(m *Message) *terms {
+	if m.ID == "" {
+		return nil
+	}
+	return &terms{id: wire.IDOf(m.ID)}
+}
+
+var errNoConditions = &Error{
+	Code:    wire.CodeUnsupported,
+	Message: "the node is too old for ids of messages and for PublishAt: update it",
+}
+
+// conditions reports whether the node knows ids of records and conditions of batches.
+func (cn *conn) conditions() bool { return cn.welcome.Features&wire.FeatureConditions != 0 }
+
+// errNoKeyConditions is the error of a record with a condition on its key if the node is too old for that.
+var errNoKeyConditions = errors.New("the node is too old for conditions on keys")
+
+func (cn *conn) keyConditions() bool { return cn.welcome.Features&wire.FeatureKeys != 0 }
+
+// dropKeyConditionsLocked fails the queued records that have a condition on their key. The new leader is too old for these.
+func (p *producer) dropKeyConditionsLocked() {
+	for i := range p.queue.len() {
+		b := p.queue.at(i)
+		if b.finished || b.conditions == nil || b.conditions.Key == 0 {
+			continue
+		}
+		err := errNoKeyConditions
+		if b.maybeStored {
+			err = &Error{Code: wire.CodeUnknownOutcome, Message: "the leader has changed, and the new one does not know the condition of the record"}
+		}
+		p.gaps = true
+		p.finishLocked(b, Ack{}, err)
+	}
+	p.compactLocked()
+}
+
+// separateLocked finishes the open batch if a record with these terms cannot join it.
+func (p *producer) separateLocked(t *terms) {
+	if !p.building() {
+		return
+	}
+	_, twice := p.ids[t.id]
+	if t.alone() || p.builder.Count() >= wire.MaxIDs || twice && p.open.conditions != nil {
+		p.sealLocked()
+	}
+}
+
+// addTermsLocked notes the terms of the last record of the open batch.
+func (p *producer) addTermsLocked(t *terms) {
+	b := p.open
+	if b.conditions == nil {
+		b.conditions = &wire.Conditions{AtOffset: t.atOffset, Key: t.key, Offset: t.offset}
+		clear(p.ids)
+	}
+	if t.id == (wire.ID{}) {
+		return
+	}
+	if p.ids == nil {
+		p.ids = make(map[wire.ID]struct{})
+	}
+	p.ids[t.id] = struct{}{}
+	b.padIDs(p.builder.Count() - 1)
+	b.conditions.IDs = append(b.conditions.IDs, t.id[:]...)
+}
+
+// full reports whether no record can join the batch of so many records because of its conditions.
+func (b *batch) full(records int) bool {
+	return b.conditions != nil && (b.conditions.AtOffset || b.conditions.Key != 0 || records >= wire.MaxIDs)
+}
+
+// padIDs gives the first n records an ID, which says that they have none, unless they have one.
+func (b *batch) padIDs(n int) {
+	if missing := n*wire.IDBytes - len(b.conditions.IDs); missing > 0 {
+		b.conditions.IDs = append(b.conditions.IDs, make([]byte, missing)...)
+	}
+}
+
+// termsAt returns the terms of a record of the batch.
+func (b *batch) termsAt(index uint32) *terms {
+	if b.conditions == nil {
+		return nil
+	}
+	t := &terms{atOffset: b.conditions.AtOffset, key: b.conditions.Key, offset: b.conditions.Offset}
+	if at := int(index) * wire.IDBytes; at < len(b.conditions.IDs) {
+		t.id = wire.ID(b.conditions.IDs[at:])
+	}
+	if *t == (terms{}) {
+		return nil
+	}
+	return t
+}
+
+// conditionsLocked encodes the conditions under which b is sent. It returns nil if there are none.
+func (p *producer) conditionsLocked(b *batch) []byte {
+	var c wire.Conditions
+	if b.conditions != nil {
+		if len(b.conditions.IDs) > 0 {
+			b.padIDs(int(b.count))
+		}
+		c = *b.conditions
+	}
+	if p.gaps && b.first > p.follows {
+		c.Skipped = b.first - p.follows
+	}
+	if b.conditions == nil && c.Skipped == 0 {
+		return nil
+	}
+	return c.AppendTo(nil)
+}
+
+// conditionalFrame returns a PUBLISH with conditions. It copies the batch, so that the client can change it after a refusal.
+func (b *batch) conditionalFrame(corr uint32, conditions []byte) []byte {
+	frame := append(append(make([]byte, 0, len(b.buf)+len(conditions)), b.buf...), conditions...)
+	version := uint8(1)
+	if b.conditions != nil {
+		version = b.conditions.Version()
+	}
+	wire.PutConditionalHeader(frame, corr, len(frame)-wire.HeaderBytes, version)
+	return frame
+}
+
+// needsConditionsLocked reports whether some of the queued records can only be sent to a node that knows conditions.
+func (p *producer) needsConditionsLocked() bool {
+	if p.gaps || p.building() && p.open.conditions != nil {
+		return true
+	}
+	for i := range p.queue.len() {
+		if p.queue.at(i).conditions != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// duplicates handles a DUPLICATES. The node has refused a batch because it has some of the records already. These get their answer now. The
+// other records keep the last sequences of the batch, so the batches after it stay as they are. They will be sent again like after any
+// other refusal.
+func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
+	p.mu.Lock()
+	defer s.cn.sendWaiting()
+	defer p.mu.Unlock()
+	if p.session != s {
+		return nil
+	}
+	i := p.findLocked(d.Sequence)
+	if i < 0 || d.Records[len(d.Records)-1].Index >= p.queue.at(i).count {
+		return protocolError("DUPLICATES about sequence %d, which are not records in flight", d.Sequence)
+	}
+	b := p.queue.at(i)
+	p.answeredLocked(s, b)
+	p.paused, p.gaps = true, true
+	p.rounds = 0 // some records have their answer, so there is no reason to slow down
+	b.resend, b.maybeStored = true, false
+	ack := Ack{Stream: p.stream.name, Partition: p.partition, Quorum: int(d.Quorum), Voters: int(d.Voters), Duplicate: true}
+	rest := d.Records
+	removed := b.remove(func(index uint32, done completion) bool {
+		if len(rest) == 0 || rest[0].Index != index {
+			return false
+		}
+		ack.Offset, rest = rest[0].Offset, rest[1:]
+		p.raiseKnownEnd(ack.Offset + 1)
+		if done.wait != nil {
+			done.wait.ack, done.wait.err = ack, nil
+			done.wait.done <- struct{}{}
+		} else if done.call != nil {
+			done.index = 0
+			p.results = append(p.results, batchResult{ack: ack, calls: []completion{done}})
+		}
+		return true
+	})
+	if b.count == 0 {
+		p.resolveLocked(b, Ack{}, nil)
+	} else {
+		b.renumber(b.first + uint64(removed))
+	}
+	p.queueCallbacksLocked()
+	p.removeFinishedLocked()
+	p.resendLocked(s)
+	p.retireLocked()
+	return nil
+}
+
+// remove removes the records for which gone returns true, and returns their number. done is the completion of the record's call. The other
+// records keep their bytes and the batch keeps its BaseTime, so the batch still fits wherever it fitted before. For the byte positions, see
+// proto/wire/batch.go.
+func (b *batch) remove(gone func(index uint32, done completion) bool) (removed uint32) {
+	old, records := b.decode()
+	kept, waits, calls := records[:0], b.waits[:0], b.calls[:0] // these overwrite only what was already read
+	var ids []byte
+	if b.conditions != nil {
+		ids = b.conditions.IDs[:0]
+	}
+	moreWaits, moreCalls := b.waits, b.calls
+	for i := range b.count {
+		length, prefix := binary.Uvarint(records)
+		record := records[:prefix+int(length)]
+		records = records[len(record):]
+		var done completion
+		if len(moreWaits) > 0 && moreWaits[0].index == i {
+			done, moreWaits = moreWaits[0], moreWaits[1:]
+		} else if len(moreCalls) > 0 && moreCalls[0].index == i {
+			done, moreCalls = moreCalls[0], moreCalls[1:]
+		}
+		if gone(i, done) {
+			removed++
+			continue
+		}
+		done.index = i - removed
+		if done.wait != nil {
+			waits = append(waits, done)
+		} else if done.call != nil {
+			calls = append(calls, done)
+		}
+		if at := int(i) * wire.IDBytes; b.conditions != nil && at < len(b.conditions.IDs) {
+			ids = append(ids, b.conditions.IDs[at:at+wire.IDBytes]...)
+		}
+		kept = append(kept, record...)
+	}
+	clear(b.waits[len(waits):])
+	clear(b.calls[len(calls):])
+	b.waits, b.calls = waits, calls
+	if b.conditions != nil {
+		b.conditions.IDs = ids
+	}
+	b.count -= removed
+	if b.count > 0 {
+		b.replaceRecords(&old, kept)
+	}
+	return removed
+}
+
+// replaceRecords puts other records into an encoded batch.
+func (b *batch) replaceRecords(old *wire.Batch, records []byte) {
+	raw := b.buf[wire.HeaderBytes:][:29+len(old.Subject)]
+	if old.Compressed() {
+		if short := wire.Compress(nil, records); len(short)+4 < len(records) {
+			raw = binary.LittleEndian.AppendUint32(raw, uint32(len(records)))
+			records = short
+		} else {
+			raw[9] &^= byte(wire.AttrZstd)
+		}
+	}
+	raw = append(raw, records...)
+	binary.LittleEndian.PutUint32(raw, uint32(len(raw)-4))
+	binary.LittleEndian.PutUint16(raw[10:], uint16(b.count))
+	setChecksum(raw)
+	b.buf = append(b.buf[:wire.HeaderBytes], raw...)
+}

@@ -1,0 +1,132 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ConsumerOption is an option of Client.Consumer: FromNext, FromTime, ManualCommit and others.
+type ConsumerOption interface{ consumer(*consumeConfig) }
+
+// QueueOption is an option of Client.Queue: AckWait, MaxDeliveries, DeadLetter and others.
+type QueueOption interface{ queue(*consumeConfig) }
+
+// MemberOption is an option of both Client.Consumer and Client.Queue.
+type MemberOption interface {
+	ConsumerOption
+	QueueOption
+}
+
+type consumeConfig struct {
+	settings    wire.ConsumerConfig
+	start       wire.Start
+	session     time.Duration
+	window      int
+	manual      bool
+	recordTime  time.Duration
+	maxInFlight int
+	onDemand    bool
+}
+
+func (s Start) consumer(c *consumeConfig) { c.start = s.at }
+func (s Start) queue(c *consumeConfig)    { c.start = s.at }
+
+type consumerFunc func(*consumeConfig)
+
+func (f consumerFunc) consumer(c *consumeConfig) { f(c) }
+
+type queueFunc func(*consumeConfig)
+
+func (f queueFunc) queue(c *consumeConfig) { f(c) }
+
+type memberFunc func(*consumeConfig)
+
+func (f memberFunc) consumer(c *consumeConfig) { f(c) }
+func (f memberFunc) queue(c *consumeConfig)    { f(c) }
+
+// ManualCommit makes only Consumer.Commit store how far the program is. A program needs this if it still works on records after its loop has
+// asked for the next one, for example in other goroutines.
+func ManualCommit() ConsumerOption { return consumerFunc(func(c *consumeConfig) { c.manual = true }) }
+
+// RecordTimeout sets how long the program may work on one record before its loop asks for the next one. After that it leaves the consumer, so
+// that other programs get its partitions and this record. The iteration then ends with ErrNotHeld. By default a program that hangs keeps its
+// partitions.
+func RecordTimeout(d time.Duration) ConsumerOption {
+	return consumerFunc(func(c *consumeConfig) { c.recordTime = d })
+}
+
+// SessionTime sets how long the cluster waits for a program that it does not hear from, before others get its records. Default 10 s, at least
+// 3 s. If a program ends, or its connection, others get the records at once.
+func SessionTime(d time.Duration) MemberOption {
+	return memberFunc(func(c *consumeConfig) { c.session = d })
+}
+
+// ExpireAfter makes the cluster forget the consumer or queue when no program has used it for this time. By default it never does.
+func ExpireAfter(d time.Duration) MemberOption {
+	return memberFunc(func(c *consumeConfig) { c.settings.Expire = d })
+}
+
+// AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend gives more time for one
+// record. A record may wait in the client for up to a quarter of this time before the program gets it.
+func AckWait(d time.Duration) QueueOption {
+	return queueFunc(func(c *consumeConfig) { c.settings.AckWait = d })
+}
+
+// MaxDeliveries sets how often the queue tries a record. After that it becomes a dead letter. By default the queue tries for ever.
+func MaxDeliveries(n int) QueueOption {
+	return queueFunc(func(c *consumeConfig) { c.settings.MaxDeliveries = uint32(min(max(n, 0), math.MaxUint32)) })
+}
+
+// Backoff sets how long the queue waits after the first, second and each later failure of a record, before it delivers the record again. The
+// last delay repeats. Default 1 s.
+func Backoff(delays ...time.Duration) QueueOption {
+	return queueFunc(func(c *consumeConfig) { c.settings.Backoff = delays })
+}
+
+// DeadLetter sets the subject under which the queue publishes records that were rejected or failed too often. Headers say where the record
+// came from and why it failed. A stream must capture the subject. Without DeadLetter the queue drops these records.
+func DeadLetter(subject string) QueueOption {
+	return queueFunc(func(c *consumeConfig) { c.settings.DeadLetter = subject })
+}
+
+// MaxInFlight limits how many records of one partition the program may have at a time without an answer. Default 4096. The client begins with one and asks
+// for more as long as the program takes them quickly, so slow programs do not keep records from others.
+func MaxInFlight(n int) QueueOption { return queueFunc(func(c *consumeConfig) { c.maxInFlight = n }) }
+
+// OnDemand makes the queue send only the records that Fetch, All or Each ask for, and none ahead. So no record waits in a program that does
+// other things. The queue delivers faster without it.
+func OnDemand() QueueOption { return queueFunc(func(c *consumeConfig) { c.onDemand = true }) }
+
+// minSession allows for three pings, of which two may be late.
+const minSession = 3 * time.Second
+
+func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
+	var errs []error
+	check := func(ok bool, format string, args ...any) {
+		if !ok {
+			errs = append(errs, fmt.Errorf("tidewire: "+format, args...))
+		}
+	}
+	s := &c.settings
+	inRange := func(d time.Duration) bool { return d >= 0 && d.Milliseconds() <= math.MaxUint32 }
+	check(c.start.From != wire.FromLast || c.start.Value <= 1, "FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
+	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
+	check(inRange(s.Expire), "ExpireAfter: %v is out of range", s.Expire)
+	if kind == wire.KindQueue {
+		check(inRange(s.AckWait), "AckWait: %v is out of range", s.AckWait)
+		check(len(s.Backoff) <= wire.MaxBackoff, "Backoff: %d delays, limit %d", len(s.Backoff), wire.MaxBackoff)
+		for _, d := range s.Backoff {
+			check(inRange(d), "Backoff: %v is out of range", d)
+		}
+		check(s.DeadLetter == "" || wire.ValidSubject(s.DeadLetter) == nil, "DeadLetter: %q is no subject", s.DeadLetter)
+		check(c.maxInFlight > 0 && c.maxInFlight <= math.MaxInt32, "MaxInFlight: %d is out of range", c.maxInFlight)
+	}
+	if c.start.From == wire.FromLast {
+		c.start.Value = 0
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,448 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// commitInterval is how long a position may wait until it is committed automatically. After a crash, a program repeats at most the records
+// of this time, and those that it was working on.
+const commitInterval = 200 * time.Millisecond
+
+// Consumer reads records, and the cluster remembers how far it has come. All programs that use the same name share the partitions: each
+// partition belongs to one of them at a time. When a program stops, others continue where it was.
+//
+// The records of one partition come in order. After a failure some records may come again.
+type Consumer struct {
+	m        *member
+	manual   bool
+	overtime func() (stop func() bool) // begins to measure the time for a record; nil: there is no limit
+
+	reading sync.Mutex // held by the goroutine that iterates
+	records deliveredRecords
+	damage  damage
+
+	// The frame that the program reads. The iterating goroutine changes part and turn with the lock of the member.
+	part     *consumerPart // nil: none
+	turn     uint64        // of part, when the frame began
+	next     atomic.Uint64 // offset after the last record that the program got
+	finished atomic.Uint64 // offset after the last record that the program has finished
+	void     atomic.Bool   // the program must not get the rest of the frame
+
+	timer *time.Timer // commits positions; nil: there are none. Guarded by the lock of the member
+}
+
+// consumerPart is what a consumer knows of one partition.
+type consumerPart struct {
+	*memberPart
+	c         *Consumer
+	known     bool     // the fields below are set
+	owned     bool     // the partition belongs to this member
+	recalled  bool     // the node wants it back
+	fenced    bool     // the member has lost it without returning it
+	turn      uint64   // counts how often the member lost its place, so that it does not continue where it was
+	next      uint64   // offset after the last record that the program got
+	finished  uint64   // offset after the last record that the program has finished
+	received  uint64   // the node has sent everything below this offset
+	asked     uint64   // the last position in a CONSUMED of this session
+	commits   []uint64 // the positions in CONSUMED frames that are not settled
+	answered  uint64   // how many CONSUMED of this session are settled
+	committed uint64   // the last position that is on stable storage
+}
+
+// Consumer joins the consumer with this name, and creates it if there is none. It reads the records whose subject matches filter. A new
+// consumer begins with the oldest record that is still stored, or at the given Start. Otherwise reading continues where the members of the
+// consumer were. The filter belongs to the consumer. It can only change while no other program uses the consumer.
+//
+// A record is finished when the loop over All asks for the next one. The client commits finished records by itself, within a fifth of a second and
+// when the program calls Close. So a program that crashes repeats a few records and misses none. With ManualCommit, only Commit does this.
+//
+//	c, err := cl.Consumer(ctx, "billing", "orders.>")
+//	defer c.Close()
+//	for rec, err := range c.All(ctx) {
+//		if err != nil {
+//			return err
+//		}
+//		if err := bill(rec); err != nil {
+//			return err // this record comes again
+//		}
+//	}
+//
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a queue or if a program uses the consumer with another filter, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and
+// the error of ctx.
+func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...ConsumerOption) (*Consumer, error) {
+	cfg := consumeConfig{window: defaultWindow, session: defaultSession}
+	for _, o := range opts {
+		o.consumer(&cfg)
+	}
+	m, err := c.newMember(wire.KindPositions, name, filter, &cfg)
+	if err != nil {
+		return nil, err
+	}
+	out := &Consumer{m: m, manual: cfg.manual}
+	if d := cfg.recordTime; d > 0 {
+		out.overtime = func() func() bool {
+			return time.AfterFunc(d, func() {
+				m.end(notHeld("the program has worked on a record for %s, so it has left consumer %s", d, name))
+			}).Stop
+		}
+	}
+	m.newPart = func(p *memberPart) partKind { return &consumerPart{memberPart: p, c: out} }
+	m.flushLocked = out.flushLocked
+	if err := m.join(ctx, cfg.start); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// All yields the records of the partitions that belong to this program at present, as they arrive. It ends when ctx ends, when the consumer
+// or the client is closed, or when the loop ends. A later All continues after the last record that was yielded. Only one goroutine at a
+// time may iterate. The program may keep the records.
+//
+// If the program leaves the loop, its last record is not finished: it comes again when the consumer is used the next time, unless the program
+// calls Commit.
+//
+// An error comes with an empty Record. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and ErrMalformed the program can
+// continue the loop, as with Subscription.All. Any other error ends the iteration.
+func (c *Consumer) All(ctx context.Context) iter.Seq2[Record, error] {
+	return func(yield func(Record, error) bool) {
+		if !c.reading.TryLock() {
+			yield(Record{}, errIterating)
+			return
+		}
+		defer c.reading.Unlock()
+		if !c.manual {
+			c.finished.Store(c.next.Load())
+		}
+		for ctx.Err() == nil {
+			var r Record
+			if c.part != nil && !c.void.Load() {
+				ok, err := c.records.next(&r)
+				if err != nil {
+					if err = c.damage.check(&c.records, err); err != nil && !yield(Record{}, err) {
+						return
+					}
+					continue
+				}
+				if ok {
+					before := c.next.Load()
+					c.next.Store(r.Offset + 1)
+					if c.void.Load() { // after next was set: owner either sees this, or has set void before
+						c.next.Store(before)
+						continue
+					}
+					if !c.yield(r, yield) {
+						return
+					}
+					if !c.manual {
+						c.finished.Store(r.Offset + 1)
+					}
+					continue
+				}
+			}
+			if final, err := c.nextFrame(ctx); err != nil && (!yield(Record{}, err) || final) {
+				return
+			}
+		}
+		yield(Record{}, context.Cause(ctx))
+	}
+}
+
+// yield gives a record to the program.
+func (c *Consumer) yield(r Record, yield func(Record, error) bool) bool {
+	if c.overtime != nil {
+		defer c.overtime()()
+	}
+	return yield(r, nil)
+}
+
+// Each calls f with every record. It returns the first error of f or of the iteration. A record for which f returns an error is not finished.
+func (c *Consumer) Each(ctx context.Context, f func(Record) error) error {
+	for rec, err := range c.All(ctx) {
+		if err != nil {
+			return err
+		}
+		if err := f(rec); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nextFrame ends the current frame and waits for the next one.
+func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
+	m := c.m
+	for {
+		m.mu.Lock()
+		c.endFrameLocked()
+		if len(m.queue) > 0 {
+			d := m.takeLocked()
+			if d.err == nil {
+				c.beginFrameLocked(d)
+			}
+			m.mu.Unlock()
+			return false, d.err
+		}
+		err := m.err
+		m.mu.Unlock()
+		if err != nil {
+			return true, err
+		}
+		select {
+		case <-m.wake:
+		case <-m.done:
+		case <-ctx.Done():
+			return true, context.Cause(ctx)
+		}
+	}
+}
+
+func (c *Consumer) beginFrameLocked(d delivered) {
+	p := d.session.p.kind.(*consumerPart)
+	c.part, c.turn = p, p.turn
+	c.next.Store(p.next)
+	c.finished.Store(p.finished)
+	c.void.Store(false)
+	c.records.begin(d, max(p.next, d.header.First))
+	c.commitSoonLocked()
+}
+
+// endFrameLocked adds what the program did with the frame to the partition.
+func (c *Consumer) endFrameLocked() {
+	p := c.part
+	if p == nil {
+		return
+	}
+	d := &c.records.d
+	if c.turn == p.turn {
+		next := c.next.Load()
+		if !c.void.Load() {
+			next = max(next, d.header.Next) // the filter may have left out the last records
+		}
+		if p.next = max(p.next, next); !c.manual {
+			p.finished = p.next
+		}
+	}
+	c.part = nil
+	d.session.creditLocked(d.size)
+	p.releaseLocked()
+	c.commitSoonLocked()
+}
+
+// commitSoonLocked makes the client commit what the program has finished, after a moment.
+func (c *Consumer) commitSoonLocked() {
+	if !c.manual && c.timer == nil && c.m.err == nil {
+		c.timer = time.AfterFunc(commitInterval, func() {
+			c.m.mu.Lock()
+			defer c.m.mu.Unlock()
+			c.timer = nil
+			c.commitLocked()
+			if c.part != nil {
+				c.commitSoonLocked()
+			}
+		})
+	}
+}
+
+func (c *Consumer) commitLocked() {
+	for _, p := range c.m.parts {
+		p.kind.(*consumerPart).commitLocked()
+	}
+}
+
+// Commit stores that the program has finished all records that the iteration has yielded, including the present one. With records, it has only
+// finished those, and the ones before them in their partitions. When Commit returns without an error, these records do not come again.
+//
+// ErrNotHeld means that a partition belongs to another member by now, for example because this program was cut off for too long. The other
+// member repeats the records that were not committed.
+func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
+	type goal struct {
+		p          *consumerPart
+		turn, next uint64
+	}
+	var goals []goal
+	m := c.m
+	m.mu.Lock()
+	if len(records) == 0 {
+		for _, of := range m.parts {
+			if p := of.kind.(*consumerPart); p.known {
+				next, _ := p.progressLocked()
+				goals = append(goals, goal{p, p.turn, next})
+			}
+		}
+	}
+	for _, r := range records {
+		of := m.parts[partitionKey{r.streamID, r.Partition}]
+		if of == nil {
+			m.mu.Unlock()
+			return notHeld("%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
+		}
+		p := of.kind.(*consumerPart)
+		if next, _ := p.progressLocked(); r.Offset >= next {
+			m.mu.Unlock()
+			return notHeld("this consumer has not yielded offset %d of %s", r.Offset, of)
+		}
+		goals = append(goals, goal{p, p.turn, r.Offset + 1})
+	}
+	for _, g := range goals {
+		g.p.finished = max(g.p.finished, g.next)
+		g.p.commitLocked()
+		g.p.releaseLocked()
+	}
+	m.mu.Unlock()
+
+	late := time.NewTimer(2 * m.ask.Session)
+	defer late.Stop()
+	tooLate := false
+	for _, g := range goals {
+		for {
+			m.mu.Lock()
+			changed, done, lost, err := m.changed, g.p.committed >= g.next, g.p.turn != g.turn || tooLate && !g.p.owned, m.err
+			m.mu.Unlock()
+			switch {
+			case done:
+			case lost:
+				return notHeld("%s belongs to another member by now", g.p)
+			case err != nil:
+				return err
+			}
+			if done {
+				break
+			}
+			select {
+			case <-changed:
+			case <-late.C:
+				tooLate = true
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
+		}
+	}
+	return nil
+}
+
+func notHeld(format string, args ...any) error {
+	return &Error{Code: wire.CodeNotHeld, Message: fmt.Sprintf(format, args...)}
+}
+
+// Close commits the records that are finished, unless the consumer has ManualCommit, and leaves the consumer. Other members take over the partitions
+// at once. The iteration ends with ErrSubscriptionClosed. An error means that the last commit may not be stored, so that some records
+// come again.
+func (c *Consumer) Close() error { return c.m.close() }
+
+// flushLocked sends what Close must store.
+func (c *Consumer) flushLocked() {
+	if c.timer != nil {
+		c.timer.Stop()
+	}
+	if !c.manual {
+		c.commitLocked()
+	}
+}
+
+// progressLocked returns how far the program is: the offsets after the last record that it got, and after the last one that it has finished.
+func (p *consumerPart) progressLocked() (next, finished uint64) {
+	next, finished = p.next, p.finished
+	if p.c.part == p && p.c.turn == p.turn {
+		next, finished = max(next, p.c.next.Load()), max(finished, p.c.finished.Load())
+	}
+	return next, finished
+}
+
+// commitLocked sends the position if there is a new one. The node accepts only positions up to which it has sent records on this session.
+func (p *consumerPart) commitLocked() {
+	_, finished := p.progressLocked()
+	to := min(finished, p.received)
+	if !p.owned || to <= p.asked {
+		return
+	}
+	p.session.consumedLocked(wire.Consumed{Offset: p.asked, Count: to - p.asked, Outcome: wire.OutcomeDone})
+	p.asked = to
+	p.commits = append(p.commits, to)
+}
+
+// releaseLocked returns the partition if the node wants it back and the program has finished all records that it got.
+func (p *consumerPart) releaseLocked() {
+	if next, finished := p.progressLocked(); !p.recalled || finished < next {
+		return
+	}
+	p.commitLocked()
+	p.owned, p.recalled = false, false
+	p.session.cn.out.add(wire.Ownership{Change: wire.OwnershipReturned}.AppendTo(nil, p.session.corr))
+	p.session.cn.out.writeSoon()
+}
+
+func (p *consumerPart) ask(*wire.Consume) {}
+
+func (p *consumerPart) joined(*memberSession) { p.answered = 0 }
+
+func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
+	switch {
+	case o.Change == wire.OwnershipGranted && !p.owned:
+		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the program continues where it was
+			p.next, p.finished = o.Offset, o.Offset
+			if p.known {
+				p.turn++
+			}
+		}
+		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
+		p.known, p.owned, p.fenced = true, true, false
+		p.received, p.asked, p.committed = o.Offset, o.Offset, o.Offset
+		return nil
+	case o.Change == wire.OwnershipRecalled && p.owned:
+		p.recalled = true
+		p.stopLocked()
+		s.dropLocked()
+		p.releaseLocked()
+		return nil
+	}
+	return protocolError("OWNERSHIP %d of a partition that the member has: %t", o.Change, p.owned)
+}
+
+// stopLocked keeps the program from getting the rest of the frame that it reads.
+func (p *consumerPart) stopLocked() {
+	if p.c.part == p {
+		p.c.void.Store(true)
+	}
+}
+
+func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, error) {
+	d := new(delivered)
+	var err error
+	if d.runs, err = d.header.Decode(f.Body); err != nil {
+		return nil, err
+	}
+	if !p.owned || p.recalled {
+		return nil, protocolError("RECORDS of a partition that the member does not have")
+	}
+	p.received = max(p.received, d.header.Next)
+	if next, _ := p.progressLocked(); d.header.Next <= next { // the program got them on an earlier session
+		p.commitLocked()
+		return nil, nil
+	}
+	return d, nil
+}
+
+func (p *consumerPart) settled(_ *memberSession, count uint64) {
+	n := count - p.answered
+	p.committed = max(p.committed, p.commits[n-1])
+	p.commits, p.answered = p.commits[n:], count
+}
+
+// refused handles a position that the node did not accept. The member may have lost its place, so it begins again where the node says.
+func (p *consumerPart) refused(s *memberSession, _ uint64) { s.restartLocked(true) }
+
+func (p *consumerPart) left(_ *memberSession, fenced bool) {
+	p.stopLocked()
+	p.owned, p.recalled, p.commits = false, false, nil
+	if fenced {
+		p.fenced = true
+		p.turn++
+	}
+}

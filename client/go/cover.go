@@ -1,0 +1,191 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A subscription reads everything from one node, if that node has a replica of every partition that the filter
+// matches. Otherwise the client reads the missing partitions from other nodes, with one conversation for each node.
+// The first node reports the partitions that it does not have in TOPOLOGY frames, at the start and after each change.
+
+// chooseNode returns the connection to the node at which to subscribe: the one that has all matching
+// partitions, or else the most. Among these, it prefers a node that leads none of the partitions,
+// because leaders are busy with publishers. Among equal nodes, it chooses another one each time.
+func (s *Subscription) chooseNode(ctx context.Context) (*conn, error) {
+	c := s.c
+	cn, err := c.main(ctx)
+	if err != nil || !cn.replicas() {
+		return cn, err
+	}
+	if _, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter}); err != nil && !errors.Is(err, ErrUnknownStream) {
+		return nil, err
+	}
+	nodes := c.rankNodes(c.topology.matchingPlaces(s.filter))
+	for _, node := range nodes {
+		if cn, err := c.connToNode(ctx, node); err == nil {
+			return cn, nil
+		} else if ctx.Err() != nil {
+			return nil, err
+		}
+	}
+	return c.main(ctx)
+}
+
+// rankNodes returns the nodes that have any of the partitions. The best node to read from comes first.
+func (c *Client) rankNodes(places map[partitionKey]place) []uint64 {
+	has, leads := make(map[uint64]int), make(map[uint64]int)
+	for _, at := range places {
+		for _, node := range at.replicas {
+			has[node]++
+		}
+		leads[at.leader] = 1
+	}
+	nodes := make([]uint64, 0, len(has))
+	for node := range has {
+		nodes = append(nodes, node)
+	}
+	slices.Sort(nodes)
+	if len(nodes) > 1 {
+		turn := int(c.turn.Add(1) % uint64(len(nodes)))
+		nodes = append(nodes[turn:len(nodes):len(nodes)], nodes[:turn]...)
+	}
+	avoided := make(map[uint64]int)
+	for _, node := range nodes {
+		avoided[node] = boolInt(c.avoided(node))
+	}
+	slices.SortStableFunc(nodes, func(a, b uint64) int {
+		return cmp.Or(avoided[a]-avoided[b], has[b]-has[a], leads[a]-leads[b])
+	})
+	return nodes
+}
+
+// matchingPlaces returns the partitions of all streams that capture a subject which matches the filter, and where they are.
+func (t *topology) matchingPlaces(filter string) map[partitionKey]place {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	places := make(map[partitionKey]place)
+	for _, st := range t.streams {
+		if !slices.ContainsFunc(st.filters, func(f string) bool { return wire.Overlap(f, filter) }) {
+			continue
+		}
+		st.mu.Lock()
+		for i, at := range st.places {
+			places[partitionKey{st.id, uint32(i)}] = at
+		}
+		st.mu.Unlock()
+	}
+	return places
+}
+
+// readMissingLocked makes the client read partitions from other nodes that the node of the main session does not have.
+func (s *Subscription) readMissingLocked(delay time.Duration) {
+	if s.err != nil || s.main == nil || !s.main.cn.replicas() {
+		return // openOnce calls this again when there is a main session
+	}
+	s.findDelay = max(s.findDelay, delay)
+	if s.findingMissing {
+		s.findAgain = true
+		return
+	}
+	s.findingMissing = s.c.spawn(s.readMissing)
+}
+
+func (s *Subscription) readMissing() {
+	for attempt := 0; ; attempt++ {
+		s.mu.Lock()
+		pause := s.findDelay
+		s.findDelay = 0
+		s.mu.Unlock()
+		if pause > 0 && s.c.sleep(s.c.ctx, 0, pause) != nil {
+			return
+		}
+		places := s.c.topology.matchingPlaces(s.filter)
+		s.mu.Lock()
+		s.keepMissingLocked(places)
+		if len(places) == 0 {
+			again := s.findAgain
+			s.findAgain, s.findingMissing = false, again
+			s.mu.Unlock()
+			if again {
+				continue
+			}
+			return
+		}
+		s.mu.Unlock()
+		err := s.readSome(places)
+		if err == nil {
+			attempt = -1
+			continue
+		}
+		if e := (*Error)(nil); errors.As(err, &e) && servedElsewhere(e) {
+			if e.Code == wire.CodeUnknownStream {
+				for key := range places {
+					if st := s.c.topology.byID(key.stream); st != nil {
+						s.c.refreshPlaces(st, key.partition)
+					}
+				}
+			}
+			err = &Error{Code: wire.CodeNotLeader, Retriable: true, RetryAfter: e.RetryAfter}
+		}
+		if err = s.c.retry(s.c.ctx, attempt, false, err); err != nil {
+			s.end(err)
+			return
+		}
+	}
+}
+
+// keepMissingLocked removes the partitions from places that the subscription already reads.
+func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
+	for key, at := range places {
+		if s.err != nil || s.main == nil || len(at.replicas) == 0 || slices.Contains(at.replicas, s.main.cn.welcome.Node) ||
+			s.hasOwnSessionLocked(key) {
+			delete(places, key)
+		}
+	}
+	if s.main == nil {
+		return
+	}
+	for key := range s.main.skipped {
+		if !s.hasOwnSessionLocked(key) { // the main session has to go on where the other one stopped
+			clear(places)
+			s.reopenLocked(0)
+			return
+		}
+	}
+}
+
+// hasOwnSessionLocked reports whether an extra session reads the partition.
+func (s *Subscription) hasOwnSessionLocked(key partitionKey) bool {
+	return slices.ContainsFunc(s.extra, func(b *readSession) bool { return b.parts[key] })
+}
+
+// readSome subscribes to the partitions that one node has: the node that has the most of them.
+func (s *Subscription) readSome(places map[partitionKey]place) error {
+	var last error
+	for _, node := range s.c.rankNodes(places) {
+		cn, err := s.c.connToNode(s.c.ctx, node)
+		if err != nil {
+			last = err
+			continue
+		}
+		parts := make(map[partitionKey]bool)
+		for key, at := range places {
+			if slices.Contains(at.replicas, node) {
+				parts[key] = true
+			}
+		}
+		return s.openOn(s.c.ctx, cn, parts)
+	}
+	return last
+}
+
+// servedElsewhere reports whether an error only means that this node does not serve the partitions at the moment.
+func servedElsewhere(e *Error) bool {
+	return e.Retriable || e.Code == wire.CodeNotLeader || e.Code == wire.CodeUnknownPart || e.Code == wire.CodeUnknownStream
+}

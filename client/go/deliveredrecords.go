@@ -1,0 +1,126 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// deliveredRecords yields the records of one frame that a member got.
+type deliveredRecords struct {
+	d       delivered
+	from    uint64 // records below this offset are not wanted
+	runs    []byte // not read yet
+	run     wire.Run
+	base    uint64 // offset of the next batch in run
+	batches []byte // of run, not read yet
+	batch   wire.Batch
+	inBatch bool
+	it      wire.Iterator
+	record  wire.Record
+	subject subjects
+}
+
+// begin starts with the next frame.
+func (c *deliveredRecords) begin(d delivered, from uint64) {
+	c.d, c.from, c.runs = d, from, d.runs
+	c.batches, c.inBatch = nil, false
+}
+
+// next sets r to the next record. ok is false after the last one. After an error that matches ErrMalformed, next continues after the
+// records that do not decode. After ErrChecksum, the frame is of no use.
+func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
+	for {
+		for c.inBatch && c.it.Next(&c.record) {
+			rec := &c.record
+			offset := c.base + uint64(rec.OffsetDelta)
+			if offset < c.from {
+				continue
+			}
+			*r = Record{
+				Stream:    c.d.session.p.stream.name,
+				Subject:   c.subject.string(rec.Subject),
+				Partition: c.d.header.Partition,
+				Offset:    offset,
+				Epoch:     c.run.Epoch,
+				Key:       rec.Key,
+				Value:     rec.Value,
+				time:      rec.Time,
+				stored:    int64(c.run.Time),
+				streamID:  c.d.header.Stream,
+			}
+			if rec.HeaderCount() > 0 {
+				own := *rec
+				r.raw = &own
+			}
+			return true, nil
+		}
+		switch {
+		case c.inBatch:
+			c.inBatch = false
+			first := c.base
+			c.base += uint64(c.batch.Span)
+			if err := c.it.Err(); err != nil {
+				return false, c.unreadable(first, err)
+			}
+		case len(c.batches) > 0:
+			if c.batch, err = wire.ParseBatch(c.batches); err == nil {
+				err = c.batch.Verify()
+			}
+			if err != nil {
+				return false, c.damaged(err)
+			}
+			c.batches = c.batches[len(c.batch.Bytes):]
+			raw, err := c.batch.Raw(nil)
+			if err != nil {
+				first := c.base
+				c.base += uint64(c.batch.Span)
+				return false, c.unreadable(first, err)
+			}
+			c.it, c.inBatch = c.batch.Iterate(raw), true
+		case len(c.runs) > 0:
+			if c.run, c.runs, err = wire.NextRun(c.runs); err != nil {
+				return false, c.damaged(err)
+			}
+			c.base, c.batches = c.run.Base, c.run.Batches
+		default:
+			return false, nil
+		}
+	}
+}
+
+func (c *deliveredRecords) damaged(err error) error {
+	c.runs, c.batches = nil, nil
+	return &Error{Code: wire.CodeBadChecksum, Message: fmt.Sprintf("records of %s from offset %d on arrived damaged", c.d.session.p, c.base), Err: err}
+}
+
+func (c *deliveredRecords) unreadable(first uint64, err error) error {
+	return &Error{Code: wire.CodeMalformed, Err: err,
+		Message: fmt.Sprintf("the records of %s from offset %d to %d were published malformed", c.d.session.p, max(first, c.from), c.base-1)}
+}
+
+// damage remembers where a frame arrived damaged.
+type damage struct {
+	p      *memberPart
+	offset uint64
+}
+
+// check handles an error of deliveredRecords.next. If records arrived damaged, the node sends them again. check returns the error that the program
+// must get: for damaged records only if the same place was damaged before.
+func (d *damage) check(c *deliveredRecords, err error) error {
+	if !errors.Is(err, ErrChecksum) {
+		return err
+	}
+	p := c.d.session.p
+	again := d.p == p && d.offset == c.base
+	d.p, d.offset = p, c.base
+	p.m.c.cfg.logger.Warn("requesting damaged records again", "error", err)
+	p.m.mu.Lock()
+	c.d.session.restartLocked(false)
+	p.m.mu.Unlock()
+	if again {
+		return err
+	}
+	return nil
+}

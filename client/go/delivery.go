@@ -1,0 +1,71 @@
+package client
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Delivery is a record of a queue that this program has to process and to answer. Its methods do not wait: the client collects answers and sends
+// them together. Queue.Flush waits until they are stored. Only the first answer counts.
+type Delivery struct {
+	Record
+	// Deliveries says how often the queue has delivered the record, with this time. The first delivery has 1. After a failure of a node it
+	// can be too low.
+	Deliveries int
+
+	session  *memberSession
+	answered *bool // guarded by member.mu
+}
+
+// Ack tells the queue that the record is done. Nobody gets it again.
+func (d Delivery) Ack() { d.answer(wire.Consumed{Outcome: wire.OutcomeDone}) }
+
+// Nak tells the queue that processing the record has failed. Any worker gets it again after delay, or after the Backoff of the queue if delay is 0.
+// After MaxDeliveries it becomes a dead letter.
+func (d Delivery) Nak(delay time.Duration) {
+	d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Delay: wholeMs(delay)})
+}
+
+// Extend tells the queue that the program needs more time: until d from now, or for another AckWait if d is 0.
+func (d Delivery) Extend(more time.Duration) {
+	d.answer(wire.Consumed{Outcome: wire.OutcomeExtend, Delay: wholeMs(more)})
+}
+
+// Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its headers.
+func (d Delivery) Reject(reason string) {
+	d.answer(wire.Consumed{Outcome: wire.OutcomeReject, Reason: reason})
+}
+
+// wholeMs rounds up, because 0 has a meaning of its own.
+func wholeMs(d time.Duration) time.Duration {
+	return max(0, d+time.Millisecond-1).Truncate(time.Millisecond)
+}
+
+func (d Delivery) answer(c wire.Consumed) {
+	if d.session == nil {
+		return // the program has ignored an error of the iteration
+	}
+	p := d.session.p.kind.(*queuePart)
+	p.m.mu.Lock()
+	defer p.m.mu.Unlock()
+	if *d.answered {
+		return
+	}
+	*d.answered = c.Outcome != wire.OutcomeExtend
+	c.Offset, c.Count = d.Offset, 1
+	live := d.session.live
+	if live && c.Outcome != wire.OutcomeExtend {
+		p.held = max(0, p.held-1)
+	}
+	switch {
+	case c.Outcome == wire.OutcomeDone && live:
+		p.doneLocked(d.Offset)
+	case c.Outcome == wire.OutcomeDone:
+		p.again.add(span{d.Offset, d.Offset + 1}) // the queue delivers it again
+		p.q.late++
+		p.sendAgainLocked()
+	case live:
+		p.sendLocked(c)
+	}
+}

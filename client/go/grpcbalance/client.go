@@ -1,0 +1,109 @@
+package grpcbalance
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	mathrand "math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// Scheme begins the targets of this package: tidewire:///host1,host2.
+const Scheme = "tidewire"
+
+// NewClient returns a connection to a cluster. target is tidewire:/// and the addresses of one or more nodes, with commas between them. Without
+// a port, the port is 7420. The options are those of grpc.NewClient. All connections use them, also those that watch the nodes.
+func NewClient(target string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	// Finds a node that has vanished without closing its connections. Nodes allow a ping every 10 seconds.
+	alive := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true})
+	options = append([]grpc.DialOption{alive}, options...)
+	p := &publisher{prefix: rand.Text()}
+	return grpc.NewClient(target, append(options[:len(options):len(options)],
+		grpc.WithResolvers(&builder{options: options}),
+		grpc.WithChainUnaryInterceptor(p.call))...)
+}
+
+func init() { resolver.Register(new(builder)) } // for programs that call grpc.NewClient
+
+// about is what a call is about.
+type about struct {
+	subject   string // or a filter
+	key       []byte
+	stream    string // with partition; empty: subject says it
+	partition uint32
+}
+
+type aboutKey struct{}
+
+// For returns a context for a stream. subject is what the stream publishes, or the filter that it reads. Records with this key, or without one
+// those with this subject, go to one partition. The stream begins at its leader, or, to read, at a node with another replica.
+func For(ctx context.Context, subject string, key []byte) context.Context {
+	return context.WithValue(ctx, aboutKey{}, about{subject: subject, key: key})
+}
+
+// publisher gives messages their ids, and repeats calls.
+type publisher struct {
+	prefix string // of all ids
+	last   atomic.Uint64
+}
+
+// The wait before a call is repeated is random, at most twice as long each time, and at most longestPause.
+const (
+	firstPause   = 10 * time.Millisecond
+	longestPause = time.Second
+)
+
+// call is a grpc.UnaryClientInterceptor.
+func (p *publisher) call(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	switch r := request.(type) {
+	case *logv1.ConsumeRequest:
+		ctx = context.WithValue(ctx, aboutKey{}, about{stream: r.Stream, partition: r.Partition})
+	case *logv1.ProduceRequest:
+		if r.Message == nil {
+			break // the node says what is wrong
+		}
+		ctx = For(ctx, r.Message.Subject, r.Message.Key)
+		if r.Message.Id == "" {
+			r = proto.CloneOf(r) // the request is the caller's
+			r.Message.Id = fmt.Sprintf("%s-%d", p.prefix, p.last.Add(1))
+		}
+		return repeat(ctx, func() error { return invoke(ctx, method, r, answer, conn, options...) })
+	}
+	return invoke(ctx, method, request, answer, conn, options...)
+}
+
+// repeat calls do until it succeeds, fails for good, or ctx ends.
+func repeat(ctx context.Context, do func() error) error {
+	for most := firstPause; ; most = min(2*most, longestPause) {
+		err := do()
+		again := status.Code(err) == codes.Unavailable // also without details, from gRPC itself
+		pause := mathrand.N(most)
+		for _, d := range status.Convert(err).Details() {
+			if r, ok := d.(*errdetails.RetryInfo); ok {
+				again = true
+				pause += r.RetryDelay.AsDuration()
+			}
+		}
+		if !again {
+			return err
+		}
+		wait := time.NewTimer(pause)
+		select {
+		case <-wait.C:
+		case <-ctx.Done():
+			wait.Stop()
+			return err
+		}
+	}
+}

@@ -1,0 +1,213 @@
+package grpcbalance
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc/balancer"
+	"google.golang.org/grpc/balancer/base"
+
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func init() { balancer.Register(balancers{}) }
+
+// topology is where the partitions are. It never changes, except for what it remembers.
+type topology struct {
+	nodes   map[string]bool // by address: whether the node takes new calls; one that is stopping does not
+	streams map[uint64]*stream
+
+	found    sync.Map // by subject: the *stream that captures it, or nil
+	subjects atomic.Int64
+}
+
+// mostFound is how many subjects are remembered, about.
+const mostFound = 10_000
+
+// streamOf returns the stream that captures a subject, or nil.
+func (t *topology) streamOf(subject string) *stream {
+	if known, ok := t.found.Load(subject); ok {
+		return known.(*stream)
+	}
+	var found *stream
+	for _, st := range t.streams {
+		if len(st.partitions) > 0 && slices.ContainsFunc(st.subjects, func(filter string) bool { return wire.Covers(filter, subject) }) {
+			found = st
+			break
+		}
+	}
+	if t.subjects.Add(1) > mostFound {
+		t.found.Clear()
+		t.subjects.Store(0)
+	}
+	t.found.Store(subject, found)
+	return found
+}
+
+type topologyKey struct{}
+
+type stream struct {
+	name       string
+	subjects   []string
+	partitions []partition
+}
+
+type partition struct {
+	leader string // empty: none is known
+	epoch  uint64
+	at     []string // the nodes that have a replica
+}
+
+// add adds what one node has said.
+func (t *topology) add(address string, said *logv1.WatchNodeResponse) {
+	t.nodes[address] = !said.Draining
+	for _, place := range said.Streams {
+		st := t.streams[place.Id]
+		if st == nil {
+			st = &stream{name: place.Name, subjects: place.Subjects}
+			t.streams[place.Id] = st
+		}
+		for uint32(len(st.partitions)) < min(place.Partitions, wire.MaxPartitions) {
+			st.partitions = append(st.partitions, partition{})
+		}
+		for _, r := range place.Replicas {
+			if int64(r.Partition) >= int64(len(st.partitions)) {
+				continue
+			}
+			p := &st.partitions[r.Partition]
+			if p.at = append(p.at, address); r.Epoch > p.epoch {
+				p.leader, p.epoch = address, r.Epoch
+			}
+		}
+	}
+}
+
+// leader returns the leader of the partition that stores a record.
+func (t *topology) leader(a *about) string {
+	st := t.streamOf(a.subject)
+	if st == nil {
+		return ""
+	}
+	return st.partitions[wire.PartitionOf(a.subject, a.key, uint32(len(st.partitions)))].leader
+}
+
+// followers returns the nodes that have replicas of what a call reads, and do not lead them.
+func (t *topology) followers(a *about) map[string]bool {
+	out := make(map[string]bool)
+	add := func(p *partition) {
+		for _, address := range p.at {
+			if address != p.leader {
+				out[address] = true
+			}
+		}
+	}
+	for _, st := range t.streams {
+		if a.stream != "" {
+			if st.name == a.stream && int64(a.partition) < int64(len(st.partitions)) {
+				add(&st.partitions[a.partition])
+			}
+			continue
+		}
+		for _, filter := range st.subjects {
+			if a.subject == "" || wire.Overlap(filter, a.subject) {
+				for i := range st.partitions {
+					add(&st.partitions[i])
+				}
+				break
+			}
+		}
+	}
+	return out
+}
+
+// balancers makes balancers that connect to all nodes.
+type balancers struct{}
+
+func (balancers) Name() string { return Scheme }
+
+// Build implements balancer.Builder.
+func (balancers) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer.Balancer {
+	b := new(balancing)
+	b.Balancer = base.NewBalancerBuilder(Scheme, b, base.Config{}).Build(cc, o)
+	return b
+}
+
+// balancing is gRPC's base balancer with pickers that know the topology. gRPC calls its methods one after the other.
+type balancing struct {
+	balancer.Balancer
+	topology *topology
+	turn     atomic.Uint64
+}
+
+// UpdateClientConnState implements balancer.Balancer.
+func (b *balancing) UpdateClientConnState(s balancer.ClientConnState) error {
+	if t, ok := s.ResolverState.Attributes.Value(topologyKey{}).(*topology); ok {
+		b.topology = t
+	}
+	return b.Balancer.UpdateClientConnState(s)
+}
+
+// Build implements base.PickerBuilder.
+func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
+	if len(info.ReadySCs) == 0 {
+		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
+	}
+	p := &picker{turn: &b.turn, topology: b.topology, at: make(map[string]balancer.SubConn)}
+	if p.topology == nil { // the program has chosen this balancer, but another resolver
+		p.topology = new(topology)
+	}
+	for conn, i := range info.ReadySCs {
+		p.at[i.Address.Addr] = conn
+		if p.topology.nodes[i.Address.Addr] {
+			p.taking = append(p.taking, i.Address.Addr)
+		}
+	}
+	if len(p.taking) == 0 {
+		for address := range p.at {
+			p.taking = append(p.taking, address)
+		}
+	}
+	return p
+}
+
+// picker chooses the node for each call.
+type picker struct {
+	topology *topology
+	at       map[string]balancer.SubConn
+	taking   []string // the nodes that take new calls
+	turn     *atomic.Uint64
+}
+
+// Pick implements balancer.Picker.
+func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+	return balancer.PickResult{SubConn: p.at[p.choose(info.Ctx, info.FullMethodName)]}, nil
+}
+
+func (p *picker) choose(ctx context.Context, method string) string {
+	a, told := ctx.Value(aboutKey{}).(about)
+	among := p.taking
+	switch {
+	case strings.Contains(method, "/Produce"):
+		if told {
+			if leader := p.topology.leader(&a); p.at[leader] != nil && p.topology.nodes[leader] {
+				return leader
+			}
+		}
+	case strings.Contains(method, "/Consume"):
+		followers := p.topology.followers(&a)
+		var ready []string
+		for _, address := range p.taking {
+			if followers[address] {
+				ready = append(ready, address)
+			}
+		}
+		if len(ready) > 0 {
+			among = ready
+		}
+	}
+	return among[p.turn.Add(1)%uint64(len(among))]
+}

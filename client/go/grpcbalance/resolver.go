@@ -1,0 +1,199 @@
+package grpcbalance
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/resolver"
+
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+const defaultPort = "7420"
+
+// builder makes resolvers for Scheme.
+type builder struct {
+	options []grpc.DialOption // for the connections that watch nodes; nil: only the credentials of the client
+}
+
+func (*builder) Scheme() string { return Scheme }
+
+// Build implements resolver.Builder.
+func (b *builder) Build(target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
+	r := &discovery{cc: cc, options: b.options, watched: make(map[string]*watched)}
+	if r.options == nil {
+		if o.DialCreds == nil {
+			return nil, errors.New("grpcbalance: give grpc.WithTransportCredentials")
+		}
+		r.options = []grpc.DialOption{grpc.WithTransportCredentials(o.DialCreds)}
+	}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for a := range strings.SplitSeq(target.Endpoint(), ",") {
+		if a = strings.TrimSpace(a); a == "" {
+			r.cancel()
+			return nil, errors.New("grpcbalance: an address is empty: use tidewire:///host1,host2")
+		}
+		if _, _, err := net.SplitHostPort(a); err != nil {
+			a = net.JoinHostPort(strings.Trim(a, "[]"), defaultPort)
+		}
+		r.seeds = append(r.seeds, a)
+		r.watchLocked(a)
+	}
+	return r, nil
+}
+
+// discovery watches all nodes of a cluster. Each node says what it leads itself, so a new leader is known as soon as it leads, and what a dead
+// node has said is forgotten with its connection.
+type discovery struct {
+	cc      resolver.ClientConn
+	options []grpc.DialOption
+	seeds   []string
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu      sync.Mutex          // guards the fields below, and those of watched
+	watched map[string]*watched // by address
+}
+
+// watched is an address at which a node may be.
+type watched struct {
+	cancel context.CancelFunc
+	said   *logv1.WatchNodeResponse // nil: no node answers there
+	err    error                    // why
+}
+
+func (r *discovery) watchLocked(address string) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	w := &watched{cancel: cancel}
+	r.watched[address] = w
+	r.running.Go(func() { r.watch(ctx, address, w) })
+}
+
+// The wait before an address is tried again doubles each time.
+const (
+	firstRetry = 50 * time.Millisecond
+	lastRetry  = 5 * time.Second
+)
+
+// watch follows the node at an address until ctx ends.
+func (r *discovery) watch(ctx context.Context, address string, w *watched) {
+	for pause := firstRetry; ctx.Err() == nil; pause = min(2*pause, lastRetry) {
+		err := r.follow(ctx, address, func(said *logv1.WatchNodeResponse) {
+			pause = firstRetry
+			r.heard(w, said, nil)
+		})
+		r.heard(w, nil, err)
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// follow calls heard with everything that the node says.
+func (r *discovery) follow(ctx context.Context, address string, heard func(*logv1.WatchNodeResponse)) error {
+	conn, err := grpc.NewClient("passthrough:///"+address, r.options...)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	s, err := logv1.NewLogServiceClient(conn).WatchNode(ctx, new(logv1.WatchNodeRequest))
+	for err == nil {
+		var said *logv1.WatchNodeResponse
+		if said, err = s.Recv(); err == nil {
+			heard(said)
+		}
+	}
+	return err
+}
+
+// heard notes what a node has said, or that it does not answer any more, and tells the client.
+func (r *discovery) heard(w *watched, said *logv1.WatchNodeResponse, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ctx.Err() != nil {
+		return
+	}
+	changed := said != nil || w.said != nil
+	w.said, w.err = said, err
+	if said != nil {
+		r.followNodesLocked(said.Nodes)
+	}
+	t := r.topologyLocked()
+	switch {
+	case len(t.nodes) == 0: // keep the connections: the nodes may only have lost those that watch
+		var errs []error
+		for _, w := range r.watched {
+			errs = append(errs, w.err)
+		}
+		if !slices.Contains(errs, nil) {
+			r.cc.ReportError(errors.Join(errs...))
+		}
+	case changed:
+		state := resolver.State{Attributes: attributes.New(topologyKey{}, t), ServiceConfig: r.cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + Scheme + `":{}}]}`)}
+		for _, address := range slices.Sorted(maps.Keys(t.nodes)) {
+			state.Addresses = append(state.Addresses, resolver.Address{Addr: address, ServerName: address})
+		}
+		_ = r.cc.UpdateState(state) // an error asks for another attempt, and the next change is one
+	}
+}
+
+// followNodesLocked watches the nodes of the cluster, and the seeds.
+func (r *discovery) followNodesLocked(nodes []*logv1.Node) {
+	wanted := make(map[string]bool)
+	for _, a := range r.seeds {
+		wanted[a] = true
+	}
+	for _, n := range nodes {
+		wanted[n.Address] = true
+		if r.watched[n.Address] == nil {
+			r.watchLocked(n.Address)
+		}
+	}
+	for a, w := range r.watched {
+		if !wanted[a] {
+			w.cancel()
+			delete(r.watched, a)
+		}
+	}
+}
+
+// topologyLocked puts together what the nodes have said.
+func (r *discovery) topologyLocked() *topology {
+	known := make(map[uint64]string) // by node: its address; a seed may be another name for it
+	for _, a := range slices.Sorted(maps.Keys(r.watched)) {
+		said := r.watched[a].said
+		if said == nil {
+			continue
+		}
+		advertised := slices.ContainsFunc(said.Nodes, func(n *logv1.Node) bool { return n.Id == said.Node && n.Address == a })
+		if known[said.Node] == "" || advertised {
+			known[said.Node] = a
+		}
+	}
+	t := &topology{nodes: make(map[string]bool), streams: make(map[uint64]*stream)}
+	for _, a := range known {
+		t.add(a, r.watched[a].said)
+	}
+	return t
+}
+
+// ResolveNow does nothing: the nodes tell about changes by themselves.
+func (*discovery) ResolveNow(resolver.ResolveNowOptions) {}
+
+// Close implements resolver.Resolver.
+func (r *discovery) Close() {
+	r.cancel()
+	r.running.Wait()
+}

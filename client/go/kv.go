@@ -1,0 +1,380 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+var (
+	// ErrUnknownKey is the error of KV.Get if the key has no value.
+	ErrUnknownKey = errors.New("tidewire: the key has no value")
+	// ErrKeyChanged is the error of KV.Create if the key has a value, and of KV.Update if it has another revision. Nothing is stored.
+	ErrKeyChanged = errors.New("tidewire: the key has changed")
+)
+
+// errNoLatest is the error of a node that cannot find records by key.
+var errNoLatest = &Error{Code: wire.CodeUnsupported, Message: "the node is too old to find records by key: update it"}
+
+// KV stores the present value of each key in a stream. All methods are safe for concurrent use.
+//
+// Each change is a record. Its subject is the name of the stream, and its offset is the revision of the key. So other programs can read the
+// changes with Subscribe or with a Consumer.
+type KV struct {
+	c       *Client
+	name    string
+	checked atomic.Uint64 // id of the stream that is known to keep the newest records of each key
+}
+
+// KVEntry is one value of a key, or its deletion.
+type KVEntry struct {
+	Key      string
+	Value    []byte
+	Revision uint64 // grows with each change of the key, but not by one
+	Time     time.Time
+	Deleted  bool // the key was deleted, and has no value
+}
+
+// KV returns the key-value store in the stream with this name. It asks no node. Create the stream with CreateStream and KeepLatest, which
+// says how many values of each key History returns:
+//
+//	_, err := c.CreateStream(ctx, client.StreamConfig{Name: "users", KeepLatest: 1})
+//	users := c.KV("users")
+//	revision, err := users.Put(ctx, "4711", value)
+func (c *Client) KV(stream string) *KV { return &KV{c: c, name: stream} }
+
+// deletedHeader is the header of a record that deletes its key.
+const deletedHeader = "Tidewire-Deleted"
+
+// Get returns the present value of a key. If there is none, the error is ErrUnknownKey. It sees every change that was acknowledged before the
+// call, to whichever client.
+func (kv *KV) Get(ctx context.Context, key string) (KVEntry, error) {
+	newest, _, err := kv.newest(ctx, key)
+	switch {
+	case err != nil:
+		return KVEntry{}, err
+	case newest == nil || newest.Deleted:
+		return KVEntry{}, fmt.Errorf("%w: %q", ErrUnknownKey, key)
+	}
+	return *newest, nil
+}
+
+// History returns the newest values of a key, the oldest first, with its deletions. The stream keeps as many as its KeepLatest says. If the
+// key was never used, there are none.
+func (kv *KV) History(ctx context.Context, key string) ([]KVEntry, error) {
+	all, _, err := kv.last(ctx, key, wire.MaxKeepLatest)
+	return all, err
+}
+
+// PutOption changes how a value is stored.
+type PutOption func(*Message)
+
+// TTL has the key lose its value after that time, for example because it is a cache or a lock. Watch does not tell of that.
+func TTL(d time.Duration) PutOption { return func(m *Message) { m.TTL = d } }
+
+func (kv *KV) message(key string, value []byte, options []PutOption) Message {
+	m := Message{Subject: kv.name, Key: []byte(key), Value: value}
+	for _, set := range options {
+		set(&m)
+	}
+	return m
+}
+
+// Put stores a value, whatever the key had before, and returns its revision.
+func (kv *KV) Put(ctx context.Context, key string, value []byte, options ...PutOption) (revision uint64, err error) {
+	return kv.publish(ctx, kv.message(key, value, options))
+}
+
+// Delete deletes the value of a key. It is no error if there is none. The stream forgets the key after a day.
+func (kv *KV) Delete(ctx context.Context, key string) error {
+	_, err := kv.publish(ctx, Message{Subject: kv.name, Key: []byte(key), Headers: []Header{{Name: deletedHeader}}})
+	return err
+}
+
+func (kv *KV) publish(ctx context.Context, m Message) (revision uint64, err error) {
+	if err := kv.check(ctx, string(m.Key)); err != nil {
+		return 0, err
+	}
+	ack, err := kv.c.Publish(ctx, m)
+	return ack.Offset, err
+}
+
+// Create stores the first value of a key, and returns its revision. If the key has a value, the error is ErrKeyChanged. If several programs
+// create the same key, one of them succeeds.
+//
+// After ErrUnknownOutcome, the value may or may not be stored. Get tells.
+func (kv *KV) Create(ctx context.Context, key string, value []byte, options ...PutOption) (revision uint64, err error) {
+	return kv.putIf(ctx, kv.message(key, value, options), terms{key: wire.KeyFree}, func(newest *KVEntry) error {
+		if newest == nil || newest.Deleted {
+			return nil
+		}
+		return fmt.Errorf("%w: %q has a value, with revision %d", ErrKeyChanged, key, newest.Revision)
+	})
+}
+
+// Update stores a value if the last change of the key has this revision, and returns the new revision. Otherwise the error is ErrKeyChanged. So a
+// program can read a value, change it, and store it, without losing what others have stored meanwhile.
+//
+// After ErrUnknownOutcome, the value may or may not be stored. Get tells.
+func (kv *KV) Update(ctx context.Context, key string, value []byte, revision uint64, options ...PutOption) (next uint64, err error) {
+	return kv.putIf(ctx, kv.message(key, value, options), terms{key: wire.KeyAt, offset: revision}, func(newest *KVEntry) error {
+		switch {
+		case newest == nil:
+			return fmt.Errorf("%w: %q has no value, so its revision is not %d", ErrKeyChanged, key, revision)
+		case newest.Revision != revision:
+			return fmt.Errorf("%w: %q has revision %d, not %d", ErrKeyChanged, key, newest.Revision, revision)
+		}
+		return nil
+	})
+}
+
+// putIf stores a value if the newest record of its key is as t says. may returns nil for the same records.
+func (kv *KV) putIf(ctx context.Context, m Message, t terms, may func(newest *KVEntry) error) (revision uint64, err error) {
+	if err := kv.check(ctx, string(m.Key)); err != nil {
+		return 0, err
+	}
+	for attempt := 0; ; attempt++ {
+		ack, err := kv.c.publishAndWait(ctx, &m, &t)
+		refusal, refused := errors.AsType[*Error](err)
+		switch {
+		case errors.Is(err, errNoKeyConditions):
+			return kv.putAtEnd(ctx, m, may)
+		case !refused || refusal.Code != wire.CodeKeyChanged:
+			return ack.Offset, err
+		}
+		newest, _, err := kv.newest(ctx, string(m.Key))
+		if err != nil {
+			return 0, err
+		}
+		if err := may(newest); err != nil {
+			return 0, err
+		}
+		// The node has refused the value because of a record that has expired or is no longer the newest, or it was a leader that lacks the newest
+		// ones. If no other record came since, the value is right after the one that the node knows.
+		if t = (terms{key: wire.KeyFree}); refusal.Value > 0 {
+			t = terms{key: wire.KeyAt, offset: refusal.Value - 1}
+		}
+		if attempt > 0 {
+			if err := kv.c.sleep(ctx, attempt, 0); err != nil {
+				return 0, err
+			}
+		}
+	}
+}
+
+// putAtEnd does what putIf does, with a node that only knows conditions on the next offset. If another record came into the partition, it reads
+// again.
+func (kv *KV) putAtEnd(ctx context.Context, m Message, may func(newest *KVEntry) error) (revision uint64, err error) {
+	for attempt := 0; ; attempt++ {
+		newest, end, err := kv.newest(ctx, string(m.Key))
+		if err != nil {
+			return 0, err
+		}
+		if err := may(newest); err != nil {
+			return 0, err
+		}
+		ack, err := kv.c.PublishAt(ctx, m, end)
+		if !errors.Is(err, ErrUnexpectedOffset) {
+			return ack.Offset, err
+		}
+		if err := kv.c.pause(ctx, rand.N(min(time.Duration(attempt)*pauseStep, longestPause)+1)); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// putAtEnd waits at random between its attempts, so that several programs do not get in each other's way.
+const (
+	pauseStep    = 100 * time.Microsecond
+	longestPause = 2 * time.Millisecond
+)
+
+// newest returns the newest entry of a key, or nil if there is none. No other record of the key is below the offset end.
+func (kv *KV) newest(ctx context.Context, key string) (newest *KVEntry, end uint64, err error) {
+	all, end, err := kv.last(ctx, key, 1)
+	if len(all) > 0 {
+		newest = &all[len(all)-1]
+	}
+	return newest, end, err
+}
+
+// last returns up to n of the newest entries of a key.
+func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, end uint64, err error) {
+	if key == "" {
+		return nil, 0, &Error{Code: wire.CodeBadName, Message: "the key is empty"}
+	}
+	for again := false; ; again = true {
+		st, err := kv.stream(ctx)
+		if err != nil {
+			return nil, 0, err
+		}
+		p, err := st.producer(kv.name, []byte(key))
+		if err != nil {
+			return nil, 0, err
+		}
+		got, err := kv.c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.partition, Read: wire.ReadLinearizable, Latest: n, Key: []byte(key)})
+		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
+			kv.c.topology.forget(st.id)
+			continue
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+		kv.checked.Store(st.id)
+		records, err := got.decode(st, 0)
+		if err != nil {
+			return nil, 0, err
+		}
+		for i := range records.Records {
+			all = append(all, entryOf(&records.Records[i]))
+		}
+		return all, got.HighWatermark, nil
+	}
+}
+
+// stream returns the stream, which must have the records whose subject is its name.
+func (kv *KV) stream(ctx context.Context) (*stream, error) {
+	st, err := kv.c.streamByName(ctx, kv.name)
+	if err == nil && !slices.ContainsFunc(st.filters, func(f string) bool { return wire.Match(f, kv.name) }) {
+		return nil, &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %s does not capture the subject %s, which a key-value store needs", kv.name, kv.name)}
+	}
+	return st, err
+}
+
+// check returns an error if the key is empty, or if the stream does not keep the newest records of each key. Only the first call asks a node.
+func (kv *KV) check(ctx context.Context, key string) error {
+	if key != "" {
+		if st, err := kv.stream(ctx); err != nil || st.id == kv.checked.Load() {
+			return err
+		}
+	}
+	_, _, err := kv.last(ctx, key, 1)
+	return err
+}
+
+// Keys returns all keys that have a value, in order. The nodes send no values and no older records.
+func (kv *KV) Keys(ctx context.Context) ([]string, error) {
+	for again := false; ; again = true {
+		st, err := kv.stream(ctx)
+		if err != nil {
+			return nil, err
+		}
+		keys, err := kv.keysIn(ctx, st)
+		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
+			kv.c.topology.forget(st.id)
+			continue
+		}
+		return keys, err
+	}
+}
+
+func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
+	keys := make(map[string]struct{})
+	for partition := range *st.producers.Load() {
+		m := wire.Fetch{Stream: st.id, Partition: uint32(partition), MaxBytes: wire.MaxBatch, Read: wire.ReadLinearizable, Filter: kv.name, Newest: true, KeysOnly: true}
+		for more := true; more; {
+			got, err := kv.c.read(ctx, st, &m)
+			if err != nil {
+				return nil, err
+			}
+			records, err := got.decode(st, m.Start.Value)
+			if err != nil {
+				return nil, err
+			}
+			for i := range records.Records {
+				switch r := &records.Records[i]; {
+				case string(r.Subject) != kv.name: // an older node sends all subjects
+				case deletes(r):
+					delete(keys, string(r.Key))
+				case len(r.Key) > 0:
+					keys[string(r.Key)] = struct{}{}
+				}
+			}
+			m.Start, more = wire.Start{From: wire.FromOffset, Value: got.Next}, got.Next < got.HighWatermark
+		}
+	}
+	return slices.Sorted(maps.Keys(keys)), nil
+}
+
+// Watch yields the present value of each key, in the order of the keys, and then every change, until ctx ends. If keys are given, it yields only
+// these. It first reads the whole stream, and keeps the values in memory until it has yielded them.
+//
+// The errors are those of Subscription.All. If one comes before the present values, it is the last.
+func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
+	wanted := func(r *Record) bool {
+		return len(r.Key) > 0 && (len(keys) == 0 || slices.Contains(keys, string(r.Key)))
+	}
+	return func(yield func(KVEntry, error) bool) {
+		sub, err := kv.subscribe(ctx)
+		if err != nil {
+			yield(KVEntry{}, err)
+			return
+		}
+		defer sub.Close()
+		present, err := presentValues(ctx, sub, wanted)
+		if err != nil {
+			yield(KVEntry{}, err)
+			return
+		}
+		for _, key := range slices.Sorted(maps.Keys(present)) {
+			if !yield(present[key], nil) {
+				return
+			}
+		}
+		for rec, err := range sub.All(ctx) {
+			switch {
+			case err != nil:
+				if !yield(KVEntry{}, err) {
+					return
+				}
+			case wanted(&rec) && !yield(entryOf(&rec), nil):
+				return
+			}
+		}
+	}
+}
+
+// presentValues reads what a subscription has now, and returns the value of each wanted key.
+func presentValues(ctx context.Context, sub *Subscription, wanted func(*Record) bool) (map[string]KVEntry, error) {
+	present := make(map[string]KVEntry)
+	for rec, err := range sub.CatchUp(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if !wanted(&rec) {
+			continue
+		}
+		if e := entryOf(&rec); e.Deleted {
+			delete(present, e.Key)
+		} else {
+			present[e.Key] = e
+		}
+	}
+	return present, nil
+}
+
+func (kv *KV) subscribe(ctx context.Context) (*Subscription, error) {
+	if _, err := kv.stream(ctx); err != nil {
+		return nil, err
+	}
+	return kv.c.Subscribe(ctx, kv.name, FromFirst())
+}
+
+func entryOf(r *Record) KVEntry {
+	return KVEntry{Key: string(r.Key), Value: bytes.Clone(r.Value), Revision: r.Offset, Time: r.Time(), Deleted: deletes(r)}
+}
+
+// deletes reports whether a record deletes its key.
+func deletes(r *Record) bool {
+	_, marked := r.Header(deletedHeader)
+	return marked && len(r.Value) == 0
+}

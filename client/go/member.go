@@ -1,0 +1,342 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// lookInterval is how often a member looks for new streams and partitions.
+	lookInterval = 5 * time.Second
+	// askAnyway is after how many such intervals it looks although the node tells of them. The node may be cut off from the others.
+	askAnyway = 12
+	// defaultSession is how long a node waits for a member that it does not hear from, before it replaces the member.
+	defaultSession = 10 * time.Second
+	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have thousands of idle consumers. A frame may
+	// exceed it. As long as the program reads, the credit doubles.
+	firstCredit = 4 << 10
+)
+
+// member is this program's part in a consumer. It has a conversation with the leader of each partition that the filter meets, and opens it
+// again after a lost connection or a new leader. Consumer and Queue build on it.
+type member struct {
+	c           *Client
+	filter      string
+	window      int64
+	ask         wire.Consume  // what all CONSUME frames have in common
+	needs       wire.Features // that the nodes must have besides consumers
+	newPart     func(p *memberPart) partKind
+	flushLocked func() // sends what must be stored before the member leaves
+
+	mu      sync.Mutex // taken before conn.mu
+	parts   map[partitionKey]*memberPart
+	begun   bool             // the member has found the partitions that exist
+	late    []*wire.Topology // streams that a node told of before that
+	joined  bool             // a node has accepted the member
+	queue   []delivered      // frames and errors that the program has not taken
+	err     error            // the final error
+	wake    chan struct{}
+	done    chan struct{} // closed with err
+	changed chan struct{} // closed and replaced when something happened that a call may wait for
+}
+
+// newMember returns a member that has not joined yet.
+func (c *Client) newMember(kind wire.ConsumerKind, name, filter string, cfg *consumeConfig) (*member, error) {
+	if err := wire.ValidConsumerName(name); err != nil {
+		return nil, publicError(err)
+	}
+	if err := wire.ValidFilter(filter); err != nil {
+		return nil, publicError(err)
+	}
+	if err := cfg.validate(kind); err != nil {
+		return nil, err
+	}
+	cfg.settings.Kind, cfg.settings.Filters = kind, []string{filter}
+	return &member{
+		c:       c,
+		filter:  filter,
+		window:  int64(cfg.window),
+		ask:     wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
+		parts:   make(map[partitionKey]*memberPart),
+		wake:    make(chan struct{}, 1),
+		done:    make(chan struct{}),
+		changed: make(chan struct{}),
+	}, nil
+}
+
+// memberName returns a name that no other member has: it tells people where the program runs, and ends with random characters.
+func memberName(program string) string {
+	host, err := os.Hostname()
+	if err != nil {
+		host = "unknown"
+	}
+	if program != "" {
+		host = program + "@" + host
+	}
+	return fmt.Sprintf("%.200s/%d/%08x", host, os.Getpid(), rand.Uint32())
+}
+
+// join makes the member known to the leaders. It returns when the first of them has accepted it, or when there is no partition yet.
+func (m *member) join(ctx context.Context, start wire.Start) error {
+	c := m.c
+	c.mu.Lock()
+	if c.subs == nil || c.closing {
+		c.mu.Unlock()
+		return ErrClosed
+	}
+	if c.members == nil {
+		c.members = make(map[*member]struct{})
+	}
+	c.members[m] = struct{}{}
+	if !c.following {
+		c.following = true
+		c.wg.Go(c.followStreams)
+	}
+	c.mu.Unlock()
+	for attempt := 0; ; attempt++ {
+		top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: m.filter})
+		if err == nil {
+			m.joinNew(top, start)
+			break
+		}
+		if errors.Is(err, ErrUnknownStream) {
+			break // no stream matches yet
+		}
+		if err = c.retry(ctx, attempt, false, err); err != nil {
+			m.end(err)
+			return err
+		}
+	}
+	m.mu.Lock()
+	late := m.late
+	m.begun, m.late = true, nil
+	m.mu.Unlock()
+	for _, top := range late {
+		m.joinNew(top, wire.Start{From: wire.FromFirst})
+	}
+	c.watchStreams(ctx, m.filter)
+	for {
+		m.mu.Lock()
+		ready, changed, err := m.joined || len(m.parts) == 0, m.changed, m.err
+		m.mu.Unlock()
+		switch {
+		case err != nil:
+			return err
+		case ready:
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			m.end(ErrSubscriptionClosed)
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// followStreams joins the partitions that are created later, for all members of the client. It ends when there is no member left. Newer nodes
+// tell of them at once (streamWatch); then it only asks now and then.
+func (c *Client) followStreams() {
+	again := time.NewTicker(lookInterval)
+	defer again.Stop()
+	for round := 1; ; round++ {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-again.C:
+		}
+		filters := make(map[string][]*member) // members with the same filter share a request
+		watched := make(map[string]bool)
+		c.mu.Lock()
+		maps.DeleteFunc(c.members, func(m *member, _ struct{}) bool {
+			select {
+			case <-m.done:
+				return true
+			default:
+				filters[m.filter] = append(filters[m.filter], m)
+				watched[m.filter] = c.watches[m.filter] != nil
+				return false
+			}
+		})
+		c.following = len(c.members) > 0
+		following := c.following
+		c.mu.Unlock()
+		c.endWatches(filters)
+		if !following {
+			return
+		}
+		for filter := range filters {
+			if watched[filter] && round%askAnyway != 0 {
+				continue
+			}
+			ctx, cancel := context.WithTimeout(c.ctx, lookInterval)
+			top, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: filter})
+			if err == nil && !watched[filter] {
+				c.watchStreams(ctx, filter)
+			}
+			cancel()
+			if err != nil {
+				c.cfg.logger.Debug("looking for new partitions failed", "filter", filter, "error", err)
+				continue
+			}
+			c.joinNew(filter, top)
+		}
+	}
+}
+
+// forget removes the member from those that Client.Close ends.
+func (m *member) forget() {
+	m.c.mu.Lock()
+	delete(m.c.members, m)
+	m.c.mu.Unlock()
+}
+
+// joinNew joins the partitions in top that the member does not know yet.
+func (m *member) joinNew(top *wire.Topology, start wire.Start) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i := range top.Streams {
+		info := &top.Streams[i]
+		st := m.c.topology.byID(info.ID)
+		if info.Bits&wire.StreamDeleted != 0 || st == nil {
+			continue
+		}
+		for n := range info.Partitions {
+			key := partitionKey{info.ID, uint32(n)}
+			if m.err == nil && m.parts[key] == nil {
+				p := &memberPart{m: m, stream: st, number: key.partition, start: start}
+				p.kind = m.newPart(p)
+				m.parts[key] = p
+				p.openLocked("", 0)
+			}
+		}
+	}
+}
+
+// changedLocked tells all calls that wait for a change.
+func (m *member) changedLocked() {
+	close(m.changed)
+	m.changed = make(chan struct{})
+}
+
+// end ends the member with an error, which comes after everything that has arrived.
+func (m *member) end(err error) {
+	m.mu.Lock()
+	m.endLocked(err)
+	m.mu.Unlock()
+	m.forget()
+}
+
+func (m *member) endLocked(err error) {
+	if m.err != nil {
+		return
+	}
+	m.err = err
+	for _, p := range m.parts {
+		if s := p.session; s != nil {
+			s.cn.sendClose(wire.OpUnsub, s.corr)
+			s.detachLocked(false)
+		}
+	}
+	close(m.done)
+	m.changedLocked()
+}
+
+// sessions returns the sessions of all partitions.
+func (m *member) sessionsLocked() (all []*memberSession) {
+	for _, p := range m.parts {
+		if p.session != nil && p.session.ready {
+			all = append(all, p.session)
+		}
+	}
+	return all
+}
+
+func (m *member) addLocked(d delivered) {
+	m.queue = append(m.queue, d)
+	m.signalLocked()
+}
+
+// signalLocked wakes a goroutine that waits for records.
+func (m *member) signalLocked() {
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+// takeLocked removes the first frame or error from the queue.
+func (m *member) takeLocked() delivered {
+	d := m.queue[0]
+	m.queue[0] = delivered{}
+	m.queue = m.queue[1:]
+	return d
+}
+
+// close leaves the consumer after everything is stored, or after the close timeout.
+func (m *member) close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), m.c.cfg.closeTimeout)
+	defer cancel()
+	return m.leave(ctx, ErrSubscriptionClosed)
+}
+
+func (m *member) leave(ctx context.Context, why error) error {
+	m.mu.Lock()
+	if m.err != nil {
+		m.mu.Unlock()
+		return nil
+	}
+	m.flushLocked()
+	m.mu.Unlock()
+	settled := m.settleAll(ctx)
+	m.end(why)
+	if !settled {
+		return &Error{Code: wire.CodeUnknownOutcome, Message: "consumer " + m.ask.Consumer + ": the last answers may not be stored; some records may come again"}
+	}
+	return nil
+}
+
+// closeMembers makes all consumers and queues of the client leave.
+func (c *Client) closeMembers(ctx context.Context) {
+	c.mu.Lock()
+	members := slices.Collect(maps.Keys(c.members))
+	c.mu.Unlock()
+	var all sync.WaitGroup
+	for _, m := range members {
+		all.Go(func() {
+			if err := m.leave(ctx, ErrClosed); err != nil {
+				c.cfg.logger.Warn("leaving a consumer", "error", err)
+			}
+		})
+	}
+	all.Wait()
+}
+
+// settleAll waits until the nodes have settled everything that was sent. If ctx ends first, it returns false.
+func (m *member) settleAll(ctx context.Context) bool {
+	for {
+		m.mu.Lock()
+		changed, open := m.changed, false
+		for _, s := range m.sessionsLocked() {
+			open = open || s.sent > s.answered
+		}
+		m.mu.Unlock()
+		if !open {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}

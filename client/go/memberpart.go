@@ -1,0 +1,120 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// memberPart is one partition of a member.
+type memberPart struct {
+	m      *member
+	stream *stream
+	number uint32
+	start  wire.Start
+	kind   partKind
+
+	// Guarded by member.mu.
+	session *memberSession // nil: none at present
+	opening bool
+	gone    bool // the partition does not exist any more
+}
+
+func (p *memberPart) String() string { return fmt.Sprintf("%s/%d", p.stream.name, p.number) }
+
+// partKind is what a consumer or a queue knows of one partition. All methods are called with the lock of the member.
+type partKind interface {
+	joined(s *memberSession)                                    // the leader has accepted the member
+	records(s *memberSession, f wire.Frame) (*delivered, error) // a frame with records; nothing if the program does not need it
+	owner(s *memberSession, o wire.Ownership) error             // the partition comes or goes
+	settled(s *memberSession, count uint64)                     // the first count answers of the session are on stable storage
+	refused(s *memberSession, number uint64)                    // the node refused an answer
+	left(s *memberSession, fenced bool)                         // the session has ended
+	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
+}
+
+// openLocked begins to open a session with the leader.
+func (p *memberPart) openLocked(hint string, delay time.Duration) {
+	if !p.opening && !p.gone && p.m.err == nil {
+		p.opening = p.m.c.spawn(func() { p.open(hint, delay) })
+	}
+}
+
+// open tries to open a session until it succeeds, or until it is of no use.
+func (p *memberPart) open(hint string, delay time.Duration) {
+	c := p.m.c
+	for attempt := 0; ; attempt++ {
+		_, at := p.stream.placeOf(p.number)
+		replicated := len(at.replicas) > 1
+		if delay > 0 || attempt > 0 && (hint == "" || attempt > 3) {
+			rounds := max(attempt-1, 0)
+			if replicated {
+				rounds /= 4 // an election takes less than a second, so the wait must be short
+			}
+			if c.sleep(c.ctx, rounds, delay) != nil {
+				return
+			}
+		}
+		if hint == "" && (attempt > 0 || replicated && at.leader == 0) {
+			c.refreshPlaces(p.stream, p.number)
+		}
+		cn, err := c.leader(c.ctx, p.stream, p.number, hint)
+		if err == nil {
+			err = p.openOn(cn)
+		}
+		p.m.mu.Lock()
+		again := false
+		if err != nil && c.ctx.Err() == nil && p.m.err == nil {
+			delay, hint, again = p.failedLocked(err)
+		}
+		if !again {
+			p.opening = false
+			if err == nil && p.session == nil { // it was lost again meanwhile
+				p.openLocked("", 0)
+			}
+			p.m.mu.Unlock()
+			return
+		}
+		p.m.mu.Unlock()
+		c.cfg.logger.Debug("the leader does not accept the member", "consumer", p.m.ask.Consumer, "partition", p, "error", err)
+	}
+}
+
+// failedLocked decides what to do after a session could not be opened, or has ended.
+func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, again bool) {
+	var e *Error
+	if errors.Is(err, ErrDisconnected) || !errors.As(err, &e) {
+		return 0, "", true // no connection
+	}
+	var r *redirect
+	if errors.As(err, &r) {
+		hint = r.leader
+	}
+	switch {
+	case e.Code == wire.CodeUnknownStream, e.Code == wire.CodeUnknownPart:
+		p.goneLocked(e)
+		return 0, "", false
+	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
+		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition", "consumer", p.m.ask.Consumer, "partition", p, "error", err)
+		return lookInterval, "", true
+	case e.Retriable || e.Code == wire.CodeNotLeader:
+		return e.RetryAfter, hint, true
+	}
+	p.m.endLocked(fmt.Errorf("consumer %s, partition %s: %w", p.m.ask.Consumer, p, err))
+	return 0, "", false
+}
+
+// goneLocked removes a partition whose stream was deleted. If the stream comes back, look finds it.
+func (p *memberPart) goneLocked(err error) {
+	p.gone = true
+	delete(p.m.parts, partitionKey{p.stream.id, p.number})
+	p.m.changedLocked()
+	for key := range p.m.parts {
+		if key.stream == p.stream.id {
+			return // the last partition reports the error
+		}
+	}
+	p.m.addLocked(delivered{err: err})
+}

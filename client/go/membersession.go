@@ -1,0 +1,291 @@
+package client
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// memberSession is the conversation of a member with the leader of one partition.
+type memberSession struct {
+	p      *memberPart
+	cn     *conn
+	corr   uint32
+	result chan error // the answer to CONSUME; buffered
+
+	// Guarded by member.mu.
+	live       bool   // neither side has ended the conversation
+	ready      bool   // the node has accepted the member
+	granted    int64  // how many bytes the node may send ahead
+	most       int64  // up to which granted grows
+	uncredited int64  // processed bytes for which the node has no new credit yet
+	sent       uint64 // how many CONSUMED were sent
+	answered   uint64 // how many of them were settled
+}
+
+func (p *memberPart) openOn(cn *conn) error {
+	if cn.welcome.Features&wire.FeatureConsumers == 0 {
+		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s has no consumers: update it", cn.address)}
+	}
+	m := p.m
+	if cn.welcome.Features&m.needs != m.needs {
+		return &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("node %s does not know OnDemand: update it", cn.address)}
+	}
+	s := &memberSession{p: p, cn: cn, result: make(chan error, 1)}
+	m.mu.Lock()
+	if m.err != nil {
+		m.mu.Unlock()
+		return m.err
+	}
+	s.most = max(m.window/int64(len(m.parts)), firstCredit)
+	cn.mu.Lock()
+	limit := cn.welcome.CreditLimit
+	s.granted = min(firstCredit, int64(min(limit, 1<<62))-cn.credit)
+	var err error
+	if s.granted < 1 {
+		err = &Error{
+			Code:    wire.CodeLimit,
+			Message: fmt.Sprintf("the other subscriptions use up the %d bytes the node sends ahead on one connection: give them a smaller Window, or use another client", limit),
+			Value:   limit,
+		}
+	} else if s.corr, err = cn.openLocked(s); err == nil {
+		cn.credit += s.granted
+		if cn.session == 0 || m.ask.Session < cn.session {
+			cn.session = m.ask.Session
+		}
+	}
+	cn.mu.Unlock()
+	if err != nil {
+		m.mu.Unlock()
+		return err
+	}
+	s.live = true
+	p.session = s
+	q := m.ask
+	q.Stream, q.Partition, q.Start, q.Credit = p.stream.id, p.number, p.start, uint64(s.granted)
+	p.kind.ask(&q)
+	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
+	m.mu.Unlock()
+	cn.out.writeNow()
+	select {
+	case err := <-s.result:
+		return err
+	case <-m.done:
+		return m.err
+	}
+}
+
+func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
+	m := s.p.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case f.Op == wire.OpError:
+		var e wire.Error
+		if err := e.Decode(f.Body); err != nil {
+			return err
+		}
+		return s.errorLocked(&e)
+	case f.Op == wire.OpOK && !s.ready:
+		s.ready = true
+		if s.live {
+			m.joined = true
+			_, at := s.p.stream.placeOf(s.p.number)
+			s.p.stream.setLeader(s.p.number, cn.welcome.Node, at.epoch)
+			s.p.kind.joined(s)
+			m.changedLocked()
+		}
+		s.result <- nil
+		return nil
+	case !s.ready:
+	case (f.Op == wire.OpRecords) == (m.ask.Config.Kind == wire.KindPositions) && (f.Op == wire.OpRecords || f.Op == wire.OpDeliver):
+		return s.recordsLocked(f, own)
+	case f.Op == wire.OpOwner:
+		var o wire.Ownership
+		if err := o.Decode(f.Body); err != nil || !s.live {
+			return err
+		}
+		return s.p.kind.owner(s, o)
+	case f.Op == wire.OpSettled:
+		var settled wire.Settled
+		if err := settled.Decode(f.Body); err != nil || !s.live {
+			return err
+		}
+		if settled.Count <= s.answered || settled.Count > s.sent {
+			return protocolError("SETTLED %d after %d of %d", settled.Count, s.answered, s.sent)
+		}
+		s.answered = settled.Count
+		if s.answered == s.sent {
+			s.owes(-1)
+		}
+		s.p.kind.settled(s, settled.Count)
+		m.changedLocked()
+		return nil
+	}
+	return protocolError("%s to a member of a consumer", f.Op)
+}
+
+// recordsLocked queues a frame with records for the program.
+func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
+	size := int64(wire.HeaderBytes + len(f.Body))
+	if own == nil {
+		own = getBuffer(len(f.Body))
+		copy(own.b, f.Body)
+		f.Body = own.b
+	} else {
+		s.cn.bufferKept = true
+	}
+	if !s.live {
+		own.free()
+		return nil
+	}
+	d, err := s.p.kind.records(s, f)
+	if err != nil || d == nil {
+		own.free()
+		s.creditLocked(size)
+		return err
+	}
+	d.session, d.buf, d.body, d.size, d.arrived = s, own, f.Body, size, time.Now()
+	s.p.m.addLocked(*d)
+	return nil
+}
+
+// creditLocked counts bytes as processed. When half of what the node may send is processed, it gives the node new credit, and more than before.
+func (s *memberSession) creditLocked(size int64) {
+	if s.uncredited += size; !s.live || s.uncredited*2 < s.granted {
+		return
+	}
+	s.cn.mu.Lock()
+	more := max(0, min(s.granted, s.most-s.granted, int64(min(s.cn.welcome.CreditLimit, 1<<62))-s.cn.credit))
+	s.cn.credit += more
+	s.cn.mu.Unlock()
+	s.granted += more
+	s.cn.out.add(wire.Credit{Bytes: uint64(s.uncredited + more)}.AppendTo(nil, s.corr))
+	s.cn.out.writeSoon()
+	s.uncredited = 0
+}
+
+// consumedLocked sends what has become of records.
+func (s *memberSession) consumedLocked(c wire.Consumed) {
+	s.addConsumedLocked(c)
+	s.cn.out.writeSoon()
+}
+
+// addConsumedLocked does the same, but the caller has to write.
+func (s *memberSession) addConsumedLocked(c wire.Consumed) {
+	c.Stream, c.Partition = s.p.stream.id, s.p.number
+	if s.sent == s.answered {
+		s.owes(1)
+	}
+	s.sent++
+	s.cn.out.add(c.AppendTo(nil, s.corr))
+}
+
+// owes notes that the node owes an answer, so that the connection ends soon if the node is silent, and stays while the node is going away.
+func (s *memberSession) owes(n int) {
+	s.cn.mu.Lock()
+	s.cn.calls += n
+	s.cn.mu.Unlock()
+	if n < 0 {
+		s.cn.finishDrain()
+	}
+}
+
+func (s *memberSession) errorLocked(e *wire.Error) error {
+	err := fromWire(e)
+	switch {
+	case e.Bits&wire.ErrorEndsConnection != 0:
+		return err // lost handles the rest
+	case s.ready && e.Bits&wire.ErrorEndsCorr == 0:
+		if s.live && e.Code == wire.CodeNotHeld {
+			s.p.kind.refused(s, e.Value)
+		} else if s.live {
+			s.p.m.addLocked(delivered{session: s, err: err})
+		}
+		return nil
+	}
+	if e.Code == wire.CodeNotLeader {
+		s.p.stream.clearLeader(s.p.number, s.cn.welcome.Node)
+	}
+	live := s.live
+	if live {
+		s.detachLocked(e.Code == wire.CodeFenced)
+	}
+	s.cn.end(s.corr)
+	why := error(err)
+	if e.Leader != "" {
+		why = &redirect{err, e.Leader}
+	}
+	if !s.ready {
+		s.result <- why
+	} else if live {
+		if delay, hint, again := s.p.failedLocked(why); again {
+			s.p.openLocked(hint, delay)
+		}
+	}
+	return nil
+}
+
+func (s *memberSession) lost(_ *conn, err error) {
+	s.p.m.mu.Lock()
+	defer s.p.m.mu.Unlock()
+	live := s.live
+	if live {
+		s.detachLocked(false)
+	}
+	if !s.ready {
+		s.result <- err
+	} else if live {
+		s.p.openLocked("", 0)
+	}
+}
+
+// detachLocked removes a session from its partition. The program does not get what has arrived, because the node sends it again.
+func (s *memberSession) detachLocked(fenced bool) {
+	s.live = false
+	s.p.session = nil
+	s.cn.releaseCredit(s.granted)
+	if s.sent > s.answered {
+		s.owes(-1)
+	}
+	s.dropLocked()
+	s.p.kind.left(s, fenced)
+	s.p.m.changedLocked()
+}
+
+// restartLocked makes the member join again in this partition.
+func (s *memberSession) restartLocked(fenced bool) {
+	if s.live {
+		s.cn.sendClose(wire.OpUnsub, s.corr)
+		s.detachLocked(fenced)
+		s.p.openLocked("", s.p.m.c.cfg.backoff(0))
+	}
+}
+
+// dropLocked removes the session's frames from the queue.
+func (s *memberSession) dropLocked() {
+	s.p.m.queue = slices.DeleteFunc(s.p.m.queue, func(d delivered) bool {
+		if d.session != s || d.err != nil {
+			return false
+		}
+		d.buf.free()
+		s.creditLocked(d.size)
+		return true
+	})
+}
+
+// delivered is one frame with records, or an error that came instead.
+type delivered struct {
+	session    *memberSession
+	buf        *buffer
+	body       []byte // of the frame, in buf
+	header     wire.RecordsHeader
+	runs       []byte // in buf
+	deliveries uint32 // of a queue
+	count      int    // with OnDemand: number of records
+	size       int64
+	arrived    time.Time
+	err        error
+}

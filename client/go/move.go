@@ -1,0 +1,175 @@
+package client
+
+import (
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// remakeAttempts is how often the client looks for another stream for the records of a deleted
+// one. This takes about three seconds, because programs that recreate a stream delete it first.
+const remakeAttempts = 8
+
+// streamGoneLocked ends the producer because its stream was deleted. Records that may be stored
+// there fail with err. All others were refused or never sent, and move to the stream that
+// captures their subject now. Flush and Close handle this producer until it has no records left.
+func (p *producer) streamGoneLocked(err error) {
+	p.closed = errStreamGone
+	p.failMaybeStoredLocked(err)
+	if p.building() {
+		p.sealLocked()
+	}
+	for i := range p.queue.len() {
+		p.queue.at(i).wasSent = false // the batch is stored nowhere, so its records can be taken back
+	}
+	if p.queue.len() == 0 {
+		p.drainedLocked()
+	} else {
+		p.c.spawn(func() { (&move{p: p, to: make(map[string]destination)}).run() })
+	}
+}
+
+// drainedLocked ends a producer that has no records left after its stream was deleted.
+func (p *producer) drainedLocked() {
+	p.c.moves.Add(1)
+	p.flushedLocked()
+	p.c.mu.Lock()
+	delete(p.c.producers, p)
+	p.c.mu.Unlock()
+	if p.drained != nil {
+		close(p.drained)
+	}
+}
+
+// move passes the records of a producer whose stream was deleted to the streams that capture their subjects now. Until it is
+// done, the client publishes nothing else to these subjects (topology.draining), so the records of each subject stay in order.
+type move struct {
+	p        *producer
+	to       map[string]destination // by subject
+	attempts int                    // to find a stream while there is none
+}
+
+type destination struct {
+	stream *stream
+	err    error // set if there is no stream
+}
+
+func (m *move) run() {
+	p := m.p
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.queue.len() > 0 {
+		if !m.batchLocked(p.queue.at(0)) {
+			return
+		}
+		p.c.budget.release(p.queue.at(0).cost) // of records that were stored already
+		p.c.batches.put(p.queue.pop())
+	}
+	p.drainedLocked()
+}
+
+// batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining records.
+func (m *move) batchLocked(b *batch) bool {
+	encoded, raw := b.decode()
+	it := encoded.Iterate(raw)
+	for rec := (wire.Record{}); it.Next(&rec); {
+		msg := Message{Subject: string(rec.Subject), Key: rec.Key, Value: rec.Value, Time: time.UnixMilli(rec.Time)}
+		for h := range rec.Headers {
+			msg.Headers = append(msg.Headers, Header{string(h.Name), h.Value})
+		}
+		if !m.recordLocked(b, rec.OffsetDelta, &msg, b.termsAt(rec.OffsetDelta)) {
+			return false
+		}
+	}
+	return true
+}
+
+// recordLocked moves the first remaining record of a batch. index is the original place of the record in the batch.
+func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool {
+	var done completion
+	switch {
+	case len(b.waits) > 0 && b.waits[0].index == index:
+		done = b.waits[0]
+	case len(b.calls) > 0 && b.calls[0].index == index:
+		done = b.calls[0]
+	}
+	cost := m.p.c.cost(msg)
+	err := errStreamGone
+	for err == errStreamGone {
+		to, known := m.to[msg.Subject]
+		switch {
+		case done.wait != nil && done.wait.takenBack:
+			err, cost = nil, 0 // takeBackLocked has released its part of the budget
+		case !known || to.err == nil && to.stream.deleted.Load():
+			m.p.mu.Unlock()
+			to = m.find(msg.Subject, to.stream)
+			m.p.mu.Lock()
+			if m.p.closed != errStreamGone {
+				return false
+			}
+			m.to[msg.Subject] = to
+		case to.err != nil:
+			err = to.err
+		case t != nil && t.alone():
+			err = unknownStream("stream %s was deleted", m.p.stream.name) // the condition was meant for that stream
+		default:
+			var p *producer
+			if p, err = to.stream.producer(msg.Subject, msg.Key); err == nil {
+				err = p.append(msg, t, cost, done.wait, done.call)
+			}
+		}
+	}
+	b.count--
+	b.cost -= cost
+	if done.wait != nil {
+		b.waits = b.waits[1:]
+	} else if done.call != nil {
+		b.calls = b.calls[1:]
+	}
+	if err != nil {
+		m.p.c.fail(done, cost, err)
+	}
+	return true
+}
+
+// fail reports the failure of a record that is in no batch.
+func (c *Client) fail(done completion, cost int64, err error) {
+	c.budget.release(cost)
+	if done.wait != nil {
+		done.wait.ack, done.wait.err = Ack{}, err
+		done.wait.done <- struct{}{}
+		return
+	}
+	c.failures.add(err, 1)
+	if done.call != nil {
+		c.callbacks.add(batchResult{err: err, calls: []completion{done}})
+	}
+}
+
+// find looks for the stream that captures a subject now. If there is none, it tries again for a while. before is the stream to
+// which the previous records of the subject went, and was deleted too. find first waits until its producers have no records left.
+func (m *move) find(subject string, before *stream) (to destination) {
+	c := m.p.c
+	if before != nil {
+		select {
+		case <-before.drained:
+		case <-c.ctx.Done():
+		}
+	}
+	for ; ; m.attempts++ {
+		last := m.attempts >= remakeAttempts
+		if to = (destination{stream: c.topology.capturing(subject)}); to.stream == nil {
+			to.stream, to.err = c.askStreamOf(c.ctx, subject, last)
+		}
+		// If it is the deleted stream again, either the node does not know yet, or somebody has undeleted the stream.
+		again := errors.Is(to.err, ErrUnknownStream) || to.err == nil && to.stream.id == m.p.stream.id && m.attempts == 0
+		if c.ctx.Err() != nil {
+			return destination{err: ErrClosed}
+		}
+		if !again || last {
+			return to
+		}
+		_ = c.sleep(c.ctx, m.attempts, 0) // ends early only if the client is closed
+	}
+}

@@ -1,0 +1,457 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	defaultAckWait     = 30 * time.Second
+	defaultMaxInFlight = 4096
+	// quickly is how fast a program must process all records that it may have, before the client asks for twice as many.
+	quickly = 200 * time.Millisecond
+	// maxAgain is how many ranges the client remembers to acknowledge them again.
+	maxAgain = 4096
+)
+
+// Queue shares the records of a work queue with all other programs that use the same name: each record goes to one of them, which answers it.
+// A record that is not answered in time, or whose worker is lost, goes to another worker.
+//
+// Records with the same key are processed one after the other, in order. Others may overtake each other.
+type Queue struct {
+	m       *member
+	most    int
+	ackWait time.Duration
+
+	taking  sync.Mutex // held while a goroutine takes a record; locked before member.mu
+	records deliveredRecords
+	open    bool   // records has a frame
+	flags   []bool // for Delivery.answered of the next records; many at a time, as each allocation takes time
+	damage  damage
+
+	onDemand bool
+
+	// Guarded by member.mu.
+	wanted  int // with onDemand: how many records the program waits for
+	left    int // with onDemand: how many records of the open frame the program has not taken
+	limit   int // how many records of each partition the program may have at present
+	taken   int // records since the time since
+	since   time.Time
+	waiting int         // goroutines that wait for a record
+	idle    bool        // the client has given records back, and the program has not asked for one since
+	late    int         // answers since the last Flush that the nodes refused, or that may not be stored
+	timer   *time.Timer // gives back records that wait too long; nil: there are none
+}
+
+// queuePart is what a queue knows of one partition.
+type queuePart struct {
+	*memberPart
+	q         *Queue
+	held      int    // records that the program has and has not answered
+	done      spans  // acknowledged by the program, not sent yet
+	gathered  int    // records in done
+	unsettled []span // of the CONSUMED frames that are not settled; without an end for outcomes other than done
+	answered  uint64 // how many CONSUMED of this session are settled
+	again     spans  // acknowledged by the program, but not settled when a session ended: the queue may deliver them again
+	asked     int    // with onDemand: records that the node may still send
+	owed      uint64 // with onDemand: bytes of credit that the node has not got yet
+	repeated  uint64 // so many CONSUMED at the beginning of this session repeat earlier ones
+}
+
+// Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
+// begins with the oldest record that is still stored, or at the given Start. The options belong to the queue, so all programs should give the
+// same ones: the last program decides. A program that gives none uses the queue as it is.
+//
+//	q, err := c.Queue(ctx, "workers", "jobs.>")
+//	defer q.Close()
+//	err = q.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
+//
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue, ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too
+// old, ErrClosed, and the error of ctx.
+func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOption) (*Queue, error) {
+	cfg := consumeConfig{window: defaultWindow, session: defaultSession, maxInFlight: defaultMaxInFlight}
+	for _, o := range opts {
+		o.queue(&cfg)
+	}
+	m, err := c.newMember(wire.KindQueue, name, filter, &cfg)
+	if err != nil {
+		return nil, err
+	}
+	q := &Queue{m: m, most: cfg.maxInFlight, ackWait: cmp.Or(cfg.settings.AckWait, defaultAckWait), limit: 1, onDemand: cfg.onDemand}
+	if q.onDemand {
+		q.limit, m.needs = q.most, wire.FeatureDemand
+	}
+	m.newPart = func(p *memberPart) partKind { return &queuePart{memberPart: p, q: q} }
+	m.flushLocked = q.flushLocked
+	if err := m.join(ctx, cfg.start); err != nil {
+		return nil, err
+	}
+	return q, nil
+}
+
+// All yields the records that the queue gives to this program. The program must answer each with Ack, Nak or Reject, in the loop or later. Several
+// goroutines may iterate at the same time: each record goes to one of them. All ends when ctx ends, when the queue or the client is closed, or
+// when the loop ends. The program may keep the records.
+//
+// An error comes with an empty Delivery. After ErrOffsetRange, ErrDataLoss, ErrUnknownStream, ErrChecksum and ErrMalformed the program can
+// continue the loop, as with Subscription.All. Any other error ends the iteration.
+func (q *Queue) All(ctx context.Context) iter.Seq2[Delivery, error] {
+	return func(yield func(Delivery, error) bool) {
+		for {
+			d, final, err := q.next(ctx)
+			if !yield(d, err) || final {
+				return
+			}
+		}
+	}
+}
+
+// Each calls f with every record, and answers: with Ack if f returns nil, otherwise with Nak, and the text of the error becomes the reason. It
+// returns the first error of the iteration. To process several records at a time, call Each in several goroutines.
+func (q *Queue) Each(ctx context.Context, f func(Delivery) error) error {
+	for d, err := range q.All(ctx) {
+		if err != nil {
+			return err
+		}
+		if err := f(d); err != nil {
+			d.answer(wire.Consumed{Outcome: wire.OutcomeRetry, Reason: err.Error()})
+		} else {
+			d.Ack()
+		}
+	}
+	return nil
+}
+
+// receive waits for a record.
+func (q *Queue) receive(ctx context.Context) (d Delivery, final bool, err error) {
+	m := q.m
+	for {
+		if ctx.Err() != nil {
+			return d, true, context.Cause(ctx)
+		}
+		q.taking.Lock()
+		ok, err := q.take(&d)
+		q.taking.Unlock()
+		if ok || err != nil {
+			return d, false, err
+		}
+		m.mu.Lock()
+		if len(m.queue) > 0 {
+			m.mu.Unlock()
+			continue
+		}
+		if err := m.err; err != nil {
+			m.mu.Unlock()
+			return d, true, err
+		}
+		q.flushLocked()
+		if q.onDemand {
+			q.askLocked()
+		} else {
+			q.growLocked()
+			if q.idle {
+				q.setLimitLocked(q.limit)
+			}
+		}
+		q.waiting++
+		m.mu.Unlock()
+		select {
+		case <-m.wake:
+		case <-m.done:
+		case <-ctx.Done():
+		}
+		m.mu.Lock()
+		q.waiting--
+		m.mu.Unlock()
+	}
+}
+
+// take sets d to the next record that has arrived. The caller holds taking.
+func (q *Queue) take(d *Delivery) (ok bool, err error) {
+	m := q.m
+	for {
+		if q.open {
+			got, err := q.records.next(&d.Record)
+			if err != nil {
+				return false, q.damage.check(&q.records, err)
+			}
+			s := q.records.d.session
+			p := s.p.kind.(*queuePart)
+			m.mu.Lock()
+			q.left--
+			switch {
+			case !got || !s.live: // what is left of a lost session comes again
+				q.open, q.left = false, 0
+				s.creditLocked(q.records.d.size)
+			case p.again.contains(d.Offset):
+				p.held++
+				p.doneLocked(d.Offset)
+			default:
+				p.held++
+				q.taken++
+				if q.onDemand {
+					q.wanted--
+				}
+				d.session, d.Deliveries = s, int(q.records.d.deliveries)
+				if q.waiting > 0 {
+					m.signalLocked()
+				}
+				if len(q.flags) == 0 {
+					q.flags = make([]bool, 64)
+				}
+				d.answered, q.flags = &q.flags[0], q.flags[1:]
+				again := d.Deliveries > 1
+				if again {
+					p.beginLocked(d.Offset)
+				}
+				m.mu.Unlock()
+				if again {
+					s.cn.out.writeNow() // before the program has the record, as it may crash
+				}
+				return true, nil
+			}
+			m.mu.Unlock()
+			continue
+		}
+		m.mu.Lock()
+		if len(m.queue) == 0 {
+			m.mu.Unlock()
+			return false, nil
+		}
+		next := m.takeLocked()
+		q.left = next.count
+		m.mu.Unlock()
+		if next.err != nil {
+			return false, next.err
+		}
+		q.records.begin(next, next.header.First)
+		q.open = true
+	}
+}
+
+// growLocked asks for more records at a time if the program was quick, or if it takes more records before it has answered all.
+func (q *Queue) growLocked() {
+	more := q.taken >= q.limit && time.Since(q.since) < quickly
+	for _, p := range q.m.parts {
+		more = more || p.kind.(*queuePart).held >= q.limit
+	}
+	if more && q.limit < q.most {
+		q.setLimitLocked(min(2*q.limit, q.most))
+	}
+	q.taken, q.since = 0, time.Now()
+}
+
+func (q *Queue) setLimitLocked(n int) {
+	q.limit, q.idle = n, false
+	for _, s := range q.m.sessionsLocked() {
+		s.cn.out.add(wire.Credit{MaxInFlight: uint32(n)}.AppendTo(nil, s.corr))
+		s.cn.out.writeSoon()
+	}
+}
+
+// returnSoonLocked makes the client look for records that the program does not take.
+func (q *Queue) returnSoonLocked() {
+	if q.timer == nil && q.m.err == nil {
+		q.timer = time.AfterFunc(q.ackWait/4, q.returnOld)
+	}
+}
+
+// returnOld gives records back that have waited for the program for too long, so that other workers get them.
+func (q *Queue) returnOld() {
+	q.taking.Lock()
+	defer q.taking.Unlock()
+	m := q.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q.timer = nil
+	before := time.Now().Add(-q.ackWait / 4)
+	waits := func() bool { return len(m.queue) > 0 && m.queue[0].err == nil && m.queue[0].arrived.Before(before) }
+	open := q.open && q.records.d.arrived.Before(before)
+	if old := open || waits(); old {
+		if q.limit > 1 {
+			q.setLimitLocked(1) // first: it also says that the program is ready, and the returned records say that it is not
+		}
+		q.idle = true
+	}
+	if open {
+		q.returnLocked(&q.records)
+		q.open = false
+	}
+	for waits() {
+		d := m.takeLocked()
+		var rest deliveredRecords
+		rest.begin(d, d.header.First)
+		q.returnLocked(&rest)
+	}
+	if q.open || len(m.queue) > 0 {
+		q.returnSoonLocked()
+	}
+}
+
+// returnLocked gives back the records that c has left.
+func (q *Queue) returnLocked(c *deliveredRecords) {
+	var offsets spans
+	var r Record
+	for {
+		ok, err := c.next(&r)
+		if !ok && err == nil {
+			break
+		}
+		if ok {
+			offsets.add(span{r.Offset, r.Offset + 1})
+		}
+	}
+	s := c.d.session
+	s.creditLocked(c.d.size)
+	for _, o := range offsets {
+		if s.live {
+			s.p.kind.(*queuePart).sendLocked(wire.Consumed{Offset: o.start, Count: o.end - o.start, Outcome: wire.OutcomeReturn})
+		}
+	}
+}
+
+// Flush waits until all answers that the program has given are stored. ErrNotHeld means that some are not: they came too late, or the connection was lost
+// before the node had stored them. The queue delivers these records again.
+func (q *Queue) Flush(ctx context.Context) error {
+	q.m.mu.Lock()
+	q.flushLocked()
+	q.m.mu.Unlock()
+	if !q.m.settleAll(ctx) {
+		return context.Cause(ctx)
+	}
+	q.m.mu.Lock()
+	defer q.m.mu.Unlock()
+	late := q.late
+	if q.late = 0; late > 0 {
+		return &Error{Code: wire.CodeNotHeld, Value: uint64(late), Message: fmt.Sprintf("%d answers came too late, or may not be stored: the queue delivers the records again", late)}
+	}
+	return nil
+}
+
+// Close sends the remaining answers and leaves the queue. Others get the records that the program has not answered, at once. All ends with
+// ErrSubscriptionClosed. An error means that some answers may not be stored, so that these records come again.
+func (q *Queue) Close() error { return q.m.close() }
+
+// flushLocked sends the answers that were collected.
+func (q *Queue) flushLocked() {
+	for _, p := range q.m.parts {
+		p.kind.(*queuePart).flushLocked()
+	}
+}
+
+// doneLocked notes that a record is done. The client sends this at once if the node owes no answer. Otherwise it collects, so that one frame can be
+// about many records.
+func (p *queuePart) doneLocked(offset uint64) {
+	p.done.add(span{offset, offset + 1})
+	p.gathered++
+	if s := p.session; s != nil && (s.sent == s.answered || 2*p.gathered >= p.q.limit) {
+		p.flushLocked()
+	}
+}
+
+func (p *queuePart) flushLocked() {
+	if p.gathered == 0 || p.session == nil || !p.session.ready {
+		return
+	}
+	for _, r := range p.done {
+		p.sendLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
+	}
+	p.done, p.gathered = p.done[:0], 0
+}
+
+// sendLocked sends an answer. The partition must have a session.
+func (p *queuePart) sendLocked(c wire.Consumed) {
+	of := span{}
+	if c.Outcome == wire.OutcomeDone {
+		of = span{c.Offset, c.Offset + c.Count}
+	}
+	p.unsettled = append(p.unsettled, of)
+	p.session.consumedLocked(c)
+}
+
+// begins stands for OutcomeBegun in unsettled.
+var begins = span{start: 1}
+
+// beginLocked tells the node that the program begins with a record that was delivered before. The caller has to write.
+func (p *queuePart) beginLocked(offset uint64) {
+	p.unsettled = append(p.unsettled, begins)
+	p.session.addConsumedLocked(wire.Consumed{Offset: offset, Count: 1, Outcome: wire.OutcomeBegun})
+}
+
+// sendAgainLocked repeats the acknowledgements of an earlier session. The node takes them if no other worker has the records. If it has sent them to
+// this program meanwhile, take acknowledges them once more.
+func (p *queuePart) sendAgainLocked() {
+	if s := p.session; s != nil && s.ready && s.sent == p.repeated {
+		for _, r := range p.again {
+			p.sendLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
+		}
+		p.repeated = s.sent
+	}
+}
+
+func (p *queuePart) ask(q *wire.Consume) {
+	q.MaxInFlight = uint32(p.q.limit)
+	if p.q.onDemand {
+		p.owed, q.Credit = q.Credit, 0
+	}
+}
+
+func (p *queuePart) joined(*memberSession) {
+	p.answered, p.repeated = 0, 0
+	p.sendAgainLocked()
+	if p.q.onDemand {
+		p.q.askLocked()
+	}
+}
+
+func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) {
+	var h wire.DeliverHeader
+	runs, err := h.Decode(f.Body)
+	if err != nil {
+		return nil, err
+	}
+	d := &delivered{header: h.Records, runs: runs, deliveries: h.Deliveries}
+	if p.q.onDemand {
+		return p.demandedLocked(s, d)
+	}
+	p.q.returnSoonLocked()
+	return d, nil
+}
+
+func (p *queuePart) owner(*memberSession, wire.Ownership) error {
+	return protocolError("OWNERSHIP of a queue")
+}
+
+func (p *queuePart) settled(_ *memberSession, count uint64) {
+	p.unsettled = p.unsettled[count-p.answered:]
+	if p.answered = count; len(p.unsettled) == 0 {
+		p.unsettled = nil
+		p.flushLocked()
+	}
+}
+
+func (p *queuePart) refused(_ *memberSession, number uint64) {
+	if number > p.repeated && p.unsettled[number-p.answered-1] != begins {
+		p.q.late++
+	}
+}
+
+func (p *queuePart) left(_ *memberSession, fenced bool) {
+	for _, r := range append(p.unsettled, p.done...) {
+		if r.end > 0 {
+			p.again.add(r)
+			p.q.late += int(r.end - r.start) // nobody knows whether they are stored
+		}
+	}
+	if fenced {
+		p.again = nil // an operator may have moved the queue back
+	}
+	p.again = p.again[max(0, len(p.again)-maxAgain):]
+	p.done, p.unsettled, p.gathered, p.held, p.asked = nil, nil, 0, 0, 0
+}

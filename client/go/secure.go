@@ -1,0 +1,268 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// WithCertificates makes the client use TLS, and prove with a certificate who it is. dir is a directory that `tidewire cert client` has
+// made: with ca.crt, client.crt and client.key. The names of a Kubernetes secret, tls.crt and tls.key, work as well. The client reads the
+// files again for each connection, so certificates can be renewed while the program runs.
+func WithCertificates(dir string) Option { return func(c *config) { c.certificates = &dir } }
+
+// WithToken makes the client use TLS, and prove with a token who it is. `tidewire token create` prints the text of a token. The token
+// contains the fingerprint of the cluster's CA, so the client needs no certificates. It sends the token only to nodes of that cluster, and
+// never without TLS. Together with WithCertificates or WithTLS, those decide which nodes the client trusts.
+func WithToken(token string) Option { return func(c *config) { c.token = &token } }
+
+// WithTLS makes the client use TLS with a configuration of the program, for example for certificates that are not in files. If t has no
+// ServerName, the client sets it to the host of each node.
+func WithTLS(t *tls.Config) Option {
+	return func(c *config) {
+		c.tls = t
+		c.ownTLS = true
+	}
+}
+
+// proof is how the client encrypts its connections, and proves who it is. Without certs, token and tls, connections are not encrypted.
+type proof struct {
+	certs *creds.Dir
+	token *creds.Token
+	tls   *tls.Config
+}
+
+// proof reads the certificates and the token.
+func (c *config) proof() (p proof, err error) {
+	if c.certificates != nil && c.ownTLS {
+		return p, errors.New("tidewire: WithCertificates and WithTLS both say how to use TLS: give one of them")
+	}
+	if c.ownTLS && c.tls == nil {
+		return p, errors.New("tidewire: WithTLS: nil")
+	}
+	p.tls = c.tls
+	if c.certificates != nil {
+		if p.certs, err = creds.Open(*c.certificates, creds.Client); err != nil {
+			return p, fmt.Errorf("tidewire: WithCertificates: %w", err)
+		}
+	}
+	if c.token != nil {
+		token, err := creds.ParseToken(*c.token)
+		if err != nil {
+			return p, fmt.Errorf("tidewire: WithToken: %w", err)
+		}
+		p.token = &token
+	}
+	return p, nil
+}
+
+func (p *proof) encrypts() bool { return p.certs != nil || p.token != nil || p.tls != nil }
+
+// configFor returns the TLS configuration for a connection to host.
+func (p *proof) configFor(host string) *tls.Config {
+	switch {
+	case p.certs != nil:
+		return p.certs.ClientConfig(host, creds.ProtocolClient)
+	case p.tls == nil:
+		return p.token.CA.ClientConfig(host, creds.ProtocolClient)
+	}
+	t := p.tls.Clone()
+	if t.ServerName == "" {
+		t.ServerName = host
+	}
+	if len(t.NextProtos) == 0 {
+		t.NextProtos = []string{creds.ProtocolClient}
+	}
+	return t
+}
+
+// encrypt begins TLS on a connection to address.
+func (c *Client) encrypt(ctx context.Context, nc net.Conn, address string) (net.Conn, error) {
+	p := &c.proof
+	if !p.encrypts() {
+		return nc, nil
+	}
+	if p.certs != nil {
+		if _, err := p.certs.Refresh(); err != nil {
+			c.cfg.logger.Warn("the certificates cannot be read: the client uses those from before", "error", err)
+		}
+	}
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		host = address // a custom dialer may have addresses of its own
+	}
+	below := &recordConn{Conn: nc, greeting: make([]byte, 0, greetingBytes)}
+	t := tls.Client(below, p.configFor(host))
+	if err := t.HandshakeContext(ctx); err != nil {
+		return nil, p.explain(err, below.greeting)
+	}
+	below.greeting = nil
+	return &secureConn{t, below}, nil
+}
+
+// The two ways in which client and node can disagree about TLS.
+var (
+	// ErrNoTLS means that the client wants TLS, and the node does not use it.
+	ErrNoTLS = errors.New("the node does not use TLS: connect without WithCertificates, WithToken and WithTLS, or give a port that uses TLS")
+	// ErrUntrusted means that the client does not accept the certificate of the node. The cause says why.
+	ErrUntrusted = errors.New("the node's certificate is not accepted")
+)
+
+// errWantsTLS is the cause of an ErrAuth if the client has shown neither a certificate nor a token.
+var errWantsTLS = errors.New("this node wants TLS: use WithCertificates or WithToken")
+
+// explain says why a TLS handshake failed. greeting is what the node sent first.
+func (p *proof) explain(err error, greeting []byte) error {
+	var invalid x509.CertificateInvalidError
+	var unknown x509.UnknownAuthorityError
+	var host x509.HostnameError
+	switch {
+	case len(greeting) > 0 && !isTLS(greeting):
+		// A node that has too many connections says so before any handshake.
+		if f, _, err := wire.Decode(greeting, wire.DefaultFrameLimit); err == nil && f.Op == wire.OpError {
+			var e wire.Error
+			if e.Decode(f.Body) == nil && (e.Retriable() || e.Code == wire.CodeLimit) {
+				return fromWire(&e)
+			}
+		}
+		return ErrNoTLS
+	case len(greeting) == 0 && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
+		return errors.New("the connection was closed during the TLS handshake; does this port use TLS?")
+	case errors.As(err, &invalid), errors.As(err, &unknown), errors.As(err, &host), errors.Is(err, creds.ErrOtherCA):
+		return fmt.Errorf("%w: %w", ErrUntrusted, err)
+	}
+	return p.explainAlert(err)
+}
+
+// explainAlert says why the node does not accept the client's certificate, if err is the alert that says so. With TLS 1.3 the alert comes
+// only after the handshake, in place of the first answer.
+func (p *proof) explainAlert(err error) error {
+	var alert *net.OpError
+	if !errors.As(err, &alert) || alert.Op != "remote error" {
+		return err
+	}
+	is := func(a tls.AlertError) bool { return alert.Err.Error() == a.Error() } // its type is private to crypto/tls
+	switch {
+	case slices.ContainsFunc(certificateAlerts, is):
+		return p.refused(alert.Err)
+	case is(120): // no_application_protocol
+		return errors.New("this port uses TLS, but not for the protocol of Tidewire")
+	}
+	return err
+}
+
+// certificateAlerts are about the client's certificate: it is bad (42), of an unsupported kind (43), revoked (44), expired (45) or unknown
+// (46), or its CA is unknown (48), or there is none (116).
+var certificateAlerts = []tls.AlertError{42, 43, 44, 45, 46, 48, 116}
+
+// refused says why the node has answered the client's certificate with an alert.
+func (p *proof) refused(alert error) error {
+	e := &Error{Code: wire.CodeAuth, Message: "the node does not accept the client's certificate", Err: alert}
+	if p.certs != nil {
+		switch leaf := p.certs.Leaf(); {
+		case leaf == nil:
+			e.Message = "the node wants a certificate, and " + p.certs.Path() + " has none"
+		case time.Now().After(leaf.NotAfter):
+			e.Message = fmt.Sprintf("the client's certificate in %s expired on %s: renew it with `tidewire cert renew`",
+				p.certs.Path(), leaf.NotAfter.UTC().Format(time.DateTime))
+		default:
+			e.Message += " in " + p.certs.Path() + ": it must be from the CA of this cluster"
+		}
+	}
+	return e
+}
+
+// authenticate adds the token to a HELLO.
+func (p *proof) authenticate(h *wire.Hello) {
+	if p.token != nil {
+		h.Mechanism, h.Credentials = wire.MechanismToken, []byte(p.token.Credentials())
+	}
+}
+
+// isTLS reports whether an answer begins with a record of TLS: an alert or a part of the handshake.
+func isTLS(b []byte) bool { return len(b) >= 2 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
+
+// secureConn is a connection with TLS. TLS writes each record, of at most 16 KiB, on its own. Between hold and flush, secureConn gathers
+// the records, so that a batch needs few system calls.
+type secureConn struct {
+	*tls.Conn
+	below *recordConn
+}
+
+// Close does not send close_notify, because that can block. Frames have a length, so the node notices a frame that was cut off.
+func (s *secureConn) Close() error { return s.below.Conn.Close() }
+
+func (s *secureConn) hold()        { s.below.hold() }
+func (s *secureConn) flush() error { return s.below.flush() }
+
+// recordConn is the connection below TLS.
+type recordConn struct {
+	net.Conn
+	greeting []byte // what the node sent first, up to its capacity; nil after the handshake
+
+	mu      sync.Mutex
+	holding bool
+	held    []byte
+}
+
+const (
+	heldBytes     = 128 << 10
+	greetingBytes = 1 << 10
+)
+
+func (r *recordConn) Read(b []byte) (int, error) {
+	n, err := r.Conn.Read(b)
+	if room := cap(r.greeting) - len(r.greeting); room > 0 {
+		r.greeting = append(r.greeting, b[:min(n, room)]...)
+	}
+	return n, err
+}
+
+// Write takes a record. The reader goroutine also writes some, for example when the keys change.
+func (r *recordConn) Write(b []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.holding {
+		return r.Conn.Write(b)
+	}
+	if len(r.held)+len(b) > heldBytes {
+		if err := r.flushLocked(); err != nil {
+			return 0, err
+		}
+	}
+	r.held = append(r.held, b...)
+	return len(b), nil
+}
+
+func (r *recordConn) hold() {
+	r.mu.Lock()
+	r.holding = true
+	r.mu.Unlock()
+}
+
+func (r *recordConn) flush() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.holding = false
+	return r.flushLocked()
+}
+
+func (r *recordConn) flushLocked() error {
+	if len(r.held) == 0 {
+		return nil
+	}
+	_, err := r.Conn.Write(r.held)
+	r.held = r.held[:0]
+	return err
+}

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// see remembers the run of the record that is delivered next.
+func (p *position) see(run *wire.Run) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.seen, p.seenTime = run.Base, int64(run.Time)
+}
+
+func (p *position) public() Position {
+	out := Position{Stream: p.stream, StreamID: p.key.stream, Partition: p.key.partition, Offset: p.next.Load()}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.seen < out.Offset { // the iteration may be about to deliver the next record
+		out.Seen, out.SeenTime = p.seen, p.seenTime
+	}
+	return out
+}
+
+// checkTimeout is how long the check of a position may take. Without an answer, the position counts.
+const checkTimeout = 5 * time.Second
+
+// checkPositions returns the positions for the streams as they are now. It compares the records that the program has had with those of the stream.
+func (c *Client) checkPositions(ctx context.Context, filter string, saved []Position) ([]Position, error) {
+	out := slices.Clone(saved)
+	return out, inParallel(ctx, len(out), func(ctx context.Context, i int) error {
+		if out[i].SeenTime == 0 {
+			return nil
+		}
+		asking, cancel := context.WithTimeout(ctx, checkTimeout)
+		defer cancel()
+		err := c.checkPosition(asking, filter, &out[i])
+		if errors.Is(err, ErrOtherRecords) || ctx.Err() != nil {
+			return err
+		}
+		return nil
+	})
+}
+
+func (c *Client) checkPosition(ctx context.Context, filter string, p *Position) error {
+	st, err := c.streamByName(ctx, p.Stream)
+	if err != nil {
+		return err
+	}
+	there, known, err := c.seen(ctx, st, filter, p)
+	switch {
+	case err != nil:
+		return err
+	case st.id != p.StreamID:
+		if there { // the stream was restored, and has another number now
+			p.StreamID = st.id
+		}
+		return nil
+	case there || !known:
+		return nil
+	}
+	next, err := c.offsetSince(ctx, st, p.Partition, filter, wire.Start{From: wire.FromTime, Value: uint64(p.SeenTime)})
+	if err != nil {
+		return err
+	}
+	return &Error{Code: wire.CodeOffsetRange, Value: next, Err: ErrOtherRecords, Message: fmt.Sprintf(
+		"stream %s, partition %d was restored from an older copy, and the saved position %d is from a time after that copy: continue at offset %d, from where on the program had none of the records",
+		p.Stream, p.Partition, p.Offset, next)}
+}
+
+// seen reports whether the stream has the record that the program has had. If that record was deleted, or cannot be read, known is false.
+func (c *Client) seen(ctx context.Context, st *stream, filter string, p *Position) (there, known bool, err error) {
+	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1, Filter: filter})
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeOffsetRange {
+		return false, e.Value <= p.Seen, nil // Value is the end of the partition, and not its start
+	}
+	if err != nil {
+		return false, false, err
+	}
+	if got.HighWatermark <= p.Seen {
+		return false, true, nil
+	}
+	if len(got.runs) == 0 {
+		return false, false, nil
+	}
+	run, _, err := wire.NextRun(got.runs)
+	if err != nil || run.Base > p.Seen {
+		return false, false, err
+	}
+	return run.Time == uint64(p.SeenTime), true, nil
+}

@@ -1,0 +1,34 @@
+package client
+
+import (
+	"cmp"
+	"slices"
+)
+
+// spans is a set of offsets: ranges that ascend and do not touch.
+type spans []span
+
+// span is the range [start, end).
+type span struct{ start, end uint64 }
+
+func (s *spans) add(r span) {
+	all := *s
+	i := len(all)
+	if i > 0 && r.start <= all[i-1].end { // most offsets come in order
+		i, _ = slices.BinarySearchFunc(all, r.start, func(x span, start uint64) int { return cmp.Compare(x.end, start) })
+	}
+	j := i
+	for ; j < len(all) && all[j].start <= r.end; j++ {
+		r.start, r.end = min(r.start, all[j].start), max(r.end, all[j].end)
+	}
+	if j == i+1 {
+		all[i] = r
+		return
+	}
+	*s = slices.Replace(all, i, j, r)
+}
+
+func (s spans) contains(offset uint64) bool {
+	i, _ := slices.BinarySearchFunc(s, offset, func(x span, offset uint64) int { return cmp.Compare(x.end, offset+1) })
+	return i < len(s) && s[i].start <= offset
+}

@@ -1,0 +1,126 @@
+package client
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// streamWatch is a conversation on which a node tells of the streams that a filter matches, and of each that appears or changes later.
+type streamWatch struct {
+	c      *Client
+	filter string
+	cn     *conn
+	corr   uint32
+}
+
+// watchStreams begins to watch for the members with this filter, unless the client does that already. It does nothing if the node is too old.
+// followStreams then asks from time to time.
+func (c *Client) watchStreams(ctx context.Context, filter string) {
+	cn, err := c.main(ctx)
+	if err != nil || cn.welcome.Features&wire.FeatureWatch == 0 {
+		return
+	}
+	w := &streamWatch{c: c, filter: filter, cn: cn}
+	c.mu.Lock()
+	needed := false
+	for m := range c.members {
+		needed = needed || m.filter == filter
+	}
+	if !needed || c.watches[filter] != nil {
+		c.mu.Unlock()
+		return
+	}
+	if c.watches == nil {
+		c.watches = make(map[string]*streamWatch)
+	}
+	c.watches[filter] = w
+	cn.mu.Lock()
+	w.corr, err = cn.openLocked(w)
+	cn.mu.Unlock()
+	if err != nil {
+		delete(c.watches, filter)
+	}
+	c.mu.Unlock()
+	if err == nil {
+		cn.out.add((&wire.Metadata{Select: wire.SelectFilter, Name: filter, Watch: true}).AppendTo(nil, w.corr))
+		cn.out.writeSoon()
+	}
+}
+
+func (w *streamWatch) frame(cn *conn, f wire.Frame, _ *buffer) error {
+	switch f.Op {
+	case wire.OpTopology:
+		t := wire.Topology{Version: f.Version}
+		if err := t.Decode(f.Body); err != nil {
+			return err
+		}
+		w.c.topology.learn(&t)
+		w.c.joinNew(w.filter, &t)
+		return nil
+	case wire.OpError:
+		var e wire.Error
+		if err := e.Decode(f.Body); err != nil {
+			return err
+		}
+		w.forget()
+		cn.end(w.corr)
+		if e.Bits&wire.ErrorEndsConnection != 0 {
+			return fromWire(&e)
+		}
+		return nil
+	}
+	return protocolError("%s to a watch of streams", f.Op)
+}
+
+func (w *streamWatch) lost(*conn, error) {
+	w.forget()
+	w.c.spawn(func() { w.c.watchStreams(w.c.ctx, w.filter) })
+}
+
+func (w *streamWatch) forget() {
+	w.c.mu.Lock()
+	defer w.c.mu.Unlock()
+	if w.c.watches[w.filter] == w {
+		delete(w.c.watches, w.filter)
+	}
+}
+
+// endWatches ends the watches for filters that no member has.
+func (c *Client) endWatches(needed map[string][]*member) {
+	c.mu.Lock()
+	var over []*streamWatch
+	for filter, w := range c.watches {
+		if len(needed[filter]) == 0 {
+			delete(c.watches, filter)
+			over = append(over, w)
+		}
+	}
+	c.mu.Unlock()
+	for _, w := range over {
+		w.cn.sendClose(wire.OpUnsub, w.corr)
+	}
+}
+
+// joinNew has the members with a filter join the partitions in top that they do not know.
+func (c *Client) joinNew(filter string, top *wire.Topology) {
+	c.mu.Lock()
+	var members []*member
+	for m := range c.members {
+		if m.filter == filter {
+			members = append(members, m)
+		}
+	}
+	c.mu.Unlock()
+	for _, m := range members {
+		m.mu.Lock()
+		begun := m.begun
+		if !begun {
+			m.late = append(m.late, top)
+		}
+		m.mu.Unlock()
+		if begun {
+			m.joinNew(top, wire.Start{From: wire.FromFirst}) // nothing of a new partition may be missed
+		}
+	}
+}

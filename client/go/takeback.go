@@ -1,0 +1,69 @@
+package client
+
+// takeBack removes the record of a Publish that has stopped waiting. It returns false if the record was sent or has its answer.
+func (w *waiter) takeBack() bool {
+	for {
+		p := w.producer.Load()
+		p.mu.Lock()
+		if p == w.producer.Load() { // otherwise the stream was deleted, and the record moved to another producer
+			defer p.mu.Unlock()
+			return p.takeBackLocked(w)
+		}
+		p.mu.Unlock()
+	}
+}
+
+// takeBackLocked leaves the record's bytes in the batch. It removes them when
+// they are more than those of the waiting records, or when the batch is sent.
+func (p *producer) takeBackLocked(w *waiter) bool {
+	b := w.batch
+	if len(w.done) > 0 || b.wasSent {
+		return false
+	}
+	w.takenBack = true
+	b.cost -= w.cost
+	b.takenBackCost += w.cost
+	p.c.budget.release(w.cost)
+	if b.takenBackCost > b.cost && p.closed == nil { // the records of a closed producer move, and move skips this one
+		if b == p.open {
+			p.sealLocked()
+		}
+		p.removeTakenBackLocked(b)
+		p.retireLocked()
+	}
+	return true
+}
+
+// prepareLocked prepares a batch that is sent for the first time.
+func (p *producer) prepareLocked(b *batch) {
+	if b.takenBackCost > 0 {
+		p.removeTakenBackLocked(b)
+	}
+	b.renumber(b.first - b.shift)
+	b.shift = 0
+}
+
+// removeTakenBackLocked removes the records that were taken back from a batch
+// that was never sent. It also removes the batch if no records are left.
+func (p *producer) removeTakenBackLocked(b *batch) {
+	i := p.sent
+	for p.queue.at(i) != b {
+		i++
+	}
+	p.shiftSequencesLocked(i+1, b.removeTakenBack())
+	if b.count == 0 {
+		p.queue.remove(i)
+		p.c.batches.put(b)
+		p.flushedLocked()
+	}
+}
+
+// removeTakenBack removes the records that were taken back and returns their number.
+func (b *batch) removeTakenBack() (removed uint32) {
+	b.takenBackCost = 0
+	if b.cost == 0 {
+		removed, b.count = b.count, 0
+		return removed
+	}
+	return b.remove(func(_ uint32, done completion) bool { return done.wait != nil && done.wait.takenBack })
+}

@@ -1,0 +1,79 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/tidewire/tidewire/raft"
+)
+
+// The formats since which nodes read certain data outside the catalog. A node must ask State.AllRead before it writes such data.
+const (
+	FormatConsumers = 6 // consumers and queues in partitions
+	FormatIDs       = 6 // ids of records
+	FormatGateways  = 6 // clients of one node's gateway that connect to another node
+	FormatErasures  = 7 // erasures of single records
+	FormatNATS      = 8 // requests of NATS clients that another node passes on
+	FormatRedrive   = 7 // requests that publish dead letters again
+	FormatRestore   = 8 // streams that are being restored, and their records
+)
+
+// AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is
+// cheap once the cluster uses the format (Catalog.Use).
+func (s *State) AllRead(format int) error {
+	if s.Uses(format) {
+		return nil
+	}
+	return s.readable(format)
+}
+
+// Reads returns an error, as AllRead does, if the node at this address does not read the format.
+func (s *State) Reads(address string, format int) error {
+	if n := s.nodeAt(address); n != nil && n.announced() && n.Formats < format {
+		return n.tooOld()
+	}
+	return nil
+}
+
+// Uses reports whether the cluster uses the format already. Nodes that cannot read it can then neither join nor return.
+func (s *State) Uses(format int) bool { return format <= s.Format }
+
+// readable returns an error if some node does not read the given format.
+func (s *State) readable(format int) error {
+	for _, n := range s.members() {
+		if n.Formats < format {
+			return n.tooOld()
+		}
+	}
+	return nil
+}
+
+func (n *Node) tooOld() error {
+	at := ""
+	if n.Address != "" {
+		at = " (" + n.Address + ")"
+	}
+	return &NodeError{n.ID, n.Incarnation, "its version of Tidewire is too old for this: upgrade that node first" + at, ErrUnsupported}
+}
+
+// Use makes the catalog keep out all nodes that cannot read the given format, because the cluster begins to use it.
+//
+// Errors: *NodeError with ErrUnsupported if some node cannot read it; errors of package raft.
+func (c *Catalog) Use(ctx context.Context, format int) error {
+	if c.State().Uses(format) {
+		return nil
+	}
+	// A lease of no ids changes nothing but the format of the state. Every version knows leases.
+	_, err := c.propose(ctx, command{Op: opLease, uses: format})
+	return err
+}
+
+// refuseOlder returns an error if cmd announces a node that cannot read what the cluster uses. Only the leader calls it: the result of a
+// command must be the same in all versions.
+func (s *State) refuseOlder(cmd *command) error {
+	if cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.Formats < s.Format {
+		return fmt.Errorf("%w: the cluster uses functions that the version of Tidewire on node %d.%d does not know: start that node with the version of the others",
+			raft.ErrRefused, cmd.Member.ID, cmd.Member.Incarnation)
+	}
+	return nil
+}

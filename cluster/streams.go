@@ -1,0 +1,368 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Reasons for refusing a change. The typed errors below add the values and unwrap to these.
+var (
+	ErrUnknownStream = errors.New("cluster: unknown stream")
+	ErrStreamExists  = errors.New("cluster: stream exists")
+	ErrOverlap       = errors.New("cluster: subjects overlap")
+	ErrLimit         = errors.New("cluster: limit exceeded")
+	ErrUnsupported   = errors.New("cluster: not supported")
+	ErrChanged       = errors.New("cluster: the stream has changed")
+	ErrLiving        = errors.New("cluster: the stream is not deleted")
+	ErrRequestReused = errors.New("cluster: request id belongs to another request")
+	ErrUnsafe        = errors.New("cluster: too few nodes or replicas")
+)
+
+// StreamError says which stream was refused and why.
+type StreamError struct {
+	Stream string
+	Limit  uint64 // the limit that was exceeded; 0 if the reason is no limit
+	Detail string
+	reason error
+}
+
+func (e *StreamError) Error() string { return fmt.Sprintf("stream %q: %s", e.Stream, e.Detail) }
+func (e *StreamError) Unwrap() error { return e.reason }
+
+// UnknownStream returns the error for a stream that does not exist. name is its name, or "#" and its id. detail says what is wrong
+// and what the caller can do.
+func UnknownStream(name, detail string) error {
+	return &StreamError{Stream: name, Detail: detail, reason: ErrUnknownStream}
+}
+
+// Stream is one stream in the catalog. A published Stream never changes: each change makes a new one.
+type Stream struct {
+	ID         uint64         `json:"id"`
+	Name       string         `json:"name"`
+	Subjects   []string       `json:"subjects"` // filters, at least one
+	Partitions []Partition    `json:"partitions"`
+	Replicas   uint8          `json:"replicas"`
+	Retention  wire.Retention `json:"retention"`
+	KeepLatest uint32         `json:"keep_latest,omitempty"` // how many records of each key stay; 0: all
+	Tiering    *Tiering       `json:"tiering,omitempty"`     // nil: no record was ever moved to the object store
+	Created    int64          `json:"created"`               // Unix ms
+	Deleted    int64          `json:"deleted"`               // Unix ms; 0 if the stream is not deleted
+	MapVersion uint64         `json:"map_version"`
+	Revision   uint64         `json:"revision,omitempty"` // counts changes of the definition, including deletion
+	// Restoring means that the stream gets its records from a backup. Until that is done, nobody else publishes to it, and retention deletes
+	// nothing.
+	Restoring bool  `json:"restoring,omitempty"`
+	Notes     Notes `json:"notes,omitempty"` // since format 8
+}
+
+// ETag returns a value that differs between streams and changes with every change of the stream.
+func (s *Stream) ETag() string { return fmt.Sprintf("%x-%x", s.ID, s.Revision) }
+
+// Captures reports whether the stream captures subject.
+func (s *Stream) Captures(subject string) bool {
+	for _, f := range s.Subjects {
+		if wire.Match(f, subject) {
+			return true
+		}
+	}
+	return false
+}
+
+// StreamSpec describes a stream to create. A zero field means its default.
+type StreamSpec struct {
+	Name       string
+	Subjects   []string // default: Name and Name.>
+	Partitions uint32   // default 1, at most MaxPartitions
+	Replicas   uint8    // default 3, or the number of nodes if that is lower
+	Retention  wire.Retention
+	KeepLatest uint32 `json:",omitempty"` // keep only that many records of each key, at most wire.MaxKeepLatest; default all
+	Restoring  bool   `json:",omitempty"` // see Stream
+	Notes      Notes  `json:",omitempty"`
+	// ID is the number that a restored stream had before, so that positions that programs have saved stay right. The stream gets it if it is
+	// free. Otherwise, or if it is 0, it gets a new one.
+	ID      uint64   `json:",omitempty"`
+	Tiering *Tiering `json:",omitempty"` // default: all records stay on the nodes
+}
+
+// validate fills in defaults and refuses values that are invalid in every catalog.
+func (s *StreamSpec) validate() error {
+	if err := wire.ValidStreamName(s.Name); err != nil {
+		return err
+	}
+	if len(s.Subjects) == 0 {
+		s.Subjects = []string{s.Name, s.Name + ".>"}
+	}
+	if err := validSubjects(s.Name, s.Subjects); err != nil {
+		return err
+	}
+	if s.Partitions == 0 {
+		s.Partitions = 1
+	}
+	if s.Partitions > MaxPartitions {
+		return &StreamError{s.Name, MaxPartitions, fmt.Sprintf("%d partitions are above the limit of %d", s.Partitions, MaxPartitions), ErrLimit}
+	}
+	if s.KeepLatest > wire.MaxKeepLatest {
+		return &StreamError{s.Name, wire.MaxKeepLatest, fmt.Sprintf("to keep %d records of each key is above the limit of %d", s.KeepLatest, wire.MaxKeepLatest), ErrLimit}
+	}
+	if s.Replicas > wire.MaxReplicas {
+		return &StreamError{s.Name, wire.MaxReplicas, fmt.Sprintf("%d replicas are above the limit of %d", s.Replicas, wire.MaxReplicas), ErrLimit}
+	}
+	if s.Tiering != nil && s.KeepLatest > 0 {
+		return noTiering(s.Name)
+	}
+	return s.Notes.validate(s.Name)
+}
+
+func validSubjects(name string, subjects []string) error {
+	if len(subjects) == 0 {
+		return &StreamError{name, 1, "has no subject: name at least one", ErrLimit}
+	}
+	if len(subjects) > MaxFilters {
+		return &StreamError{name, MaxFilters, fmt.Sprintf("%d subjects are above the limit of %d", len(subjects), MaxFilters), ErrLimit}
+	}
+	for i, f := range subjects {
+		if err := wire.ValidFilter(f); err != nil {
+			return err
+		}
+		for _, g := range subjects[:i] {
+			if f == g {
+				return &StreamError{name, 0, fmt.Sprintf("lists subject %q twice", f), ErrOverlap}
+			}
+		}
+	}
+	return nil
+}
+
+func create(s *State, cmd *command) (*State, *Stream, error) {
+	spec := cmd.Create
+	if len(s.Streams) >= MaxStreams && s.byName[spec.Name] == nil {
+		return nil, nil, &StreamError{spec.Name, MaxStreams,
+			fmt.Sprintf("the catalog has %d streams, including deleted ones, and the limit is %d: purge some", len(s.Streams), MaxStreams), ErrLimit}
+	}
+	if old, err := s.checkFree(spec.Name, spec.Subjects, 0); err != nil {
+		return nil, old, err
+	}
+	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Replicas: spec.Replicas,
+		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering}
+	if err := s.place(st, spec.Partitions, cmd); err != nil {
+		return nil, nil, err
+	}
+	if spec.Restoring && spec.ID != 0 && spec.ID < 1<<62 && s.Streams[spec.ID] == nil && s.Purged[spec.ID] == nil {
+		st.ID = spec.ID
+	}
+	next := s.with(nil, st)
+	next.NextStream = max(s.NextStream, st.ID+1)
+	next.NextGroup += uint64(spec.Partitions)
+	return next, st, nil
+}
+
+// checkFree returns an error if another stream has the name or an overlapping subject. id is the stream that wants them, 0 for a
+// new one. Deleted streams do not count. With ErrStreamExists, checkFree also returns the stream that has the name.
+func (s *State) checkFree(name string, subjects []string, id uint64) (*Stream, error) {
+	if old := s.byName[name]; old != nil && old.ID != id {
+		return old, &StreamError{name, 0, "already exists", ErrStreamExists}
+	}
+	for _, other := range s.Living() { // sorted, so that every node returns the same error
+		if other.ID == id {
+			continue
+		}
+		for _, theirs := range other.Subjects {
+			for _, ours := range subjects {
+				if wire.Overlap(ours, theirs) {
+					return nil, &StreamError{name, 0, fmt.Sprintf("subject %q overlaps %q of stream %q", ours, theirs, other.Name), ErrOverlap}
+				}
+			}
+		}
+	}
+	return nil, nil
+}
+
+// nextRevision returns a copy of the stream for the command to change. It fails if the command requires another ETag.
+func (s *Stream) nextRevision(cmd *command) (*Stream, error) {
+	if cmd.ETag != "" && cmd.ETag != s.ETag() {
+		return nil, &StreamError{s.Name, 0, fmt.Sprintf("has etag %q, not %q, because it was changed: read the stream again and repeat the change", s.ETag(), cmd.ETag), ErrChanged}
+	}
+	c := *s
+	c.Revision++
+	return &c, nil
+}
+
+func update(s *State, cmd *command) (*State, *Stream, error) {
+	old := s.byName[cmd.Name]
+	if old == nil {
+		return nil, nil, UnknownStream(cmd.Name, "does not exist")
+	}
+	st, err := old.nextRevision(cmd)
+	if err != nil {
+		return nil, nil, err
+	}
+	if cmd.Update.Retention != nil {
+		st.Retention = *cmd.Update.Retention
+	}
+	if cmd.Update.Subjects != nil {
+		for _, f := range old.Subjects {
+			if !slices.Contains(cmd.Update.Subjects, f) {
+				return nil, nil, &StreamError{old.Name, 0, fmt.Sprintf("subject %q cannot be removed: list all current subjects and the new ones", f), ErrUnsupported}
+			}
+		}
+		if _, err := s.checkFree(old.Name, cmd.Update.Subjects, old.ID); err != nil {
+			return nil, nil, err
+		}
+		st.Subjects = cmd.Update.Subjects
+	}
+	if cmd.Update.KeepLatest != nil {
+		if old.KeepLatest == 0 {
+			return nil, nil, &StreamError{old.Name, 0, "keeps all records of each key, and cannot begin to remove some: " +
+				"create another stream that keeps the newest ones, and copy the records there", ErrUnsupported}
+		}
+		st.KeepLatest = *cmd.Update.KeepLatest
+	}
+	st.Restoring = st.Restoring && !cmd.Update.Restored
+	if cmd.Update.Notes != nil {
+		if st.Notes = old.Notes.with(cmd.Update.Notes); len(st.Notes) > MaxNotes {
+			return nil, nil, &StreamError{old.Name, MaxNotes, fmt.Sprintf("has %d notes, and the limit is %d: remove some", len(old.Notes), MaxNotes), ErrLimit}
+		}
+	}
+	if cmd.Update.Tiering != nil {
+		if old.KeepLatest > 0 {
+			return nil, nil, noTiering(old.Name)
+		}
+		st.Tiering = cmd.Update.Tiering
+	}
+	if cmd.Update.Replicas != nil { // Plan brings the partitions to that number
+		st.Replicas = *cmd.Update.Replicas
+		if err := enoughNodes(st, max(len(s.staying()), 1), ErrUnsafe); err != nil {
+			return nil, nil, err
+		}
+	}
+	if cmd.Update.Partitions != nil {
+		if err := s.grow(st, *cmd.Update.Partitions, cmd); err != nil {
+			return nil, nil, err
+		}
+	}
+	next := s.with(nil, st)
+	next.NextGroup += uint64(len(st.Partitions) - len(old.Partitions))
+	return next, st, nil
+}
+
+// grow adds partitions to a stream until it has count.
+func (s *State) grow(st *Stream, count uint32, cmd *command) error {
+	have := uint32(len(st.Partitions))
+	switch {
+	case count == have:
+		return nil
+	case count < have:
+		return &StreamError{st.Name, uint64(have), fmt.Sprintf("has %d partitions, and none can be taken away: create another stream with %d, and copy the records there", have, count), ErrUnsupported}
+	case st.KeepLatest > 0:
+		return &StreamError{st.Name, uint64(have), fmt.Sprintf("keeps the newest records of each key, and with more partitions a key could be in two of them: "+
+			"create another stream with %d partitions, and copy the records there", count), ErrUnsupported}
+	}
+	st.MapVersion++
+	return s.place(st, count-have, cmd)
+}
+
+func markDeleted(s *State, cmd *command) (*State, *Stream, error) {
+	old := s.byName[cmd.Name]
+	if old == nil {
+		return nil, nil, UnknownStream(cmd.Name, "does not exist")
+	}
+	st, err := old.nextRevision(cmd)
+	if err != nil {
+		return nil, nil, err
+	}
+	st.Deleted = cmd.Now
+	return s.with(nil, st), st, nil
+}
+
+func undelete(s *State, cmd *command) (*State, *Stream, error) {
+	old := s.Streams[cmd.ID]
+	if old == nil {
+		return nil, nil, UnknownStream(fmt.Sprintf("#%d", cmd.ID), "does not exist: it may have been purged")
+	}
+	if old.Deleted == 0 {
+		return nil, nil, &StreamError{old.Name, 0, "is not deleted", ErrLiving}
+	}
+	st, err := old.nextRevision(cmd)
+	if err != nil {
+		return nil, nil, err
+	}
+	if _, err := s.checkFree(st.Name, st.Subjects, st.ID); errors.Is(err, ErrStreamExists) {
+		return nil, nil, &StreamError{st.Name, 0, fmt.Sprintf("stream #%d has the same name: delete that one first", s.byName[st.Name].ID), ErrStreamExists}
+	} else if err != nil {
+		return nil, nil, err
+	}
+	st.Deleted = 0
+	stay := 0
+	for _, n := range s.Nodes {
+		if n.stays() {
+			stay++
+		}
+	}
+	if stay > 0 { // nodes may have left the cluster since
+		st.Replicas = uint8(min(int(st.Replicas), stay))
+	}
+	return s.with(nil, st), st, nil
+}
+
+func purge(s *State, cmd *command) (*State, *Stream, error) {
+	old := s.Streams[cmd.ID]
+	if old == nil {
+		return nil, nil, UnknownStream(fmt.Sprintf("#%d", cmd.ID), "does not exist")
+	}
+	if old.Deleted == 0 && !cmd.Force {
+		return nil, nil, &StreamError{old.Name, 0, "is not deleted: delete it first", ErrLiving}
+	}
+	st, err := old.nextRevision(cmd)
+	if err != nil {
+		return nil, nil, err
+	}
+	if st.Deleted == 0 {
+		st.Deleted = cmd.Now
+	}
+	st.Partitions = s.withData(st.Partitions)
+	next := s.with(st)
+	next.Purged = maps.Clone(s.Purged)
+	if next.Purged == nil {
+		next.Purged = map[uint64]*Stream{}
+	}
+	next.Purged[st.ID] = st
+	return next, st, nil
+}
+
+// withData returns the partitions of a stream that is purged. Their Nodes are all nodes that still have data.
+func (s *State) withData(partitions []Partition) []Partition {
+	partitions = slices.Clone(partitions)
+	for i := range partitions {
+		p := &partitions[i]
+		p.Nodes = slices.DeleteFunc(slices.Concat(p.Nodes, p.Leaving), func(id uint64) bool { return len(s.Nodes) > 0 && s.Nodes[id] == nil })
+		p.Target, p.Since, p.Joining, p.Leaving = nil, 0, nil, nil
+	}
+	return partitions
+}
+
+// dataRemoved returns the state after a node has removed its data of a purged stream. After the last node, the stream leaves the state.
+func (s *State) dataRemoved(stream, node uint64) *State {
+	st := s.Purged[stream]
+	if st == nil {
+		return s
+	}
+	left := *st
+	left.Partitions = nil
+	for _, p := range st.Partitions {
+		if p.Nodes = without(p.Nodes, node); len(p.Nodes) > 0 {
+			left.Partitions = append(left.Partitions, p)
+		}
+	}
+	next := *s
+	next.Purged = maps.Clone(s.Purged)
+	if len(left.Partitions) > 0 {
+		next.Purged[st.ID] = &left
+	} else {
+		delete(next.Purged, st.ID)
+	}
+	return &next
+}

@@ -1,0 +1,232 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/tidewire/tidewire/backup"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// backupCreatedJSON is the result of backup create.
+type backupCreatedJSON struct {
+	backupJSON
+	NewRecords uint64   `json:"new_records" doc:"records that no earlier backup had"`
+	NewBytes   int64    `json:"new_bytes" doc:"bytes that were added to the store"`
+	Seconds    float64  `json:"seconds" doc:"how long it took"`
+	Removed    []string `json:"removed,omitempty" doc:"older backups that --keep has removed"`
+	Notes      []string `json:"notes,omitempty" doc:"what you should know, such as streams that were left out"`
+}
+
+// backupCreation is the flags of backup create.
+type backupCreation struct {
+	streams  []string
+	full     bool
+	keep     int
+	rate     byteCount
+	parallel int
+	metrics  string
+}
+
+func (a *app) backupCreateCommand() *cobra.Command {
+	var f backupCreation
+	var v *view
+	var cn *connection
+	c := &cobra.Command{
+		Use:   "create STORE",
+		Short: "Back up the streams of a running cluster",
+		Long: `Back up the streams of a running cluster. The backup has exactly the records that were
+acknowledged before it began. Only records that the store does not have yet are read.
+
+If it is interrupted, there is no new backup. Run the command again: it continues.
+
+A user with access rules needs the right to read the subjects of the streams. With the right
+admin, the backup also has the access rules.`,
+		Example: "  tidewire backup create /var/backups/tidewire --keep 30\n  tidewire backup create 's3://backups/tidewire?region=eu-central-1' --stream orders --rate 50MB",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			if f.keep < 0 || f.parallel < 1 || f.parallel > 64 {
+				return usage(c, errors.New("--keep must be at least 1, and --parallel 1 to 64"))
+			}
+			out, err := cn.createBackup(c, args[0], &f)
+			if err != nil {
+				return backupProblem("there is no new backup", err)
+			}
+			return v.print(out, func() {
+				fmt.Fprintf(a.out, "backup %s: %s in %s, %s; new: %s, %s; took %s\n", out.ID, plural(out.Records, "record"), plural(len(out.Streams), "stream"),
+					size(out.Bytes), plural(out.NewRecords, "record"), size(out.NewBytes), span(time.Duration(out.Seconds*float64(time.Second))))
+				if len(out.Removed) > 0 {
+					fmt.Fprintf(a.out, "removed %s: %s\n", plural(len(out.Removed), "older backup"), strings.Join(out.Removed, " "))
+				}
+			})
+		},
+	}
+	cn = a.connection(c)
+	c.Flags().StringSliceVar(&f.streams, "stream", nil, "back up only the stream with this `NAME`; may be repeated")
+	c.Flags().BoolVar(&f.full, "full", false, "read all records again, and use none of earlier backups")
+	c.Flags().IntVar(&f.keep, "keep", 0, "afterwards keep only the newest `N` backups; default: all")
+	c.Flags().Var(&f.rate, "rate", "read at most this many `BYTES` per second, such as 50MB")
+	c.Flags().IntVar(&f.parallel, "parallel", 4, "read `N` partitions at a time; each needs about 100 MB of memory")
+	c.Flags().StringVar(&f.metrics, "metrics-file", "", "after a backup, write metrics to this `FILE`, for the node exporter of Prometheus")
+	a.progressFlags(c)
+	v = a.view(c, backupCreatedJSON{})
+	return c
+}
+
+func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCreation) (out backupCreatedJSON, err error) {
+	a := cn.app
+	ctx, stop := interruptible(c.Context())
+	defer stop()
+	store, err := openStore(c, address)
+	if err != nil {
+		return out, err
+	}
+	cl, err := cn.connect(ctx)
+	if err != nil {
+		return out, err
+	}
+	defer cl.Close()
+	var mu sync.Mutex
+	note := func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		out.Notes = append(out.Notes, text)
+		fmt.Fprintln(a.err, "note: "+text)
+	}
+	err = a.locked(ctx, store, func(ctx context.Context) error {
+		began := time.Now()
+		streams, err := cn.marked(ctx, cl, f.streams, note)
+		if err != nil {
+			return err
+		}
+		var done backup.Progress
+		bar := a.progress("backing up", 0, func() (int64, string) {
+			text := plural(done.Done.Load(), "record")
+			if total := done.Total.Load(); total > 0 {
+				text = fmt.Sprintf("%d %%, %s of %s", 100*done.Done.Load()/total, count(done.Done.Load()), plural(total, "record"))
+			}
+			return done.Done.Load(), text
+		})
+		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: cn.rules(ctx),
+			Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done}
+		got, err := work.Create(ctx, store)
+		bar.stop()
+		if err != nil {
+			return err
+		}
+		out.backupJSON, out.NewRecords, out.NewBytes, out.Seconds = toBackupJSON(got.Manifest), got.NewRecords, got.NewBytes, time.Since(began).Seconds()
+		if f.metrics != "" {
+			if err := writeMetrics(f.metrics, got, time.Since(began)); err != nil {
+				note(fmt.Sprintf("the metrics were not written: %v", err))
+			}
+		}
+		if f.keep == 0 {
+			return nil
+		}
+		ids, err := backup.IDs(ctx, store)
+		if err == nil && len(ids) > f.keep {
+			out.Removed = ids[:len(ids)-f.keep]
+			_, err = backup.Remove(ctx, store, out.Removed...)
+		}
+		if err != nil {
+			return &problem{id: explain.BackupFailed, what: "backup " + out.ID + " is complete, but older ones were not removed", err: err}
+		}
+		return nil
+	})
+	return out, err
+}
+
+// marked returns the streams with the offsets up to which everything was acknowledged, as the leaders of the partitions say.
+func (cn *connection) marked(ctx context.Context, cl *client.Client, names []string, note func(string)) (out []backup.Stream, err error) {
+	settings := map[uint64]*adminv1.Stream{}
+	err = cn.admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		for token := ""; ; {
+			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
+			if err != nil {
+				return err
+			}
+			for _, st := range page.Streams {
+				settings[st.Id] = st
+			}
+			if token = page.NextPageToken; token == "" {
+				return nil
+			}
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	var all []client.Stream
+	for began := time.Now(); ; { // a partition may be electing its leader
+		asking, cancel := cn.request(ctx)
+		all, err = cl.Streams(asking)
+		cancel()
+		leaderless := ""
+		for _, st := range all {
+			for _, p := range st.Partitions {
+				if p.Leader == 0 && (len(names) == 0 || slices.Contains(names, st.Name)) {
+					leaderless = fmt.Sprintf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, p.Number)
+				}
+			}
+		}
+		if err == nil && leaderless == "" {
+			break
+		}
+		if time.Since(began) > max(cn.timeout, 10*time.Second) || ctx.Err() != nil {
+			if err == nil {
+				err = errors.New(leaderless)
+			}
+			return nil, err
+		}
+		select {
+		case <-time.After(200 * time.Millisecond):
+		case <-ctx.Done():
+		}
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(all, func(st client.Stream) bool { return st.Name == name }) {
+			return nil, cn.noStream(ctx, "there is no new backup", name, client.ErrUnknownStream)
+		}
+	}
+	for _, st := range all {
+		if len(names) > 0 && !slices.Contains(names, st.Name) || st.Deleted {
+			continue
+		}
+		set := settings[st.ID]
+		if set == nil || set.Restoring {
+			note(fmt.Sprintf("stream %s is left out: it is being created or restored", st.Name))
+			continue
+		}
+		s := backup.Stream{ID: st.ID, Name: st.Name, Subjects: st.Subjects, KeepLatest: set.KeepLatest}
+		if s.Settings, err = protojson.Marshal(set); err != nil {
+			return nil, err
+		}
+		for _, p := range st.Partitions {
+			s.Partitions = append(s.Partitions, backup.Partition{Start: p.LogStart, End: p.HighWatermark})
+		}
+		out = append(out, s)
+	}
+	return out, nil
+}
+
+// rules returns the access rules, or nothing if the user may not see them.
+func (cn *connection) rules(ctx context.Context) (out []backup.Rule) {
+	_ = cn.access(ctx, "", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+		got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
+		for _, r := range got.GetRules() {
+			out = append(out, backup.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role})
+		}
+		return err
+	})
+	return out
+}

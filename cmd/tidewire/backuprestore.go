@@ -1,0 +1,460 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/backup"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// restoredJSON is the result of backup restore.
+type restoredJSON struct {
+	ID      string               `json:"id" doc:"name of the backup"`
+	Streams []restoredStreamJSON `json:"streams" doc:"the restored streams"`
+	Seconds float64              `json:"seconds" doc:"how long it took"`
+	Notes   []string             `json:"notes,omitempty" doc:"what you should know, such as records that retention will delete"`
+}
+
+type restoredStreamJSON struct {
+	Name    string `json:"name" doc:"name of the new stream"`
+	From    string `json:"from" doc:"name of the stream in the backup"`
+	Records uint64 `json:"records" doc:"number of records that this command has restored"`
+}
+
+// restoration is the flags of backup restore.
+type restoration struct {
+	stream, as, until string
+	keepAll, access   bool
+	parallel          int
+	replicas          int
+	before            time.Time // until
+}
+
+func (a *app) backupRestoreCommand() *cobra.Command {
+	var f restoration
+	var v *view
+	var cn *connection
+	c := &cobra.Command{
+		Use:   "restore STORE [BACKUP]",
+		Short: "Restore streams from a backup, by default the newest",
+		Long: `Restore streams from a backup into a running cluster. Offsets, times, keys, headers and order
+are those of the backup, so positions that programs have saved stay right.
+
+A stream is never restored into one that exists. With --as, it gets another name beside the
+old one, and the subjects of its records change with it: a record of orders.new is in
+orders-yesterday.new.
+
+Nobody can publish to a stream before it is restored completely. If the command is
+interrupted, run it again: it continues. Or remove the incomplete stream with tidewire
+stream rm.
+
+Records that were erased from the cluster after the backup are back after a restore.`,
+		Example: "  tidewire backup restore /var/backups/tidewire\n" +
+			"  tidewire backup restore /var/backups/tidewire --stream orders --as orders-yesterday\n" +
+			"  tidewire backup restore /var/backups/tidewire --stream orders --until 2026-12-24T10:00:00Z",
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(c *cobra.Command, args []string) error {
+			if err := f.check(a); err != nil {
+				return usage(c, err)
+			}
+			out, err := cn.restore(c, args[0], strings.Join(args[1:], ""), &f)
+			if err != nil {
+				return backupProblem("not all was restored", err)
+			}
+			return v.print(out, func() {
+				for _, st := range out.Streams {
+					name := "stream " + st.Name
+					if st.From != st.Name {
+						name += " (" + st.From + " in the backup)"
+					}
+					fmt.Fprintf(a.out, "restored %s: %s\n", name, plural(st.Records, "record"))
+				}
+				fmt.Fprintf(a.out, "backup %s is restored; took %s\n", out.ID, span(time.Duration(out.Seconds*float64(time.Second))))
+			})
+		},
+	}
+	cn = a.connection(c)
+	c.Flags().StringVar(&f.stream, "stream", "", "restore only the stream with this `NAME`")
+	c.Flags().StringVar(&f.as, "as", "", "give the restored stream this `NAME`; needs --stream")
+	c.Flags().StringVar(&f.until, "until", "", "leave out records that the broker received at this `TIME` or later")
+	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
+	c.Flags().BoolVar(&f.access, "access", false, "also restore the access rules that the cluster lacks")
+	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")
+	c.Flags().IntVar(&f.parallel, "parallel", 4, "restore `N` partitions at a time; each needs about 100 MB of memory")
+	a.progressFlags(c)
+	v = a.view(c, restoredJSON{})
+	return c
+}
+
+func (f *restoration) check(a *app) error {
+	switch {
+	case f.as != "" && f.stream == "":
+		return errors.New("--as needs --stream: only one stream can get another name at a time")
+	case f.parallel < 1 || f.parallel > 64:
+		return errors.New("--parallel must be 1 to 64")
+	case f.replicas < 0 || f.replicas > 255:
+		return fmt.Errorf("--replicas %d is not 1 to 255", f.replicas)
+	case f.until == "":
+		return nil
+	}
+	at, err := parseFrom(f.until, time.Now())
+	if err != nil || at.word != "" {
+		return fmt.Errorf("--until %q is not a time: write 2026-12-24T10:00:00Z, or how long ago (2h)", f.until)
+	}
+	if !at.local.IsZero() && a.terminal {
+		fmt.Fprintf(a.err, "until %s, in this machine's time zone; for UTC, end the time with Z\n", at.local.Format(time.RFC3339))
+	}
+	f.before = at.since
+	return nil
+}
+
+func (cn *connection) restore(c *cobra.Command, address, id string, f *restoration) (out restoredJSON, err error) {
+	a, began := cn.app, time.Now()
+	ctx, stop := interruptible(c.Context())
+	defer stop()
+	store, err := openStore(c, address)
+	if err != nil {
+		return out, err
+	}
+	m, err := load(ctx, store, id)
+	if err != nil {
+		return out, err
+	}
+	streams := m.Streams
+	if f.stream != "" {
+		st := m.Stream(f.stream)
+		if st == nil {
+			return out, &problem{id: explain.UnknownBackup, what: "nothing was restored", err: fmt.Errorf("backup %s has no stream %s", m.ID, f.stream),
+				todo: "`tidewire backup show` lists the streams of a backup"}
+		}
+		streams = []backup.Stream{*st}
+	}
+	note := func(format string, args ...any) {
+		text := fmt.Sprintf(format, args...)
+		out.Notes = append(out.Notes, text)
+		fmt.Fprintln(a.err, "note: "+text)
+	}
+	if f.before.After(m.Began) {
+		note("backup %s ends at %s, before --until", m.ID, m.Began.Format(time.RFC3339))
+	}
+	cl, err := cn.connect(ctx)
+	if err != nil {
+		return out, err
+	}
+	defer cl.Close()
+	out.ID = m.ID
+	t := &restoreTarget{cn: cn, client: cl}
+	defer t.close()
+	if err := t.free(ctx, streams, f.as); err != nil {
+		return out, err
+	}
+	var done backup.Progress
+	total := int64(0)
+	for i := range streams {
+		total += int64(streams[i].Records())
+	}
+	bar := a.progress("restoring", total, func() (int64, string) {
+		return done.Done.Load(), count(done.Done.Load()) + " of " + plural(total, "record")
+	})
+	defer func() { bar.stop() }()
+	for i := range streams {
+		st := &streams[i]
+		into, err := t.create(ctx, st, f, note)
+		if err != nil {
+			return out, err
+		}
+		r := backup.Restoration{Manifest: m, Stream: st, Target: t, ID: into.Id, Name: into.Name, Until: f.before, Parallel: f.parallel, Progress: &done}
+		if f.as != "" {
+			r.Rename = func(s []byte) string { return renamed(st, f.as, string(s)) }
+		}
+		records, err := r.Restore(ctx, store)
+		if err != nil {
+			return out, t.incomplete(into.Name, err)
+		}
+		if err := t.finish(ctx, into.Name); err != nil {
+			return out, t.incomplete(into.Name, err)
+		}
+		out.Streams = append(out.Streams, restoredStreamJSON{into.Name, st.Name, records})
+	}
+	if f.access {
+		if err := cn.addRules(ctx, m.Rules); err != nil {
+			return out, err
+		}
+	}
+	out.Seconds = time.Since(began).Seconds()
+	return out, nil
+}
+
+func (cn *connection) addRules(ctx context.Context, rules []backup.Rule) error {
+	for _, r := range rules {
+		err := cn.access(ctx, "the streams are restored, but not all access rules", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+			_, err := s.AddRule(ctx, &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role}})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreTarget is the cluster that gets the records (backup.Target).
+type restoreTarget struct {
+	cn     *connection
+	client *client.Client
+
+	mu        sync.Mutex
+	addresses []string // of the admin API
+	conn      *grpc.ClientConn
+	at        int // in addresses, that of conn
+}
+
+// free returns an error if a stream is in the way. A stream that is being restored is not.
+func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as string) error {
+	var taken []string
+	err := t.cn.admin(ctx, "nothing was restored", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		taken = nil
+		for i := range streams {
+			name := streams[i].Name
+			if as != "" {
+				name = as
+			}
+			switch got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: name}); {
+			case status.Code(err) == codes.NotFound:
+			case err != nil:
+				return err
+			case !got.Stream.Restoring:
+				taken = append(taken, name)
+			}
+		}
+		return nil
+	})
+	if err != nil || len(taken) == 0 {
+		return err
+	}
+	names := strings.Join(taken, ", ")
+	if len(taken) > 5 {
+		names = fmt.Sprintf("%s and %d more", strings.Join(taken[:4], ", "), len(taken)-4)
+	}
+	return &problem{id: explain.RestoreOver, what: "nothing was restored", err: fmt.Errorf("the cluster has %s: %s", plural(len(taken), "stream")+" of the backup", names),
+		todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
+}
+
+// create creates the stream, unless an interrupted command has done that.
+func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, note func(string, ...any)) (*adminv1.Stream, error) {
+	want := &adminv1.Stream{}
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
+		return nil, &problem{id: explain.DamagedBackup, what: "stream " + st.Name + " was not restored", err: err}
+	}
+	want.Partitions, want.Restoring = uint32(len(st.Partitions)), true
+	if f.as != "" {
+		want.Name, want.Subjects, want.Id = f.as, nil, 0
+		for _, s := range st.Subjects {
+			want.Subjects = append(want.Subjects, renamed(st, f.as, s))
+		}
+	}
+	if f.replicas > 0 {
+		want.Replicas = uint32(f.replicas)
+	}
+	if f.keepAll {
+		want.Retention = nil
+	}
+	var out *adminv1.Stream
+	what := "stream " + want.Name + " was not restored"
+	err := t.cn.admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Name: want.Name})
+		if err == nil {
+			out = got.Stream
+			return nil
+		}
+		made, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
+		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 { // there may be fewer nodes than there were
+			asked := want.Replicas
+			want.Replicas = 0
+			if made, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want}); err == nil {
+				note("stream %s had %d replicas, and has %d now: the cluster has fewer nodes", want.Name, asked, made.Stream.Replicas)
+			}
+			want.Replicas = asked
+		}
+		out = made.GetStream()
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !out.Restoring || int(out.Partitions) != len(st.Partitions) {
+		return nil, &problem{id: explain.RestoreOver, what: what, err: errors.New("a stream of that name exists")}
+	}
+	t.warn(st, out, note)
+	return out, nil
+}
+
+// renamed returns the subject, or filter, that takes the place of one of the stream st in a stream called as. The name of the stream changes if all
+// its subjects begin with it. Otherwise the new name comes before them.
+func renamed(st *backup.Stream, as, subject string) string {
+	for _, s := range st.Subjects {
+		if s != st.Name && !strings.HasPrefix(s, st.Name+".") {
+			return as + "." + subject
+		}
+	}
+	return as + strings.TrimPrefix(subject, st.Name)
+}
+
+// warn says which records retention will delete as soon as the stream is restored.
+func (t *restoreTarget) warn(st *backup.Stream, out *adminv1.Stream, note func(string, ...any)) {
+	age := out.Retention.GetMaxAge().AsDuration()
+	if age == 0 {
+		return
+	}
+	old := uint64(0)
+	for _, p := range st.Partitions {
+		for _, c := range p.Chunks {
+			if time.Since(time.UnixMilli(int64(c.LastTime))) > age {
+				old += c.Records
+			}
+		}
+	}
+	if old > 0 {
+		note("stream %s keeps its records for %s, so at least %s of the backup will be deleted soon: with --keep-all, they stay", out.Name, ageText(age), plural(old, "record"))
+	}
+}
+
+// finish ends the restoration of a stream: clients can publish to it now.
+func (t *restoreTarget) finish(ctx context.Context, name string) error {
+	return t.cn.admin(ctx, "stream "+name+" is restored, but still closed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		_, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: name}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}})
+		return err
+	})
+}
+
+// incomplete says what to do about a stream that was not restored completely.
+func (t *restoreTarget) incomplete(name string, err error) error {
+	p, ok := errors.AsType[*problem](backupProblem("stream "+name+" was not restored completely", err))
+	if !ok {
+		return err
+	}
+	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " + name + " --purge`"
+	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrOtherRecords) {
+		again = "remove the incomplete stream with `tidewire stream rm " + name + " --purge`, and restore another backup"
+	}
+	q := *p
+	q.todo = again
+	return &q
+}
+
+const (
+	// restorePatience is how long the cluster may refuse records before the command gives up.
+	restorePatience = time.Minute
+	restoreTimeout  = 30 * time.Second
+)
+
+// Restore implements backup.Target.
+func (t *restoreTarget) Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error) {
+	request := &adminv1.RestoreRecordsRequest{Id: stream, Partition: uint32(partition), Runs: runs, EndOffset: end, StartOffset: start}
+	for began, attempt := time.Now(), 0; ; attempt++ {
+		conn, err := t.connection(ctx)
+		if err != nil {
+			return 0, err
+		}
+		call, cancel := context.WithTimeout(ctx, restoreTimeout)
+		got, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(call, request)
+		cancel()
+		if err == nil {
+			return got.EndOffset, nil
+		}
+		if ctx.Err() != nil {
+			return 0, context.Cause(ctx)
+		}
+		if !mayRepeat(err) || time.Since(began) > restorePatience {
+			return 0, adminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", partition), err)
+		}
+		if c := status.Code(err); c == codes.Unavailable || c == codes.DeadlineExceeded {
+			t.next(conn)
+		}
+		select {
+		case <-time.After(min(time.Duration(attempt+1)*50*time.Millisecond, time.Second)):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// mayRepeat reports whether the same request may succeed later.
+func mayRepeat(err error) bool {
+	st, _ := status.FromError(err)
+	return st.Code() == codes.Unavailable || st.Code() == codes.DeadlineExceeded ||
+		slices.ContainsFunc(st.Details(), func(d any) bool { _, retry := d.(*errdetails.RetryInfo); return retry })
+}
+
+// connection returns the connection to the admin API of one of the nodes.
+func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.addresses) == 0 {
+		for _, address := range hostPorts(t.cn.address()) {
+			if other := t.cn.proof.adminAddress(ctx, address); other != "" {
+				address = other
+			}
+			t.addresses = append(t.addresses, address)
+		}
+		_ = t.cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // without the other nodes, it works as long as these do
+			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+			for _, n := range got.GetCluster().GetNodes() {
+				if !slices.Contains(t.addresses, n.Address) {
+					t.addresses = append(t.addresses, n.Address)
+				}
+			}
+			return err
+		})
+	}
+	if t.conn == nil {
+		t.conn, err = t.cn.proof.dialAdmin(t.addresses[t.at%len(t.addresses)])
+	}
+	return t.conn, err
+}
+
+// next has the next request go to another node, if conn is still in use.
+func (t *restoreTarget) next(conn *grpc.ClientConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn == conn {
+		t.conn = nil
+		t.at++
+		time.AfterFunc(restoreTimeout, func() { _ = conn.Close() }) // other partitions may be using it
+	}
+}
+
+func (t *restoreTarget) close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn != nil {
+		_ = t.conn.Close()
+	}
+}
+
+// Last implements backup.Target.
+func (t *restoreTarget) Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error) {
+	ctx, cancel := t.cn.request(ctx)
+	defer cancel()
+	got, err := t.client.FetchRuns(ctx, stream, uint32(partition), end-1)
+	if err != nil || len(got.Runs) == 0 {
+		return nil, err
+	}
+	return &got.Runs[0], nil
+}

@@ -1,0 +1,279 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func (a *app) clusterCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "cluster", Short: "Show the nodes of a cluster, and change which nodes do the work",
+		Long: `Show the nodes of a cluster and any problems, take nodes out of the cluster for a while or
+for good, and spread the work over new ones. The commands work with any node of the cluster.`,
+		Example: "  tidewire cluster status\n  tidewire cluster drain 2               # before you stop node 2 for maintenance\n" +
+			"  tidewire cluster replace 2 --with 4    # move everything from an old machine to a new one\n" +
+			"  tidewire cluster rebalance             # after nodes have joined",
+	}
+	c.AddCommand(a.clusterStatusCommand(), a.clusterTransferCommand(), a.clusterDrainCommand(), a.clusterUndrainCommand(), a.clusterRemoveCommand(),
+		a.clusterReplaceCommand(), a.clusterRebalanceCommand())
+	return c
+}
+
+// clusterJSON is a cluster as --json prints it.
+type clusterJSON struct {
+	ID       string       `json:"id" doc:"id of the cluster, 32 hexadecimal digits"`
+	Quorum   uint32       `json:"quorum" doc:"number of voting nodes that must be up to create, change or delete a stream"`
+	Nodes    []memberJSON `json:"nodes" doc:"nodes of the cluster, ordered by number"`
+	Problems []string     `json:"problems" doc:"problems and how to solve them, the worst first"`
+
+	Rebalancing bool       `json:"rebalancing" doc:"the cluster is spreading its replicas evenly"`
+	Moves       []moveJSON `json:"moves" doc:"partitions whose replicas are moving now"`
+	Left        workJSON   `json:"left" doc:"what is left to move, including what has not begun yet"`
+}
+
+// settled reports whether there is no problem, nothing moves and no node is leaving.
+func (c *clusterJSON) settled() bool {
+	return len(c.Problems) == 0 && c.Left == (workJSON{}) && !c.Rebalancing &&
+		!slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.Removing })
+}
+
+type memberJSON struct {
+	ID          uint64     `json:"id" doc:"number of the node in the cluster"`
+	Incarnation uint64     `json:"incarnation" doc:"how many times the node has joined with an empty disk"`
+	Address     string     `json:"address" doc:"address at which other nodes and clients reach the node"`
+	Reachable   bool       `json:"reachable" doc:"the node that was asked can reach this node"`
+	Heard       *time.Time `json:"heard,omitempty" doc:"when the node that was asked last heard from this node"`
+	Role        string     `json:"role" doc:"role in the catalog of streams: leader, voter or learner"`
+	Leads       uint32     `json:"leads" doc:"number of partitions that the node leads"`
+	Partitions  uint32     `json:"partitions" doc:"number of partitions that have a replica on the node"`
+	Lag         uint64     `json:"lag" doc:"records that the node's replicas still lack"`
+	Drained     bool       `json:"drained,omitempty" doc:"the node leads nothing and gets no new replicas"`
+	Removing    bool       `json:"removing,omitempty" doc:"the node is leaving the cluster"`
+	Successor   uint64     `json:"successor,omitempty" doc:"the node that takes the replicas of a node that is leaving; missing if any node may take them"`
+	Version     string     `json:"version,omitempty" doc:"version of the node's software"`
+	Disk        *diskJSON  `json:"disk,omitempty" doc:"file system of the node's data directory"`
+}
+
+func (a *app) clusterStatusCommand() *cobra.Command {
+	var wait time.Duration
+	var v *view
+	var cn *connection
+	c := &cobra.Command{
+		Use: "status", Aliases: []string{"show", "ls"}, Short: "Show the nodes and any problems",
+		Long: `Show every node of the cluster: whether the node answers, its role in the catalog of
+streams, how many partitions it leads and stores, and how many records its replicas still
+lack. Below the nodes, the command lists the replicas that are moving, and problems and how
+to solve them.
+
+With --wait, the command asks again until there is no problem and everything has moved. It
+fails if that takes longer. A script can use this to know when it may stop the next node.`,
+		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo all is well\n  tidewire cluster status -o json | jq -r '.problems[]'", Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if wait < 0 {
+				return usage(c, errors.New("--wait must not be below 0"))
+			}
+			ctx, stop := interruptible(c.Context())
+			defer stop()
+			j, err := cn.clusterSettled(ctx, wait)
+			if err != nil {
+				return err
+			}
+			if err := v.print(j, func() { a.showCluster(&j, v.wide()) }); err != nil || wait == 0 || j.settled() {
+				return err
+			}
+			what := "the cluster still has problems after %v"
+			if len(j.Problems) == 0 {
+				what = "replicas are still moving after %v"
+			}
+			return &problem{id: explain.StillWrong, what: fmt.Sprintf(what, wait)}
+		},
+	}
+	cn = a.connection(c)
+	c.Flags().DurationVar(&wait, "wait", 0, "ask again until there is no problem and nothing moves, for at most `DURATION`")
+	v = a.view(c, clusterJSON{})
+	return c
+}
+
+// clusterSettled asks for the state of the cluster, at least once, until the cluster is settled or the time wait is over.
+func (cn *connection) clusterSettled(ctx context.Context, wait time.Duration) (clusterJSON, error) {
+	deadline := time.Now().Add(wait)
+	for {
+		got, err := cn.clusterStatus(ctx)
+		left := time.Until(deadline)
+		if err == nil && got.settled() || left <= 0 {
+			return got, err
+		}
+		select {
+		case <-time.After(min(left, healthAgain)):
+		case <-ctx.Done():
+			return got, err
+		}
+	}
+}
+
+func (cn *connection) clusterStatus(ctx context.Context) (j clusterJSON, err error) {
+	err = cn.adminCall(ctx, explain.NodeRequest, "the cluster cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+		if err != nil {
+			return err
+		}
+		moves, err := listMoves(ctx, conn, &adminv1.ListMovesRequest{})
+		j = toClusterJSON(got.Cluster, moves)
+		return err
+	})
+	return j, err
+}
+
+func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) clusterJSON {
+	j := clusterJSON{ID: c.GetId(), Quorum: c.GetQuorum(), Nodes: []memberJSON{}, Problems: append([]string{}, c.GetProblems()...),
+		Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moves.GetMoves()), Left: toWorkJSON(moves.GetLeft())}
+	for _, n := range c.GetNodes() {
+		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
+			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
+		if n.HeardTime != nil {
+			m.Heard = timeOf(n.HeardTime.AsTime())
+		}
+		if n.Disk != nil {
+			m.Disk = &diskJSON{n.Disk.TotalBytes, n.Disk.FreeBytes}
+		}
+		j.Nodes = append(j.Nodes, m)
+	}
+	return j
+}
+
+func (a *app) showCluster(c *clusterJSON, wide bool) {
+	up := 0
+	for i := range c.Nodes {
+		if c.Nodes[i].Reachable {
+			up++
+		}
+	}
+	state := "no problems"
+	if n := len(c.Problems); n > 0 {
+		state = plural(n, "problem")
+	}
+	fmt.Fprintf(a.out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, plural(len(c.Nodes), "node"), state)
+	head := []string{"NODE", "ADDRESS", "STATE", "CATALOG", "LEADS", "PARTITIONS", "LAG", "DISK FREE"}
+	if wide {
+		head = append(head, "VERSION", "INCARNATION", "HEARD")
+	}
+	rows := [][]string{head}
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		state, free, heard := "up", "not known", "never"
+		if !n.Reachable {
+			state = "down"
+		}
+		switch {
+		case n.Removing:
+			state += ", leaving"
+		case n.Drained:
+			state += ", drained"
+		}
+		if n.Disk != nil {
+			free = size(n.Disk.Free)
+		}
+		if n.Heard != nil {
+			heard = n.Heard.Format(time.RFC3339)
+		}
+		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, count(n.Leads), count(n.Partitions), count(n.Lag), free}
+		if !n.Reachable {
+			row[5], row[6] = "-", "-" // only the node itself knows
+		}
+		if wide {
+			row = append(row, n.Version, strconv.FormatUint(n.Incarnation, 10), heard)
+		}
+		rows = append(rows, row)
+	}
+	a.headed(rows)
+	a.showMoves(c.Moves, &c.Left)
+	for _, p := range c.Problems {
+		fmt.Fprintf(a.out, "\n%s\n", p)
+	}
+}
+
+// transferJSON is the result of a transfer, as --json prints it.
+type transferJSON struct {
+	Moved uint32 `json:"moved" doc:"number of partitions that got another leader, including the catalog"`
+}
+
+func (a *app) clusterTransferCommand() *cobra.Command {
+	var from, to uint64
+	var v *view
+	var cn *connection
+	c := &cobra.Command{
+		Use: "transfer [STREAM [PARTITION]]", Short: "Move the leadership of partitions to other nodes",
+		Long: `Move the leadership of all partitions of a stream, or of one, to another node that has a
+replica. That is the node given with --to, or else the one with the most records.
+Publishers follow the new leader automatically, and no record is lost.
+
+With --from and no stream, the node gives up the leadership of all its partitions. It can
+become a leader again at any time. Before maintenance, use tidewire cluster drain instead.`,
+		Example: `  tidewire cluster transfer orders             # each partition to another node
+  tidewire cluster transfer orders 0 --to 3
+  tidewire cluster transfer --from 2           # all partitions that node 2 leads`,
+		Args: cobra.MaximumNArgs(2),
+		RunE: func(c *cobra.Command, args []string) error {
+			r := &adminv1.TransferLeadershipRequest{From: from, To: to}
+			switch {
+			case len(args) == 0 && from == 0:
+				return usage(c, errors.New("give a stream, or --from with the node whose leaderships should move"))
+			case from != 0 && from == to:
+				return usage(c, errors.New("--from and --to name the same node"))
+			}
+			if len(args) > 0 {
+				r.Stream = args[0]
+			}
+			if len(args) > 1 {
+				number, err := strconv.ParseUint(args[1], 10, 32)
+				if err != nil {
+					return usage(c, fmt.Errorf("%q is not the number of a partition: partitions are numbered from 0", args[1]))
+				}
+				r.Partitions = []uint32{uint32(number)}
+			}
+			var got *adminv1.TransferLeadershipResponse
+			err := cn.adminCall(c.Context(), explain.NodeRequest, "leadership was not transferred", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+				got, err = adminv1.NewClusterServiceClient(conn).TransferLeadership(ctx, r)
+				return err
+			})
+			if p := new(problem); errors.As(err, &p) && p.id == explain.BadRequest {
+				p.todo = "`tidewire cluster status` shows the nodes, and `tidewire stream show` shows which nodes have replicas"
+			}
+			if err != nil && r.Stream != "" {
+				return cn.noStream(c.Context(), "leadership was not transferred", r.Stream, err)
+			} else if err != nil {
+				return err
+			}
+			return v.print(transferJSON{got.Moved}, func() { fmt.Fprintln(a.out, transferred(r, got.Moved)) })
+		},
+	}
+	cn = a.connection(c)
+	cn.completeStreams(c)
+	c.Flags().Uint64Var(&to, "to", 0, "number of the `NODE` that becomes leader (default the replica with the most records)")
+	c.Flags().Uint64Var(&from, "from", 0, "move only partitions that this `NODE` leads; without a stream, all of them")
+	cn.completeNodes(c, "from", "to")
+	v = a.view(c, transferJSON{})
+	return c
+}
+
+// transferred describes the result of a transfer.
+func transferred(r *adminv1.TransferLeadershipRequest, moved uint32) string {
+	if moved == 0 {
+		return "nothing had to move"
+	}
+	said := plural(moved, "leadership") + " moved"
+	if r.Stream == "" {
+		said += fmt.Sprintf(": node %d leads no partition", r.From)
+	}
+	return said
+}

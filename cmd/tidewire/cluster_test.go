@@ -1,0 +1,243 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// printed is what a verb prints with show.
+func printed(show func(*app)) string {
+	var out bytes.Buffer
+	show(&app{out: &out})
+	return out.String()
+}
+
+func TestShowCluster(t *testing.T) {
+	heard := timestamppb.New(time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC))
+	c := toClusterJSON(&adminv1.Cluster{Id: "0123456789abcdef0123456789abcdef", Quorum: 2, Nodes: []*adminv1.Member{
+		{Id: 1, Incarnation: 1, Address: "10.0.0.1:7420", Role: "leader", Reachable: true, HeardTime: heard, Version: "1.0", Partitions: 8, Leads: 5, Disk: &adminv1.Disk{TotalBytes: 2 << 30, FreeBytes: 1 << 30}},
+		{Id: 2, Incarnation: 1, Address: "10.0.0.2:7420", Role: "voter", Reachable: true, HeardTime: heard, Version: "1.0", Partitions: 8, Leads: 3, Lag: 12, Disk: &adminv1.Disk{TotalBytes: 2 << 30, FreeBytes: 1 << 30}},
+		{Id: 3, Incarnation: 2, Address: "10.0.0.3:7420", Role: "voter", Partitions: 8, Lag: 12345},
+	}, Problems: []string{"Node 3 at 10.0.0.3:7420 has not answered yet. Start it again; if its disk is lost, start a new one with --replace 3."}}, &adminv1.ListMovesResponse{})
+	moving := toClusterJSON(&adminv1.Cluster{Id: "0123456789abcdef0123456789abcdef", Quorum: 2, Nodes: []*adminv1.Member{
+		{Id: 1, Address: "10.0.0.1:7420", Role: "leader", Reachable: true, Drained: true},
+		{Id: 2, Address: "10.0.0.2:7420", Role: "voter", Reachable: true, Removing: true, Successor: 4},
+	}}, &adminv1.ListMovesResponse{Left: &adminv1.Work{Partitions: 9, Replicas: 8, Bytes: 9 << 30}, Moves: []*adminv1.Move{
+		{Stream: "logs", Partition: 3, From: []uint64{2}},
+		{Stream: "orders", From: []uint64{2}, To: []uint64{4}, Bytes: 3 << 30, CopiedBytes: 1 << 30, BytesPerSecond: 64 << 20},
+		{Stream: "orders", Partition: 1, To: []uint64{4, 5}, Bytes: 3 << 30, WaitsFor: "node 5 does not answer: start it"},
+	}})
+	golden(t, "cluster.txt", printed(func(a *app) { a.showCluster(&c, false) })+"\nwide:\n"+printed(func(a *app) { a.showCluster(&c, true) })+
+		"\nwhile replicas move:\n"+printed(func(a *app) { a.showCluster(&moving, false) }))
+	if c.settled() || moving.settled() {
+		t.Error("a cluster with a problem, or with moves, counts as settled")
+	}
+}
+
+// A stream with several replicas shows where they are and what they lack.
+func TestShowReplicas(t *testing.T) {
+	st := client.Stream{Name: "orders", Subjects: []string{"orders"}, Replicas: 3, Partitions: []client.Partition{
+		{Leader: 2, LeaderAddress: "10.0.0.2:7420", HighWatermark: 100}, {Number: 1}}}
+	j := toJSON(&st)
+	j.Partitions[0].Replicas = []replicaJSON{{2, "leader", true, 100, 0}, {1, "voter", true, 93, 7}, {3, "voter", false, 0, 100}}
+	j.Partitions[1].Replicas = []replicaJSON{{Node: 3}, {Node: 1}, {Node: 2}}
+	golden(t, "replicas.txt", printed(func(a *app) { a.showStream(&st, &j, false) }))
+}
+
+func TestTransferred(t *testing.T) {
+	for _, x := range []struct {
+		stream string
+		moved  uint32
+		want   string
+	}{
+		{"orders", 1, "1 leadership moved"},
+		{"", 4, "4 leaderships moved: node 2 leads no partition"},
+		{"", 0, "nothing had to move"},
+	} {
+		if got := transferred(&adminv1.TransferLeadershipRequest{Stream: x.stream, From: 2}, x.moved); got != x.want {
+			t.Errorf("it says %q, want %q", got, x.want)
+		}
+	}
+}
+
+func TestClusterUsage(t *testing.T) {
+	c := newCLI(t, nil)
+	c.fails(exitUsage, []string{"cluster", "transfer"}, "give a stream")
+	c.fails(exitUsage, []string{"cluster", "transfer", "orders", "one"}, "is not the number of a partition")
+	c.fails(exitUsage, []string{"cluster", "transfer", "--from", "2", "--to", "2"}, "the same node")
+	c.fails(exitUsage, []string{"stream", "create", "orders", "--replicas", "0"}, "--replicas 0 is not 1 to 255")
+}
+
+// A cluster on one machine: every verb works with every node, one is killed and started again as dev says, Ctrl-C ends all.
+func TestDevNodes(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "it's a cluster") // quoted in what is printed
+	p := spawn(t, "", "dev", "--nodes", "3", dir, "--listen", "127.0.0.1:0")
+	told := make(chan string, 100)
+	go func() {
+		defer close(told)
+		for {
+			line, err := p.out.ReadString('\n')
+			if err != nil {
+				return
+			}
+			told <- line
+		}
+	}()
+	await := func(word string) (line string) {
+		t.Helper()
+		late := time.After(time.Minute)
+		for {
+			select {
+			case line, ok := <-told:
+				if !ok {
+					<-p.exited
+					t.Fatalf("it ended before it said %q:\n%s", word, p.err.String())
+				}
+				if strings.Contains(line, word) {
+					return line
+				}
+			case <-late:
+				t.Fatalf("it did not say %q", word)
+			}
+		}
+	}
+	var addresses []string
+	var pid string
+	for i := range 3 {
+		f := strings.Fields(await(fmt.Sprintf("  node %d ", i+1)))
+		addresses, pid = append(addresses, f[2]), f[4]
+	}
+	await("Ctrl-C stops")
+
+	c := newCLI(t, nil)
+	on := func(i int) { c.env["TIDEWIRE_SERVER"] = addresses[i] }
+	on(2)
+	if got := c.ok("stream", "create", "orders", "--partitions", "2"); !strings.Contains(got, "in 2 partitions on 3 nodes each") {
+		t.Errorf("create says %q", got)
+	}
+	on(0)
+	if got := c.ok("pub", "orders", "hello"); !strings.Contains(got, "fsynced on 2 of 3") {
+		t.Errorf("pub says %q", got)
+	}
+	for i := range addresses {
+		on(i)
+		if got := c.ok("sub", "orders", "--no-follow"); got != "hello\n" {
+			t.Errorf("node %d has %q", i+1, got)
+		}
+		c.ok("cluster", "transfer", "orders", "1", "--to", strconv.Itoa(i+1))
+		var st streamJSON
+		if err := json.Unmarshal([]byte(c.ok("stream", "show", "orders", "-o", "json")), &st); err != nil {
+			t.Fatal(err)
+		}
+		if at := st.Partitions[1]; at.Leader != uint64(i+1) || len(at.Replicas) != 3 {
+			t.Errorf("after a transfer to node %d: %+v", i+1, at)
+		}
+	}
+	c.fails(exitError, []string{"cluster", "transfer", "orders", "--to", "9"}, "there is no node 9", "tidewire cluster status")
+	c.fails(exitError, []string{"cluster", "transfer", "nothing"}, "there is no stream of that name")
+	c.ok("stream", "create", "single", "--partitions", "3", "--replicas", "1") // one on each node
+
+	on(0)
+	third, err := strconv.Atoi(pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Kill(third, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	await("Node 3 has ended")
+	again := await("TIDEWIRE_CLUSTER_SECRET=")
+	r := c.run("cluster", "status", "--wait", "1ms")
+	if r.code != exitError || !strings.Contains(r.out, "2 of 3 nodes up, ") || !strings.Contains(r.out, "Node 3 at ") {
+		t.Errorf("with a dead node: %+v", r)
+	}
+	if got := c.ok("pub", "orders", "hello"); !strings.Contains(got, "fsynced on 2 of 3") {
+		t.Errorf("with a dead node pub says %q", got)
+	}
+	c.fails(exitError, []string{"sub", "single", "--no-follow", "--timeout", "1s"}, "stream single, partition ", "node 3 is down")
+	for _, verb := range []string{"ls", "show single"} {
+		if got := c.ok(append([]string{"stream"}, strings.Fields(verb)...)...); !strings.Contains(got, "0 (1 partition not known)") {
+			t.Errorf("with a dead node stream %s says\n%s", verb, got)
+		}
+	}
+	c.fails(exitError, []string{"consumer", "ls"}, "the list may lack consumers", "no leader answers for single/", "TW-6041")
+	revived := exec.Command("sh", "-c", "exec env "+strings.TrimSpace(again))
+	revived.Env = append(os.Environ(), asBinary+"=1")
+	if err := revived.Start(); err != nil {
+		t.Fatal(err)
+	}
+	if got := c.ok("cluster", "status", "--wait", "1m"); !strings.Contains(got, "3 of 3 nodes up, no problems") {
+		t.Errorf("with the node back:\n%s", got)
+	}
+	if err := revived.Process.Signal(syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	if err := revived.Wait(); err != nil {
+		t.Errorf("the node that was started again: %v", err)
+	}
+	p.signal(os.Interrupt)
+	await("stopped; data kept in")
+	p.ends(0)
+}
+
+// A node that cannot start is named, with its reason, and the others are stopped.
+func TestDevNodesRefused(t *testing.T) {
+	c := newCLI(t, nil)
+	dir := t.TempDir()
+	c.fails(exitUsage, []string{"dev", "--nodes", "0", dir}, "--nodes 0 is not 1 to 9")
+	c.fails(exitUsage, []string{"dev", "--nodes", "3", "--join", "127.0.0.1:1", dir}, "--join applies to one node")
+	c.fails(exitError, []string{"dev", "--nodes", "3", "--listen", "127.0.0.1:65534", dir}, "the last port, 65535")
+	writeFile(t, filepath.Join(dir, "node.json"), "{}")
+	c.fails(exitDataDir, []string{"dev", "--nodes", "3", dir}, "is the data directory of one node")
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	tmp := t.TempDir()
+	t.Setenv("TMPDIR", tmp)
+	spawn(t, "", "dev", "--nodes", "3", "--temp", "--listen", l.Addr().String()).ends(exitError,
+		"TW-6037", "node 1 did not start, so the other nodes were stopped", l.Addr().String()+" is in use")
+	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); len(left) > 0 {
+		t.Errorf("it leaves %v behind", left)
+	}
+}
+
+func TestDemoNodes(t *testing.T) {
+	text := filepath.Join(t.TempDir(), "text")
+	writeFile(t, text, strings.Repeat("line\n\n", 5000))
+	tmp := t.TempDir()
+	t.Setenv("TMPDIR", tmp)
+	p := spawn(t, "", "demo", "--nodes", "3", "--file", text)
+	story, err := io.ReadAll(p.out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.ends(0)
+	for _, want := range []string{"the leader\n", "from the new leader", "10,000 records (the text once) in ", "fsynced on 2 of 3",
+		"node 1: 10,000 records", "node 2: 10,000 records", "node 3: 10,000 records", "What was acknowledged is what is there."} {
+		if !strings.Contains(string(story), want) {
+			t.Errorf("the story lacks %q:\n%s", want, story)
+		}
+	}
+	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); len(left) > 0 {
+		t.Errorf("it leaves %v behind", left)
+	}
+}

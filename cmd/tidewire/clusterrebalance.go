@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func (a *app) clusterRebalanceCommand() *cobra.Command {
+	var r *reshaping
+	var cancel bool
+	c := &cobra.Command{
+		Use: "rebalance", Short: "Spread replicas and leaderships evenly over the nodes",
+		Long: `Move replicas until all nodes hold and lead about the same number of partitions. Use this
+after nodes have joined: a new node gets only replicas of new streams by itself. Clients can
+publish and read all the time.
+
+The command waits until everything has moved. Ctrl-C ends the command, but not the moves:
+call the command again to see the progress, or with --cancel to stop.`,
+		Example: "  tidewire cluster rebalance --dry-run\n  tidewire cluster rebalance\n  tidewire cluster rebalance --cancel", Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			idle := false // there is nothing to cancel
+			change := &reshape{
+				followed: followed{verb: "moving", moves: &adminv1.ListMovesRequest{}, again: "tidewire cluster rebalance", stop: "tidewire cluster rebalance --cancel",
+					done: func(now *adminv1.Cluster, left *workJSON) bool { return !now.Rebalancing && left.Partitions == 0 }},
+				failed: "the cluster was not rebalanced",
+				ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
+					got, err := s.Rebalance(ctx, &adminv1.RebalanceRequest{Stop: cancel, ValidateOnly: check})
+					return got.GetWork(), err
+				},
+				plan: func(now *adminv1.Cluster, w *workJSON) string {
+					idle = cancel && !now.Rebalancing && w.Partitions == 0
+					switch {
+					case idle:
+						return "the cluster is not being rebalanced"
+					case !cancel && len(now.Nodes) == 1:
+						return "the cluster has one node: there is nothing to spread"
+					case cancel:
+						return "moves that have begun are finished, and no others begin"
+					case w.Partitions == 0:
+						return "replicas and leaderships are spread evenly: nothing has to move"
+					case w.Replicas == 0:
+						return numbered(w.Partitions, "partition gets another leader", "partitions get other leaders")
+					}
+					return "the nodes pass " + w.copies() + " to each other"
+				},
+				ended: func(*adminv1.Cluster) string {
+					switch {
+					case idle:
+						return "there was nothing to cancel"
+					case cancel:
+						return "the moves are stopped"
+					}
+					return "replicas and leaderships are spread evenly"
+				},
+			}
+			return r.run(c, change)
+		},
+	}
+	r = a.reshaping(c)
+	c.Flags().BoolVar(&cancel, "cancel", false, "stop: finish only the moves that have begun")
+	return c
+}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/deaf"
+)
+
+func TestUnreachable(t *testing.T) {
+	c := newCLI(t, nil)
+	nobody := deaf.Address(t)
+	c.env["TIDEWIRE_SERVER"] = nobody
+	for _, args := range [][]string{{"pub", "a", "x"}, {"sub", "a"}, {"stream", "ls"}, {"bench", "pub"}, {"bench", "sub"}, {"bench", "rtt"}} {
+		c.fails(exitError, args, "no connection to "+nobody, "connection refused", "TW-5001", "`tidewire dev` starts a node to try things on")
+	}
+	other := deaf.Address(t)
+	c.fails(exitError, []string{"pub", "a", "x", "--server", other}, "no connection to "+other)
+	c.fails(exitUsage, []string{"pub", "a", "x", "--server", "what:is:this"}, "what:is:this", "do:  ")
+	c.fails(exitUsage, []string{"pub", "a", "x", "--server", "localhost:99999"}, "localhost:99999", "1 to 65535", "do:  ")
+	c.fails(exitUsage, []string{"pub", "a", "x", "--server", ""}, "--server is empty", "do:  ")
+	c.fails(exitError, []string{"pub", "a", "x", "--server", "nosuch.invalid"}, "no connection to nosuch.invalid", "TW-5002", "do:  Check the name")
+}
+
+// If a node refuses a command until its time is over, the error says why.
+func TestRefusalIsTold(t *testing.T) {
+	dir := t.TempDir()
+	n := startNode(t, dir, true)
+	newCLI(t, n).ok("pub", "orders", "one")
+	stopNode(t, n)
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, MinFree: 1 << 60})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stopNode(t, n) })
+	c := newCLI(t, n)
+	const advice = "do:  Free space, shorten the retention"
+	c.fails(exitError, []string{"stream", "create", "more", "--timeout", "300ms"}, "error TW-4010: stream more was not created", "the disk is almost full", advice)
+	c.fails(exitError, []string{"pub", "orders", "two", "--timeout", "300ms"}, "error TW-4010: the record was not stored", "why: no ack came for 300 ms: the disk is almost full", advice)
+	c.fails(exitError, []string{"pub", "nowhere", "two", "--timeout", "300ms"}, "error TW-4010: the record was not stored", "why: the disk is almost full", advice)
+	c.typing("1\n2\n").fails(exitError, []string{"pub", "orders", "--timeout", "300ms"}, "error TW-4010: not every line was stored", "no ack came for 300 ms: the disk is almost full",
+		"no line is stored; go on from line 1", "Free space, shorten the retention")
+	for _, args := range []string{"pub --subject orders", "pub --subject orders --in-flight 1", "pub --subject orders --rate 1000 --connections 3", "rtt --subject orders", "pub --subject nowhere"} {
+		c.fails(exitError, append(strings.Fields("bench --timeout 300ms"), strings.Fields(args)...), "error TW-4010: the benchmark did not finish", "the disk is almost full", advice)
+	}
+	way := newDetour(t, n.Addr().String(), "")
+	p := spawn(t, "", "bench", "pub", "--subject", "orders", "--server", way.address)
+	<-way.accepted
+	<-way.accepted // the first one only sees whether there is a node
+	p.signal(os.Interrupt)
+	p.ends(exitError, "interrupted after", "nothing was acknowledged: the disk is almost full", advice)
+}
+
+// A record without an ack is said not to be stored only where that is known.
+func TestUnknownOutcomeIsSaid(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	newCLI(t, n).ok("pub", "orders", "one")
+	c := newCLI(t, nil)
+	c.env["TIDEWIRE_SERVER"] = newDetour(t, n.Addr().String(), "swallowed").address
+	c.fails(exitError, []string{"pub", "orders", "swallowed", "--timeout", "300ms"}, "error TW-1047: the record may or may not be stored", "no ack came for 300 ms", "check with `tidewire sub`")
+	c.typing("swallowed\n").fails(exitError, []string{"pub", "orders", "--timeout", "300ms"}, "error TW-6008: not every line was stored", "line 1 may or may not be", "Check that the node is running")
+}
+
+// A lost connection is said once.
+func TestConnectionLostIsSaid(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	newCLI(t, n).ok("pub", "s", "one")
+	way := newDetour(t, n.Addr().String(), "")
+	var out, stderr buffer
+	a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(string) string { return "" }}
+	done := make(chan int)
+	go func() { done <- a.run([]string{"sub", "s", "--count", "2", "--server", way.address}) }()
+	waitFor(t, "the record", func() bool { return out.String() == "one\n" })
+	(<-way.accepted).Close()
+	waitFor(t, "the notice", func() bool { return strings.Contains(stderr.String(), "connection lost ("+way.address) })
+	newCLI(t, n).ok("pub", "s", "two")
+	if code := <-done; code != 0 || strings.Contains(stderr.String(), "connection was lost") {
+		t.Errorf("exit code %d: %s", code, stderr.String())
+	}
+}
+
+// detour stands between clients and a node.
+type detour struct {
+	address  string
+	accepted chan net.Conn // those of clients
+}
+
+// newDetour passes everything on, until a client says swallow, if that is not empty: from there on its connection is silent.
+// changes are old and new texts of what the node says.
+func newDetour(t *testing.T, to, swallow string, changes ...string) *detour {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &detour{l.Addr().String(), make(chan net.Conn, 100)}
+	var running sync.WaitGroup
+	ctx, stop := context.WithCancel(context.Background())
+	running.Go(func() {
+		for {
+			from, err := l.Accept()
+			if err != nil {
+				return
+			}
+			context.AfterFunc(ctx, func() { from.Close() })
+			node, err := net.Dial("tcp", to)
+			if err != nil {
+				from.Close()
+				continue
+			}
+			r.accepted <- from
+			running.Go(func() {
+				defer from.Close()
+				said, b := strings.NewReplacer(changes...), make([]byte, 64<<10)
+				for {
+					n, err := node.Read(b)
+					if _, failed := said.WriteString(from, string(b[:n])); err != nil || failed != nil {
+						return
+					}
+				}
+			})
+			running.Go(func() {
+				defer node.Close()
+				b := make([]byte, 64<<10)
+				for {
+					n, err := from.Read(b)
+					if err != nil {
+						return
+					}
+					if swallow != "" && strings.Contains(string(b[:n]), swallow) {
+						<-ctx.Done()
+						return
+					}
+					if _, err := node.Write(b[:n]); err != nil {
+						return
+					}
+				}
+			})
+		}
+	})
+	t.Cleanup(func() {
+		l.Close()
+		stop()
+		running.Wait()
+	})
+	return r
+}

@@ -1,0 +1,315 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const consumerLong = `The cluster remembers how far a consumer has read, under its name. There are two kinds:
+  positions  sub --as NAME: each partition belongs to one reader at a time
+  queue      sub --queue NAME: each record goes to one reader, which acknowledges it
+
+A consumer begins to exist when it is used for the first time. Programs use one with
+Client.Consumer and Client.Queue.`
+
+func (a *app) consumerCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use:     "consumer",
+		Aliases: []string{"consumers"},
+		Short:   "List, move and remove consumers and work queues",
+		Long:    consumerLong,
+		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
+	}
+	c.AddCommand(a.consumerLsCommand(), a.consumerShowCommand(), a.consumerSeekCommand(), a.consumerRedriveCommand(), a.consumerRmCommand())
+	return c
+}
+
+// consumers makes one request about consumers.
+func (cn *connection) consumers(ctx context.Context, what string, f func(context.Context, adminv1.ConsumerServiceClient) error) error {
+	return cn.adminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return f(ctx, adminv1.NewConsumerServiceClient(conn))
+	})
+}
+
+// consumerJSON is a consumer as --json prints it.
+type consumerJSON struct {
+	Name          string                  `json:"name" doc:"name of the consumer"`
+	Kind          string                  `json:"kind" doc:"positions or queue"`
+	Filters       []string                `json:"filters" doc:"the subjects that the consumer gets"`
+	Members       []string                `json:"members" doc:"the programs that use the consumer now"`
+	Lag           lagJSON                 `json:"lag" doc:"how far the consumer is behind"`
+	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
+	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a dead letter"`
+	DeadLetter    string                  `json:"dead_letter,omitempty" doc:"a queue: the subject of dead letters"`
+	Expire        float64                 `json:"expire_s,omitempty" doc:"the cluster forgets the consumer after this time without members, in seconds"`
+	Unknown       uint32                  `json:"unknown_partitions,omitempty" doc:"partitions that do not answer; the other fields do not count them"`
+	Partitions    []consumerPartitionJSON `json:"partitions,omitempty" doc:"progress in each partition; only in consumer show"`
+}
+
+type lagJSON struct {
+	Records uint64  `json:"records" doc:"unfinished records"`
+	AtMost  bool    `json:"at_most,omitempty" doc:"records is an upper limit: the nodes have not counted yet which records match the filters"`
+	Bytes   uint64  `json:"bytes" doc:"about how many bytes these use on disk"`
+	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them; 0 if there is none"`
+}
+
+type consumerPartitionJSON struct {
+	Stream    string  `json:"stream" doc:"name of the stream"`
+	Partition uint32  `json:"partition" doc:"number of the partition, from 0"`
+	Position  uint64  `json:"position" doc:"all records below this offset are finished"`
+	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: finished records above the position"`
+	InFlight  uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
+	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that wait for another delivery, or for an earlier record with the same key"`
+	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
+	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and finished none of them: perhaps it hangs"`
+	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
+	Next      uint64  `json:"next_offset" doc:"offset that the next record will get"`
+	Lag       lagJSON `json:"lag" doc:"how far the consumer is behind in this partition"`
+}
+
+// shortStall is how long a program may work on a record before consumer show mentions it.
+const shortStall = 30 * time.Second
+
+func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
+	out := lagJSON{Records: l.GetRecords(), AtMost: l.GetAtMost(), Bytes: l.GetBytes()}
+	if l.GetOldest() != nil {
+		out.Age = max(0, now.Sub(l.Oldest.AsTime()).Truncate(time.Millisecond).Seconds())
+	}
+	return out
+}
+
+// text returns the lag as three cells.
+func (l *lagJSON) text() []string {
+	if l.Records == 0 {
+		return []string{"0", "-", "-"}
+	}
+	records := count(l.Records)
+	if l.AtMost {
+		records = "at most " + records
+	}
+	return []string{records, size(l.Bytes), ageText(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
+}
+
+func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
+	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
+		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
+		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions}
+	for _, p := range c.PartitionStates {
+		out.Partitions = append(out.Partitions, consumerPartitionJSON{Stream: p.Stream, Partition: p.Partition, Position: p.Position, Above: p.FinishedAbove,
+			InFlight: p.InFlight, Waiting: p.Waiting, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now)})
+	}
+	return out
+}
+
+func (a *app) consumerLsCommand() *cobra.Command {
+	var names bool
+	var v *view
+	var cn *connection
+	c := &cobra.Command{
+		Use:     "ls",
+		Aliases: []string{"list"},
+		Short:   "List the consumers and queues, and how far they are behind",
+		Example: "  tidewire consumer ls\n  tidewire consumer ls --json | jq '.[] | select(.lag.age_s > 60) | .name'",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if names && !v.is(formatText) {
+				return usage(c, errors.New("--names and --output exclude each other"))
+			}
+			out := []consumerJSON{}
+			var unanswered []string
+			err := cn.consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+				all, silent, err := listConsumers(ctx, s)
+				unanswered = silent
+				now := time.Now()
+				out = out[:0]
+				for _, one := range all {
+					out = append(out, consumerOf(one, now))
+				}
+				return err
+			})
+			if err != nil {
+				return err
+			}
+			err = v.print(out, func() {
+				if len(out) > 0 || len(unanswered) == 0 {
+					a.listConsumers(out, names, v.wide())
+				}
+			})
+			if err == nil && len(unanswered) > 0 {
+				return &problem{id: explain.SomeConsumers, what: "the list may lack consumers", err: fmt.Errorf("no leader answers for %s", someNames(unanswered))}
+			}
+			return err
+		},
+	}
+	cn = a.connection(c)
+	v = a.view(c, []consumerJSON{})
+	c.Flags().BoolVarP(&names, "names", "n", false, "print only the names, one on each line")
+	return c
+}
+
+// listConsumers returns all consumers, and the names of the partitions that did not answer.
+func listConsumers(ctx context.Context, s adminv1.ConsumerServiceClient) (all []*adminv1.Consumer, unanswered []string, err error) {
+	known := make(map[string]bool)
+	for token := ""; ; {
+		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token})
+		if err != nil {
+			return nil, nil, err
+		}
+		all = append(all, page.Consumers...)
+		for _, u := range page.Unanswered {
+			for _, partition := range u.Partitions {
+				if name := fmt.Sprintf("%s/%d", u.Stream, partition); !known[name] {
+					known[name], unanswered = true, append(unanswered, name)
+				}
+			}
+		}
+		if token = page.NextPageToken; token == "" {
+			return all, unanswered, nil
+		}
+	}
+}
+
+func (a *app) listConsumers(all []consumerJSON, names, wide bool) {
+	if names {
+		for i := range all {
+			fmt.Fprintln(a.out, all[i].Name)
+		}
+		return
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(a.err, "there are no consumers; `tidewire sub FILTER --as NAME` makes one")
+		return
+	}
+	rows := [][]string{{"NAME", "KIND", "READS", "MEMBERS", "BEHIND", "BYTES", "AGE"}}
+	if wide {
+		rows[0] = append(rows[0], "USED BY")
+	}
+	for i := range all {
+		one := &all[i]
+		row := append([]string{one.Name, one.Kind, strings.Join(one.Filters, " "), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
+		if one.Unknown > 0 {
+			row[4] += fmt.Sprintf(" (%s not known)", plural(one.Unknown, "partition"))
+		}
+		if wide {
+			row = append(row, orDash(strings.Join(one.Members, " ")))
+		}
+		rows = append(rows, row)
+	}
+	a.headed(rows)
+}
+
+func (a *app) consumerShowCommand() *cobra.Command {
+	var v *view
+	var cn *connection
+	c := &cobra.Command{
+		Use:     "show NAME",
+		Aliases: []string{"info"},
+		Short:   "Show a consumer or queue, and its progress in each partition",
+		Long: `Show a consumer or queue, and its progress in each partition. All records below the
+position are finished. "Behind" counts the records that the consumer still has to process. It
+says "at most" if the nodes have not counted all of them yet.`,
+		Example: "  tidewire consumer show billing\n  tidewire consumer show billing --json | jq .lag.records",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			one, err := cn.consumer(c.Context(), "cannot show consumer "+args[0], args[0])
+			if err != nil {
+				return err
+			}
+			out := consumerOf(one, time.Now())
+			return v.print(out, func() { a.showConsumer(&out) })
+		},
+	}
+	cn = a.connection(c)
+	cn.completeConsumers(c)
+	v = a.view(c, consumerJSON{})
+	return c
+}
+
+// consumer asks for a consumer by its name.
+func (cn *connection) consumer(ctx context.Context, what, name string) (one *adminv1.Consumer, err error) {
+	err = cn.consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+		got, err := s.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: name})
+		one = got.GetConsumer()
+		return err
+	})
+	return one, err
+}
+
+func (a *app) showConsumer(one *consumerJSON) {
+	seconds := func(s float64) string { return ageText(time.Duration(s * float64(time.Second))) }
+	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", orDash(strings.Join(one.Members, " "))}}
+	if one.Kind == "queue" {
+		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
+		gives := "never"
+		if one.MaxDeliveries > 0 {
+			gives = "after " + numbered(one.MaxDeliveries, "delivery", "deliveries")
+			if one.DeadLetter != "" {
+				gives += ", to " + one.DeadLetter
+			}
+		}
+		rows = append(rows, []string{"gives up", gives})
+	}
+	if one.Expire > 0 {
+		rows = append(rows, []string{"expires", "after " + seconds(one.Expire) + " without members"})
+	}
+	behind := "nothing"
+	if l := one.Lag.text(); one.Lag.Records > 0 {
+		behind = fmt.Sprintf("%s (about %s), the oldest %s old", plural(one.Lag.Records, "record"), l[1], l[2])
+		if one.Lag.AtMost {
+			behind = "at most " + behind
+		}
+	}
+	if one.Unknown > 0 {
+		behind += fmt.Sprintf("; %s not known", plural(one.Unknown, "partition"))
+	}
+	a.details(append(rows, []string{"behind", behind}))
+	table := [][]string{{"STREAM", "PARTITION", "POSITION", "NEXT OFFSET", "BEHIND", "BYTES", "AGE", "READ BY"}}
+	if one.Kind == "queue" {
+		table[0] = append(table[0][:7], "IN FLIGHT", "WAITING")
+	}
+	for i := range one.Partitions {
+		p := &one.Partitions[i]
+		row := append([]string{p.Stream, strconv.Itoa(int(p.Partition)), count(p.Position), count(p.Next)}, p.Lag.text()...)
+		if one.Kind == "queue" {
+			row = append(row, count(p.InFlight), count(p.Waiting))
+		} else {
+			owner := orDash(p.Owner)
+			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > shortStall {
+				owner += " (finished nothing for " + ageText(stalled.Truncate(time.Second)) + ")"
+			}
+			row = append(row, owner)
+		}
+		table = append(table, row)
+	}
+	fmt.Fprintln(a.out)
+	a.headed(table)
+}
+
+// completeConsumers completes the first argument of c with the names of the consumers.
+func (cn *connection) completeConsumers(c *cobra.Command) {
+	c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
+		if len(args) > 0 || cn.check() != nil {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), completePatience)
+		defer cancel()
+		_ = cn.consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
+			all, _, err := listConsumers(ctx, s)
+			for _, one := range all {
+				out = append(out, one.Name)
+			}
+			return err
+		})
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+}

@@ -1,0 +1,109 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// Consumers and queues from the first record to their removal, as it is printed.
+func TestConsumers(t *testing.T) {
+	node := startNode(t, t.TempDir(), true)
+	c := newCLI(t, node)
+	age := regexp.MustCompile(`(SIZE +|the oldest )\d+s|("age_s": )[0-9.]+`)
+	member := regexp.MustCompile(`\S+/\d+/[0-9a-f]{8}`)
+	var story strings.Builder
+	step := func(args string) {
+		r := c.run(strings.Fields(args)...)
+		out := age.ReplaceAllString(scrub(member.ReplaceAllString(r.out, "MEMBER")), "${1}${2}AGE")
+		fmt.Fprintf(&story, "$ tidewire %s\n%s%s", args, out, scrub(r.err))
+		if r.code != 0 {
+			fmt.Fprintf(&story, "exit code %d\n", r.code)
+		}
+	}
+	step("consumer ls")
+	c.ok("stream", "create", "orders", "--partitions", "2")
+	for i := range 5 {
+		c.ok("pub", "orders.new", fmt.Sprint("order ", i))
+	}
+	step("sub orders.> --as billing --count 2 --quiet")
+	step("sub orders.> --as billing --count 1 --quiet")
+	step("sub orders.new --as billing --count 1")
+	step("sub orders.> --queue billing --count 1")
+	step("sub orders.> --queue workers --count 4 --quiet")
+	step("sub orders.> --queue workers --as billing")
+	step("sub orders.> --queue workers --last 2")
+	step("consumer ls")
+	step("consumer ls --names")
+	step("consumer show billing")
+	cl, err := client.Connect(t.Context(), node.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	q, err := cl.Queue(t.Context(), "workers", "orders.>", client.MaxDeliveries(3))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range q.All(t.Context()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		break // the program keeps the record
+	}
+	step("consumer show workers")
+	if err := q.Close(); err != nil {
+		t.Error(err)
+	}
+	step("sub orders.> --queue workers --count 1 --quiet") // this does not reset the number of deliveries
+	step("consumer show workers -o json")
+	step("consumer seek billing first --dry-run")
+	step("consumer seek billing 1")
+	step("consumer seek billing first")
+	step("consumer seek billing first --yes")
+	step("sub orders.> --as billing --count 1 --quiet")
+	step("consumer seek billing next --yes -o yaml")
+	step("consumer seek billing last")
+	step("consumer seek nobody first")
+	step("__complete consumer show b")
+	step("consumer rm billing")
+	step("consumer rm billing --yes")
+	step("consumer rm billing --yes")
+	step("consumer ls --names")
+	golden(t, "consumers.txt", story.String())
+}
+
+// brokenAfter is an output that fails after some writes.
+type brokenAfter struct {
+	buffer
+	writes int
+}
+
+func (b *brokenAfter) Write(p []byte) (int, error) {
+	if b.writes--; b.writes < 0 {
+		return 0, errors.New("the pipe is broken")
+	}
+	return b.buffer.Write(p)
+}
+
+// A record counts as processed only when it was written to the output.
+func TestSubSharedWritesFirst(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), true))
+	for i := range 4 {
+		c.ok("pub", "jobs.x", fmt.Sprint("job ", i))
+	}
+	for _, flag := range []string{"--as", "--queue"} {
+		out := &brokenAfter{writes: 2}
+		a := &app{in: strings.NewReader(""), out: out, err: new(buffer), getenv: func(k string) string { return c.env[k] }, environ: c.environ}
+		if code := a.run([]string{"sub", "jobs.x", flag, "w" + flag[2:]}); code != exitError {
+			t.Errorf("%s: exit code %d", flag, code)
+		}
+		if got := out.String() + c.ok("sub", "jobs.x", flag, "w"+flag[2:], "--count", "2", "--quiet"); got != "job 0\njob 1\njob 2\njob 3\n" {
+			t.Errorf("%s: %q", flag, got)
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/internal/explain"
+)
+
+// maxDevNodes is how many nodes tidewire dev runs at most. At most five nodes of a cluster vote, and all share one machine.
+const maxDevNodes = 9
+
+// runNodes runs several nodes as child processes until a signal arrives.
+func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error {
+	if nodes < 1 || nodes > maxDevNodes {
+		return usage(c, fmt.Errorf("--nodes %d is not 1 to %d", nodes, maxDevNodes))
+	}
+	for _, flag := range []string{"join", "cluster-nodes", "advertise", "replace", "admin-listen"} {
+		if c.Flags().Changed(flag) {
+			return usage(c, fmt.Errorf("--%s applies to one node, but --nodes runs several: use tidewire server", flag))
+		}
+	}
+	if _, _, err := v.load(c); err != nil { // report mistakes once here, instead of once for each node
+		return err
+	}
+	if _, err := os.Stat(filepath.Join(v.data, "node.json")); err == nil {
+		return &problem{id: explain.DataDirForeign, what: v.data + " is the data directory of one node", code: exitDataDir,
+			todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + quoteArg(v.data) + "` runs this node"}
+	}
+	if err := v.secureDev(c, secure); err != nil {
+		return err
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	l, err := newLocalCluster(self, v.data, v.listen, nodes)
+	if err != nil {
+		return &problem{id: explain.NodesNotStarted, what: "the nodes were not started", err: err}
+	}
+	for _, g := range config.Flags(c.Flags()) {
+		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" {
+			l.flags = append(l.flags, g.Origin+"="+g.Value)
+		}
+	}
+	if v.certs != "" {
+		l.flags = append(l.flags, "--certs="+v.certs)
+		if l.proof, err = (proofSource{certs: v.certs, origin: "the nodes"}).open(); err != nil {
+			return err
+		}
+	}
+	return v.attend(c.Context(), l, temp)
+}
+
+// attend starts the nodes, reports each node that ends, and stops the nodes at a signal. A second signal kills them.
+func (v *server) attend(ctx context.Context, l *localCluster, temp bool) error {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer signal.Stop(signals)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-signals:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	err := l.start(ctx)
+	if err == nil {
+		v.welcomeNodes(l, temp)
+		v.reportEnds(ctx, l)
+	}
+	stopErr, patient := l.stopUnless(signals)
+	if !patient {
+		return &problem{id: explain.StoppedAtOnce, what: "a second signal stopped the nodes at once"}
+	}
+	why := new(notStartedError)
+	switch {
+	case err != nil && ctx.Err() != nil: // a signal arrived before all nodes were ready
+	case errors.As(err, &why) && why.said != "":
+		return &problem{id: explain.NodesNotStarted, what: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.node), err: errors.New(why.said)}
+	case err != nil:
+		return &problem{id: explain.NodesNotStarted, what: "the nodes did not form a cluster", err: err}
+	}
+	return stoppedBadly(stopErr)
+}
+
+// stopUnless stops all nodes normally. If another signal arrives meanwhile, it kills them and returns false.
+func (l *localCluster) stopUnless(signals <-chan os.Signal) (err error, patient bool) {
+	began := time.Now()
+	stopped := make(chan error, 1)
+	go func() { stopped <- l.stop() }()
+	for {
+		select {
+		case err := <-stopped:
+			return err, true
+		case <-signals:
+			if time.Since(began) < sameSignal {
+				continue
+			}
+			_ = l.kill()
+			<-stopped
+			return nil, false
+		}
+	}
+}
+
+// reportEnds prints a message for each node that ends. It returns when ctx ends or no node runs.
+func (v *server) reportEnds(ctx context.Context, l *localCluster) {
+	var watching sync.WaitGroup
+	var mu sync.Mutex // held while printing
+	for i, n := range l.nodes {
+		watching.Go(func() {
+			select {
+			case <-ctx.Done():
+				return
+			case <-n.ended:
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.ExitCode() == exitRemoved {
+				fmt.Fprintf(v.app.out, "\nNode %d has left the cluster.\n", i+1)
+				return
+			}
+			how := "it stopped normally"
+			if n.err != nil {
+				how = n.err.Error()
+			}
+			fmt.Fprintf(v.app.out, "\nNode %d has ended: %s. To start it again, run this in another terminal:\n\n  %s\n", i+1, how, l.command(v.app.self, n))
+		})
+	}
+	watching.Wait()
+}
+
+// welcomeNodes prints the addresses and data directory of the nodes, and commands to try.
+func (v *server) welcomeNodes(l *localCluster, temp bool) {
+	fate := "kept"
+	if temp {
+		fate = "removed at the end"
+	}
+	var nodes strings.Builder
+	for i, n := range l.nodes {
+		fmt.Fprintf(&nodes, "  node %d   %s   process %d\n", i+1, n.address, n.pid())
+	}
+	at := v.app.self
+	if l.nodes[0].address != defaultServer {
+		at += " --server " + l.addresses()
+	}
+	last := l.nodes[len(l.nodes)-1]
+	replicas := min(len(l.nodes), 3)
+	fmt.Fprintf(v.app.out, `Tidewire is ready: %d nodes, one cluster.
+
+%s
+  data     %s (%s), logs beside it
+  acks     after fsync on %d of %d
+
+Try these commands in another terminal:
+
+%[10]s  %[7]s pub orders.new 'hello'       publish a record, which also creates the stream
+  %[7]s sub 'orders.>'               read this record and all later ones
+  %[7]s cluster status               show the nodes and any problems
+  kill -9 %-6[8]d                       kill a node; the others continue
+
+To start that node again, run:
+
+  %[9]s
+
+Ctrl-C stops all nodes that run in this terminal.
+`, len(l.nodes), nodes.String(), l.dir, fate, replicas/2+1, replicas, at, last.pid(), l.command(v.app.self, last), v.certsAdvice())
+}

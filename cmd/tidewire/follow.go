@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// followed is a change that the cluster carries out by itself while a command waits.
+type followed struct {
+	verb  string                    // what the cluster does, for the progress
+	moves *adminv1.ListMovesRequest // the moves that belong to the change
+	done  func(now *adminv1.Cluster, left *workJSON) bool
+	again string // the command that shows the progress again
+	stop  string // the command that stops the change; may be empty
+}
+
+const (
+	followAgain    = 300 * time.Millisecond // how soon the command asks again
+	followPatience = time.Minute            // how long it may get no answer
+)
+
+// goesOn says how to watch a change after the command has ended, and how to stop it.
+func (f *followed) goesOn() string {
+	s := fmt.Sprintf("the cluster goes on by itself; `%s` shows the progress", f.again)
+	if f.stop != "" {
+		s += fmt.Sprintf(", and `%s` stops it", f.stop)
+	}
+	return s
+}
+
+// follow shows the progress of a change until the change is complete, or until Ctrl-C. It returns the state of the cluster after the change.
+// Any node can answer, so nodes may stop and leave meanwhile.
+func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster, error) {
+	ctx, stop := interruptible(ctx)
+	defer stop()
+	var bar *progress
+	defer func() { bar.stop() }()
+	var at advance
+	addresses := hostPorts(cn.address())
+	for answered := time.Now(); ; {
+		now, moves, err := cn.look(ctx, addresses, f.moves)
+		switch {
+		case ctx.Err() != nil:
+		case err == nil:
+			answered = time.Now()
+			for _, n := range now.Nodes {
+				addresses = union(addresses, hostPorts(n.Address))
+			}
+			left := toWorkJSON(moves.Left)
+			if f.done(now, &left) {
+				return now, nil
+			}
+			at.set(now, left, moves.Moves)
+			if bar == nil {
+				bar = cn.app.progress(f.verb, at.total, at.look)
+			}
+		case time.Since(answered) > followPatience:
+			return nil, &problem{id: explain.NodeRequest, what: "the progress cannot be shown", err: err, todo: f.goesOn()}
+		default:
+			addresses = append(addresses[1:], addresses[0]) // the first node may hang
+		}
+		select {
+		case <-time.After(followAgain):
+		case <-ctx.Done():
+			bar.stop()
+			bar = nil
+			fmt.Fprintln(cn.app.err, f.goesOn())
+			return nil, errSilent(exitInterrupted)
+		}
+	}
+}
+
+// look asks the first node that answers for the state of the cluster and for the moves.
+func (cn *connection) look(ctx context.Context, addresses []string, r *adminv1.ListMovesRequest) (now *adminv1.Cluster, moves *adminv1.ListMovesResponse, err error) {
+	ctx, cancel := cn.request(ctx)
+	defer cancel()
+	err = cn.askAdminAt(ctx, addresses, func(ctx context.Context, conn *grpc.ClientConn) error {
+		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+		if err != nil {
+			return err
+		}
+		now = got.Cluster
+		moves, err = listMoves(ctx, conn, r)
+		return err
+	})
+	return now, moves, err
+}

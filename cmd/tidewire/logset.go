@@ -1,0 +1,192 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// countedFS counts the bytes that are read from its files.
+type countedFS struct {
+	storage.FS
+	read *atomic.Int64
+}
+
+func (c countedFS) Open(name string) (storage.File, error) {
+	f, err := c.FS.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return countedFile{f, c.read}, nil
+}
+
+type countedFile struct {
+	storage.File
+	read *atomic.Int64
+}
+
+func (f countedFile) ReadAt(b []byte, at int64) (int, error) {
+	n, err := f.File.ReadAt(b, at)
+	f.read.Add(int64(n))
+	return n, err
+}
+
+// logSet is the logs below a directory that a user named.
+type logSet struct {
+	fs   countedFS
+	base string   // where fs is rooted
+	dirs []string // below base: "catalog", "partitions/1", …; "." for one log
+
+	whole     bool       // base is a node's data directory
+	inventory *inventory // of a whole data directory; otherwise nil
+}
+
+// findLogs takes a data directory, or the directory of one log.
+func findLogs(dir string) (_ *logSet, err error) {
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, &problem{id: explain.NoData, what: "there is no directory " + dir, todo: "name a node's data directory, or the directory of one partition in it", code: exitNoInput}
+	case err != nil:
+		return nil, cannotLook(dir, err)
+	case !info.IsDir():
+		return nil, &problem{id: explain.NoData, what: dir + " is a file", todo: "name the directory that contains the file", code: exitNoInput}
+	}
+	files, err := storage.ReadFS(dir)
+	if err != nil {
+		return nil, cannotLook(dir, err)
+	}
+	fsys := countedFS{files, new(atomic.Int64)}
+	set := &logSet{fs: fsys, base: dir}
+	defer func() {
+		if err != nil {
+			fsys.Close()
+		}
+	}()
+	here, err := fsys.List(".")
+	if err != nil {
+		return nil, cannotLook(dir, err)
+	}
+	isLog := func(name string) bool { return name == "manifest" || strings.HasSuffix(name, ".seg") }
+	if slices.ContainsFunc(here, isLog) {
+		set.dirs = []string{"."}
+		return set, nil
+	}
+	if slices.Contains(here, "catalog") {
+		set.dirs = append(set.dirs, "catalog")
+	}
+	partitions := "partitions"
+	if filepath.Base(dir) == partitions {
+		partitions = "."
+	}
+	numbers, err := fsys.List(partitions)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // none: said below
+		return nil, cannotLook(filepath.Join(dir, partitions), err)
+	}
+	slices.SortFunc(numbers, byNumber)
+	for _, n := range numbers {
+		if _, err := strconv.ParseUint(n, 10, 64); err == nil {
+			set.dirs = append(set.dirs, filepath.ToSlash(filepath.Join(partitions, n)))
+		}
+	}
+	set.whole = slices.Contains(here, "node.json") || slices.Contains(here, "catalog") || slices.Contains(here, "catalog.db")
+	if len(set.dirs) == 0 && !set.whole {
+		return nil, &problem{id: explain.NoData, what: "there is no log in " + dir, code: exitNoInput,
+			todo: "name a node's data directory, or the directory of one partition in it (DIR/partitions/1)"}
+	}
+	return set, nil
+}
+
+// cannotLook is the error of a directory that cannot be examined, which says nothing of what is in it.
+func cannotLook(name string, err error) *problem {
+	p := &problem{id: explain.CannotLook, what: "cannot look at " + name, err: err, code: exitNoInput}
+	if errors.Is(err, fs.ErrPermission) {
+		p.todo = "run the command as the user that runs the node"
+	}
+	return p
+}
+
+func byNumber(a, b string) int {
+	if len(a) != len(b) {
+		return len(a) - len(b)
+	}
+	return strings.Compare(a, b)
+}
+
+// name is how a log is called in what is printed.
+func (s *logSet) name(dir string) string {
+	if dir == "." {
+		return filepath.Clean(s.base)
+	}
+	return dir
+}
+
+// stopped reports a node that runs on the directory: what it is writing would look like damage.
+func (s *logSet) stopped() error {
+	abs, err := filepath.Abs(s.base)
+	if err != nil {
+		return cannotLook(s.base, err)
+	}
+	for _, up := range []string{".", "..", "../.."} {
+		f, err := os.Open(filepath.Join(abs, up, "lock"))
+		if err != nil {
+			continue
+		}
+		defer f.Close()
+		if unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil {
+			continue // free; closing lets go of it again
+		}
+		pid, _ := io.ReadAll(io.LimitReader(f, 32))
+		return &problem{id: explain.NodeRuns, what: "a node runs on " + filepath.Join(abs, up), code: exitDataDir,
+			err:  fmt.Errorf("process %s holds its lock, and its unfinished writes would look like damage", strings.TrimSpace(string(pid))),
+			todo: "stop that process first, or examine a copy of the directory"}
+	}
+	return nil
+}
+
+// each opens one log after the other.
+func (s *logSet) each(f func(dir string, l *storage.Log, err error) error) error {
+	for _, dir := range s.dirs {
+		l, err := s.open(dir)
+		if errors.Is(err, fs.ErrPermission) {
+			return cannotLook(s.name(dir), err)
+		}
+		if err = f(dir, l, err); l != nil {
+			_ = l.Close() // writes nothing, and says so
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *logSet) open(dir string) (*storage.Log, error) {
+	l, err := storage.Inspect(s.fs, dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, s.lacking(dir)
+	case err != nil:
+		return nil, err
+	}
+	b := l.Bounds()
+	if b.Last < b.First && len(l.Snapshots()) == 0 && b.First <= 1 {
+		if err := s.lacking(dir); errors.Is(err, errMissing) {
+			_ = l.Close()
+			return nil, err
+		}
+	}
+	return l, nil
+}

@@ -1,0 +1,258 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/tidewire/tidewire/broker/config"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// proofSource is what a user gives to prove who they are. Empty fields are not given.
+type proofSource struct {
+	certs     string // directory with certificates
+	tokenFile string
+	token     string // the token itself, or the path of its file
+	origin    string // how it was given, for errors
+}
+
+func (s proofSource) given() bool { return s.certs != "" || s.tokenFile != "" || s.token != "" }
+
+// proof is how a command encrypts its connections and proves who the user is. It is nil for nodes without TLS.
+type proof struct {
+	origin string
+	certs  *creds.Dir        // nil if there is only a token
+	token  string            // empty if there is only a certificate
+	ca     creds.Fingerprint // of the token
+}
+
+// environmentProof returns what the environment gives.
+func (a *app) environmentProof() proofSource {
+	s := proofSource{certs: a.getenv("TIDEWIRE_CERTS"), token: a.getenv("TIDEWIRE_TOKEN")}
+	s.name("TIDEWIRE_CERTS", "TIDEWIRE_TOKEN")
+	return s
+}
+
+// name sets origin: to certs, to token, or to both.
+func (s *proofSource) name(certs, token string) {
+	switch {
+	case s.certs == "":
+		s.origin = token
+	case s.token == "" && s.tokenFile == "":
+		s.origin = certs
+	default:
+		s.origin = certs + " and " + token
+	}
+}
+
+func (e *contextEntry) proof() proofSource {
+	return proofSource{certs: e.Certs, tokenFile: e.TokenFile, origin: "context " + e.Name}
+}
+
+// proofSource returns the first of these that gives certificates or a token: the flags, the context of --context, the environment, and the
+// context in use. The last one counts only for its own addresses, because its certificates belong to that cluster.
+func (cn *connection) proofSource(address string) proofSource {
+	if s := (proofSource{certs: cn.certs, tokenFile: cn.tokenFile}); s.given() {
+		s.name("--certs", "--token-file")
+		return s
+	}
+	e, err := cn.entry()
+	if err != nil || e == nil { // target has returned the error if the command needs the context
+		return cn.app.environmentProof()
+	}
+	if s := e.proof(); s.given() && cn.context != "" {
+		return s
+	}
+	if s := cn.app.environmentProof(); s.given() {
+		return s
+	}
+	known := hostPorts(e.Server)
+	if slices.ContainsFunc(hostPorts(address), func(a string) bool { return !slices.Contains(known, a) }) {
+		return proofSource{}
+	}
+	return e.proof()
+}
+
+// open reads the certificates and the token. It returns nil if nothing is given.
+func (s proofSource) open() (*proof, error) {
+	if !s.given() {
+		return nil, nil
+	}
+	p := &proof{origin: s.origin}
+	bad := func(what string, err error) error {
+		return &problem{id: explain.BadProof, what: what + " of " + s.origin + " cannot be used", err: err, code: exitUsage}
+	}
+	if s.certs != "" {
+		dir, err := config.ParsePath(s.certs)
+		if err == nil {
+			p.certs, err = creds.Open(dir, creds.Client)
+		}
+		if err != nil {
+			return nil, bad("the directory of certificates", err)
+		}
+	}
+	text, err := s.readToken()
+	if err == nil && text != "" {
+		var token creds.Token
+		token, err = creds.ParseToken(text)
+		p.token, p.ca = token.String(), token.CA
+	}
+	if err != nil {
+		return nil, bad("the token", err)
+	}
+	return p, nil
+}
+
+// exposed returns the secret files behind p that every user of this machine can read. p is what open has returned.
+func (s proofSource) exposed(p *proof) (files []string) {
+	if p == nil {
+		return nil
+	}
+	if p.certs != nil && p.certs.Leaf() != nil {
+		files = p.certs.Exposed()
+	}
+	for _, path := range []string{s.tokenFile, s.token} {
+		if path != "" && !strings.HasPrefix(creds.Trim(path), "tw_") && creds.Exposed(path) {
+			files = append(files, path)
+		}
+	}
+	return files
+}
+
+// readToken returns the text of the token, or "" if none is given.
+func (s proofSource) readToken() (string, error) {
+	if s.tokenFile != "" {
+		b, err := readText(s.tokenFile)
+		if errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(filepath.Base(s.tokenFile), "tw_") {
+			err = errors.New("this is the token itself: write it to a file and give the path, or set TIDEWIRE_TOKEN") // does not repeat it
+		}
+		return string(b), err
+	}
+	if s.token == "" || strings.HasPrefix(creds.Trim(s.token), "tw_") {
+		return s.token, nil
+	}
+	b, err := readText(s.token)
+	if err != nil { // the error does not repeat the text, because it may be a token with a mistake
+		return "", errors.New("it is neither a token, which begins with tw_, nor the path of a file that holds one")
+	}
+	return string(b), nil
+}
+
+// options are for a client.
+func (p *proof) options() (out []client.Option) {
+	if p != nil && p.certs != nil {
+		out = append(out, client.WithCertificates(p.certs.Path()))
+	}
+	if p != nil && p.token != "" {
+		out = append(out, client.WithToken(p.token))
+	}
+	return out
+}
+
+// tls configures a connection to address. protocol is that of ALPN.
+func (p *proof) tls(address, protocol string) *tls.Config {
+	host, _, _ := net.SplitHostPort(address) // hostPorts joined it
+	if p.certs != nil {
+		return p.certs.ClientConfig(host, protocol)
+	}
+	return p.ca.ClientConfig(host, protocol)
+}
+
+// bearer sends a token with each gRPC request.
+type bearer string
+
+func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	return map[string]string{"authorization": "Bearer " + string(b)}, nil
+}
+func (bearer) RequireTransportSecurity() bool { return true }
+
+// admin calls f with a connection to the admin API at address.
+func (p *proof) admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error) error {
+	conn, err := p.dialAdmin(address)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return f(ctx, conn)
+}
+
+// dialAdmin returns a connection to the admin API at address. It connects with the first request.
+func (p *proof) dialAdmin(address string) (*grpc.ClientConn, error) {
+	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}
+	if p != nil {
+		options = []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(p.tls(address, "h2")))}
+		if p.token != "" {
+			options = append(options, grpc.WithPerRPCCredentials(bearer(p.token)))
+		}
+	}
+	return grpc.NewClient("passthrough:///"+address, options...)
+}
+
+// get returns the text at a path of a node, and the answer, whose body is closed.
+func (p *proof) get(ctx context.Context, address, path string) (string, *http.Response, error) {
+	transport := &http.Transport{DisableKeepAlives: true} // and no proxy: a node is asked as a client reaches it
+	scheme := "http://"
+	if p != nil {
+		scheme, transport.TLSClientConfig = "https://", p.tls(address, "http/1.1")
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+address+path, nil)
+	if err != nil {
+		return "", nil, err
+	}
+	if p != nil && p.token != "" {
+		r.Header.Set("Authorization", "Bearer "+p.token)
+	}
+	answer, err := transport.RoundTrip(r)
+	if err != nil {
+		return "", nil, secureError(err)
+	}
+	defer answer.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(answer.Body, healthBytes))
+	return string(b), answer, err
+}
+
+var (
+	errNoTLS    = errors.New("the node does not use TLS")
+	errWantsTLS = errors.New("the node wants TLS")
+)
+
+// secureError says in the words of the client why a TLS handshake failed.
+func secureError(err error) error {
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		return errNoTLS
+	}
+	_, invalid := errors.AsType[x509.CertificateInvalidError](err)
+	_, unknown := errors.AsType[x509.UnknownAuthorityError](err)
+	_, host := errors.AsType[x509.HostnameError](err)
+	if invalid || unknown || host || errors.Is(err, creds.ErrOtherCA) {
+		return fmt.Errorf("%w: %w", client.ErrUntrusted, err)
+	}
+	return err
+}
+
+// adviseProof says how to give the certificates in the current directory, if there are any. They are never used without being named: whoever
+// runs a command in the directory of somebody else would act in their name. Otherwise it is empty, and the advice is the usual one.
+func adviseProof() string {
+	const dir = "certs" // where `tidewire cert init` puts them
+	if _, err := os.Stat(filepath.Join(dir, creds.Client.CertFile())); err != nil {
+		return ""
+	}
+	return "this directory has certificates: give --certs " + dir + ", or for all commands `export TIDEWIRE_CERTS=\"$PWD/" + dir + "\"`"
+}

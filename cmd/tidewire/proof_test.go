@@ -1,0 +1,184 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/auth/ca"
+	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// authority makes a CA for tests, in the directory that it also returns.
+func authority(t *testing.T) (*ca.Authority, string) {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "certs")
+	a, err := ca.Init(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a, dir
+}
+
+// TestWhichProof: the flags go before the context of --context, that before the environment, and that before the context in use, which
+// counts only for its own addresses.
+func TestWhichProof(t *testing.T) {
+	_, dir := authority(t)
+	c := newCLI(t, nil)
+	c.ok("context", "add", "open", "--server", "open.invalid")
+	c.ok("context", "add", "prod", "--server", "a.invalid,b.invalid:7420", "--certs", dir, "--select")
+	for _, x := range []struct{ args, certs, token, want string }{
+		{"", "", "", "context prod"},
+		{"--server b.invalid", "", "", "context prod"},
+		{"--server A.invalid:7420", "", "", "context prod"},
+		{"--server a.invalid,c.invalid", "", "", ""},
+		{"--server c.invalid", "", "", ""},
+		{"--server c.invalid --context prod", "", "", "context prod"},
+		{"", "x", "", "TIDEWIRE_CERTS"},
+		{"", "", "x", "TIDEWIRE_TOKEN"},
+		{"--server c.invalid", "x", "x", "TIDEWIRE_CERTS and TIDEWIRE_TOKEN"},
+		{"--context prod", "x", "x", "context prod"},
+		{"--context open", "x", "", "TIDEWIRE_CERTS"},
+		{"--context open", "", "", ""},
+		{"--context prod --certs y", "x", "x", "--certs"},
+		{"--token-file y", "x", "x", "--token-file"},
+	} {
+		a := &app{getenv: func(name string) string {
+			return map[string]string{"XDG_CONFIG_HOME": c.env["XDG_CONFIG_HOME"], "TIDEWIRE_CERTS": x.certs, "TIDEWIRE_TOKEN": x.token}[name]
+		}}
+		verb := &cobra.Command{}
+		cn := a.connection(verb)
+		if err := verb.ParseFlags(strings.Fields(x.args)); err != nil {
+			t.Fatal(err)
+		}
+		if got := cn.proofSource(cn.address()); got.origin != x.want && got.given() || got.given() != (x.want != "") {
+			t.Errorf("%+v: got %+v", x, got)
+		}
+	}
+}
+
+// TestExposedSecrets: a command warns of secrets that every user can read, and token create makes no such file.
+func TestExposedSecrets(t *testing.T) {
+	a, dir := authority(t)
+	token := filepath.Join(filepath.Dir(dir), "token")
+	writeFile(t, token, creds.NewToken(creds.FingerprintOf(a.Certificate())).String())
+	key := filepath.Join(dir, creds.Client.KeyFile())
+	reachable := true // by other users; if the machine's directory for temporary files is private, no file in it is exposed
+	for path := filepath.Dir(token); path != "/"; path = filepath.Dir(path) {
+		own := strings.HasPrefix(path, filepath.Clean(os.TempDir())+"/")
+		if own && os.Chmod(path, 0o755) != nil {
+			t.Fatalf("the mode of %s cannot be changed", path)
+		}
+		info, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		reachable = reachable && info.Mode()&1 != 0
+	}
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	exposed := func() int {
+		source := proofSource{certs: dir, tokenFile: token}
+		p, err := source.open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(source.exposed(p))
+	}
+	for _, x := range []struct {
+		file string
+		mode os.FileMode
+		want int
+	}{{token, 0o600, 0}, {token, 0o640, 0}, {token, 0o644, 1}, {key, 0o644, 2}, {dir, 0o700, 1}} {
+		if err := os.Chmod(x.file, x.mode); err != nil {
+			t.Fatal(err)
+		}
+		want := x.want
+		if !reachable {
+			want = 0
+		}
+		if got := exposed(); got != want {
+			t.Errorf("after chmod %o %s: %d files, want %d", x.mode, x.file, got, want)
+		}
+	}
+	f, err := os.OpenFile(token, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := onlyForMe(&checkedOutput{w: f}); err != nil || exposed() != 0 {
+		t.Errorf("after token create: %v, %d files", err, exposed())
+	}
+}
+
+// TestTokenNeedsJoin: a node with a token and without --join would begin a new cluster.
+func TestTokenNeedsJoin(t *testing.T) {
+	data := filepath.Join(t.TempDir(), "data")
+	newCLI(t, nil).fails(exitUsage, []string{"server", "--data", data, "--token", "join.token"}, "a token needs --join")
+	if _, err := os.Stat(data); err == nil {
+		t.Error("the node has begun")
+	}
+}
+
+// TestContextProof: a context keeps absolute paths, and refuses what cannot be used.
+func TestContextProof(t *testing.T) {
+	a, dir := authority(t)
+	t.Chdir(filepath.Dir(dir))
+	token := creds.NewToken(creds.FingerprintOf(a.Certificate()))
+	writeFile(t, "token", token.String()+"\n")
+	c := newCLI(t, nil)
+	c.fails(exitUsage, strings.Fields("context add x --server a --certs missing"), "TW-5015", "missing: no such file or directory")
+	c.fails(exitUsage, strings.Fields("context add x --server a --token-file certs/ca.crt"), "TW-5015", "this is not a token")
+	c.ok("context", "create", "x", "--server", "a", "--certs", "certs")
+	c.ok("context", "edit", "x", "--token-file", "token")
+	if got := c.ok("context", "show"); !strings.Contains(got, "certificates  "+dir+"\n") || !strings.Contains(got, filepath.Join(filepath.Dir(dir), "token")+"\n") {
+		t.Errorf("got\n%s", got)
+	}
+	file, err := os.ReadFile(filepath.Join(c.env["XDG_CONFIG_HOME"], "tidewire", "contexts.json"))
+	if err != nil || strings.Contains(string(file), token.Secret) {
+		t.Errorf("%v\n%s", err, file)
+	}
+	c.fails(exitUsage, strings.Fields("context edit x --certs ~/certs"), "only a shell replaces")
+}
+
+// TestSecureCommands: every command that talks to a node works with a certificate and with a token, and says without them that the node
+// wants TLS. With them, it says when a node has none.
+func TestSecureCommands(t *testing.T) {
+	_, certs := authority(t)
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, Certs: certs})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stopNode(t, n) })
+	plain := startNode(t, t.TempDir(), true)
+	certificate, token, nothing := newCLI(t, n), newCLI(t, n), newCLI(t, n)
+	certificate.env["TIDEWIRE_CERTS"] = certs
+	token.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(certificate.ok("token", "create", ca.Admin))
+	for _, c := range []*cli{certificate, token} {
+		for _, args := range []string{"pub orders.new hello", "sub orders.new --count 1", "sub orders.> --last 1 --no-follow", "stream ls", "stream show orders",
+			"stream edit orders --max-records 10 --yes", "stream create s", "stream rm s --yes", "stream ls --deleted", "stream undelete s",
+			"stream rm s --yes", "stream purge s --yes", "node show", "cluster status", "health", "acl ls", "token ls",
+			"bench pub --records 10", "bench sub", "bench rtt --duration 10ms --warmup 0"} {
+			c.ok(strings.Fields(args)...)
+			c.fails(exitError, append(strings.Fields(args), "--server", plain.Addr().String()), "TW-5013")
+			nothing.fails(exitError, strings.Fields(args), "TW-5005", "wants TLS")
+		}
+	}
+
+	certificate.ok("acl", "allow", "shop", "read", "orders.>")
+	shop := newCLI(t, n)
+	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(certificate.ok("token", "create", "shop"))
+	certificate.ok("pub", "orders.new", "hello")
+	if got := shop.ok("sub", "orders.>", "--count", "1"); got != "hello\n" {
+		t.Errorf("shop reads %q", got)
+	}
+	shop.fails(exitError, []string{"pub", "orders.new", "hello"}, "TW-1007", "shop may not publish")
+	if r := shop.run("sub", "orders.>", "--no-follow"); r.code != 0 && !strings.Contains(r.err, "leave out --last and --no-follow") {
+		t.Errorf("%+v", r)
+	}
+}

@@ -1,0 +1,216 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// Everything that may stand in a record comes back as it was.
+func TestBytesComeBack(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), true))
+	lines := []string{"", " ", "\r", "\x00\x01", "\xff\xfe", "grün €", strings.Repeat("x", 900_000), `{"a":"b"}`, "\t"}
+	in := strings.Join(lines, "\n") + "\n"
+	if got := c.typing(in).ok("pub", "bytes", "-", "--quiet", "--compress", "--batch-bytes", "64KiB"); got != "" {
+		t.Errorf("--quiet says %q", got)
+	}
+	if got := c.ok("sub", "bytes", "--count", strconv.Itoa(len(lines))); got != in {
+		t.Errorf("%d bytes came back, %d were published", len(got), len(in))
+	}
+	out := c.ok("sub", "bytes", "--count", strconv.Itoa(len(lines)), "--json")
+	for i, line := range strings.Split(strings.TrimSpace(out), "\n") {
+		var r struct {
+			Offset          int
+			Value, Encoding string
+		}
+		if err := json.Unmarshal([]byte(line), &r); err != nil || r.Offset != i {
+			t.Fatalf("%.100q: offset %d, %v", line, r.Offset, err)
+		}
+		want := lines[i]
+		switch r.Encoding {
+		case "utf8":
+		case "base64":
+			var raw []byte
+			if err := json.Unmarshal([]byte(strconv.Quote(r.Value)), &raw); err != nil {
+				t.Fatal(err)
+			}
+			r.Value = string(raw)
+		default:
+			t.Errorf("encoding is %q", r.Encoding)
+		}
+		if r.Value != want {
+			t.Errorf("record %d came back as %.40q, was %.40q", i, r.Value, want)
+		}
+	}
+}
+
+// Text that begins with a byte-order mark is stored in UTF-8; all else comes back to the byte, but for a last line that does not end.
+func TestPubText(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), true))
+	for i, x := range []struct{ in, out, note string }{
+		{"\xff\xfeo\x00r\x00\n\x00\xac\x20\n\x00", "or\n€\n", ""},
+		{"\xfe\xff\x00a\x00\r\x00\n", "a\r\n", "the lines end in CR LF"},
+		{"\uFEFF{\"id\": 1}\n\uFEFF\n", "{\"id\": 1}\n\uFEFF\n", ""},
+		{"id,name\r\n1,Ana\r\n", "id,name\r\n1,Ana\r\n", "the lines end in CR LF"},
+		{"a\n\xff\xfe\x00\n\xff\n", "a\n\xff\xfe\x00\n\xff\n", "line 2 is not text in UTF-8"},
+		{"\x89PNG\r\n\x1a\n\x00", "\x89PNG\r\n\x1a\n\x00\n", "--whole stores a file as one record"},
+	} {
+		subject := fmt.Sprintf("s%d", i)
+		r := c.typing(x.in).run("pub", subject)
+		if r.code != 0 || x.note == "" && r.err != "" || !strings.Contains(r.err, x.note) || strings.Count(r.err, "\n") > 1 {
+			t.Errorf("%q: %+v", x.in, r)
+		}
+		if got := c.ok("sub", subject, "--no-follow", "--quiet"); got != x.out {
+			t.Errorf("%q came back as %q", x.in, got)
+		}
+	}
+	c.typing("\xff\xfea\x00\n\x00b").fails(exitError, []string{"pub", "t"}, "not every line was stored", "line 2", "UTF-16", "line 1 is stored")
+	c.typing("\uFEFF"+`{"subject":"u","value":"v"}`+"\r\n").ok("pub", "--from-json")
+}
+
+func TestPubLines(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	var in strings.Builder
+	for i := range 20_000 {
+		fmt.Fprintln(&in, i)
+	}
+	var s pubSummary
+	if err := json.Unmarshal([]byte(c.typing(in.String()).ok("pub", "n", "--json", "--batch-records", "100", "--in-flight", "64KiB")), &s); err != nil {
+		t.Fatal(err)
+	}
+	if s.Records != 20_000 || s.Bytes != uint64(in.Len()-20_000) || s.Quorum != 1 || s.Voters != 1 || s.Latency.Count != 20_000 || s.Latency.P50 <= 0 {
+		t.Errorf("summary is %+v, latency %+v", s, s.Latency)
+	}
+	if got := c.ok("sub", "n", "--count", "20000"); got != in.String() {
+		t.Error("the lines came back changed")
+	}
+	if got := c.ok("pub", "n"); got != "nothing to publish: the input was empty\n" {
+		t.Errorf("without input: %q", got)
+	}
+	// Keys pick the partition, and --from next sees nothing of before.
+	c.ok("stream", "create", "keyed", "--partitions", "8")
+	c.typing("a\nb\nc\n").ok("pub", "keyed", "-", "--key", "k")
+	places := map[string]bool{}
+	for line := range strings.Lines(c.ok("sub", "keyed", "--count", "3", "--format", `%p\n`)) {
+		places[line] = true
+	}
+	if len(places) != 1 {
+		t.Errorf("records of one key are in partitions %v", places)
+	}
+}
+
+func TestPubRefused(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	c.fails(exitUsage, []string{"pub", "a b", "x"}, "space")
+	c.fails(exitUsage, []string{"pub", "orders.*", "x"}, "wildcard")
+	c.fails(exitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "room for 1,048,5", "split it")
+	c.fails(exitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject ümlaut.x")
+	// Far too long for the reader, and just too long with what a record needs besides: it is said in the same words.
+	limit := valueLimit(&client.Message{Subject: "a"}, 1<<20)
+	for _, n := range []int{2 << 20, limit + 1} {
+		over := c.typing("fine\n" + strings.Repeat("x", n) + "\nnever read\n")
+		over.fails(exitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+count(limit)+" bytes here",
+			"the lines behind it were not published", "split it", "line 1 is stored; go on from line 2")
+	}
+	c.typing(strings.Repeat("x", limit)+"\n").ok("pub", "a", "-")
+	if got := c.ok("sub", "a", "--count", "2"); got != "fine\nfine\n" {
+		t.Errorf("stored is %q", got)
+	}
+}
+
+// All of the input as one record, whatever is in it.
+func TestPubWhole(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), true))
+	in := "one\ntwo\x00\n\n"
+	c.typing(in).ok("pub", "s", "--whole", "--quiet")
+	c.typing("").ok("pub", "s", "-", "--whole", "--quiet")
+	if got := c.ok("sub", "s", "--no-follow", "--format", "<%v>"); got != "<"+in+"><>" {
+		t.Errorf("it came back as %q", got)
+	}
+	c.typing(strings.Repeat("x", 1<<20)).fails(exitError, []string{"pub", "s", "--whole"}, "TW-1003: the record was not stored", "it is longer, and a record on s has room for")
+	c.fails(exitUsage, []string{"pub", "s", "data", "--whole"}, "DATA and --whole exclude each other")
+	file := filepath.Join(t.TempDir(), "f.json")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if r := c.run("pub", "s", "@"+file); r.code != 0 || !strings.Contains(r.err, "tidewire pub s --whole < "+file) {
+		t.Errorf("%+v", r)
+	}
+}
+
+// What sub --json prints is published again as it was, to the same subjects or to another.
+func TestPubFromJSON(t *testing.T) {
+	from, to := newCLI(t, startNode(t, t.TempDir(), true)), newCLI(t, startNode(t, t.TempDir(), true))
+	from.typing("\xff\x00\nplain\n").ok("pub", "a.x", "--key", "k\xff", "--header", "n=\xfe", "--header", "n=2", "--quiet")
+	from.typing(`{"subject":"a.y","value":"old","time":"2001-02-03T04:05:06.789Z"}`+"\n\n").ok("pub", "--from-json", "-", "--quiet")
+	printed := from.ok("sub", "a.>", "--no-follow", "--json", "--quiet")
+	if out := to.typing(printed).ok("pub", "--from-json"); !strings.HasPrefix(out, "3 records, 10 B in ") {
+		t.Errorf("pub says %q", out)
+	}
+	if got := to.ok("sub", "a.>", "--no-follow", "--json", "--quiet"); got != printed {
+		t.Errorf("copied:\n%swas:\n%s", got, printed)
+	}
+	to.typing(printed).ok("pub", "b", "--from-json", "--key", "K", "--header", "copy=1", "--quiet")
+	if got := to.ok("sub", "b", "--no-follow", "--format", "%s %k %h %v\\n"); got != "b K n=\xfe,n=2,copy=1 \xff\x00\nb K n=\xfe,n=2,copy=1 plain\nb K copy=1 old\n" {
+		t.Errorf("on another subject: %q", got)
+	}
+
+	to.typing(printed+"hello\n"+printed).fails(exitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
+		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; go on from line 4")
+	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(exitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
+	to.typing(strings.Repeat(" ", jsonLineBytes+1)).fails(exitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
+	if got := to.ok("sub", "c", "--no-follow", "--quiet"); got != "\xff\x00\nplain\nold\n" {
+		t.Errorf("stored is %q", got)
+	}
+	if r := to.typing(printed).run("pub", "d"); r.code != 0 || !strings.Contains(r.err, "--from-json publishes the records") {
+		t.Errorf("JSON as it is: %+v", r)
+	}
+}
+
+// Whatever ends pub early, it says which lines are stored, and ends at once.
+func TestPubSaysWhatIsStored(t *testing.T) {
+	n := startNode(t, t.TempDir(), false)
+	c := newCLI(t, n)
+	c.ok("stream", "create", "s")
+	r, w := io.Pipe()
+	var out, stderr buffer
+	a := &app{in: r, out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+	done := make(chan int)
+	go func() { done <- a.run([]string{"pub", "s", "-", "--timeout", "5m"}) }()
+	lines := func(s string) {
+		if _, err := w.Write([]byte(s)); err != nil {
+			t.Error(err)
+		}
+	}
+	lines("1\n2\n3\n")
+	if got := c.ok("sub", "s", "--count", "3"); got != "1\n2\n3\n" {
+		t.Errorf("stored is %q", got)
+	}
+	c.ok("stream", "rm", "s", "--yes")
+	lines("4\n")
+	began := time.Now()
+	code := <-done
+	w.Close() // the reader of lines still waits for one
+	if code != exitError || time.Since(began) > time.Minute {
+		t.Errorf("exit code %d after %v", code, time.Since(began))
+	}
+	for _, want := range []string{"not every line was stored", "lines 1-3 are stored; go on from line 4", "tidewire stream create NAME --subject s"} {
+		if !strings.Contains(stderr.String(), want) {
+			t.Errorf("stderr lacks %q:\n%s", want, stderr.String())
+		}
+	}
+	c.typing("1\n").fails(exitError, []string{"pub", "nowhere.x", "-"}, "no line is stored; go on from line 1", "--subject nowhere.x")
+	c.typing("1\n").fails(exitError, []string{"pub", "nowhere.x", "-", "-o", "json"}, `"stored_lines": 0`, `"next_line": 1`)
+	c.ok("stream", "create", "t")
+	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(exitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)
+}

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// reshape is a change of the cluster that moves replicas or leaderships.
+type reshape struct {
+	followed
+	failed string // what the command says if the change is refused
+	// ask makes the change, or only checks it. It returns what has to move.
+	ask   func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error)
+	plan  func(now *adminv1.Cluster, w *workJSON) string // says what will move
+	ended func(now *adminv1.Cluster) string              // says what the user can do next
+
+	// question is for a change that cannot be undone; nil: the command does not ask. Only a protected context asks if the change is harmless.
+	question func(*adminv1.Cluster) (text string, harmless bool)
+	node     uint64 // that the question is about
+}
+
+// reshapeJSON is the result of a reshape, as --json prints it.
+type reshapeJSON struct {
+	Done     bool     `json:"done" doc:"the change is complete; false with --no-wait and --dry-run"`
+	Moves    workJSON `json:"moves" doc:"what had to move when the command began"`
+	OnlyHere []string `json:"only_here,omitempty" doc:"streams that have the only replica of a partition on the drained node"`
+}
+
+// reshaping is a command that reshapes the cluster.
+type reshaping struct {
+	cn             *connection
+	v              *view
+	yes            answer
+	noWait, dryRun bool
+	onlyHere       []string
+}
+
+func (a *app) reshaping(c *cobra.Command) *reshaping {
+	r := &reshaping{cn: a.connection(c)}
+	c.Flags().BoolVar(&r.noWait, "no-wait", false, "do not wait: the cluster goes on by itself")
+	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "only say what would move")
+	a.progressFlags(c)
+	r.v = a.view(c, reshapeJSON{})
+	return r
+}
+
+// run says what the change will move, makes the change, and waits until it is complete.
+func (r *reshaping) run(c *cobra.Command, change *reshape) error {
+	a, cn := r.cn.app, r.cn
+	if r.noWait && r.dryRun {
+		return usage(c, errors.New("--no-wait and --dry-run exclude each other"))
+	}
+	var before *adminv1.Cluster
+	var work *adminv1.Work
+	err := cn.nodeCall(c.Context(), change.failed, func(ctx context.Context, conn *grpc.ClientConn) error {
+		s := adminv1.NewClusterServiceClient(conn)
+		got, err := s.GetCluster(ctx, &adminv1.GetClusterRequest{})
+		if err == nil {
+			before = got.Cluster
+			work, err = change.ask(ctx, s, true)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	out := reshapeJSON{Moves: toWorkJSON(work), OnlyHere: r.onlyHere}
+	if r.dryRun {
+		return r.v.print(out, func() { fmt.Fprintln(a.out, change.plan(before, &out.Moves)) })
+	}
+	fmt.Fprintln(a.err, change.plan(before, &out.Moves))
+	if err := r.confirm(c, change, before); err != nil {
+		return err
+	}
+	err = cn.nodeCall(c.Context(), change.failed, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := change.ask(ctx, adminv1.NewClusterServiceClient(conn), false)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if r.noWait {
+		return r.v.print(out, func() { fmt.Fprintln(a.out, change.goesOn()) })
+	}
+	now, err := cn.follow(c.Context(), &change.followed)
+	if err != nil {
+		return err
+	}
+	out.Done = true
+	return r.v.print(out, func() { fmt.Fprintln(a.out, change.ended(now)) })
+}
+
+// nodeCall is adminCall for a request that names a node.
+func (cn *connection) nodeCall(ctx context.Context, what string, f func(context.Context, *grpc.ClientConn) error) error {
+	err := cn.adminCall(ctx, explain.NodeRequest, what, f)
+	if p, ok := errors.AsType[*problem](err); ok && p.id == explain.BadRequest {
+		p.todo = "`tidewire cluster status` shows the nodes"
+	}
+	return err
+}
+
+// confirm asks the user about a change that cannot be undone.
+func (r *reshaping) confirm(c *cobra.Command, change *reshape, now *adminv1.Cluster) error {
+	if change.question == nil {
+		return nil
+	}
+	if n := member(now, change.node); n == nil || n.Removing {
+		return nil // the user confirmed it when it began
+	}
+	question, harmless := change.question(now)
+	if harmless && r.yes == "" {
+		if protected, err := r.cn.protected(c.Context()); err != nil || protected == "" {
+			return err
+		}
+	}
+	return r.cn.confirmChange(c, "node", fmt.Sprint(change.node), question, r.yes)
+}
+
+// member returns a node of the cluster, or nil.
+func member(c *adminv1.Cluster, id uint64) *adminv1.Member {
+	for _, n := range c.GetNodes() {
+		if n.Id == id {
+			return n
+		}
+	}
+	return nil
+}

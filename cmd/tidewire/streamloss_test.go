@@ -1,0 +1,59 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func TestBeyond(t *testing.T) {
+	p := &adminv1.Partition{StartOffset: 100, HighWatermark: 1100, Bytes: 50_000}
+	for _, x := range []struct {
+		keep           *adminv1.Retention
+		young          uint64
+		records, bytes uint64
+	}{
+		{&adminv1.Retention{}, 100, 0, 0},
+		{&adminv1.Retention{MaxRecords: 1000, MaxBytes: 50_000}, 100, 0, 0},
+		{&adminv1.Retention{MaxRecords: 400}, 100, 600, 30_000},
+		{&adminv1.Retention{MaxBytes: 500}, 100, 990, 49_500},
+		{&adminv1.Retention{MaxAge: durationpb.New(time.Hour)}, 350, 250, 12_500},
+		{&adminv1.Retention{MaxRecords: 400, MaxBytes: 40_000}, 1100, 1000, 50_000},
+	} {
+		if records, bytes := beyond(p, x.keep, x.young); records != x.records || bytes != x.bytes {
+			t.Errorf("%v, young from %d: %d records, %d bytes; want %d, %d", x.keep, x.young, records, bytes, x.records, x.bytes)
+		}
+	}
+	if records, bytes := beyond(&adminv1.Partition{StartOffset: 5, HighWatermark: 5, Bytes: 10}, &adminv1.Retention{MaxBytes: 1}, 5); records+bytes != 0 {
+		t.Errorf("an empty partition loses %d records, %d bytes", records, bytes)
+	}
+}
+
+// Smaller limits say what they remove before they do, and ask only then.
+func TestEditSaysWhatGoes(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c.ok("stream", "create", "logs", "--partitions", "2")
+	c.typing(strings.Repeat("a line\n", 500)).ok("pub", "logs", "--key", "a")
+	edit := func(flag string) []string { return []string{"stream", "edit", "logs", flag} }
+
+	c.ok(edit("--max-age=1h")...)
+	c.ok(edit("--max-bytes=500MB")...)
+	c.ok(edit("--max-records=500")...)
+	for _, x := range []struct{ flag, want string }{
+		{"--max-records=100", "about 400 of 500 records"},
+		{"--max-bytes=500", "of 500 records"},
+		{"--max-age=1ms", "about 500 of 500 records"},
+	} {
+		c.fails(exitUsage, edit(x.flag), x.want)
+	}
+	c.typed = true
+	c.typing("n\n").fails(exitError, edit("--max-records=100"), "about 400 of 500 records", "Lower the limits of stream logs?", "was not touched")
+	c.typed = false
+	if r := c.run(append(edit("--max-records=100"), "--yes")...); r.code != 0 || !strings.Contains(r.err, "about 400 of 500 records") {
+		t.Errorf("%+v", r)
+	}
+}

@@ -1,0 +1,226 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+func TestSubFrom(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	c.typing("0\n1\n2\n3\n4\n").ok("pub", "s", "-")
+	for from, want := range map[string]string{"first": "0", "last": "4", "3": "3", "1h": "0", "2020-01-01": "0"} {
+		if got := c.ok("sub", "s", "--count", "1", "--from", from); got != want+"\n" {
+			t.Errorf("--from %s begins with %q, not %s", from, got, want)
+		}
+	}
+	c.fails(exitUsage, []string{"sub", "a..b"}, "empty token")
+
+	// A person is asked what a year is, and told the time zone; a program is not.
+	c.fails(exitError, []string{"sub", "s", "--from", "2026"}, "cannot read s from offset 2,026")
+	c.watched, c.width = true, 80
+	c.fails(exitUsage, []string{"sub", "s", "--from", "2026"}, "--from 2026 may be an offset or a year: write offset:2026 or 2026-01-01")
+	c.fails(exitError, []string{"sub", "s", "--from", "offset:2026"}, "cannot read s from offset 2,026")
+	c.fails(0, []string{"sub", "s", "--count", "1", "--from", "2020-01-01 10:00"}, "reading from 2020-01-01T10:00:00", "in this machine's time zone")
+}
+
+// --no-follow from an offset that retention has passed names what is missing, and reads what there is.
+func TestSubPresentFromWhatIsGone(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c.ok("stream", "create", "s", "--max-bytes", "1MiB")
+	c.typing(strings.Repeat(strings.Repeat("x", 1000)+"\n", 5000)).ok("pub", "s", "-", "--quiet")
+	var r result
+	waitFor(t, "the first records go", func() bool {
+		r = c.run("sub", "s", "--no-follow", "--from", "5", "--format", "%o\\n")
+		return strings.Contains(r.err, "missing: ")
+	})
+	if r.code != exitError || !strings.HasSuffix(r.out, "\n4999\n") {
+		t.Errorf("exit code %d: %s", r.code, r.err)
+	}
+}
+
+// A partition that nobody serves is not an empty one.
+func TestSubPresentOfWhatIsNotServed(t *testing.T) {
+	st := client.Stream{Name: "s", Subjects: []string{"s"}, Partitions: []client.Partition{{}}}
+	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }) {
+		if err == nil || !strings.Contains(err.Error(), "stream s, partition 0 is not served") {
+			t.Errorf("%v", err)
+		}
+		return
+	}
+	t.Error("it is said to be empty")
+}
+
+// --no-follow reads what there is, of every partition, and ends.
+func TestSubPresent(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c.typing("0\n1\n2\n").ok("pub", "s.a", "-")
+	c.typing("3\n4\n").ok("pub", "s.b", "-")
+	c.ok("stream", "create", "empty")
+	for args, want := range map[string]string{
+		"s.>":                           "0\n1\n2\n3\n4\n",
+		"s.b":                           "3\n4\n",
+		"s.a":                           "0\n1\n2\n",
+		"s.* --count 2":                 "0\n1\n",
+		"s.> --from 3":                  "3\n4\n",
+		"s.a --from 4":                  "",
+		"s.> --from 5":                  "",
+		"s.> --from last":               "4\n",
+		"s.a --from last":               "2\n",
+		"s.> --last 2":                  "3\n4\n",
+		"s.a --last 2":                  "1\n2\n",
+		"s.a --last 2 --count 1":        "1\n",
+		"s.* --last 9":                  "0\n1\n2\n3\n4\n",
+		"empty --last 1":                "",
+		"s.> --from 1h":                 "0\n1\n2\n3\n4\n",
+		"s.> --from 2020-01-01":         "0\n1\n2\n3\n4\n",
+		"empty":                         "",
+		"empty --from last":             "",
+		"> --from first":                "0\n1\n2\n3\n4\n",
+		"s.b --format %o=%v\\n --quiet": "3=3\n4=4\n",
+	} {
+		if got := c.ok(append([]string{"sub", "--no-follow"}, strings.Fields(args)...)...); got != want {
+			t.Errorf("sub --no-follow %s: %q, want %q", args, got, want)
+		}
+	}
+	c.fails(exitError, []string{"sub", "none", "--no-follow"}, "error TW-1020: cannot read none", "no stream captures none")
+	c.fails(exitError, []string{"sub", "none.*", "--no-follow", "--quiet"}, "error TW-1020: ")
+	if r := c.run("sub", "s.>", "--no-follow", "--count", "9"); r.code != exitError || r.out != "0\n1\n2\n3\n4\n" || !strings.Contains(r.err, "error TW-6036: there are fewer records than asked for: 5 of 9") {
+		t.Errorf("of too few: %+v", r)
+	}
+	c.fails(exitUsage, []string{"sub", "s.>", "--no-follow", "--from", "next"}, "--no-follow would print nothing")
+	c.fails(exitError, []string{"sub", "s.>", "--no-follow", "--from", "6"}, "TW-6010", "give --from 0 to 5")
+
+	c.ok("stream", "create", "wide", "--partitions", "3")
+	var in strings.Builder
+	for i := range 30_000 { // more than one answer holds, and over all partitions
+		fmt.Fprintf(&in, "%d %s\n", i, strings.Repeat("x", 100))
+	}
+	c.typing(in.String()).ok("pub", "wide", "-", "--quiet")
+	got := strings.Split(strings.TrimSpace(c.ok("sub", "wide", "--no-follow", "--quiet")), "\n")
+	want := strings.Split(strings.TrimSpace(in.String()), "\n")
+	slices.Sort(got)
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
+		t.Errorf("%d lines came back, %d were published", len(got), len(want))
+	}
+}
+
+// --last gives the newest of all partitions together, in the order in which they were published, and then what follows.
+func TestSubLast(t *testing.T) {
+	n := startNode(t, t.TempDir(), false)
+	c := newCLI(t, n)
+	c.ok("stream", "create", "s", "--partitions", "4")
+	for i := range 12 {
+		c.ok("pub", "s.x", strconv.Itoa(i), "--key", strconv.Itoa(i))
+		at := time.Now().UnixMilli()
+		waitFor(t, "the next millisecond", func() bool { return time.Now().UnixMilli() > at })
+	}
+	c.ok("pub", "s.other", "last of all")
+	if got := c.ok("sub", "s.x", "--last", "5", "--no-follow"); got != "7\n8\n9\n10\n11\n" {
+		t.Errorf("the last five are %q", got)
+	}
+	var out, stderr buffer
+	a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+	done := make(chan int)
+	go func() { done <- a.run([]string{"sub", ">", "--last", "3", "--count", "5"}) }()
+	waitFor(t, "the last three", func() bool { return out.String() == "10\n11\nlast of all\n" })
+	c.ok("pub", "s.x", "new")
+	waitFor(t, "the new one", func() bool { return strings.HasSuffix(out.String(), "all\nnew\n") })
+	c.ok("stream", "create", "later")
+	c.ok("pub", "later", "newer")
+	if code := <-done; code != 0 || out.String() != "10\n11\nlast of all\nnew\nnewer\n" {
+		t.Errorf("exit code %d, output %q, %s", code, out.String(), stderr.String())
+	}
+}
+
+func TestSubFromOffset(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), true))
+	c.typing("0\n1\n2\n").ok("pub", "s", "-")
+	c.fails(exitError, []string{"sub", "s", "--from", "99999999"}, "TW-6010: cannot read s from offset 99,999,999", "has offsets [0, 3)", "give --from 0 to 3")
+	c.ok("stream", "create", "k", "--partitions", "2")
+	for _, filter := range []string{">", "k"} {
+		c.fails(exitError, []string{"sub", filter, "--from", "3"}, "partitions, and each has offsets of its own", "give --from first, last, next, or a time")
+	}
+}
+
+// A subscription that begins with what is next waits for it, also where no stream is yet, and prints
+// each record when it comes, not when a buffer is full.
+func TestSubFollows(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	for _, x := range []struct{ subject, from string }{{"later.one", "next"}, {"other.one", "first"}} {
+		var out, stderr buffer
+		a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+		done := make(chan int)
+		go func() { done <- a.run([]string{"sub", x.subject, "--from", x.from, "--count", "2"}) }()
+		waitFor(t, "the notice", func() bool { return strings.Contains(stderr.String(), "no stream captures "+x.subject+" yet") })
+		c.ok("pub", x.subject, "one")
+		waitFor(t, "the first record", func() bool { return out.String() == "one\n" })
+		c.ok("pub", x.subject, "two")
+		if code := <-done; code != 0 || out.String() != "one\ntwo\n" {
+			t.Errorf("exit code %d, output %q, %s", code, out.String(), stderr.String())
+		}
+	}
+}
+
+// Of a stream that is deleted while it is read, a filter that may meet others goes on.
+func TestSubOfDeletedStream(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	for filter, ends := range map[string]bool{"gone.*": false, "gone.a": true} {
+		c.ok("stream", "create", "g", "--subject", "gone.a")
+		c.ok("pub", "gone.a", "one")
+		var out, stderr buffer
+		a := &app{in: strings.NewReader(""), out: &out, err: &stderr, getenv: func(k string) string { return c.env[k] }}
+		done := make(chan int)
+		go func() { done <- a.run([]string{"sub", filter, "--count", "2"}) }()
+		waitFor(t, "the record", func() bool { return out.String() == "one\n" })
+		c.ok("stream", "rm", "g", "--purge", "--yes")
+		if ends {
+			if code := <-done; code != exitError || stderr.String() != "error TW-1020: reading stopped\n  why: the stream that captures gone.a was deleted\n  do:  "+advice(client.ErrUnknownStream)+"\n" {
+				t.Errorf("exit code %d: %s", code, stderr.String())
+			}
+			continue
+		}
+		waitFor(t, "the note", func() bool {
+			return strings.Contains(stderr.String(), "was deleted; the subscription goes on with the other streams that its filter meets\n")
+		})
+		c.ok("stream", "create", "h", "--subject", "gone.b")
+		c.ok("pub", "gone.b", "two")
+		if code := <-done; code != 0 || out.String() != "one\ntwo\n" {
+			t.Errorf("exit code %d, %q: %s", code, out.String(), stderr.String())
+		}
+		c.ok("stream", "rm", "h", "--purge", "--yes")
+	}
+}
+
+// What sub reads may have no leader for a moment. It waits for one, but not for streams that it does not read, and not for ever.
+func TestServed(t *testing.T) {
+	stream := func(name string, leader uint64) client.Stream {
+		return client.Stream{Name: name, Subjects: []string{name}, Partitions: []client.Partition{{Leader: 1}, {Leader: leader}}}
+	}
+	asked := 0
+	elected := func(context.Context) ([]client.Stream, error) {
+		asked++
+		return []client.Stream{stream("orders", uint64(asked-1)), stream("other", 0)}, nil
+	}
+	if got, err := served(t.Context(), elected, "orders"); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
+		t.Errorf("asked %d times: %+v, %v", asked, got, err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	never := func(ctx context.Context) ([]client.Stream, error) {
+		defer cancel()
+		return []client.Stream{stream("orders", 0)}, ctx.Err()
+	}
+	if got, err := served(ctx, never, "orders"); err != nil || len(got) != 1 {
+		t.Errorf("without a leader: %+v, %v", got, err)
+	}
+}

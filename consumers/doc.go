@@ -1,0 +1,34 @@
+// Package consumers decides what the consumers of one partition get. It uses no goroutine, disk, network or clock.
+//
+//	State  what a partition remembers of its consumers. It is replicated: every replica applies the same commands
+//	Queue  which worker of a queue has which records. Only the leader has it, in memory
+//	Owner  which member of a consumer with positions reads a partition. Every leader gets the same answer
+//
+// # Progress
+//
+// A consumer has a floor: it has finished with all records below that offset. Above the floor, the state has the ranges of records that are
+// done, and the records that failed: how often they were delivered, and when they may be delivered next. A consumer with positions only has
+// a floor. What workers hold at the moment is not replicated, so after a change of the leader it is delivered again.
+//
+// # Commands
+//
+// A control entry of the partition holds commands. Integers are uvarints, and strings and lists begin with their length:
+//
+//	Version u8 = 1 | commands; each:
+//	  1 configure | Name string | Offset | Config     makes the consumer with this floor, or changes its settings
+//	  2 done      | ID | Offset | Count               finishes with records
+//	  3 failed    | ID | Failure                      notes failed deliveries
+//	  4 seek      | ID | Offset                       sets the floor and forgets the rest; the consumer gets a new ID
+//	  5 remove    | ID
+//
+//	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
+//	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
+//
+// IDs count up from 1 and are never used again, so a command for a consumer that was removed or has sought does nothing. Commands never
+// fail: what does not fit the state changes nothing. A program that does not know the version or a command stops, instead of ignoring it.
+//
+// # Snapshot
+//
+//	Version u8 = 1 | last ID | consumers, by ID; each:
+//	  ID | Name string | Config | Floor | done ranges: Gap, Count | Failures; their Offset is relative to the end of the one before
+package consumers

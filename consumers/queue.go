@@ -1,0 +1,392 @@
+package consumers
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// DefaultAckWait is how long a worker may take for a record if the queue does not say it.
+	DefaultAckWait = 30 * time.Second
+	// DefaultBackoff is the delay after a failed delivery if the queue does not say it.
+	DefaultBackoff = time.Second
+
+	// maxLive is how many unfinished records a queue may have in memory: those that workers have, and those that wait for a retry or for an
+	// earlier record of their key. Until some are done, the queue takes no later ones.
+	maxLive = 1 << 16
+	// skipEvery is how many records that the queue does not want are passed before that is noted in the state.
+	skipEvery = 1 << 16
+	// restWaits is for how many ack waits a worker rests that has let records wait for too long.
+	restWaits = 4
+)
+
+// Queue decides which worker gets which records of one partition. It begins at the floor of its consumer, and learns of records by Offer.
+// Times are Unix ms. A Queue is not safe for concurrent use.
+//
+// Methods with a *Commands append to it what the state has to remember. The caller replicates that.
+type Queue struct {
+	consumer *Consumer
+	next     uint64            // the first offset that was not offered
+	live     []record          // offered and not done; ascending
+	spare    []record          // the whole slice that live is a part of, for reuse
+	look     int               // no record before live[look] can be given out now
+	wanted   int               // how many more records the workers have room for
+	keys     map[uint64]keyed  // the keys of live
+	dead     map[uint64]string // why records became dead letters, by their offset
+	failures []Failure         // not in the state yet
+	wake     int64             // nothing happens by itself before this time; 0: never
+	workers  []*Worker
+	turn     int // of workers, is asked first
+	held     int // records that workers have
+}
+
+// Worker is a member of a queue. The caller sets Max and Paused.
+type Worker struct {
+	Max    int  // how many records it may have
+	Paused bool // it gets no more records at present
+	held   int
+	rest   int64 // it has let records wait for too long: before this time, it gets none as long as another worker can take them
+
+	onDemand bool
+	demand   int // with onDemand: it gets so many more records
+}
+
+// Ask gives the worker n more records than it has asked for before. With 0, it gets none, and not those either. Until the first Ask, a worker
+// gets all records for which it has room.
+func (w *Worker) Ask(n int) {
+	if w.onDemand = true; n == 0 {
+		w.demand = 0
+		return
+	}
+	w.demand = min(w.demand+n, 1<<30)
+	w.Ready()
+}
+
+// takes returns whether the worker would take a record.
+func (w *Worker) takes() bool { return w.Max > 0 && !w.Paused && (!w.onDemand || w.demand > 0) }
+
+// Ready notes that the worker can take records. An answer says that, too.
+func (w *Worker) Ready() { w.rest = 0 }
+
+// Held returns how many records the worker has.
+func (w *Worker) Held() int { return w.held }
+
+// room returns how many more records the worker gets. all: resting workers get some, too.
+func (w *Worker) room(now int64, all bool) int {
+	if w.Paused || w.rest > now && !all {
+		return 0
+	}
+	n := max(w.Max-w.held, 0)
+	if w.onDemand {
+		n = min(n, w.demand)
+	}
+	return n
+}
+
+type record struct {
+	offset     uint64
+	key        uint64  // a hash; 0: none
+	worker     *Worker // has the record; nil: none
+	due        int64   // when the worker loses the record; without a worker: when it may be given out
+	deliveries uint32  // finished ones, and the present one
+	begun      bool    // the worker has said that it processes the record
+	blocked    bool    // an earlier record has the same key
+	dead       bool    // it becomes a dead letter
+}
+
+// keyed describes the live records of one key.
+type keyed struct {
+	first uint64 // offset
+	count int
+}
+
+// NewQueue returns the queue of a consumer. The caller must make a new one when the consumer seeks.
+func NewQueue(c *Consumer) *Queue {
+	return &Queue{consumer: c, next: c.Floor, keys: make(map[uint64]keyed), dead: make(map[uint64]string)}
+}
+
+// Consumer returns the consumer whose queue this is.
+func (q *Queue) Consumer() *Consumer { return q.consumer }
+
+// Join adds a worker.
+func (q *Queue) Join(w *Worker) { q.workers = append(q.workers, w) }
+
+// Workers returns how many workers there are.
+func (q *Queue) Workers() int { return len(q.workers) }
+
+// InFlight returns how many records workers have, and how many wait for a retry or for an earlier record of their key.
+func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held }
+
+// Leave removes a worker. Others get its records at once. If the worker was lost, these deliveries count as failed. A worker that leaves on
+// purpose has returned the records.
+func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
+	q.workers = slices.DeleteFunc(q.workers, func(other *Worker) bool { return other == w })
+	for i := 0; w.held > 0 && i < len(q.live); i++ {
+		if r := &q.live[i]; r.worker == w && lost {
+			q.unanswered(i, now, "the connection of the member was lost")
+		} else if r.worker == w {
+			r.deliveries--
+			q.free(i, now, now)
+		}
+	}
+	if lost {
+		q.noteFailures(out)
+	}
+}
+
+// Next returns the offset from which the caller has to read, to give out records. ok is false if there is nothing to do before Wake, or until a
+// worker has room or there are later records.
+func (q *Queue) Next(now int64) (offset uint64, ok bool) {
+	if q.wanted = q.room(now); q.wanted == 0 {
+		return 0, false
+	}
+	for ; q.look < len(q.live); q.look++ {
+		if q.live[q.look].free(now) {
+			return q.live[q.look].offset, true
+		}
+	}
+	q.next = q.consumer.next(q.next)
+	return q.next, len(q.live) < maxLive
+}
+
+func (r *record) free(now int64) bool {
+	return r.worker == nil && !r.blocked && !r.dead && r.due <= now
+}
+
+func (q *Queue) room(now int64) (n int) {
+	all := q.allRest(now)
+	for _, w := range q.workers {
+		n += w.room(now, all)
+	}
+	return n
+}
+
+// allRest returns whether there is no worker that takes records and does not rest.
+func (q *Queue) allRest(now int64) bool {
+	return !slices.ContainsFunc(q.workers, func(w *Worker) bool { return w.takes() && w.rest <= now })
+}
+
+// restWorker has the other workers get records before w.
+func (q *Queue) restWorker(w *Worker, now int64) {
+	w.rest = now + restWaits*q.ackWait()
+	q.wakeAt(w.rest)
+}
+
+// Offer tells the queue of the next record that it wants, with the hash of its key; 0: none. Offsets must ascend. A record that was offered
+// before is ignored. more is false if the workers have no room for records after this one.
+func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
+	if offset < q.next || q.consumer.next(offset) != offset {
+		return true
+	}
+	if len(q.live) >= maxLive {
+		return false
+	}
+	q.next = offset + 1
+	r := record{offset: offset, key: key}
+	if f := q.consumer.failure(offset); f != nil { // a leader before this one has tried
+		r.deliveries, r.due = f.Deliveries, f.Due
+		if r.dead = f.Rejected || q.exhausted(f.Deliveries); r.dead {
+			q.dead[offset] = f.Reason
+		} else if r.due > now {
+			q.wakeAt(r.due)
+		}
+	}
+	if key != 0 {
+		k := q.keys[key]
+		if r.blocked = k.count > 0; !r.blocked {
+			k.first = offset
+		}
+		k.count++
+		q.keys[key] = k
+	}
+	if len(q.live) == cap(q.live) {
+		q.live = append(q.live, r)
+		q.spare = q.live
+	} else {
+		q.live = append(q.live, r)
+	}
+	if r.free(now) {
+		q.wanted--
+	}
+	return q.wanted > 0
+}
+
+// Pass gives up the records of r that no worker has, because they cannot be read: retention has deleted them, or they are damaged.
+func (q *Queue) Pass(r Range, out *Commands) {
+	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; {
+		if q.live[i].worker != nil {
+			i++
+			continue
+		}
+		delete(q.dead, q.live[i].offset)
+		q.finish(i, i+1, out)
+	}
+	if r.End > q.next {
+		r.Start = max(r.Start, q.next)
+		q.next = r.End
+		out.Done(q.consumer.ID, r)
+	}
+}
+
+// Exist tells the queue which records of r there are. It gives up the others that no worker has: the stream keeps only the newest records of a
+// key, or the consumer no longer wants them.
+func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
+	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; {
+		if q.live[i].worker != nil || exists(q.live[i].offset) {
+			i++
+			continue
+		}
+		delete(q.dead, q.live[i].offset)
+		q.finish(i, i+1, out)
+	}
+}
+
+// Skip tells the queue that it wants no more records below to.
+func (q *Queue) Skip(to uint64, out *Commands) {
+	if to <= q.next {
+		return
+	}
+	q.next = to
+	if len(q.live) == 0 && (to > q.consumer.End()+skipEvery || q.consumer.unsettled(to)) {
+		out.Done(q.consumer.ID, Range{0, to})
+	}
+}
+
+// Delivery is one record that a worker gets.
+type Delivery struct {
+	Offset     uint64
+	Deliveries uint32 // with this one
+}
+
+// Take gives records of r to one worker, and appends them to into. It returns no worker if none has room or there is no record for it. The
+// workers take turns, and each gets an equal part.
+func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) {
+	w, ready, turn := q.pick(now)
+	if w == nil {
+		return nil, into
+	}
+	i, _ := q.find(r.Start)
+	end, _ := q.find(r.End)
+	i = max(i, q.look)
+	n := min(w.room(now, true), (end-i+ready-1)/ready)
+	until, before := now+q.ackWait(), len(into)
+	for ; n > 0 && i < end; i++ {
+		rec := &q.live[i]
+		if !rec.free(now) {
+			continue
+		}
+		rec.worker, rec.due, rec.begun = w, until, false
+		rec.deliveries++
+		into = append(into, Delivery{rec.offset, rec.deliveries})
+		n--
+	}
+	got := len(into) - before
+	if got == 0 {
+		return nil, into
+	}
+	q.turn = turn
+	w.held += got
+	w.demand -= min(got, w.demand)
+	q.held += got
+	q.wakeAt(until)
+	return w, into
+}
+
+// pick returns the worker whose turn it is, how many have room, and who is asked first after this worker has got something.
+func (q *Queue) pick(now int64) (found *Worker, ready, turn int) {
+	all := q.allRest(now)
+	for i := range q.workers {
+		at := (q.turn + i) % len(q.workers)
+		if w := q.workers[at]; w.room(now, all) > 0 {
+			if ready++; ready == 1 {
+				found, turn = w, at+1
+			}
+		}
+	}
+	return found, ready, turn
+}
+
+func (q *Queue) ackWait() int64 {
+	return cmp.Or(q.consumer.Config.AckWait, DefaultAckWait).Milliseconds()
+}
+
+func (q *Queue) exhausted(deliveries uint32) bool {
+	most := q.consumer.Config.MaxDeliveries
+	return most > 0 && deliveries >= most
+}
+
+func (q *Queue) find(offset uint64) (int, bool) {
+	if len(q.live) == 0 || offset <= q.live[0].offset { // most outcomes concern the oldest records
+		return 0, len(q.live) > 0 && q.live[0].offset == offset
+	}
+	return slices.BinarySearchFunc(q.live, offset, func(r record, at uint64) int { return cmp.Compare(r.offset, at) })
+}
+
+// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are unfinished and not with
+// this worker. The outcome counts for those that it has.
+func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Commands) (held bool) {
+	if c.Outcome == wire.OutcomeReturn {
+		q.restWorker(w, now)
+	} else {
+		w.Ready()
+	}
+	i, _ := q.find(r.Start)
+	got, foreign := 0, false
+	for i < len(q.live) && q.live[i].offset < r.End {
+		if q.live[i].worker != w {
+			foreign = true
+			i++
+			continue
+		}
+		j := i + 1
+		for j < len(q.live) && q.live[j].offset < r.End && q.live[j].worker == w {
+			j++
+		}
+		got += j - i
+		switch c.Outcome {
+		case wire.OutcomeDone:
+			q.finish(i, j, out)
+			continue // the next record is at i now
+		case wire.OutcomeExtend:
+			until := now + cmp.Or(c.Delay.Milliseconds(), q.ackWait())
+			for k := range q.live[i:j] {
+				q.live[i+k].due = until
+			}
+			q.wakeAt(until)
+		case wire.OutcomeBegun:
+			for k := range q.live[i:j] {
+				q.live[i+k].begun = true
+			}
+		case wire.OutcomeReturn:
+			for ; i < j; i++ {
+				q.live[i].deliveries--
+				q.free(i, now, now)
+			}
+		default:
+			for ; i < j; i++ {
+				if c.Outcome == wire.OutcomeReject {
+					q.bury(i, c.Reason)
+				} else {
+					q.fail(i, now+cmp.Or(c.Delay, q.backoff(q.live[i].deliveries)).Milliseconds(), now, c.Reason)
+				}
+			}
+		}
+		i = j
+	}
+	if got > 0 && (c.Outcome == wire.OutcomeRetry || c.Outcome == wire.OutcomeReject) {
+		q.noteFailures(out)
+	}
+	return got > 0 && !foreign
+}
+
+// backoff is the delay after so many deliveries have failed.
+func (q *Queue) backoff(deliveries uint32) time.Duration {
+	waits := q.consumer.Config.Backoff
+	if len(waits) == 0 {
+		return DefaultBackoff
+	}
+	return waits[min(int(max(deliveries, 1)), len(waits))-1]
+}

@@ -1,0 +1,394 @@
+package consumers
+
+import (
+	"cmp"
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	version = 1
+
+	opConfigure = 1
+	opDone      = 2
+	opFailed    = 3
+	opSeek      = 4
+	opRemove    = 5
+)
+
+// State is what a partition remembers of its consumers. Only Apply and Restore change it.
+type State struct {
+	last   uint64 // the last ID that was given out
+	byID   map[uint64]*Consumer
+	byName map[string]*Consumer
+}
+
+// Consumer is what the partition remembers of one consumer. The caller must not change it.
+type Consumer struct {
+	ID     uint64
+	Name   string
+	Config wire.ConsumerConfig
+	Floor  uint64 // the consumer has finished with all records below this offset
+
+	done   ranges    // above Floor
+	failed []Failure // ascending, not done
+}
+
+// Failure says that Count records from Offset were delivered and not finished.
+type Failure struct {
+	Offset, Count uint64
+	Deliveries    uint32
+	Due           int64  // they may be delivered again at this time, Unix ms
+	Rejected      bool   // they are not delivered again, but become dead letters
+	Reason        string // what the worker said
+}
+
+func (f *Failure) end() uint64 { return f.Offset + f.Count }
+
+// Consumer returns the consumer with this name, or nil.
+func (s *State) Consumer(name string) *Consumer { return s.byName[name] }
+
+// Consumers returns all consumers, in the order of their names.
+func (s *State) Consumers() []*Consumer {
+	return slices.SortedFunc(maps.Values(s.byName), func(a, b *Consumer) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// Used reports whether there ever was a consumer.
+func (s *State) Used() bool { return s.last > 0 }
+
+// Done returns how many records above the floor are done.
+func (c *Consumer) Done() (count uint64) {
+	for _, r := range c.done {
+		count += r.End - r.Start
+	}
+	return count
+}
+
+// Left returns the ranges of [from, to) that are not done.
+func (c *Consumer) Left(from, to uint64) (left []Range) {
+	from = max(from, c.Floor)
+	for _, r := range c.done {
+		if from >= to {
+			return left
+		}
+		if from < r.Start {
+			left = append(left, Range{from, min(r.Start, to)})
+		}
+		from = max(from, r.End)
+	}
+	if from < to {
+		left = append(left, Range{from, to})
+	}
+	return left
+}
+
+// End returns the offset after the last record that is done.
+func (c *Consumer) End() uint64 {
+	if n := len(c.done); n > 0 {
+		return c.done[n-1].End
+	}
+	return c.Floor
+}
+
+// unsettled returns whether the state has more to say of the records below to than that all are done.
+func (c *Consumer) unsettled(to uint64) bool {
+	return len(c.done) > 0 && c.done[0].Start <= to || len(c.failed) > 0 && c.failed[0].Offset < to
+}
+
+// Commands are commands for control entries. The zero value is empty.
+type Commands struct {
+	b    []byte
+	full [][]byte // the entries before b
+}
+
+// maxEntry is about how many bytes of commands one entry has.
+const maxEntry = 256 << 10
+
+// Entries returns the data of the control entries, in order. There is none if there is no command.
+func (c *Commands) Entries() [][]byte {
+	if len(c.b) == 0 {
+		return c.full
+	}
+	return append(c.full, c.b)
+}
+
+func (c *Commands) begin(op byte) {
+	if len(c.b) >= maxEntry {
+		c.full, c.b = append(c.full, c.b), nil
+	}
+	if len(c.b) == 0 {
+		c.b = append(c.b, version)
+	}
+	c.b = append(c.b, op)
+}
+
+func (c *Commands) numbers(op byte, numbers ...uint64) {
+	c.begin(op)
+	for _, n := range numbers {
+		c.b = binary.AppendUvarint(c.b, n)
+	}
+}
+
+// Configure makes a consumer that begins at an offset. If there is one with this name, only its settings change.
+func (c *Commands) Configure(name string, offset uint64, config *wire.ConsumerConfig) {
+	c.begin(opConfigure)
+	c.b = binary.AppendUvarint(appendString(c.b, name), offset)
+	c.b = appendConfig(c.b, config)
+}
+
+// Done notes that the consumer has finished with the records of r.
+func (c *Commands) Done(id uint64, r Range) { c.numbers(opDone, id, r.Start, r.End-r.Start) }
+
+// Failed notes a failure.
+func (c *Commands) Failed(id uint64, f *Failure) {
+	c.numbers(opFailed, id)
+	c.b = appendFailure(c.b, f, 0)
+}
+
+// Seek has the consumer begin again at an offset.
+func (c *Commands) Seek(id, offset uint64) { c.numbers(opSeek, id, offset) }
+
+// Remove removes a consumer.
+func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
+
+// Apply applies the commands of a control entry. Error: ErrFormat. The state is then useless.
+func (s *State) Apply(data []byte) error {
+	d := decoder{b: data}
+	if v := d.byte(); v != version {
+		d.fail("commands of version %d, this program reads %d", v, version)
+	}
+	for len(d.b) > 0 {
+		switch op := d.byte(); op {
+		case opConfigure:
+			name, offset, config := d.string(), d.number(), d.config()
+			if d.err == nil {
+				s.configure(name, offset, config)
+			}
+		case opDone:
+			c, start, count := s.byID[d.number()], d.number(), d.number()
+			if d.err == nil && c != nil && start+count >= start {
+				c.finish(Range{start, start + count})
+			}
+		case opFailed:
+			c, f := s.byID[d.number()], d.failure(0)
+			if d.err == nil && c != nil {
+				c.fail(f)
+			}
+		case opSeek:
+			c, offset := s.byID[d.number()], d.number()
+			if d.err == nil && c != nil {
+				s.drop(c)
+				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset})
+			}
+		case opRemove:
+			c := s.byID[d.number()]
+			if d.err == nil && c != nil {
+				s.drop(c)
+			}
+		default:
+			d.fail("command %d", op)
+		}
+	}
+	return d.err
+}
+
+func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig) {
+	if c := s.byName[name]; c != nil {
+		c.Config = config
+		return
+	}
+	s.add(&Consumer{Name: name, Config: config, Floor: offset})
+}
+
+// add gives c the next ID.
+func (s *State) add(c *Consumer) {
+	s.last++
+	c.ID = s.last
+	s.put(c)
+}
+
+func (s *State) put(c *Consumer) {
+	if s.byID == nil {
+		s.byID, s.byName = make(map[uint64]*Consumer), make(map[string]*Consumer)
+	}
+	s.byID[c.ID], s.byName[c.Name] = c, c
+}
+
+func (s *State) drop(c *Consumer) {
+	delete(s.byID, c.ID)
+	delete(s.byName, c.Name)
+}
+
+// finish adds r to what is done, and raises the floor if r touches it.
+func (c *Consumer) finish(r Range) {
+	r.Start = max(r.Start, c.Floor)
+	if r.Start >= r.End {
+		return
+	}
+	c.done.add(r)
+	if c.done[0].Start == c.Floor {
+		c.Floor = c.done[0].End
+		c.done = slices.Delete(c.done, 0, 1)
+	}
+	if len(c.done) == 0 {
+		c.done = nil // most consumers have none, and there may be thousands of them
+	}
+	c.forget(r)
+}
+
+// forget removes the offsets of r from the failures.
+func (c *Consumer) forget(r Range) {
+	if len(c.failed) == 0 {
+		return
+	}
+	i, _ := slices.BinarySearchFunc(c.failed, r.Start, func(f Failure, at uint64) int {
+		if f.end() <= at {
+			return -1
+		}
+		return 1
+	})
+	var left []Failure
+	j := i
+	for ; j < len(c.failed) && c.failed[j].Offset < r.End; j++ {
+		f := c.failed[j]
+		if f.Offset < r.Start {
+			before := f
+			before.Count = r.Start - f.Offset
+			left = append(left, before)
+		}
+		if f.end() > r.End {
+			f.Offset, f.Count = r.End, f.end()-r.End
+			left = append(left, f)
+		}
+	}
+	if c.failed = slices.Replace(c.failed, i, j, left...); len(c.failed) == 0 {
+		c.failed = nil
+	}
+}
+
+// fail notes f for those of its records that are not done.
+func (c *Consumer) fail(f Failure) {
+	c.forget(Range{f.Offset, f.end()})
+	for at, end := c.next(f.Offset), f.end(); at < end; at = c.next(at) {
+		part := f
+		part.Offset = at
+		until := end
+		if i := c.done.after(at + 1); i < len(c.done) {
+			until = min(end, c.done[i].Start)
+		}
+		part.Count = until - at
+		i, _ := slices.BinarySearchFunc(c.failed, at, func(f Failure, at uint64) int { return cmp.Compare(f.Offset, at) })
+		c.failed = slices.Insert(c.failed, i, part)
+		at = until
+	}
+}
+
+// next returns the first offset at or above at that is not done.
+func (c *Consumer) next(at uint64) uint64 { return c.done.next(max(at, c.Floor)) }
+
+// Next returns the first offset, from the given one on, that is not done.
+func (c *Consumer) Next(offset uint64) uint64 { return c.next(offset) }
+
+// failure returns the failure of the record at offset, or nil.
+func (c *Consumer) failure(offset uint64) *Failure {
+	if len(c.failed) == 0 {
+		return nil
+	}
+	i, _ := slices.BinarySearchFunc(c.failed, offset, func(f Failure, at uint64) int {
+		if f.end() <= at {
+			return -1
+		}
+		return 1
+	})
+	if i < len(c.failed) && c.failed[i].Offset <= offset {
+		return &c.failed[i]
+	}
+	return nil
+}
+
+// Snapshot returns the encoded state, or nothing if there never was a consumer.
+func (s *State) Snapshot() []byte {
+	if s.last == 0 {
+		return nil
+	}
+	b := binary.AppendUvarint([]byte{version}, s.last)
+	b = binary.AppendUvarint(b, uint64(len(s.byID)))
+	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
+		c := s.byID[id]
+		b = binary.AppendUvarint(b, c.ID)
+		b = appendConfig(appendString(b, c.Name), &c.Config)
+		b = binary.AppendUvarint(b, c.Floor)
+		b = binary.AppendUvarint(b, uint64(len(c.done)))
+		at := c.Floor
+		for _, r := range c.done {
+			b = binary.AppendUvarint(b, r.Start-at)
+			b = binary.AppendUvarint(b, r.End-r.Start)
+			at = r.End
+		}
+		b = binary.AppendUvarint(b, uint64(len(c.failed)))
+		at = c.Floor
+		for i := range c.failed {
+			b = appendFailure(b, &c.failed[i], at)
+			at = c.failed[i].end()
+		}
+	}
+	return b
+}
+
+// Restore replaces the state by one that Snapshot returned. Error: ErrFormat. The state is then unchanged.
+func (s *State) Restore(data []byte) error {
+	if len(data) == 0 {
+		*s = State{}
+		return nil
+	}
+	d := decoder{b: data}
+	if v := d.byte(); v != version {
+		d.fail("a state of version %d, this program reads %d", v, version)
+	}
+	next := State{last: d.number()}
+	before := uint64(0)
+	for range d.count() {
+		c := d.consumer()
+		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
+			d.fail("consumer %d %q is out of order", c.ID, c.Name)
+		}
+		if d.err != nil {
+			return d.err
+		}
+		before = c.ID
+		next.put(c)
+	}
+	if d.err == nil && (next.last == 0 || len(d.b) > 0) {
+		d.fail("bytes after the last consumer")
+	}
+	if d.err == nil {
+		*s = next
+	}
+	return d.err
+}
+
+func (d *decoder) consumer() *Consumer {
+	c := &Consumer{ID: d.number(), Name: d.string(), Config: d.config(), Floor: d.number()}
+	at := c.Floor
+	for range d.count() {
+		start, count := at+d.number(), d.number()
+		if d.err == nil && (count == 0 || start <= at || start+count < start) {
+			d.fail("impossible range of %d records from offset %d", count, start)
+		}
+		c.done = append(c.done, Range{start, start + count})
+		at = start + count
+	}
+	at = c.Floor
+	for range d.count() {
+		f := d.failure(at)
+		if i := c.done.after(f.Offset + 1); d.err == nil && i < len(c.done) && c.done[i].Start < f.end() {
+			d.fail("records from offset %d are done and have failed", f.Offset)
+		}
+		c.failed = append(c.failed, f)
+		at = f.end()
+	}
+	return c
+}

@@ -1,0 +1,61 @@
+#!/usr/bin/env bash
+# Lints the chart, and lets a real API server check what it renders: unknown fields, wrong values, ports and mounts that do not exist. The settings
+# are checked by tidewire itself. Takes about 15 seconds, and needs root for a network of its own.
+set -euo pipefail
+cd "$(dirname "$0")"
+root=$(cd ../.. && pwd)
+if [ -z "${TW_CHECK_DIR:-}" ]; then
+	PATH=$root/build:$(../tools/path helm kubectl kube-apiserver etcd)
+	dir=$(mktemp -d /tmp/tw-check.XXXX)
+	trap 'rm -rf "$dir"' EXIT
+	TW_CHECK_DIR=$dir unshare --net --pid --fork --kill-child --mount-proc "$PWD/check.sh"
+	exit
+fi
+
+work=$TW_CHECK_DIR
+ip link set lo up
+etcd --data-dir "$work/etcd" --unsafe-no-fsync >"$work/etcd.log" 2>&1 &
+openssl genrsa -out "$work/key" 2048 2>/dev/null
+echo 'admin,admin,1,"system:masters"' >"$work/tokens"
+kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir="$work/pki" \
+	--token-auth-file="$work/tokens" --service-cluster-ip-range=10.96.0.0/16 --service-account-issuer=https://check --service-account-key-file="$work/key" \
+	--service-account-signing-key-file="$work/key" --disable-admission-plugins=ServiceAccount,Priority >"$work/server.log" 2>&1 &
+kube() { kubectl --server=https://127.0.0.1:6443 --token=admin --insecure-skip-tls-verify "$@"; }
+
+check() { # check NAME ARGUMENT...: render, and check the objects and the settings
+	local name=$1
+	shift
+	helm template "$name" tidewire --namespace default "$@" >"$work/$name.yaml"
+	awk '/^    listen:/ { on = 1 } on && !/^    / { exit } on' "$work/$name.yaml" | sed 's/^    //' >"$work/tidewire.yaml"
+	mkdir -p "$work/certs"
+	sed -i "s|^certs: .*|certs: $work/certs|" "$work/tidewire.yaml"
+	tidewire config check "$work/tidewire.yaml" >/dev/null
+}
+helm lint --strict --quiet tidewire
+check defaults
+for values in values/*.yaml; do
+	helm lint --strict --quiet tidewire --values "$values"
+	check "$(basename "$values" .yaml)" --values "$values"
+done
+
+for ((i = 0; i < 300; i++)); do ! kube get --raw /readyz >/dev/null 2>&1 || break; sleep 0.2; done
+kube create -f - >/dev/null <<END
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: servicemonitors.monitoring.coreos.com}
+spec:
+  group: monitoring.coreos.com
+  scope: Namespaced
+  names: {kind: ServiceMonitor, plural: servicemonitors, singular: servicemonitor}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+END
+kube wait --for=condition=Established crd/servicemonitors.monitoring.coreos.com >/dev/null
+for ((i = 0; i < 100; i++)); do ! kube get servicemonitors >/dev/null 2>&1 || break; sleep 0.1; done
+for file in "$work"/*.yaml; do
+	[ "${file##*/}" = tidewire.yaml ] || kube create --dry-run=server --validate=strict -f "$file" >/dev/null
+done
+sed 's/readOnlyRootFilesystem/readOnlyRoot/' "$work/defaults.yaml" >"$work/wrong"
+if kube create --dry-run=server --validate=strict -f "$work/wrong" >/dev/null 2>&1; then
+	echo "the API server does not notice an unknown field, so this check proves nothing" >&2
+	exit 1
+fi

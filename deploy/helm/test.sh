@@ -1,0 +1,170 @@
+#!/usr/bin/env bash
+# Tests the chart on a real Kubernetes cluster of three machines (deploy/tools/kubernetes). Runs every command of docs/guides/kubernetes.md while a program
+# publishes, and compares all records at the end. Then machines are drained, updates fail, and disks are lost. Takes about 8 minutes.
+set -euo pipefail
+cd "$(dirname "$0")"
+root=$(cd ../.. && pwd)
+
+if [ -z "${TW_KUBE_DIR:-}" ]; then
+	PATH=$(../tools/path helm kubectl go minio jq)
+	work=$(mktemp -d /tmp/tw-helm.XXXX)
+	trap 'rm -rf "$work"' EXIT
+	(cd "$root" && CGO_ENABLED=0 go build -trimpath -o "$work/tidewire" ./cmd/tidewire)
+	version=$(sed -n 's/^appVersion: //p' tidewire/Chart.yaml)
+	../tools/image "ghcr.io/tidewire/tidewire:$version" "$work/tidewire" /usr/local/bin/tidewire >"$work/image.tar"
+	PATH=$work:$PATH ../tools/kubernetes --image "$work/image.tar" "$PWD/test.sh"
+	exit
+fi
+
+work=$TW_KUBE_DIR/test
+mkdir "$work"
+cd "$work"
+ln -s "$root/deploy" deploy
+chart=deploy/helm/tidewire
+trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
+
+say() { echo "== $(date +%T) $*"; }
+fail() {
+	echo "FAILED: $*" >&2
+	kubectl get pods -o wide >&2
+	kubectl get events --sort-by=.lastTimestamp | tail -n 15 >&2
+	for pod in $(kubectl get pods -o name); do echo "-- $pod" >&2; kubectl logs --tail 8 "$pod" >&2 || true; done
+	exit 1
+}
+trap 'fail "line $LINENO"' ERR
+within() { # within SECONDS COMMAND...: wait until it succeeds
+	local end=$((SECONDS + $1))
+	shift
+	until "$@" >/dev/null 2>&1; do
+		((SECONDS < end)) || fail "not in time: $*"
+		sleep 0.3
+	done
+}
+refused() { # refused WORDS COMMAND...: it must fail and say WORDS
+	local words=$1 said
+	shift
+	if said=$("$@" 2>&1); then fail "it worked, but must not: $*"; fi
+	grep -qF -- "$words" <<<"$said" || fail "$* should say \"$words\": $said"
+}
+# guide FROM TO: run the commands of the guide between two headings.
+guide() {
+	awk -v from="$1" -v to="$2" '/^#+ / { title = $0; sub(/^#+ /, "", title); on = title == from || on && title != to }
+		/^```/ { code = on && /^```sh/; next }
+		code' "$root/docs/guides/kubernetes.md" >commands
+	[ -s commands ] || fail "the guide has no commands from $1 to $2"
+	while IFS= read -r line <&3; do
+		echo "\$ $line"
+		if [[ $line == *'&' ]]; then
+			eval "$line" >forward.log 2>&1
+		else
+			eval "$line" </dev/null || fail "$line"
+		fi
+	done 3<commands
+}
+cluster_of() { kubectl exec "$1" -- tidewire cluster status -o json | jq -r .id; }
+incarnation() { kubectl exec "$1" -- tidewire cluster status -o json | jq -r '.nodes[] | select(.address | startswith("'"$2"'.")) | .incarnation'; }
+
+say "a bucket at s3.default.svc"
+export AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=tester-secret BUCKET='s3://backups/tidewire?endpoint=http://s3.default.svc:9000'
+mkdir -p s3/backups
+MINIO_ROOT_USER=$AWS_ACCESS_KEY_ID MINIO_ROOT_PASSWORD=$AWS_SECRET_ACCESS_KEY minio server s3 --address 10.240.0.1:9000 >s3.log 2>&1 &
+kubectl apply -f - >/dev/null <<END
+apiVersion: v1
+kind: Service
+metadata: {name: s3}
+spec: {clusterIP: None, ports: [{port: 9000}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: s3, labels: {kubernetes.io/service-name: s3}}
+addressType: IPv4
+ports: [{port: 9000}]
+endpoints: [{addresses: [10.240.0.1]}]
+END
+
+say "wrong values are refused"
+refused "replicas" helm install x $chart --set replicas=three
+refused "nodes" helm install x $chart --set nodes=3
+refused "the chart sets it" helm install x $chart --set config.cluster.nodes=a
+refused "backup.to" helm install x $chart --set backup.enabled=true
+helm install x $chart --dry-run=server >/dev/null
+
+say "the guide, from the first message to lost volumes, while a program publishes"
+guide "Run on Kubernetes" "Settings"
+began=$(cluster_of tidewire-0)
+kubectl exec tidewire-0 -- tidewire stream create load
+load() { # about a thousand records a second
+	local i=0 last
+	while [ ! -e stop ]; do
+		last=$((i + 50))
+		while ((i < last)); do echo $((++i)); done
+		sleep 0.05
+	done
+	echo "$i" >published
+}
+load | tidewire pub load --server tidewire.default.svc >load.log 2>&1 &
+publisher=$!
+while sleep 0.2; do kubectl get statefulset tidewire -o jsonpath='{.status.readyReplicas}{"\n"}' 2>/dev/null; done >ready &
+watcher=$!
+guide "Settings" "Certificates"
+[ "$(incarnation tidewire-0 tidewire-1)" = 2 ] || fail "tidewire-1 has not taken its old place after its volume was lost"
+
+say "fewer nodes without cluster remove, and back"
+helm upgrade tidewire $chart --reset-then-reuse-values --set replicas=5 --wait >/dev/null
+helm upgrade tidewire $chart --reset-then-reuse-values --set replicas=3 --wait >/dev/null
+within 30 bash -c '! kubectl get pod tidewire-3 || ! kubectl get pod tidewire-4'
+refused "3 of 5 nodes up" kubectl exec tidewire-0 -- tidewire cluster status --wait 1s
+helm upgrade tidewire $chart --reset-then-reuse-values --set replicas=5 --wait >/dev/null
+within 60 kubectl exec tidewire-0 -- tidewire cluster status --wait 1s
+for i in 4 3; do kubectl exec tidewire-0 -- tidewire cluster remove tidewire-$i --yes; done
+helm upgrade tidewire $chart --reset-then-reuse-values --set replicas=3 --wait >/dev/null
+
+say "a misspelt setting stops one node, and the way back"
+refused "" helm upgrade tidewire $chart --reset-then-reuse-values --set config.limits.max-request=5 --wait --timeout 30s
+kubectl logs tidewire-2 | grep -F "did you mean limits.max-requests?"
+helm rollback tidewire --wait --timeout 3m >/dev/null
+kubectl rollout status statefulset/tidewire --timeout 2m
+
+say "machines are drained one at a time"
+kubectl drain machine-1 --ignore-daemonsets --delete-emptydir-data --timeout 60s >/dev/null
+refused "" kubectl drain machine-2 --ignore-daemonsets --delete-emptydir-data --timeout 8s
+kubectl uncordon machine-1 machine-2 >/dev/null
+kubectl rollout status statefulset/tidewire --timeout 2m
+kill $watcher
+sort -n ready | head -n 1 | grep -q 2 || fail "fewer than 2 nodes were ready: $(sort ready | uniq -c)"
+
+touch stop
+wait $publisher || fail "the publisher: $(cat load.log)"
+say "$(cat load.log)"
+tidewire sub load --server tidewire.default.svc --from first --count "$(cat published)" >got
+seq "$(cat published)" | cmp - got || fail "records are lost or come twice"
+
+say "the first pod loses its disk, and is alone for longer than Kubernetes bears with a pod that hangs"
+kubectl scale statefulset tidewire --replicas=0
+kubectl wait --for=delete pod/tidewire-0 pod/tidewire-1 pod/tidewire-2 --timeout=2m
+kubectl delete pvc data-tidewire-0
+kubectl scale statefulset tidewire --replicas=1
+within 60 bash -c 'kubectl logs tidewire-0 | grep "waiting for a cluster"'
+sleep 75 # the liveness probe gives up after 60 s
+[ "$(kubectl get pod tidewire-0 -o jsonpath='{.status.containerStatuses[0].restartCount} {.status.containerStatuses[0].ready}')" = "0 false" ] || fail "tidewire-0 must wait"
+kubectl scale statefulset tidewire --replicas=3
+within 120 kubectl exec tidewire-0 -- tidewire cluster status --wait 1s
+[ "$(cluster_of tidewire-0)" = "$began" ] || fail "there is a second cluster"
+[ "$(incarnation tidewire-1 tidewire-0)" -ge 2 ] || fail "tidewire-0 still seems to have its old disk"
+tidewire sub load --server tidewire.default.svc --from first --count "$(cat published)" | cmp - got || fail "records are lost with the disk"
+
+say "a second release in the same namespace, and certificates"
+guide "Certificates" "Uninstall"
+[ "$(tidewire cluster status --certs certs -o json | jq -r .id)" != "$began" ] || fail "two releases are one cluster"
+
+say "uninstalled and installed again, the cluster continues"
+helm uninstall tidewire --wait >/dev/null
+within 60 bash -c '! kubectl get pod tidewire-0'
+helm install tidewire $chart --set tls.secret=tidewire-certs --wait >/dev/null
+kill %?port-forward
+kubectl port-forward tidewire-0 7420 7421 >forward.log 2>&1 &
+within 20 tidewire cluster status --certs certs
+[ "$(tidewire cluster status --certs certs -o json | jq -r .id)" = "$began" ] || fail "it is another cluster now"
+guide "Uninstall" ""
+[ -z "$(kubectl get pvc -l app.kubernetes.io/instance=tidewire -o name)" ] || fail "volumes are left"
+say "all passed"

@@ -1,0 +1,50 @@
+{{- /* name of the StatefulSet, its pods and the service for clients */}}
+{{- define "tidewire.name" -}}
+{{- $name := .Release.Name -}}
+{{- if not (contains "tidewire" $name) }}{{ $name = printf "%s-tidewire" $name }}{{ end -}}
+{{- trunc 45 $name | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "tidewire.selector" -}}
+app.kubernetes.io/name: tidewire
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
+{{- define "tidewire.labels" -}}
+{{ include "tidewire.selector" . }}
+app.kubernetes.io/version: {{ .Values.image.tag | default .Chart.AppVersion | replace "+" "-" | trunc 63 | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{- define "tidewire.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | replace "+" "-" }}
+{{- end }}
+
+{{- define "tidewire.clusterSecret" -}}
+{{ .Values.clusterSecret | default (printf "%s-cluster" (include "tidewire.name" .)) }}
+{{- end }}
+
+{{- /* address of each node: it stays the same when the pod moves */}}
+{{- define "tidewire.nodes" -}}
+{{- $name := include "tidewire.name" . -}}
+{{- $nodes := list -}}
+{{- range until (int .Values.replicas) }}{{ $nodes = append $nodes (printf "%s-%d.%s-nodes.%s.svc:7420" $name . $name $.Release.Namespace) }}{{ end -}}
+{{- join "," $nodes -}}
+{{- end }}
+
+{{- /* the file tidewire.yaml: the settings of the user, and those of the chart */}}
+{{- define "tidewire.config" -}}
+{{- $config := deepCopy .Values.config -}}
+{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "insecure" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" }}
+{{- $parts := splitList "." . -}}
+{{- $at := $config -}}
+{{- if eq (len $parts) 2 }}{{ $at = get $config (first $parts) | default dict }}{{ end -}}
+{{- if or (hasKey $config .) (hasKey $at (last $parts)) }}{{ fail (printf "config: leave out %s: the chart sets it" .) }}{{ end -}}
+{{- end -}}
+{{- toYaml $config -}}
+{{- end }}
+
+{{- define "tidewire.scheme" -}}
+{{ if .Values.tls.secret }}HTTPS{{ else }}HTTP{{ end }}
+{{- end }}

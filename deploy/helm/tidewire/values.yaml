@@ -1,0 +1,78 @@
+# Nodes of the cluster: 3 or 5 tolerate failures, 1 is for tests. Before you lower this, see "Scale" in docs/guides/kubernetes.md.
+replicas: 3
+
+image:
+  repository: ghcr.io/tidewire/tidewire
+  tag: ""                # default: the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: []        # names of secrets
+
+# Settings of the nodes, as in a configuration file (docs/reference/configuration.md). The chart itself sets listen, admin.listen, advertise, data,
+# certs, join and cluster.nodes. A change restarts one node after the other.
+config: {}
+#  limits:
+#    max-requests: 512
+
+persistence:
+  size: 10Gi
+  storageClass: ""       # default: that of the Kubernetes cluster
+
+resources:
+  requests: {cpu: 250m, memory: 512Mi}
+  limits: {memory: 1Gi}  # a node uses at most three quarters of it
+
+# The secret with which the nodes prove that they belong together. The chart makes one at the first installation and keeps it.
+# If you install with a tool that only renders templates (Argo CD, `helm template`), make a secret with the key cluster.secret yourself, and name it here.
+clusterSecret: ""
+
+tls:
+  # Secret with ca.crt, and node.crt and node.key (or tls.crt and tls.key). Without it, everybody who reaches the nodes may do everything.
+  secret: ""
+
+nats:
+  enabled: false         # also serve NATS clients, at port 4222
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# How strictly the scheduler spreads the nodes: required, preferred or none.
+spread:
+  hosts: preferred       # required: two nodes never share a machine
+  zones: preferred
+
+# How long a node may take to recover its data after a start, before Kubernetes restarts it.
+startupSeconds: 3600
+# How long a node may take to hand its work over when it stops.
+terminationSeconds: 60
+
+podDisruptionBudget:
+  enabled: true          # `kubectl drain` takes one node at a time, and only while the others have all records
+
+serviceMonitor:          # for the Prometheus operator
+  enabled: false
+  labels: {}
+  interval: 15s
+  endpoint: {}           # more fields of the endpoint; with TLS: tlsConfig and authorization
+
+serviceAccount: ""       # for access to a cloud's storage; the pods get no token for the API of Kubernetes
+env: []                  # more environment variables of the nodes
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# Copies of all streams at regular times (docs/guides/backup.md).
+backup:
+  enabled: false
+  schedule: "17 3 * * *"
+  to: ""                 # s3://bucket/prefix?region=...
+  keep: 30               # newest backups to keep
+  # Secret with environment variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, unless serviceAccount has access to the bucket; and TIDEWIRE_TOKEN, if
+  # the nodes have certificates.
+  secret: ""
+  args: []               # more flags of `tidewire backup create`
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+    limits: {memory: 1Gi}

@@ -1,0 +1,27 @@
+# Every value differs from its default, so that check.sh renders every line of the chart.
+replicas: 5
+image: {repository: registry.example.org/tidewire, tag: 0.1.0+3.gabc, pullPolicy: Always, pullSecrets: [registry]}
+config: {limits: {max-requests: 512}, log.level: debug, cluster: {move-rate: 10MiB}}
+persistence: {size: 1Ti, storageClass: fast}
+resources: {requests: {cpu: 2, memory: 4Gi}, limits: {memory: 4Gi}}
+clusterSecret: own
+tls: {secret: certs}
+nats: {enabled: true}
+service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
+spread: {hosts: required, zones: required}
+startupSeconds: 600
+terminationSeconds: 120
+podDisruptionBudget: {enabled: false}
+serviceMonitor:
+  enabled: true
+  labels: {release: prometheus}
+  interval: 30s
+  endpoint: {tlsConfig: {ca: {secret: {name: certs, key: ca.crt}}, serverName: tidewire}, authorization: {credentials: {name: token, key: token}}}
+serviceAccount: backup
+env: [{name: AWS_REGION, value: eu-central-1}]
+podAnnotations: {example.org/a: b}
+podLabels: {team: billing}
+nodeSelector: {disk: nvme}
+tolerations: [{key: broker, operator: Exists}]
+priorityClassName: system-cluster-critical
+backup: {enabled: true, schedule: "0 * * * *", to: "s3://bucket/prefix?region=eu-central-1", secret: bucket, keep: 7, args: [--rate, 50MB], resources: {limits: {memory: 2Gi}}}

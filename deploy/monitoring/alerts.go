@@ -1,0 +1,62 @@
+package monitoring
+
+import (
+	_ "embed" // for alerts.yaml
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+//go:embed alerts.yaml
+var alerts string
+
+// Runbooks is the page with a chapter for each alert.
+const Runbooks = "https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md"
+
+// Options adapt the alert rules and dashboards to a Prometheus server.
+type Options struct {
+	// Job is a regular expression for the names of the Prometheus jobs that scrape nodes. Default "tidewire".
+	Job string
+	// ClusterLabel is the label of the metrics that tells clusters apart. Default "job".
+	ClusterLabel string
+	// Runbooks is the address of the page with the runbooks. Default Runbooks.
+	Runbooks string
+}
+
+var labelName = regexp.MustCompile(`^[a-zA-Z_][a-zA-Z0-9_]*$`)
+
+func (o Options) withDefaults() (Options, error) {
+	set := func(s *string, to string) {
+		if *s == "" {
+			*s = to
+		}
+	}
+	set(&o.Job, "tidewire")
+	set(&o.ClusterLabel, "job")
+	set(&o.Runbooks, Runbooks)
+	if _, err := regexp.Compile(o.Job); err != nil || strings.ContainsAny(o.Job, "\r\n") {
+		return o, fmt.Errorf("the job %q is not a regular expression", o.Job)
+	}
+	if !labelName.MatchString(o.ClusterLabel) {
+		return o, fmt.Errorf("%q is not the name of a label", o.ClusterLabel)
+	}
+	if strings.ContainsAny(o.Runbooks, " \t\r\n#") {
+		return o, fmt.Errorf("the address %q has a space or a #", o.Runbooks)
+	}
+	return o, nil
+}
+
+// Alerts returns the file with the alert rules.
+func Alerts(o Options) (string, error) {
+	o, err := o.withDefaults()
+	if err != nil {
+		return "", err
+	}
+	return strings.NewReplacer(
+		`job=~"tidewire"`, "job=~"+strconv.Quote(o.Job),
+		"by (job", "by ("+o.ClusterLabel,
+		"$labels.job", "$labels."+o.ClusterLabel,
+		Runbooks, o.Runbooks,
+	).Replace(alerts), nil
+}

@@ -1,0 +1,115 @@
+package monitoring
+
+import (
+	"encoding/json"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var (
+	alertName  = regexp.MustCompile(`(?m)^      - alert: (\w+)$`)
+	runbookURL = regexp.MustCompile(`(?m)^          runbook_url: (\S+)$`)
+)
+
+// Each alert has a link to its own chapter of docs/runbooks.md, in the repository that go.mod names.
+func TestRunbooks(t *testing.T) {
+	mod, err := os.ReadFile("../../go.mod")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile("../../docs/runbooks.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	repository := strings.Fields(string(mod))[1]
+	if want := "https://" + repository + "/blob/main/docs/runbooks.md"; Runbooks != want {
+		t.Errorf("the runbooks are at %s, not %s", want, Runbooks)
+	}
+	chapters := strings.Split(string(page), "\n## ")[1:]
+	names, links := alertName.FindAllStringSubmatch(alerts, -1), runbookURL.FindAllStringSubmatch(alerts, -1)
+	if len(names) != len(links) || len(names) != len(chapters) || len(names) == 0 {
+		t.Fatalf("%d alerts, %d links, %d chapters", len(names), len(links), len(chapters))
+	}
+	for i, name := range names {
+		if want := Runbooks + "#" + strings.ToLower(name[1]); links[i][1] != want {
+			t.Errorf("%s links to %s, not %s", name[1], links[i][1], want)
+		}
+		title, text, _ := strings.Cut(chapters[i], "\n")
+		if title != name[1] {
+			t.Errorf("the chapter of %s is about %s: the chapters have the order of the alerts", name[1], title)
+		}
+		for _, part := range []string{"- **Meaning:**", "- **Users notice:**", "- **Look at:**", "- **Do:**"} {
+			if strings.Count(text, part) != 1 {
+				t.Errorf("the chapter %s lacks %s", title, part)
+			}
+		}
+	}
+}
+
+func TestAlertOptions(t *testing.T) {
+	plain, err := Alerts(Options{})
+	if err != nil || plain != alerts {
+		t.Errorf("without options, the rules differ from alerts.yaml: %v", err)
+	}
+	got, err := Alerts(Options{Job: `a "b".*\d`, ClusterLabel: "namespace", Runbooks: "http://wiki/tidewire"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]bool{
+		`up{job=~"a \"b\".*\\d"}`: true, "by (namespace, instance, le)": true, "$labels.namespace": true, "http://wiki/tidewire#tidewiredown": true,
+		"by (job": false, "$labels.job": false, "github.com": false, `"tidewire"`: false,
+	} {
+		if strings.Contains(got, text) != want {
+			t.Errorf("%s: found %v", text, !want)
+		}
+	}
+	for _, bad := range []Options{{Job: "("}, {Job: "a\nb"}, {ClusterLabel: "a-b"}, {ClusterLabel: `x="`}, {Runbooks: "a b"}, {Runbooks: "a#b"}} {
+		if _, err := Alerts(bad); err == nil {
+			t.Errorf("%+v is accepted", bad)
+		}
+		if _, err := Dashboards(bad); err == nil {
+			t.Errorf("%+v is accepted", bad)
+		}
+	}
+}
+
+// Every panel says what it shows, and every query selects the cluster.
+func TestDashboards(t *testing.T) {
+	files, err := Dashboards(Options{ClusterLabel: "namespace"})
+	if err != nil || len(files) != 3 {
+		t.Fatalf("%d dashboards, %v", len(files), err)
+	}
+	for _, f := range files {
+		var d struct {
+			Panels []struct {
+				Type, Title, Description string
+				GridPos                  struct{ X, Y, W, H int }
+				Targets                  []struct{ Expr string }
+			}
+		}
+		if err := json.Unmarshal([]byte(f.Text), &d); err != nil {
+			t.Fatal(err)
+		}
+		taken := make(map[[2]int]string)
+		for _, p := range d.Panels {
+			if p.Type != "row" && (len(p.Description) < 15 || len(p.Targets) == 0) {
+				t.Errorf("%s: %s lacks a text or a query", f.Name, p.Title)
+			}
+			for _, q := range p.Targets {
+				if metrics := strings.Count(q.Expr, "tidewire_"); strings.Count(q.Expr, `{namespace="$cluster"`) < max(metrics, 1) {
+					t.Errorf("%s: %s shows other clusters too: %s", f.Name, p.Title, q.Expr)
+				}
+			}
+			for x := p.GridPos.X; x < p.GridPos.X+p.GridPos.W; x++ {
+				for y := p.GridPos.Y; y < p.GridPos.Y+p.GridPos.H; y++ {
+					if other := taken[[2]int{x, y}]; other != "" || x >= columns {
+						t.Fatalf("%s: %s overlaps %s", f.Name, p.Title, other)
+					}
+					taken[[2]int{x, y}] = p.Title
+				}
+			}
+		}
+	}
+}

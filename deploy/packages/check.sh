@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Check the service and the contents of the packages for this machine's architecture. 5 s after the first build; needs systemd-analyze.
+set -euo pipefail
+cd "$(dirname "$0")"
+PATH=$(../tools/path systemd-analyze)
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+fail() { echo "$*" >&2; exit 1; }
+
+arch=$(go env GOARCH)
+[ -x ../../build/tidewire ] || make -s -C ../.. build
+go run . -quick -only deb -program ../../build/tidewire -platforms "linux/$arch" -out "$dir/release" >"$dir/log" || { cat "$dir/log"; exit 1; }
+(cd "$dir/release" && sha256sum --quiet --check SHA256SUMS)
+
+dpkg-deb -x "$dir"/release/*.deb "$dir/root"
+for file in usr/bin/tidewire usr/share/bash-completion/completions/tidewire usr/share/zsh/vendor-completions/_tidewire \
+	usr/share/fish/vendor_completions.d/tidewire.fish usr/share/man/man1/tidewire-server.1.gz usr/share/doc/tidewire/copyright; do
+	[ -s "$dir/root/$file" ] || fail "the package has no /$file"
+done
+dpkg-deb -I "$dir"/release/*.deb conffiles | grep -qx /etc/tidewire/tidewire.yaml || fail "the settings are not a conffile"
+"$dir/root/usr/bin/tidewire" config check "$dir/root/etc/tidewire/tidewire.yaml"
+for script in ./*.sh ../image/*.sh; do bash -n "$script"; done
+
+# systemd-analyze wants the program and the manual page of the unit to be there.
+unit=$dir/tidewire.service
+sed -e "s|/usr/bin/tidewire|$dir/root/usr/bin/tidewire|" -e '/^Documentation=/d' "$dir/root/usr/lib/systemd/system/tidewire.service" >"$unit"
+wrong=$(systemd-analyze verify --man=no "$unit" 2>&1 | grep -F tidewire.service || true)
+[ -z "$wrong" ] || fail "$wrong"
+systemd-analyze security --offline=yes --threshold=20 "$unit" >"$dir/score" || fail "the service is more exposed than 2.0: $(tail -n 1 "$dir/score")"
+tail -n 1 "$dir/score"

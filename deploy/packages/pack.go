@@ -1,0 +1,97 @@
+package main
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/goreleaser/nfpm/v2"
+	_ "github.com/goreleaser/nfpm/v2/deb"
+	_ "github.com/goreleaser/nfpm/v2/rpm"
+)
+
+const maintainer = "Tidewire <tidewire@users.noreply.github.com>"
+
+// archive writes tidewire_VERSION_OS_ARCH.tar.gz, with one directory of that name in it.
+func (r *release) archive(p platform) error {
+	name := "tidewire_" + r.version + "_" + p.os + "_" + p.arch
+	f, err := os.Create(filepath.Join(r.out, name+".tar.gz"))
+	if err != nil {
+		return err
+	}
+	z, _ := gzip.NewWriterLevel(f, gzip.BestCompression)
+	t := tar.NewWriter(z)
+	err = t.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: name + "/", Mode: 0o755, ModTime: r.time})
+	for _, file := range []struct {
+		from, to string
+		mode     int64
+	}{
+		{r.binary(p), "tidewire", 0o755},
+		{filepath.Join(r.root, "README.md"), "README.md", 0o644},
+		{filepath.Join(r.root, "LICENSE"), "LICENSE", 0o644},
+		{r.shared("copyright"), "LICENSES-OF-LIBRARIES", 0o644},
+		{r.shared("completions/tidewire.bash"), "completions/tidewire.bash", 0o644},
+		{r.shared("completions/_tidewire"), "completions/_tidewire", 0o644},
+		{r.shared("completions/tidewire.fish"), "completions/tidewire.fish", 0o644},
+	} {
+		if err == nil {
+			err = r.add(t, file.from, name+"/"+file.to, file.mode)
+		}
+	}
+	return errors.Join(err, t.Close(), z.Close(), f.Close())
+}
+
+func (r *release) add(t *tar.Writer, from, to string, mode int64) error {
+	f, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err == nil {
+		err = t.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: to, Mode: mode, Size: info.Size(), ModTime: r.time})
+	}
+	if err == nil {
+		_, err = io.Copy(t, f)
+	}
+	return err
+}
+
+// pack writes tidewire_VERSION_ARCH.deb or .rpm, as nfpm.yaml describes it.
+func (r *release) pack(format, arch string) error {
+	here := filepath.Join(r.root, "deploy/packages")
+	text, err := os.ReadFile(filepath.Join(here, "nfpm.yaml"))
+	if err != nil {
+		return err
+	}
+	variables := map[string]string{"ARCH": arch, "VERSION": r.version, "MAINTAINER": maintainer, "STAGE": r.stage, "DEPLOY": filepath.Dir(here)}
+	config, err := nfpm.Parse(strings.NewReader(os.Expand(string(text), func(name string) string { return variables[name] })))
+	if err != nil {
+		return err
+	}
+	info, err := config.Get(format)
+	if err != nil {
+		return err
+	}
+	info.MTime = r.time
+	if r.quick {
+		info.Deb.Compression, info.RPM.Compression = "gzip", "gzip"
+	}
+	info = nfpm.WithDefaults(info)
+	if err := nfpm.PrepareForPackager(info, format); err != nil {
+		return err
+	}
+	packager, err := nfpm.Get(format)
+	if err != nil {
+		return err
+	}
+	f, err := os.Create(filepath.Join(r.out, strings.Join([]string{"tidewire", r.version, arch}, "_")+"."+format))
+	if err != nil {
+		return err
+	}
+	return errors.Join(packager.Package(info, f), f.Close())
+}

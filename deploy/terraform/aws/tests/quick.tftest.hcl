@@ -1,0 +1,79 @@
+# What deploy/terraform/check.sh tests, in seconds. The provider is a mock.
+
+mock_provider "aws" {
+  mock_data "aws_availability_zones" {
+    defaults = { names = ["eu-central-1a", "eu-central-1b", "eu-central-1c", "eu-central-1d"] }
+  }
+  mock_data "aws_region" {
+    defaults = { name = "eu-central-1" }
+  }
+  mock_data "aws_partition" {
+    defaults = { partition = "aws" }
+  }
+  mock_data "aws_caller_identity" {
+    defaults = { account_id = "123456789012" }
+  }
+  mock_data "aws_iam_policy_document" {
+    defaults = { json = "{}" }
+  }
+  mock_data "aws_subnet" {
+    defaults = { vpc_id = "vpc-1", availability_zone = "eu-central-1a" }
+  }
+  mock_data "aws_vpc" {
+    defaults = { cidr_block = "10.1.0.0/16" }
+  }
+  mock_resource "aws_network_interface" {
+    defaults = { private_ip = "10.74.0.5" }
+  }
+  mock_resource "aws_lb" {
+    defaults = { arn = "arn:aws:elasticloadbalancing:eu-central-1:123456789012:loadbalancer/net/tidewire/1", dns_name = "tidewire.example.org" }
+  }
+  mock_resource "aws_lb_target_group" {
+    defaults = { arn = "arn:aws:elasticloadbalancing:eu-central-1:123456789012:targetgroup/tidewire/1" }
+  }
+}
+
+variables {
+  package = "tests/testdata/tidewire_1.0.0_arm64.deb"
+}
+
+run "three_nodes" {
+  assert {
+    condition     = length(aws_instance.node) == 3 && length(aws_ebs_volume.data) == 3
+    error_message = "There are not three nodes with a disk each."
+  }
+  assert {
+    condition     = length(distinct([for v in aws_ebs_volume.data : v.availability_zone])) == 3
+    error_message = "The nodes are not in three zones."
+  }
+  assert {
+    condition     = alltrue([for i in aws_instance.node : i.metadata_options[0].http_tokens == "required"])
+    error_message = "An instance accepts IMDSv1."
+  }
+  assert {
+    condition     = alltrue([for i in aws_instance.node : length(i.user_data) < 16384])
+    error_message = "The user data are larger than EC2 allows."
+  }
+  assert {
+    condition     = output.address == "tidewire.example.org:7420"
+    error_message = "The address is ${output.address}."
+  }
+  assert {
+    condition     = length(output.outdated) == 0
+    error_message = "New nodes count as outdated."
+  }
+}
+
+run "wrong_values" {
+  command = plan
+  variables {
+    name          = "Tidewire"
+    nodes         = 2
+    instance_type = "t2.micro"
+    disk_gib      = 5
+    vpc_cidr      = "10.0.0.0/28"
+    client_cidrs  = ["everybody"]
+    settings      = { listen = "0.0.0.0:1" }
+  }
+  expect_failures = [var.name, var.nodes, var.instance_type, var.disk_gib, var.vpc_cidr, var.client_cidrs, var.settings]
+}

@@ -1,0 +1,69 @@
+// Copystream copies the records of a stream to another cluster, each exactly once. After a crash it goes on where it was when it is started
+// again. Several copystreams share the work.
+//
+// It commits how far it is each second. So after a crash it publishes the records since then again. Each copy has an ID made of the place of
+// the original, by which the other cluster recognises the copies that it has. A partition remembers the last 262,144 of them, each for at
+// least two minutes, not counting pauses in which nobody publishes there. So copystream may be down for any time, unless other programs
+// publish to the same stream, or it gets more partitions.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+func main() {
+	if len(os.Args) != 4 {
+		log.Fatal("usage: copystream FROM-ADDRESS TO-ADDRESS FILTER")
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	from, err := client.Connect(ctx, os.Args[1])
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer from.Close()
+	to, err := client.Connect(ctx, os.Args[2])
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer to.Close()
+	if err := copyRecords(ctx, from, to, os.Args[3]); !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+}
+
+// copyRecords copies until ctx ends. Each second it waits until the copies are stored, and then commits how far it is.
+func copyRecords(ctx context.Context, from, to *client.Client, filter string) error {
+	records, err := from.Consumer(ctx, "copystream", filter, client.ManualCommit())
+	if err != nil {
+		return err
+	}
+	defer records.Close()
+	for {
+		second, cancel := context.WithTimeout(ctx, time.Second)
+		err := records.Each(second, func(r client.Record) error {
+			return to.PublishAsync(ctx, client.Message{
+				ID:      fmt.Sprintf("%x/%d/%d/%d", from.Server().Cluster, r.StreamID(), r.Partition, r.Offset),
+				Subject: r.Subject, Key: r.Key, Value: r.Value, Headers: r.HeaderList(), Time: r.Time(),
+			}, nil)
+		})
+		cancel()
+		if ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
+			return err
+		}
+		if err := to.Flush(ctx); err != nil {
+			return err
+		}
+		if err := records.Commit(ctx); err != nil && !errors.Is(err, client.ErrNotHeld) { // then another copystream copies them again
+			return err
+		}
+	}
+}

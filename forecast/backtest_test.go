@@ -1,0 +1,257 @@
+package forecast
+
+import (
+	"encoding/csv"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+)
+
+// readSeries reads a file of the Numenta Anomaly Benchmark as half-hour means.
+func readSeries(t *testing.T, name string) []float64 {
+	t.Helper()
+	f, err := os.Open(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	r := csv.NewReader(f)
+	r.FieldsPerRecord = -1
+	rows, err := r.ReadAll()
+	if err != nil {
+		t.Fatal(err)
+	}
+	type sum struct{ of, n float64 }
+	slots := make(map[int64]sum)
+	first, end := int64(math.MaxInt64), int64(0)
+	for _, row := range rows {
+		at, err := time.Parse(time.DateTime, row[0])
+		value, wrong := strconv.ParseFloat(row[1], 64)
+		if err != nil || wrong != nil {
+			continue
+		}
+		slot := at.Unix() / int64(Slot/time.Second)
+		slots[slot] = sum{slots[slot].of + value, slots[slot].n + 1}
+		first, end = min(first, slot), max(end, slot+1)
+	}
+	y := make([]float64, end-first)
+	for i := range y {
+		s := slots[first+int64(i)]
+		y[i] = s.of / s.n // NaN if there is none
+	}
+	return y
+}
+
+// realSeries returns the series in the directory that TIDEWIRE_SERIES names. The project does not contain them.
+func realSeries(t *testing.T) map[string][]float64 {
+	all := make(map[string][]float64)
+	names, _ := filepath.Glob(filepath.Join(os.Getenv("TIDEWIRE_SERIES"), "*.csv"))
+	if os.Getenv("TIDEWIRE_SERIES") == "" {
+		names = nil
+	}
+	for _, name := range names {
+		all[filepath.Base(name)] = fill(readSeries(t, name))
+	}
+	return all
+}
+
+// score is the error of forecasts relative to "the same as yesterday", and how many values their ranges covered.
+type score struct{ short, long, in, all float64 }
+
+func backTest(y []float64, ranges bool) (s score) {
+	var mine, theirs [2]float64
+	var in, all float64
+	learn(y, week, func(l *learner, n int, p *past) {
+		if n < week || n+Horizon > len(y) {
+			return
+		}
+		for h := range Horizon {
+			v := l.y[n+h]
+			a, b := math.Abs(v-p.mix[h]), math.Abs(v-l.y[n+h-day])
+			mine[1], theirs[1] = mine[1]+a, theirs[1]+b
+			if h < 4 {
+				mine[0], theirs[0] = mine[0]+a, theirs[0]+b
+			}
+		}
+		if !ranges || n%(every*4) != 0 || len(l.resid[0]) < enough {
+			return
+		}
+		f := l.forecast(n, p)
+		for h := range Horizon {
+			if v := l.y[n+h]; v >= f.Low[h] && v <= f.High[h] {
+				in++
+			}
+			all++
+		}
+	})
+	return score{mine[0] / theirs[0], mine[1] / theirs[1], in, all}
+}
+
+// The forecasts are as good on real series as the guide says.
+func TestRealSeries(t *testing.T) {
+	series := realSeries(t)
+	if len(series) == 0 {
+		t.Log("TIDEWIRE_SERIES names no directory with series: nothing to compare")
+		return
+	}
+	var short, long, in, all, better float64
+	for name, y := range series {
+		s := backTest(y, true)
+		t.Logf("%-45s 2 h %.2f, 24 h %.2f, in range %.0f%%", name, s.short, s.long, 100*s.in/s.all)
+		short, long, in, all = short+math.Log(s.short), long+math.Log(s.long), in+s.in, all+s.all
+		if s.long < 1 {
+			better++
+		}
+	}
+	n := float64(len(series))
+	short, long, covered := math.Exp(short/n), math.Exp(long/n), in/all
+	t.Logf("%d series: 2 h %.3f, 24 h %.3f, better than yesterday on %.0f, in range %.1f%%", len(series), short, long, better, 100*covered)
+	if short > .64 || long > .845 || better < 19 || covered < .9 {
+		t.Error("worse than measured before")
+	}
+}
+
+// alarm is whether something warned at slot n that a disk is full within a day, and whether it was.
+type alarm struct {
+	n     int
+	on    bool
+	truth bool
+	after int // slots until it was full
+}
+
+// episodes returns for each full disk how many hours the warning stood before, and how many warnings were followed by no full disk.
+func episodes(a []alarm) (hours []float64, wrong float64) {
+	run := -1
+	for i, e := range a {
+		if i > 0 && e.n-a[i-1].n > every {
+			run = -1
+		}
+		if e.on && run < 0 {
+			run = i
+		}
+		if !e.on {
+			if run >= 0 && !a[i-1].truth {
+				wrong++
+			}
+			run = -1
+		}
+		ends := i == len(a)-1 || a[i+1].n-e.n > every
+		switch {
+		case e.truth && e.after <= every && run >= 0:
+			hours = append(hours, float64(e.n-a[run].n+e.after)/2)
+		case e.truth && e.after <= every:
+			hours = append(hours, 0)
+		case ends && run >= 0 && !e.truth:
+			wrong++
+		}
+	}
+	return hours, wrong
+}
+
+// predictLinear is what the function of Prometheus says from the last w values, a day ahead.
+func predictLinear(y []float64, w int) float64 {
+	x := y[len(y)-w:]
+	var sx, sy, sxx, sxy float64
+	for i, v := range x {
+		at := float64(i - (w - 1))
+		sx, sy, sxx, sxy = sx+at, sy+v, sxx+at*at, sxy+at*v
+	}
+	n := float64(w)
+	slope := (n*sxy - sx*sy) / (n*sxx - sx*sx)
+	return (sy-slope*sx)/n + slope*Horizon
+}
+
+// The warnings about full disks are earlier, miss less and are wrong less often than those of predict_linear. The disks are simulated: real series
+// are stored for three days, on disks of three sizes.
+func TestRealDisks(t *testing.T) {
+	const keeps = 3 * day
+	type warnings struct {
+		hours []float64
+		wrong float64
+	}
+	var mine, linear warnings
+	weeks := 0.0
+	for _, y := range realSeries(t) {
+		used := make([]float64, len(y))
+		for i := range y {
+			used[i] = y[i]
+			if i > 0 {
+				used[i] += used[i-1]
+			}
+			if i >= keeps {
+				used[i] -= y[i-keeps]
+			}
+		}
+		sorted := slices.Clone(used[week:])
+		slices.Sort(sorted)
+		var a, b [3][]alarm
+		learn(y, week, func(l *learner, n int, p *past) {
+			if n < week || n+Horizon > len(y) || l.full < enough {
+				return
+			}
+			f := &Forecast{Mean: p.mix}
+			l.course(n, f)
+			for i, q := range []float64{.8, .9, .97} {
+				size := quantile(sorted, q)
+				if used[n-1] >= .995*size {
+					continue
+				}
+				e := alarm{n: n}
+				for k := 0; k < Horizon && !e.truth; k++ {
+					e.truth, e.after = used[n+k] >= size, k+1
+				}
+				s := Stored{Share: 1, Bytes: used[n-1] * Slot.Seconds(), MaxAge: keeps * Slot}
+				for k, v := range y[n-keeps : n] {
+					s.Leaves[k] = v * Slot.Seconds()
+				}
+				d := Disk{Free: (size - used[n-1]) * Slot.Seconds(), In: f, Stored: []Stored{s}}
+				full, _ := d.run(.7, nil)
+				e.on = full <= Horizon*Slot
+				a[i] = append(a[i], e)
+				e.on = predictLinear(used[:n], 12) >= size
+				b[i] = append(b[i], e)
+			}
+		})
+		for w, all := range map[*warnings]*[3][]alarm{&mine: &a, &linear: &b} {
+			for _, one := range all {
+				hours, wrong := episodes(one)
+				w.hours, w.wrong = append(w.hours, hours...), w.wrong+wrong
+			}
+		}
+		for _, one := range a {
+			weeks += float64(len(one)) * every / week
+		}
+	}
+	if weeks == 0 {
+		return // TestRealSeries says why
+	}
+	report := func(name string, w *warnings) (lead, missed, wrong float64) {
+		for _, h := range w.hours {
+			if h == 0 {
+				missed++
+			}
+		}
+		lead, missed, wrong = median(w.hours), missed/float64(len(w.hours)), w.wrong/weeks
+		t.Logf("%-15s %d full disks in %.0f weeks: warned %.1f h before, missed %.0f%%, %.2f wrong warnings a week", name, len(w.hours), weeks, lead, 100*missed, wrong)
+		return lead, missed, wrong
+	}
+	lead, missed, wrong := report("forecast", &mine)
+	report("predict_linear", &linear)
+	if lead < 18 || missed > .065 || wrong > .59 {
+		t.Error("worse than measured before")
+	}
+}
+
+func BenchmarkLearn(b *testing.B) {
+	y := make([]float64, 8*week)
+	for i := range y {
+		y[i] = 1000 + 500*math.Sin(float64(i)/day*2*math.Pi) + float64(i*7919%100)
+	}
+	for b.Loop() {
+		Learn(y)
+	}
+}

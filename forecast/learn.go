@@ -1,0 +1,350 @@
+package forecast
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+const (
+	// Slot is the time for which a forecast has one value.
+	Slot = 30 * time.Minute
+	// Horizon is how many slots a forecast has: a day.
+	Horizon = 48
+
+	day  = 48
+	week = 7 * day
+
+	// every is how many slots lie between the past forecasts from which the next one learns.
+	every = 6
+	// remembered is how many of their errors give the range: those of about 20 days.
+	remembered = 160
+	// judged is how many of them are the record of accuracy: those of two weeks.
+	judged = 2 * week / every
+	// enough is how many errors a range or a judgement needs.
+	enough = 12
+)
+
+// Forecast is what a rate will be in each half hour of the next day.
+type Forecast struct {
+	Mean      [Horizon]float64
+	Low, High [Horizon]float64 // 90% of the values should lie between them
+	// Sure is false if less than a week is known, if more than half of the last week is missing, or if there are too few past forecasts to judge.
+	Sure   bool
+	Record Record
+
+	later []float64            // what follows after the day, up to a week ahead
+	over  [Horizon][11]float64 // quantiles, in steps of 10%, of the error in the sum of all slots up to this one
+}
+
+// Record says how good earlier forecasts of the same series were. Errors are means of two weeks, in the unit of the series.
+type Record struct {
+	Forecasts int     // how many were compared with what came; 0: there is no record yet
+	Error     float64 // of the forecasts
+	Yesterday float64 // of "the same as yesterday at this time"
+	Level     float64 // what the values were
+}
+
+// Worse reports whether "the same as yesterday" was better. Such a forecast is not worth showing. Less than 2% of the level does not count: a rate
+// that repeats exactly leaves nothing to improve.
+func (r *Record) Worse() bool {
+	return r.Forecasts >= enough && r.Error > r.Yesterday+r.Level/50+1e-6
+}
+
+// past is a forecast that waits for what comes.
+type past struct {
+	n     int
+	parts [models][Horizon]float64
+	mix   [Horizon]float64
+
+	spread float64 // as of then
+}
+
+// learner goes through a history and repeats the forecasts that would have been made. So a forecast needs no state besides the history.
+type learner struct {
+	y       []float64
+	sums    []float64 // of all values before the index
+	usual   []float64
+	smooth  *smoothers
+	smooths int // values that smooth has seen
+	line    *ridge
+	lines   int // values that line has seen
+
+	scale   float64 // the mean difference between a value and yesterday's
+	errs    [models][3]float64
+	pending []past
+
+	resid  [Horizon][]float64 // errors of past forecasts
+	sum    [Horizon][]float64 // errors of the sum of all slots until then, relative to spread
+	spread float64
+	full   int // how many of the errors are of all models
+	record [][3]float64
+}
+
+// span says how far ahead a slot is: up to 2, 8 and 24 hours. Each has its own weights.
+func span(h int) int {
+	switch {
+	case h < 4:
+		return 0
+	case h < 16:
+		return 1
+	}
+	return 2
+}
+
+// Learn returns the forecast for the half hours that follow y, the half-hour means until now, oldest first. Unknown values are NaN. It returns nil
+// if less than a day is known.
+func Learn(y []float64) *Forecast {
+	var f *Forecast
+	learn(y, len(y), func(l *learner, n int, p *past) {
+		if n == len(y) {
+			f = l.forecast(n, p)
+		}
+	})
+	if f != nil {
+		missing := 0
+		for _, v := range newest(y, week) {
+			if math.IsNaN(v) {
+				missing++
+			}
+		}
+		f.Sure = f.Sure && missing <= week/2
+	}
+	return f
+}
+
+// learn visits every origin until len(y) that lies a multiple of every slots from end.
+func learn(y []float64, end int, visit func(*learner, int, *past)) {
+	if len(y) < day {
+		return
+	}
+	y = fill(y)
+	l := &learner{y: y, sums: make([]float64, len(y)+1), usual: make([]float64, len(y)+day), line: newRidge(), lines: 3 * day, smooth: newSmoothers(y[:day]), smooths: day}
+	for i, v := range y {
+		l.sums[i+1] = l.sums[i] + v
+	}
+	for i := range l.usual {
+		l.usual[i] = usual(y, i)
+	}
+	start := day + ((end-day)%every+every)%every
+	for n := start; n <= len(y); n += every {
+		if n < week+every {
+			l.newScale(min(n, week))
+		}
+		l.compare(n)
+		p := l.predict(n)
+		visit(l, n, p)
+		l.pending = append(l.pending, *p)
+	}
+}
+
+// fill replaces unknown values by those of the day before, and negative ones by 0.
+func fill(y []float64) []float64 {
+	out := make([]float64, len(y))
+	for i, v := range y {
+		switch {
+		case !math.IsNaN(v) && !math.IsInf(v, 0):
+			out[i] = max(0, v)
+		case i >= day:
+			out[i] = out[i-day]
+		case i > 0:
+			out[i] = out[i-1]
+		}
+	}
+	return out
+}
+
+// newScale sets the scale from the first n values. Once there is a week of them, all models begin with the same weight.
+func (l *learner) newScale(n int) {
+	diff := 0.0
+	for i := day; i < n; i++ {
+		diff += math.Abs(l.y[i] - l.y[i-day])
+	}
+	if diff == 0 {
+		diff = l.sums[n] / 100
+	}
+	l.scale = diff/float64(max(n-day, 1)) + 1e-9
+	if n == week || l.spread == 0 {
+		for m := range l.errs {
+			l.errs[m] = [3]float64{1, 1, 1}
+		}
+		l.spread = l.scale
+	}
+}
+
+// compare learns from the forecasts whose day is over at slot n.
+func (l *learner) compare(n int) {
+	for len(l.pending) > 0 && l.pending[0].n+Horizon <= n {
+		p := &l.pending[0]
+		came := l.y[p.n : p.n+Horizon]
+		early := p.n < week && n >= week // made without some of the models, whose weights begin anew after a week
+		for m := range p.parts {
+			if early {
+				break
+			}
+			var e, c [3]float64
+			for h, v := range came {
+				e[span(h)] += math.Abs(v - p.parts[m][h])
+				c[span(h)]++
+			}
+			for s := range e {
+				l.errs[m][s] = .9*l.errs[m][s] + .1*e[s]/c[s]/l.scale
+			}
+		}
+		if p.n >= week {
+			if l.full++; l.full == enough { // in the first week there were fewer models: leave its errors out from now on
+				for h := range l.resid {
+					l.resid[h] = newest(l.resid[h], enough-1)
+					l.sum[h] = newest(l.sum[h], enough-1)
+				}
+				l.record = newest(l.record, enough-1)
+			}
+		}
+		var off, err, yesterday, level, far float64
+		for h, v := range came {
+			e := v - p.mix[h]
+			off += e
+			err += math.Abs(e) / Horizon
+			yesterday += math.Abs(v-l.y[p.n+h-day]) / Horizon
+			level += v / Horizon
+			if span(h) == 2 {
+				far += math.Abs(e) / (Horizon - 16)
+			}
+			l.resid[h] = newest(append(l.resid[h], e), remembered)
+			l.sum[h] = newest(append(l.sum[h], off/p.spread), remembered+40)
+		}
+		if !early {
+			l.spread = .8*l.spread + .2*max(far, l.scale/1000)
+		}
+		l.record = newest(append(l.record, [3]float64{err, yesterday, level}), judged)
+		l.pending = l.pending[1:]
+	}
+}
+
+// newest returns the last n values.
+func newest[T any](a []T, n int) []T { return a[max(0, len(a)-n):] }
+
+// predict forecasts from the values before slot n.
+func (l *learner) predict(n int) *past {
+	p := &past{n: n, spread: l.spread}
+	y := l.y[:n]
+	mid := median(slices.Clone(y[n-day:]))
+	for h := range Horizon {
+		p.parts[last][h], p.parts[median24h][h] = y[n-1], mid
+	}
+	use := holtWinters // without a week of history, only the first three, and yesterday for the same day last week
+	copy(p.parts[lastWeek][:], y[n-day:])
+	if n >= week {
+		use = models
+		copy(p.parts[lastWeek][:], y[n-week:])
+		for ; l.smooths < n; l.smooths++ {
+			l.smooth.add(l.smooths, y[l.smooths])
+		}
+		l.smooth.forecast(n, &p.parts[holtWinters])
+		profile(y, l.usual, &p.parts[dayProfile])
+		l.regress(n, &p.parts[regression])
+	}
+	for h := range Horizon {
+		total := 0.0
+		for m := range use {
+			e := l.errs[m][span(h)] + .01
+			w := 1 / (e * e * e * e)
+			total += w
+			p.mix[h] += w * p.parts[m][h]
+		}
+		p.mix[h] = max(0, p.mix[h]/total)
+	}
+	return p
+}
+
+func (l *learner) regress(n int, out *[Horizon]float64) {
+	var x [features]float64
+	for ; l.lines+Horizon <= n; l.lines++ {
+		in := newInputs(l.y, l.sums, l.lines)
+		for _, h := range [...]int{0, 3, 11, 23, 47} {
+			in.of(h, &x)
+			l.line.add(&x, min(5, l.y[l.lines+h]/in.scale))
+		}
+	}
+	l.line.solve()
+	in := newInputs(l.y, l.sums, n)
+	for h := range out {
+		in.of(h, &x)
+		out[h] = in.scale * l.line.predict(&x)
+	}
+}
+
+// forecast adds to the latest forecast what the errors of the earlier ones say about it.
+func (l *learner) forecast(n int, p *past) *Forecast {
+	f := &Forecast{Mean: p.mix, Sure: n >= week && len(l.resid[0]) >= enough}
+	for _, r := range l.record {
+		f.Record.Error += r[0] / float64(len(l.record))
+		f.Record.Yesterday += r[1] / float64(len(l.record))
+		f.Record.Level += r[2] / float64(len(l.record))
+	}
+	f.Record.Forecasts = len(l.record)
+	l.ranges(n, f)
+	l.course(n, f)
+	return f
+}
+
+// course sets what a simulation needs.
+func (l *learner) course(n int, f *Forecast) {
+	f.later = l.y[max(0, n-week):n]
+	for h := range f.over {
+		sorted := slices.Clone(l.sum[h])
+		slices.Sort(sorted)
+		for q := range f.over[h] {
+			f.over[h][q] = quantile(sorted, float64(q)/10) * l.spread
+		}
+	}
+}
+
+// ranges sets Low and High: halfway between the quantiles of past errors, which are too narrow, and those of a normal distribution, which are too
+// wide. Without past errors, the range is that of the latest day.
+func (l *learner) ranges(n int, f *Forecast) {
+	if len(l.resid[0]) < enough {
+		today := slices.Clone(l.y[n-day : n])
+		slices.Sort(today)
+		for h := range Horizon {
+			f.Low[h], f.High[h] = min(f.Mean[h], quantile(today, .05)), max(f.Mean[h], quantile(today, .95))
+		}
+		return
+	}
+	var r []float64
+	for h := range Horizon {
+		r = r[:0]
+		for j := max(0, h-2); j <= min(Horizon-1, h+2); j++ {
+			r = append(r, l.resid[j]...)
+		}
+		slices.Sort(r)
+		square := 0.0
+		for _, e := range r {
+			square += e * e
+		}
+		normal := 1.645 * math.Sqrt(square/float64(len(r)))
+		f.Low[h] = max(0, f.Mean[h]+min(0, (quantile(r, .05)-normal)/2))
+		f.High[h] = f.Mean[h] + max(0, (quantile(r, .95)+normal)/2)
+	}
+}
+
+// At returns the rate in slot h, which may lie after the horizon: there the rates of the last week repeat.
+func (f *Forecast) At(h int) float64 {
+	if h < Horizon {
+		return f.Mean[h]
+	}
+	if len(f.later) < week {
+		return f.Mean[h%Horizon]
+	}
+	return f.later[h%week]
+}
+
+// Over returns by how much the sum of the slots until h, and h itself, will exceed the sum of the forecasts, with probability 1-q.
+func (f *Forecast) Over(h int, q float64) float64 {
+	at := f.over[min(h, Horizon-1)]
+	v := quantile(at[:], q)
+	if h >= Horizon {
+		v *= float64(h+1) / Horizon
+	}
+	return v
+}

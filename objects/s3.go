@@ -1,0 +1,517 @@
+package objects
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	mathrand "math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+const (
+	// patience is how long a call is retried while the store is too busy or does not answer.
+	patience = 30 * time.Second
+	// firstPause is the longest pause before the second attempt. It doubles with each attempt, up to lastPause.
+	firstPause, lastPause = 200 * time.Millisecond, 5 * time.Second
+	// silence is how long a connection may stand still.
+	silence = 30 * time.Second
+	// largest is the size of the largest object that S3 takes in one request. One request is atomic, and can be conditional.
+	largest = 5 << 30
+	// writeMark is the metadata by which PutNew recognizes its own object.
+	writeMark = "Tidewire-Write"
+)
+
+// s3 is a store in a bucket.
+type s3 struct {
+	client   minio.Core
+	bucket   string
+	prefix   string // empty, or ends with "/"
+	endpoint string // host and port
+	url      string
+	region   string // as given; may be empty
+	patience time.Duration
+}
+
+func openS3(address string) (Store, error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return nil, fmt.Errorf("the address of the store is not a URL: %w", errors.Unwrap(err)) // without the URL: it may have a secret
+	}
+	if u.User != nil {
+		return nil, errors.New("the address of a store must not have credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
+	}
+	query, err := url.ParseQuery(u.RawQuery)
+	if err != nil {
+		return nil, fmt.Errorf("the options after the ? in the address of the store: %w", err)
+	}
+	s := &s3{bucket: u.Host, patience: patience}
+	s.prefix = strings.Trim(u.Path, "/")
+	if s.prefix != "" {
+		if err := checkName(s.prefix); err != nil {
+			return nil, err
+		}
+		s.prefix += "/"
+	}
+	secure, role := true, ""
+	for key, values := range query {
+		v := values[len(values)-1]
+		switch key {
+		case "endpoint":
+			scheme, host, found := strings.Cut(v, "://")
+			if !found {
+				scheme, host = "https", v
+			}
+			host = strings.TrimSuffix(host, "/")
+			if scheme != "https" && scheme != "http" || host == "" || strings.ContainsAny(host, "/?#@ ") {
+				return nil, fmt.Errorf("endpoint=%s is not the address of a server: write endpoint=https://HOST:PORT", v)
+			}
+			secure, s.endpoint = scheme == "https", host
+		case "region":
+			s.region = v
+		case "role":
+			if role = v; role != "instance" {
+				return nil, fmt.Errorf("role=%s is unknown: role=instance takes the credentials of this machine or pod", v)
+			}
+		default:
+			return nil, fmt.Errorf("the address of a store has no option %q: there are endpoint, region and role", key)
+		}
+	}
+	region := s.region
+	for _, name := range []string{"AWS_REGION", "AWS_DEFAULT_REGION"} {
+		if region == "" {
+			region = os.Getenv(name)
+		}
+	}
+	if s.endpoint == "" {
+		s.endpoint = "s3.amazonaws.com"
+	} else if region == "" {
+		region = "us-east-1" // what services other than AWS expect
+	}
+	transport := newTransport()
+	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}
+	if role != "" {
+		providers = []credentials.Provider{&credentials.IAM{Client: &http.Client{Transport: transport, Timeout: 10 * time.Second}}}
+	}
+	client, err := minio.NewCore(s.endpoint, &minio.Options{Creds: credentials.New(&chain{providers: providers, role: role != ""}), Secure: secure, Region: region,
+		Transport: transport, MaxRetries: 1}) // call retries
+	if err != nil {
+		return nil, fmt.Errorf("the address of the store: %w", err)
+	}
+	s.client = *client
+	s.url = (&url.URL{Scheme: "s3", Host: s.bucket, Path: "/" + strings.TrimSuffix(s.prefix, "/"), RawQuery: u.RawQuery}).String()
+	if s.prefix == "" {
+		s.url = strings.Replace(s.url, s.bucket+"/", s.bucket, 1)
+	}
+	if len(s.bucket) < 3 || strings.Contains(s.bucket, ":") {
+		return nil, fmt.Errorf("%q is not the name of a bucket: write s3://BUCKET/PREFIX, and the server as ?endpoint=https://HOST:PORT", s.bucket)
+	}
+	return s, nil
+}
+
+// errNoCredentials means that no provider has credentials.
+var errNoCredentials = errors.New("there are no credentials")
+
+// chain returns the credentials of the first provider that has some. Without any, it returns an error, so that no anonymous request is sent.
+type chain struct {
+	providers []credentials.Provider
+	role      bool
+	current   credentials.Provider
+}
+
+func (c *chain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
+
+func (c *chain) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	var first error
+	for _, p := range c.providers {
+		v, err := p.RetrieveWithCredContext(cc)
+		if err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "" {
+			c.current = p
+			return v, nil
+		}
+		if first == nil {
+			first = err
+		}
+	}
+	c.current = nil
+	if c.role && first != nil {
+		return credentials.Value{}, fmt.Errorf("%w: %w", errNoCredentials, first)
+	}
+	return credentials.Value{}, errNoCredentials
+}
+
+func (c *chain) IsExpired() bool { return c.current == nil || c.current.IsExpired() }
+
+// newTransport returns a transport whose connections fail when they stand still.
+func newTransport() *http.Transport {
+	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
+	return &http.Transport{
+		Proxy: http.ProxyFromEnvironment,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			c, err := dialer.DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &watchedConn{c}, nil
+		},
+		TLSHandshakeTimeout: 10 * time.Second,
+		IdleConnTimeout:     silence / 2,
+		MaxIdleConnsPerHost: 16,
+		DisableCompression:  true, // an object is read as it was written
+		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
+	}
+}
+
+// watchedConn is a connection that fails after a time in which no byte moves in either direction.
+type watchedConn struct{ net.Conn }
+
+func (c *watchedConn) Read(b []byte) (int, error) {
+	c.SetReadDeadline(time.Now().Add(silence))
+	return c.Conn.Read(b)
+}
+
+func (c *watchedConn) Write(b []byte) (int, error) {
+	c.SetDeadline(time.Now().Add(silence)) // a Read waits meanwhile, for the answer
+	n, err := c.Conn.Write(b)
+	c.SetReadDeadline(time.Now().Add(silence))
+	return n, err
+}
+
+func (s *s3) String() string { return s.url }
+
+// call runs attempt until it succeeds, fails for good, or the patience ends. verb and name are for the message.
+func (s *s3) call(ctx context.Context, verb, name string, attempt func() error) error {
+	begin := time.Now()
+	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+		err := attempt()
+		if err == nil {
+			return nil
+		}
+		e := s.explain(ctx, verb, name, err)
+		wait := time.Duration(mathrand.Int64N(int64(pause))) + pause/4
+		if !errors.Is(e, ErrUnavailable) || ctx.Err() != nil || time.Since(begin)+wait > s.patience {
+			return e
+		}
+		select {
+		case <-ctx.Done():
+			return e
+		case <-time.After(wait):
+		}
+	}
+}
+
+func (s *s3) Put(ctx context.Context, name string, body io.ReaderAt, size int64) error {
+	return s.put(ctx, name, body, size, false)
+}
+
+func (s *s3) PutNew(ctx context.Context, name string, body io.ReaderAt, size int64) error {
+	return s.put(ctx, name, body, size, true)
+}
+
+func (s *s3) put(ctx context.Context, name string, body io.ReaderAt, size int64, onlyNew bool) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	if size > largest {
+		return fmt.Errorf("an object of %d bytes is too large for S3, which takes %d", size, int64(largest))
+	}
+	// The service checks the MD5 of what it received before it stores it. All services know this checksum. The signature covers the MD5, so a
+	// SHA-256 of the content would add nothing.
+	options := minio.PutObjectOptions{SendContentMd5: true, DisableContentSha256: true, DisableMultipart: true}
+	mark := ""
+	if onlyNew {
+		options.SetMatchETagExcept("*")
+		mark = rand.Text()
+		options.UserMetadata = map[string]string{writeMark: mark}
+	}
+	attempts := 0
+	return s.call(ctx, "store", name, func() error {
+		attempts++
+		_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(body, 0, size), size, options)
+		if attempts > 1 && onlyNew && err != nil && minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
+			// An attempt whose answer was lost may have stored the object.
+			info, statErr := s.client.StatObject(ctx, s.bucket, s.prefix+name, minio.StatObjectOptions{})
+			if statErr == nil && info.UserMetadata[writeMark] == mark {
+				return nil
+			}
+		}
+		return err
+	})
+}
+
+func (s *s3) Get(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	if err := checkName(name); err != nil {
+		return nil, err
+	}
+	if length == 0 {
+		return io.NopCloser(strings.NewReader("")), nil
+	}
+	r := &s3Reader{s: s, ctx: ctx, name: name, at: offset, end: -1}
+	if length > 0 && offset+length > offset {
+		r.end = offset + length
+	}
+	if err := s.call(ctx, "read", name, r.open); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// s3Reader reads a part of an object. When the connection fails, it continues with another one.
+type s3Reader struct {
+	s       *s3
+	ctx     context.Context
+	name    string
+	at, end int64 // end is negative for the end of the object
+	etag    string
+	body    io.ReadCloser
+}
+
+// open requests the bytes from r.at on.
+func (r *s3Reader) open() error {
+	var options minio.GetObjectOptions
+	switch {
+	case r.end >= 0 && r.at >= r.end:
+		r.body = io.NopCloser(strings.NewReader(""))
+		return nil
+	case r.end >= 0:
+		options.Set("Range", fmt.Sprintf("bytes=%d-%d", r.at, r.end-1))
+	case r.at > 0:
+		options.Set("Range", fmt.Sprintf("bytes=%d-", r.at))
+	}
+	if r.etag != "" {
+		if err := options.SetMatchETag(r.etag); err != nil {
+			return err
+		}
+	}
+	body, info, _, err := r.s.client.GetObject(r.ctx, r.s.bucket, r.s.prefix+r.name, options)
+	if err != nil {
+		if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
+			r.body = io.NopCloser(strings.NewReader(""))
+			return nil
+		}
+		return err
+	}
+	r.body, r.etag = body, info.ETag
+	return nil
+}
+
+func (r *s3Reader) Read(b []byte) (int, error) {
+	if len(b) == 0 {
+		return 0, nil
+	}
+	if r.body == nil {
+		return 0, io.ErrClosedPipe
+	}
+	n, err := r.body.Read(b)
+	r.at += int64(n)
+	if n > 0 || err == nil || errors.Is(err, io.EOF) {
+		if n > 0 && !errors.Is(err, io.EOF) {
+			err = nil // the next Read reports it
+		}
+		return n, err
+	}
+	r.body.Close()
+	broken := err
+	err = r.s.call(r.ctx, "read", r.name, func() error {
+		if err := broken; err != nil {
+			broken = nil
+			return err // so that there is a pause first
+		}
+		if err := r.open(); err != nil {
+			return err
+		}
+		n, err = r.body.Read(b)
+		r.at += int64(n)
+		if n > 0 || errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			r.body.Close()
+		}
+		return err
+	})
+	if n > 0 {
+		return n, nil
+	}
+	if err == nil {
+		err = io.EOF
+	}
+	return 0, err
+}
+
+func (r *s3Reader) Close() error {
+	if r.body == nil {
+		return nil
+	}
+	body := r.body
+	r.body = nil
+	return body.Close()
+}
+
+func (s *s3) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
+	return func(yield func(Info, error) bool) {
+		stopped := false
+		err := s.call(ctx, "list", "", func() error {
+			options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
+			if after != "" {
+				options.StartAfter = s.prefix + after
+			}
+			for o := range s.client.ListObjectsIter(ctx, s.bucket, options) {
+				if o.Err != nil {
+					return o.Err
+				}
+				name, ok := strings.CutPrefix(o.Key, s.prefix)
+				if !ok || name <= after || checkName(name) != nil {
+					continue
+				}
+				after = name // where the next attempt continues
+				if !yield(Info{Name: name, Size: o.Size, Changed: o.LastModified}, nil) {
+					stopped = true
+					return nil
+				}
+			}
+			return nil
+		})
+		if err != nil && !stopped {
+			yield(Info{}, err)
+		}
+	}
+}
+
+func (s *s3) Delete(ctx context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	err := s.call(ctx, "delete", name, func() error {
+		return s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
+	})
+	if errors.Is(err, ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+// explain describes an error of S3 or of the connection to it.
+func (s *s3) explain(ctx context.Context, verb, name string, err error) error {
+	do := fmt.Sprintf("%s %s in %s", verb, name, s.url)
+	if name == "" {
+		do = fmt.Sprintf("%s %s", verb, s.url)
+	}
+	why, kind := s.reason(ctx, err)
+	return &Error{Do: do, Kind: kind, Why: why, Cause: err}
+}
+
+func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
+	if ctx.Err() != nil {
+		return "it took too long, or was interrupted", ErrUnavailable
+	}
+	if errors.Is(err, errNoCredentials) {
+		if detail := strings.TrimPrefix(err.Error(), errNoCredentials.Error()); detail != "" {
+			return "this machine or pod has no credentials: give it a role (role=instance asks for it)" + detail, ErrRefused
+		}
+		return "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write them to ~/.aws/credentials, or add role=instance to the address", ErrRefused
+	}
+	var response minio.ErrorResponse
+	if errors.As(err, &response) && response.StatusCode != 0 {
+		return s.answered(response)
+	}
+	var file *fs.PathError
+	if errors.As(err, &file) {
+		return "the data to store cannot be read: " + file.Error(), ErrRefused
+	}
+	var dns *net.DNSError
+	var unknown x509.UnknownAuthorityError
+	var invalid x509.CertificateInvalidError
+	var host x509.HostnameError
+	text := err.Error()
+	switch {
+	case errors.As(err, &dns) && dns.IsNotFound:
+		return fmt.Sprintf("the name %s has no address: correct endpoint=", dns.Name), ErrRefused
+	case errors.As(err, &unknown), errors.As(err, &invalid), errors.As(err, &host):
+		return fmt.Sprintf("the certificate of %s is not trusted: set SSL_CERT_FILE to its authority's certificate (%v)", s.endpoint, innermost(err)), ErrRefused
+	case strings.Contains(text, "server gave HTTP response to HTTPS client"):
+		return fmt.Sprintf("%s does not speak TLS: write endpoint=http://%s", s.endpoint, s.endpoint), ErrRefused
+	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
+		return fmt.Sprintf("%s ended the connection half-way: try again", s.endpoint), ErrUnavailable
+	}
+	return fmt.Sprintf("%s does not answer: check endpoint= and the network, then try again (%v)", s.endpoint, innermost(err)), ErrUnavailable
+}
+
+// innermost returns the first cause of err, which has no URL in its text.
+func innermost(err error) error {
+	for {
+		next := errors.Unwrap(err)
+		if next == nil {
+			return err
+		}
+		err = next
+	}
+}
+
+// answered describes an error that the server returned.
+func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
+	region := s.region
+	if region == "" {
+		region = "none given"
+	}
+	switch r.Code {
+	case "NoSuchBucket":
+		return fmt.Sprintf("there is no bucket %s at %s: create it, or correct the address", s.bucket, s.endpoint), ErrRefused
+	case "NoSuchKey":
+		return "it is not there", ErrNotFound
+	case "PreconditionFailed":
+		return "there is an object of this name already", ErrExists
+	case "RequestTimeTooSkewed":
+		return "the clock of this machine differs too much from the one of the store: synchronize it", ErrRefused
+	case "InvalidAccessKeyId":
+		return "the store does not know this access key: correct AWS_ACCESS_KEY_ID", ErrRefused
+	case "SignatureDoesNotMatch":
+		return "the secret key is wrong: correct AWS_SECRET_ACCESS_KEY", ErrRefused
+	case "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException", "PermanentRedirect", "TemporaryRedirect":
+		hint := "add region=REGION to the address"
+		if r.Region != "" {
+			hint = "write region=" + r.Region + " in the address"
+		}
+		return fmt.Sprintf("the bucket is in another region (%s): %s", region, hint), ErrRefused
+	case "ExpiredToken", "ExpiredTokenException", "InvalidToken", "TokenRefreshRequired":
+		return "the credentials have expired: renew them", ErrRefused
+	case "BadDigest", "IncompleteBody", "RequestTimeout", "XAmzContentSHA256Mismatch", "ConditionalRequestConflict", "OperationAborted":
+		return fmt.Sprintf("the data did not arrive whole (%s): try again", r.Code), ErrUnavailable
+	case "NotImplemented":
+		return fmt.Sprintf("%s cannot do this (%s): use a service with conditional writes", s.endpoint, plain(r)), ErrRefused
+	}
+	switch {
+	case r.StatusCode == http.StatusNotFound:
+		return "it is not there", ErrNotFound
+	case r.StatusCode == http.StatusPreconditionFailed:
+		return "there is an object of this name already", ErrExists
+	case r.StatusCode == http.StatusTooManyRequests || r.StatusCode == http.StatusServiceUnavailable || strings.HasPrefix(r.Code, "SlowDown"):
+		return fmt.Sprintf("the store is too busy (%s): try again later", plain(r)), ErrUnavailable
+	case r.StatusCode >= 500:
+		return fmt.Sprintf("the store has an error of its own (%s): try again later", plain(r)), ErrUnavailable
+	case r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized:
+		return "the store denies access: allow s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject on " + s.bucket + " to these credentials", ErrRefused
+	}
+	return fmt.Sprintf("the store answers %s: check the address", plain(r)), ErrRefused
+}
+
+// plain returns the code and the status of an answer.
+func plain(r minio.ErrorResponse) string {
+	if r.Code == "" {
+		return fmt.Sprint(r.StatusCode)
+	}
+	return fmt.Sprintf("%d %s", r.StatusCode, r.Code)
+}

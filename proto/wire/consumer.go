@@ -1,0 +1,295 @@
+package wire
+
+import (
+	"encoding/binary"
+	"time"
+)
+
+// These ops serve consumers that the node remembers (FeatureConsumers).
+
+// ConsumerKind says how the members of a consumer share its records.
+type ConsumerKind uint8
+
+// These are the kinds of version 1.
+const (
+	KindPositions ConsumerKind = 1 // each partition belongs to one member at a time, which commits a position
+	KindQueue     ConsumerKind = 2 // each record goes to one member, which acknowledges it
+)
+
+// ConsumerConfig is what the node remembers of a consumer, besides its progress.
+//
+//	Kind u8 | filters: uvarint count, string… | AckWait ms | MaxDeliveries uvarint | backoff: uvarint count, ms… | DeadLetter string | Expire ms
+type ConsumerConfig struct {
+	Kind    ConsumerKind
+	Filters []string // the subjects that the consumer gets; 1 to MaxStreamSubjects
+
+	// These fields are for queues, and otherwise 0. Durations are whole ms.
+	AckWait       time.Duration   // a record that is not acknowledged for this long is delivered again; 0: the node's default
+	MaxDeliveries uint32          // after that many deliveries a record becomes a dead letter; 0: never
+	Backoff       []time.Duration // the delay after the first, second, … delivery that failed; the last one repeats; empty: the node's default
+	DeadLetter    string          // the subject under which the node publishes dead letters; empty: it drops them
+
+	Expire time.Duration // the node forgets the consumer after this time without members; 0: never
+}
+
+func (c *ConsumerConfig) append(dst []byte) []byte {
+	dst = binary.AppendUvarint(append(dst, byte(c.Kind)), uint64(len(c.Filters)))
+	for _, f := range c.Filters {
+		dst = appendString(dst, f)
+	}
+	dst = binary.AppendUvarint(appendMs(dst, c.AckWait), uint64(c.MaxDeliveries))
+	dst = binary.AppendUvarint(dst, uint64(len(c.Backoff)))
+	for _, wait := range c.Backoff {
+		dst = appendMs(dst, wait)
+	}
+	return appendMs(appendString(dst, c.DeadLetter), c.Expire)
+}
+
+func (d *decoder) consumerConfig() (c ConsumerConfig) {
+	c.Kind = ConsumerKind(d.u8("kind"))
+	c.Filters = d.subjects()
+	c.AckWait = d.ms("ack wait")
+	c.MaxDeliveries = d.uvarint32("max deliveries")
+	n := d.count("backoff", 1)
+	c.Backoff = sized[time.Duration](n)
+	for range n {
+		c.Backoff = append(c.Backoff, d.ms("backoff"))
+	}
+	c.DeadLetter = d.text("dead letter", MaxSubject)
+	c.Expire = d.ms("expire")
+	switch {
+	case d.err != nil:
+	case c.Kind < KindPositions || c.Kind > KindQueue:
+		d.fail("kind %d is undefined", c.Kind)
+	case len(c.Filters) == 0:
+		d.fail("no filters")
+	case n > MaxBackoff:
+		d.fail("backoff has %d delays, limit %d", n, MaxBackoff)
+	case c.Kind == KindPositions && (c.AckWait != 0 || c.MaxDeliveries != 0 || n != 0 || c.DeadLetter != ""):
+		d.fail("settings of a queue for a consumer with positions")
+	}
+	return c
+}
+
+// Consume is the body of CONSUME. It makes its Corr a member of a consumer in one partition. The leader of the partition answers with OK.
+//
+//	Stream uvarint | Partition uvarint | Consumer string | Member string | ConsumerConfig | Start | Credit uvarint | MaxInFlight uvarint |
+//	Session ms
+type Consume struct {
+	Stream    uint64
+	Partition uint32
+	Consumer  string // name of the consumer, like that of a stream
+	Member    string // a name that no other program uses in this consumer, the same in all partitions; at most MaxText bytes
+	Config    ConsumerConfig
+	Start     Start         // where a new consumer begins; one that exists goes on
+	Credit    uint64        // how many bytes of RECORDS or DELIVER frames the node may send before the next CREDIT
+	Session   time.Duration // the member is replaced when nothing arrived on the connection for this long; whole ms; 0: the node's default
+	// MaxInFlight is how many records of a queue the member may hold in this partition. At least 1 for a queue, otherwise 0.
+	MaxInFlight uint32
+}
+
+// AppendTo appends a CONSUME frame.
+func (c *Consume) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpConsume, 0, corr)
+	dst = binary.AppendUvarint(dst, c.Stream)
+	dst = binary.AppendUvarint(dst, uint64(c.Partition))
+	dst = appendString(appendString(dst, c.Consumer), c.Member)
+	dst = c.Start.append(c.Config.append(dst))
+	dst = binary.AppendUvarint(dst, c.Credit)
+	dst = binary.AppendUvarint(dst, uint64(c.MaxInFlight))
+	return end(appendMs(dst, c.Session), at)
+}
+
+// Decode decodes the body of a CONSUME.
+func (c *Consume) Decode(body []byte) error {
+	d := decoder{what: "CONSUME", b: body}
+	c.Stream = d.uvarint("stream")
+	c.Partition = d.uvarint32("partition")
+	c.Consumer = d.text("consumer", MaxStreamName)
+	c.Member = d.text("member", MaxText)
+	c.Config = d.consumerConfig()
+	c.Start = d.start()
+	c.Credit = d.uvarint("credit")
+	c.MaxInFlight = d.uvarint32("max in flight")
+	c.Session = d.ms("session")
+	switch {
+	case d.err != nil:
+	case c.Consumer == "" || c.Member == "":
+		d.fail("consumer %q, member %q: both need a name", c.Consumer, c.Member)
+	case (c.Config.Kind == KindQueue) != (c.MaxInFlight > 0):
+		d.fail("max in flight %d with kind %d", c.MaxInFlight, c.Config.Kind)
+	}
+	return d.done()
+}
+
+// OwnershipChange says what happens to a partition of a consumer with positions.
+type OwnershipChange uint8
+
+// These are the changes of version 1.
+const (
+	OwnershipGranted  OwnershipChange = 1 // to client: the partition is the member's, from Offset on; RECORDS follow
+	OwnershipRecalled OwnershipChange = 2 // to client: commit what is finished, and send OwnershipReturned; no RECORDS follow
+	OwnershipReturned OwnershipChange = 3 // to node: the member has sent its last CONSUMED, and another one may go on
+)
+
+// Ownership is the body of OWNERSHIP.
+//
+//	Change u8 | Offset uvarint
+type Ownership struct {
+	Change OwnershipChange
+	Offset uint64 // with OwnershipGranted; otherwise 0
+}
+
+// AppendTo appends an OWNERSHIP frame; corr is the member.
+func (o Ownership) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpOwner, 0, corr)
+	return end(binary.AppendUvarint(append(dst, byte(o.Change)), o.Offset), at)
+}
+
+// Decode decodes the body of an OWNERSHIP.
+func (o *Ownership) Decode(body []byte) error {
+	d := decoder{what: "OWNERSHIP", b: body}
+	o.Change = OwnershipChange(d.u8("change"))
+	o.Offset = d.uvarint("offset")
+	switch {
+	case d.err != nil:
+	case o.Change < OwnershipGranted || o.Change > OwnershipReturned:
+		d.fail("change %d is undefined", o.Change)
+	case o.Change != OwnershipGranted && o.Offset != 0:
+		d.fail("offset %d, but change %d takes none", o.Offset, o.Change)
+	}
+	return d.done()
+}
+
+// DeliverHeader is the first part of the body of DELIVER. It is Deliveries, and then the same as in RECORDS: header and runs.
+type DeliverHeader struct {
+	Deliveries uint32 // how often these records were delivered, with this time; at least 1
+	Records    RecordsHeader
+}
+
+// BeginDeliver appends the header of a DELIVER frame. Append runs with Run.AppendTo, and then call EndRecords(dst, at).
+func BeginDeliver(dst []byte, corr uint32, h *DeliverHeader) (out []byte, at int) {
+	dst, at = begin(dst, OpDeliver, 0, corr)
+	dst = binary.AppendUvarint(dst, uint64(h.Deliveries))
+	return h.Records.append(dst), at
+}
+
+// Decode decodes the header of a DELIVER. It returns the bytes of the runs, for NextRun.
+func (h *DeliverHeader) Decode(body []byte) (runs []byte, err error) {
+	d := decoder{what: "DELIVER", b: body}
+	if h.Deliveries = d.uvarint32("deliveries"); d.err == nil && h.Deliveries == 0 {
+		d.fail("deliveries 0")
+	}
+	runs = d.records(&h.Records)
+	return runs, d.err
+}
+
+// Outcome says how a member processed records.
+type Outcome uint8
+
+// These are the outcomes of version 1. A consumer with positions uses only OutcomeDone.
+const (
+	OutcomeDone   Outcome = 1
+	OutcomeRetry  Outcome = 2 // deliver the records again after Delay; 0: as the consumer's Backoff says
+	OutcomeReject Outcome = 3 // never deliver them again; they become dead letters
+	OutcomeExtend Outcome = 4 // the member needs more time: Delay from now; 0: the consumer's AckWait
+	OutcomeReturn Outcome = 5 // the member has not begun with the records: any member gets them at once, and this delivery does not count
+	// OutcomeBegun says that the member begins with records that were delivered before. Without it, a delivery that gets no answer does not count,
+	// except for the first one.
+	OutcomeBegun Outcome = 6
+)
+
+// MaxBackoff is the largest number of delays in a consumer's Backoff.
+const MaxBackoff = 64
+
+// MaxReason is the largest size of the reason in CONSUMED, in bytes.
+const MaxReason = 255
+
+// Consumed is the body of CONSUMED. A member sends it after it has processed records. SETTLED answers it when the outcome is on stable
+// storage.
+//
+//	Stream uvarint | Partition uvarint | Offset uvarint | Count uvarint | Outcome u8 | Delay ms
+//
+// If Reason is set, the body has version 1. Then this field follows:
+//
+//	Reason string
+type Consumed struct {
+	Stream    uint64
+	Partition uint32
+	Offset    uint64
+	Count     uint64
+	Outcome   Outcome
+	Delay     time.Duration // with OutcomeRetry and OutcomeExtend; otherwise 0; whole ms
+	Reason    string        // why the records failed, with OutcomeRetry and OutcomeReject; dead letters have it; at most MaxReason bytes
+}
+
+// AppendTo appends a CONSUMED frame; corr is the member.
+func (c *Consumed) AppendTo(dst []byte, corr uint32) []byte {
+	version := uint8(0)
+	if c.Reason != "" {
+		version = 1
+	}
+	dst, at := beginVersion(dst, OpConsumed, version, 0, corr)
+	dst = binary.AppendUvarint(dst, c.Stream)
+	dst = binary.AppendUvarint(dst, uint64(c.Partition))
+	dst = binary.AppendUvarint(dst, c.Offset)
+	dst = binary.AppendUvarint(dst, c.Count)
+	dst = append(dst, byte(c.Outcome))
+	dst = appendMs(dst, c.Delay)
+	if version > 0 {
+		dst = appendText(dst, c.Reason, MaxReason)
+	}
+	return end(dst, at)
+}
+
+// Decode decodes the body of a CONSUMED of version 0.
+func (c *Consumed) Decode(body []byte) error { return c.DecodeVersion(body, 0) }
+
+// DecodeVersion decodes the body of a CONSUMED of the given version, 0 or 1.
+func (c *Consumed) DecodeVersion(body []byte, version uint8) error {
+	d := decoder{what: "CONSUMED", b: body}
+	c.Stream = d.uvarint("stream")
+	c.Partition = d.uvarint32("partition")
+	c.Offset = d.uvarint("offset")
+	c.Count = d.uvarint("count")
+	c.Outcome = Outcome(d.u8("outcome"))
+	c.Delay = d.ms("delay")
+	c.Reason = ""
+	if version > 0 {
+		c.Reason = d.text("reason", MaxReason)
+	}
+	failed := c.Outcome == OutcomeRetry || c.Outcome == OutcomeReject
+	switch {
+	case d.err != nil:
+	case c.Outcome < OutcomeDone || c.Outcome > OutcomeBegun:
+		d.fail("outcome %d is undefined", c.Outcome)
+	case c.Delay != 0 && c.Outcome != OutcomeRetry && c.Outcome != OutcomeExtend:
+		d.fail("a delay with outcome %d", c.Outcome)
+	case version > 0 && (c.Reason == "" || !failed):
+		d.fail("reason %q with outcome %d", c.Reason, c.Outcome)
+	case c.Count == 0 || c.Offset+c.Count < c.Offset:
+		d.fail("%d records from offset %d", c.Count, c.Offset)
+	}
+	return d.done()
+}
+
+// Settled is the body of SETTLED: the first Count CONSUMED frames of the member have been answered. Each is on stable storage, unless an
+// ERROR with its number has refused it.
+//
+//	Count uvarint
+type Settled struct{ Count uint64 }
+
+// AppendTo appends a SETTLED frame; corr is the member.
+func (s Settled) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpSettled, 0, corr)
+	return end(binary.AppendUvarint(dst, s.Count), at)
+}
+
+// Decode decodes the body of a SETTLED.
+func (s *Settled) Decode(body []byte) error {
+	d := decoder{what: "SETTLED", b: body}
+	if s.Count = d.uvarint("count"); d.err == nil && s.Count == 0 {
+		d.fail("count 0")
+	}
+	return d.done()
+}

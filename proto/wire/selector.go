@@ -1,0 +1,123 @@
+package wire
+
+import (
+	"strings"
+	"sync"
+)
+
+// Selector selects the records that a reader wants from stored batches, for a RECORDS frame. Set its exported fields before use.
+type Selector struct {
+	Filter   string // matches subjects; several filters are separated by line ends; empty selects every record
+	From, To uint64 // wanted offsets: [From, To)
+	Limit    int    // largest size of the output, in bytes
+	Now      int64  // leaves out records that have expired at this time, Unix ms; 0: none
+
+	Batches, Records uint64 // number of batches and records appended so far
+	Full             bool   // the next batch did not fit
+
+	dst   []byte
+	run   Run
+	whole int // size of the whole batches that are collected for run
+}
+
+// AppendRun appends the wanted parts of run to dst, as one or more runs. It copies whole batches
+// unchanged. From a batch that also has unwanted subjects, it keeps only the wanted records. end is the
+// offset up to which it has come: To, the end of run or, if Full is set, the first batch that did not fit.
+func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err error) {
+	s.dst, s.run, s.whole = dst, run, 0
+	offset, taken := run.Base, 0
+	for taken < len(run.Batches) && offset < s.To {
+		b, err := ParseBatch(run.Batches[taken:])
+		if err != nil {
+			return s.dst, offset, err
+		}
+		next := offset + uint64(b.Span)
+		want := next > s.From && (s.Filter == "" || b.Mixed() || matchAny(s.Filter, b.Subject))
+		if want && (s.Filter == "" || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
+			if s.Full = len(s.dst)+runHead+s.whole+len(b.Bytes) > s.Limit; s.Full {
+				break
+			}
+			if s.whole == 0 {
+				s.run.Base = offset
+			}
+			s.whole += len(b.Bytes)
+			s.count(b.Count)
+		} else {
+			s.appendWhole(run.Batches[:taken])
+			if want {
+				if err := s.appendPart(offset, &b); err != nil || s.Full {
+					return s.dst, offset, err
+				}
+			}
+		}
+		taken += len(b.Bytes)
+		offset = next
+	}
+	s.appendWhole(run.Batches[:taken])
+	return s.dst, offset, nil
+}
+
+// matchAny reports whether one of the filters, which are separated by line ends, matches the subject.
+func matchAny(filters string, subject []byte) bool {
+	for {
+		filter, rest, more := strings.Cut(filters, "\n")
+		if Match(filter, subject) {
+			return true
+		}
+		if !more {
+			return false
+		}
+		filters = rest
+	}
+}
+
+func (s *Selector) count(records uint32) {
+	s.Batches++
+	s.Records += uint64(records)
+}
+
+// appendWhole appends the collected whole batches as one run. They are at the end of seen.
+func (s *Selector) appendWhole(seen []byte) {
+	if s.whole > 0 {
+		s.run.Batches = seen[len(seen)-s.whole:]
+		s.dst = s.run.AppendTo(s.dst)
+		s.whole = 0
+	}
+}
+
+// runHead is the largest size of the fields before the batches of a run, in bytes.
+const runHead = 4 * 10
+
+// filterBuffers holds the raw records of a batch while it is filtered, and the result. A small batch may expand to MaxBatch.
+type filterBuffers struct{ raw, part []byte }
+
+var filterPool = sync.Pool{New: func() any { return new(filterBuffers) }}
+
+// appendPart appends the wanted records of a batch, as a separate run. If it wants all, the batch stays as it is.
+func (s *Selector) appendPart(offset uint64, b *Batch) error {
+	o := filterPool.Get().(*filterBuffers)
+	defer filterPool.Put(o)
+	raw, err := b.Raw(o.raw)
+	if err != nil {
+		return err
+	}
+	if b.Compressed() {
+		o.raw = raw[:0]
+	}
+	part, err := AppendFiltered(o.part[:0], b, raw, func(r *Record) bool {
+		return (s.Filter == "" || matchAny(s.Filter, r.Subject)) && (s.Now == 0 || !r.Expired(int64(s.run.Time), s.Now))
+	})
+	o.part = part[:0]
+	if err != nil || len(part) == 0 {
+		return err
+	}
+	if s.Full = len(s.dst)+runHead+len(part) > s.Limit; s.Full {
+		return nil
+	}
+	if b, err := ParseBatch(part); err == nil {
+		s.count(b.Count)
+	}
+	s.run.Base, s.run.Batches = offset, part
+	s.dst = s.run.AppendTo(s.dst)
+	return nil
+}

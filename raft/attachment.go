@@ -1,0 +1,70 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Attachment is a small state machine that is replicated together with a partition, for example the positions of its consumers. Its
+// commands travel in control entries (Partition.Control), and its state is part of the partition's snapshot.
+//
+// The partition calls these methods one at a time, as StateMachine describes. They must not block, and must not call the partition.
+type Attachment interface {
+	// Apply applies the data of one control entry. It must not keep data. The new state may depend only on the old state and on data.
+	//
+	// An error ends the group. Return one only if this program cannot read data, because a newer one wrote it.
+	Apply(data []byte) error
+	// Snapshot returns the encoded state, or nothing if there is none.
+	Snapshot() []byte
+	// Restore replaces the state by one that Snapshot returned. It must not keep data.
+	Restore(data []byte) error
+}
+
+// noAttachment is the Attachment of a partition without one.
+type noAttachment struct{}
+
+var errNoAttachment = errors.New("raft: this program does not use control entries")
+
+func (noAttachment) Apply([]byte) error { return errNoAttachment }
+func (noAttachment) Snapshot() []byte   { return nil }
+func (noAttachment) Restore(data []byte) error {
+	if len(data) > 0 {
+		return errNoAttachment
+	}
+	return nil
+}
+
+// transferPatience is how long Control waits for the end of a leadership transfer.
+const transferPatience = 5 * time.Second
+
+// Control gives data to the Attachment of every replica. It returns when the data is on stable storage on a majority of the replicas and
+// applied here. It works only on the leader. The caller must not change data afterwards.
+//
+// Each call costs an entry, which travels between the records. So make one call at a time, and collect commands meanwhile.
+//
+// Errors: ErrNotLeader (nothing was written), ErrUnknownOutcome, ErrTooLarge above MaxEntryBytes, ErrFailed, ErrClosed.
+func (p *Partition) Control(data []byte) error {
+	if len(data) == 0 || len(data) > MaxEntryBytes {
+		return fmt.Errorf("%w: a control entry of %d bytes, limit %d", ErrTooLarge, len(data), MaxEntryBytes)
+	}
+	entry := encodeControl(data)
+	for began := time.Now(); ; time.Sleep(transferRetry) {
+		if !p.IsLeader() {
+			return p.group.notLeader()
+		}
+		_, err := p.group.Propose(context.Background(), entry).Wait()
+		// During a leadership transfer, raft refuses entries for a moment, and this node may stay the leader.
+		if !errors.Is(err, ErrNotLeader) || time.Since(began) > transferPatience {
+			return err
+		}
+	}
+}
+
+// encodeControl encodes a control entry.
+func encodeControl(data []byte) []byte {
+	b := make([]byte, entryHeaderBytes, entryHeaderBytes+len(data))
+	(&entryHeader{kind: kindControl}).put(b)
+	return append(b, data...)
+}

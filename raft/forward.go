@@ -1,0 +1,61 @@
+package raft
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no leader can be
+// reached, it waits until ctx ends. The caller must not change request until Forward returns.
+//
+// Errors: those of Forwarded, as Peers.Call returns them; ErrUnknownOutcome if the connection was lost after the request was sent;
+// ErrNotLeader together with the error of ctx; ErrClosed; ErrFailed.
+func (g *Group) Forward(ctx context.Context, request []byte) error {
+	return g.atLeader(ctx, notTaken, func(leader ServerID) error {
+		if leader == g.cfg.Server {
+			return g.forwardHere(ctx, request)
+		}
+		return g.cfg.Peers.Call(ctx, g.cfg.ID, leader, &ForwardRequest{Data: request}, &ForwardResponse{}, nil)
+	})
+}
+
+// forwardHere handles Forward on the leader.
+func (g *Group) forwardHere(ctx context.Context, request []byte) error {
+	switch {
+	case g.cfg.Forwarded == nil:
+		return fmt.Errorf("%w: group %d takes no forwarded requests", ErrRefused, g.cfg.ID)
+	case !g.IsLeader():
+		return g.notLeader()
+	}
+	return g.cfg.Forwarded(ctx, request)
+}
+
+// notTaken reports whether err proves that the leader did nothing.
+func notTaken(err error) bool {
+	return errors.Is(err, ErrNotLeader) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)
+}
+
+// leaderRetry is how long to wait before looking for a leader again.
+const leaderRetry = 20 * time.Millisecond
+
+// atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which again returns false.
+func (g *Group) atLeader(ctx context.Context, again func(error) bool, ask func(leader ServerID) error) error {
+	for {
+		err := error(&NotLeaderError{Group: g.cfg.ID})
+		if leader := g.Leader(); leader != "" {
+			err = ask(leader)
+		}
+		if err == nil || !again(err) {
+			return err
+		}
+		select {
+		case <-time.After(leaderRetry):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ctx.Err(), err)
+		case <-g.ctx.Done():
+			return context.Cause(g.ctx)
+		}
+	}
+}

@@ -1,0 +1,239 @@
+package raft
+
+import (
+	"bytes"
+	"encoding/binary"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// These limits are part of the state machine, like those in producers.go.
+const (
+	// maxIDs is how many ids of records a partition remembers. They need at most 20 MiB of memory, and 5 MiB in a snapshot.
+	maxIDs = 1 << 18
+	// idRetention is how long a partition remembers an id at least, if there are no more than maxIDs.
+	idRetention = 2 * time.Minute
+	// maxIDGap is the longest time between two entries that counts for idRetention. So if nobody else publishes to a partition, a producer
+	// can be away for any time, and its first new records do not make the partition forget the ids of those before.
+	maxIDGap = time.Second
+)
+
+const (
+	// maxEntryIDs is how many ids one entry may have, so that applying it never takes long.
+	maxEntryIDs = 2 * wire.MaxIDs
+	// idOverhead is the memory that an id needs while its record is on its way.
+	idOverhead = 80
+)
+
+// idWindow has the ids of the newest records that were published with one. It changes only when entries are applied, in the same way on
+// every replica. So a new leader recognises duplicates at once.
+type idWindow struct {
+	slots map[wire.ID]uint32 // where ring has the id
+	ring  []storedID         // the length is a power of two
+	first uint64             // number of the oldest id; number n is in ring[n%len(ring)]
+	next  uint64             // number of the next id
+	clock int64              // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
+}
+
+type storedID struct {
+	id     wire.ID
+	offset storage.Offset
+	clock  int64 // idWindow.clock when it was stored
+}
+
+func (w *idWindow) len() int { return int(w.next - w.first) }
+
+func (w *idWindow) at(n uint64) *storedID { return &w.ring[n&uint64(len(w.ring)-1)] }
+
+// find returns the offset of the record with this id.
+func (w *idWindow) find(id wire.ID) (storage.Offset, bool) {
+	slot, ok := w.slots[id]
+	if !ok {
+		return 0, false
+	}
+	return w.ring[slot].offset, true
+}
+
+// add adds an id. It forgets the oldest one if there are maxIDs.
+func (w *idWindow) add(s storedID) {
+	if w.len() == maxIDs {
+		w.dropOldest()
+	}
+	if w.len() == len(w.ring) {
+		w.grow()
+	}
+	*w.at(w.next) = s
+	w.slots[s.id] = uint32(w.next & uint64(len(w.ring)-1))
+	w.next++
+}
+
+// grow doubles the ring. The ids get new slots.
+func (w *idWindow) grow() {
+	old := *w
+	w.ring = make([]storedID, max(16, 2*len(old.ring)))
+	w.slots = make(map[wire.ID]uint32, len(w.ring))
+	w.first, w.next = 0, 0
+	for n := old.first; n < old.next; n++ {
+		w.add(*old.at(n))
+	}
+}
+
+func (w *idWindow) dropOldest() {
+	id := w.at(w.first).id
+	if w.slots[id] == uint32(w.first&uint64(len(w.ring)-1)) {
+		delete(w.slots, id)
+	}
+	w.first++
+}
+
+// advance notes that an entry with records comes so many ms after the one before, and forgets the ids that are too old.
+func (w *idWindow) advance(ms int64) {
+	if w.len() == 0 {
+		return
+	}
+	w.clock += min(ms, maxIDGap.Milliseconds())
+	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() {
+		if w.dropOldest(); w.len() == 0 {
+			*w = idWindow{} // a map never shrinks
+			return
+		}
+	}
+}
+
+// append encodes the window: Clock | how many ids there are | and, from the oldest on, for each:
+//
+//	Clock, minus that of the id before | Offset, minus that of the id before | ID 16 bytes
+func (w *idWindow) append(b []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(w.clock))
+	b = binary.AppendUvarint(b, uint64(w.len()))
+	var before storedID
+	for n := w.first; n < w.next; n++ {
+		s := w.at(n)
+		b = binary.AppendUvarint(b, uint64(s.clock-before.clock))
+		b = binary.AppendUvarint(b, uint64(s.offset-before.offset))
+		b = append(b, s.id[:]...)
+		before = *s
+	}
+	return b
+}
+
+func (w *idWindow) decode(d *varints) error {
+	w.clock = int64(d.unsigned())
+	n := d.unsigned()
+	if d.bad || n == 0 || n > maxIDs || n > uint64(len(d.b)/(1+1+wire.IDBytes)) {
+		return malformed("partition state", "%d ids in %d bytes", n, len(d.b))
+	}
+	var s storedID
+	for range n {
+		clock, offset := s.clock+int64(d.unsigned()), s.offset+storage.Offset(d.unsigned())
+		if d.bad || len(d.b) < wire.IDBytes || clock < s.clock || clock > w.clock || offset < s.offset {
+			return malformed("partition state", "an impossible id")
+		}
+		s = storedID{id: wire.ID(d.b), offset: offset, clock: clock}
+		d.b = d.b[wire.IDBytes:]
+		w.add(s)
+	}
+	return nil
+}
+
+// entryID is the id of one record of an entry.
+type entryID struct {
+	record uint32 // number of records before it in the entry
+	id     wire.ID
+}
+
+func appendEntryID(b []byte, e entryID) []byte {
+	return append(binary.LittleEndian.AppendUint32(b, e.record), e.id[:]...)
+}
+
+// entryIDs returns the encoded ids of an entry that parseHeader accepted.
+func entryIDs(payload []byte, h entryHeader) []byte {
+	return payload[entryHeaderBytes+int(h.region)+descriptorBytes*int(h.batches):]
+}
+
+// nextEntryID decodes the first of the ids b.
+func nextEntryID(b []byte) (e entryID, rest []byte) {
+	return entryID{binary.LittleEndian.Uint32(b), wire.ID(b[4:])}, b[entryIDBytes:]
+}
+
+// applyIDsLocked adds the ids of an entry to the window.
+func (p *Partition) applyIDsLocked(e storage.Entry, h entryHeader) {
+	for ids := entryIDs(e.Payload, h); len(ids) > 0; {
+		var next entryID
+		next, ids = nextEntryID(ids)
+		p.state.ids.add(storedID{id: next.id, offset: e.Base + storage.Offset(next.record), clock: p.state.ids.clock})
+		delete(p.claimed, next.id)
+	}
+	if len(p.claimed) == 0 {
+		p.claimed = nil // a map never shrinks
+	}
+}
+
+// duplicatesLocked returns a *DuplicateError if records with some of these ids are stored.
+func (p *Partition) duplicatesLocked(ids []byte) error {
+	if p.state.ids.len() == 0 {
+		return nil
+	}
+	var dup *DuplicateError
+	for i := 0; i < len(ids); i += wire.IDBytes {
+		if offset, ok := p.state.ids.find(wire.ID(ids[i:])); ok {
+			if dup == nil {
+				dup = new(DuplicateError)
+				dup.Quorum, dup.Voters = p.to.Quorum()
+			}
+			dup.Records = append(dup.Records, DuplicateRecord{Index: uint32(i / wire.IDBytes), Offset: offset})
+		}
+	}
+	if dup == nil {
+		return nil
+	}
+	return dup
+}
+
+// conditionsLocked checks the conditions of a batch that is not a duplicate. Then it claims the batch's ids until the batch is committed, or
+// leadership is lost. If the answer depends on records that are still in flight, it is ErrUndecided: they may yet be lost.
+func (p *Partition) conditionsLocked(c *wire.Conditions) error {
+	if c.AtOffset && storage.Offset(c.Offset) != p.tail {
+		if at := storage.Offset(c.Offset); at >= p.state.end && at < p.tail {
+			return &UndecidedError{RetryAfter: p.retryAfterLocked()}
+		}
+		return &OffsetError{Expected: storage.Offset(c.Offset), Next: p.tail}
+	}
+	for i := 0; i < len(c.IDs); i += wire.IDBytes {
+		id := wire.ID(c.IDs[i:])
+		if id == (wire.ID{}) {
+			continue
+		}
+		if _, taken := p.claimed[id]; taken {
+			p.releaseLocked(c.IDs[:i])
+			for before := 0; before < i; before += wire.IDBytes {
+				if bytes.Equal(c.IDs[before:before+wire.IDBytes], id[:]) {
+					return ErrRepeatedID
+				}
+			}
+			return &UndecidedError{RetryAfter: p.retryAfterLocked()}
+		}
+		if p.claimed == nil {
+			p.claimed = make(map[wire.ID]struct{})
+		}
+		p.claimed[id] = struct{}{}
+	}
+	return nil
+}
+
+func (p *Partition) releaseLocked(ids []byte) {
+	for i := 0; i < len(ids); i += wire.IDBytes {
+		delete(p.claimed, wire.ID(ids[i:]))
+	}
+}
+
+// addIDs notes the ids of a batch whose first record is the next one of the entry.
+func (o *outgoing) addIDs(ids []byte) {
+	for i := 0; i < len(ids); i += wire.IDBytes {
+		if id := wire.ID(ids[i:]); id != (wire.ID{}) {
+			o.ids = append(o.ids, entryID{uint32(o.records) + uint32(i/wire.IDBytes), id})
+		}
+	}
+}

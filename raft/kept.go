@@ -1,0 +1,223 @@
+package raft
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A partition that removes single records rewrites its settled entries (storage.Log.Rewrite). What is left of an entry
+// has no header and no descriptors, because raft never sees it again:
+//
+//	Version u8 = 2 | Kind u8 = 4 | Batches u32 | the batches, back to back
+//
+// A batch that lost some of its records has AttrFiltered. An entry that lost whole batches in its middle becomes several parts. So the
+// batches of each part have consecutive offsets.
+const (
+	keptVersion     = 2
+	kindKept        = 4
+	keptHeaderBytes = 6
+
+	// partBytes is about the largest size of a part with several batches. With small parts, a single record can be read quickly.
+	partBytes = 4 << 10
+
+	batchCount = 10 // where a batch has its number of records (proto/wire)
+)
+
+func isKept(payload []byte) bool {
+	return len(payload) >= keptHeaderBytes && payload[0] == keptVersion && payload[1] == kindKept
+}
+
+// keptDescriptors describes the batches of a part of an entry. Their producers are no longer known.
+func keptDescriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
+	var all []Descriptor
+	offset := e.Base
+	for rest := e.Payload[keptHeaderBytes:]; len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return nil, malformed("entry", "batch at offset %d: %v", offset, err)
+		}
+		all = append(all, Descriptor{Sequence: b.Sequence, Count: b.Span, Offset: offset})
+		offset += storage.Offset(b.Span)
+		rest = rest[len(b.Bytes):]
+	}
+	if offset != e.Base+storage.Offset(e.Records) || len(all) != BatchCount(e) {
+		return nil, malformed("entry", "%d batches with %d offsets, but the log says %d", len(all), offset-e.Base, e.Records)
+	}
+	return func(yield func(Descriptor) bool) {
+		for _, d := range all {
+			if !yield(d) {
+				return
+			}
+		}
+	}, nil
+}
+
+// thinBuffers holds the raw records of a batch, and what is left of an entry.
+type thinBuffers struct{ raw, out []byte }
+
+var thinPool = sync.Pool{New: func() any { return new(thinBuffers) }}
+
+// Thinning says which records stay.
+type Thinning struct {
+	// Keep reports whether a record stays. The record is valid only until Keep returns. Required.
+	Keep func(storage.Offset, *wire.Record) bool
+	// Stuck is called if a batch stays whole although Keep refused some of its records: without them, a compressed batch would get larger.
+	// from is the batch's first offset. Default: none.
+	Stuck func(from storage.Offset)
+	// All removes all records that Keep refuses, even if a compressed batch gets larger. Stuck is then never called.
+	All bool
+	// Damaged is called for each damaged range of a segment that is rewritten. It calls add with entries of another replica (Records), of
+	// which Keep then chooses the records. Default: damage is an error.
+	Damaged func(damage *storage.CorruptError, add func(storage.Entry) error) error
+}
+
+// Thin removes records from an entry of a partition. It calls part for each part of the entry that is left, with the number of its records.
+// The payload of a part is valid only until part returns.
+//
+// Errors: ErrFormat; those of part.
+func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint32) error) error {
+	o := thinPool.Get().(*thinBuffers)
+	defer thinPool.Put(o)
+	out, batches, records, base, offset := newPart(o.out), 0, uint32(0), e.Base, e.Base
+	defer func() { o.out = out[:0] }()
+	end := func() error {
+		if batches == 0 {
+			return nil
+		}
+		binary.LittleEndian.PutUint32(out[2:], uint32(batches))
+		p := e
+		p.Base, p.Records, p.Payload = base, uint32(offset-base), out
+		return part(p, records)
+	}
+	for rest := Batches(e); len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return malformed("entry", "batch at offset %d: %v", offset, err)
+		}
+		rest = rest[len(b.Bytes):]
+		raw, err := o.unpack(&b)
+		if err != nil {
+			return malformed("entry", "batch at offset %d: %v", offset, err)
+		}
+		before := len(out)
+		out, err = wire.AppendFiltered(out, &b, raw, func(r *wire.Record) bool { return t.Keep(offset+storage.Offset(r.OffsetDelta), r) })
+		switch {
+		case err != nil:
+			return malformed("entry", "batch at offset %d: %v", offset, err)
+		case len(out) == before: // nothing is left of the batch
+			if err := end(); err != nil {
+				return err
+			}
+			out, batches, records, base = newPart(out), 0, 0, offset+storage.Offset(b.Span)
+		default:
+			if kept := binary.LittleEndian.Uint16(out[before+batchCount:]); kept < uint16(b.Count) && len(out)-before >= len(b.Bytes) && !t.All {
+				out = append(out[:before], b.Bytes...)
+				if t.Stuck != nil {
+					t.Stuck(offset)
+				}
+			}
+			batches++
+			records += uint32(binary.LittleEndian.Uint16(out[before+batchCount:]))
+		}
+		offset += storage.Offset(b.Span)
+		if len(out) >= partBytes && len(rest) > 0 {
+			if err := end(); err != nil {
+				return err
+			}
+			out, batches, records, base = newPart(out), 0, 0, offset
+		}
+	}
+	return end()
+}
+
+func newPart(b []byte) []byte { return append(b[:0], keptVersion, kindKept, 0, 0, 0, 0) }
+
+// Records calls visit for each record of an entry, with its offset. The record is valid only until visit returns. Error: ErrFormat.
+func Records(e storage.Entry, visit func(storage.Offset, *wire.Record)) error {
+	o := thinPool.Get().(*thinBuffers)
+	defer thinPool.Put(o)
+	return eachBatch(e, func(offset storage.Offset, b *wire.Batch) (bool, error) {
+		raw, err := o.unpack(b)
+		if err != nil {
+			return false, err
+		}
+		it := b.Iterate(raw)
+		for r := new(wire.Record); it.Next(r); {
+			visit(offset+storage.Offset(r.OffsetDelta), r)
+		}
+		return true, it.Err()
+	})
+}
+
+// Single returns a run with only the record at an offset, or nil if the entry does not have the record or wanted refuses it. Error: ErrFormat.
+func Single(e storage.Entry, at storage.Offset, wanted func(*wire.Record) bool) (run *wire.Run, err error) {
+	o := thinPool.Get().(*thinBuffers)
+	defer thinPool.Put(o)
+	err = eachBatch(e, func(offset storage.Offset, b *wire.Batch) (more bool, err error) {
+		if at >= offset+storage.Offset(b.Span) {
+			return true, nil
+		}
+		raw, err := o.unpack(b)
+		if err != nil {
+			return false, err
+		}
+		o.out, err = wire.AppendFiltered(o.out[:0], b, raw, func(r *wire.Record) bool { return offset+storage.Offset(r.OffsetDelta) == at && wanted(r) })
+		if len(o.out) > 0 {
+			run = &wire.Run{Base: uint64(offset), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: slices.Clone(o.out)}
+		}
+		return false, err
+	})
+	return run, err
+}
+
+// unpack returns the raw records of a batch, which may be in the buffer.
+func (o *thinBuffers) unpack(b *wire.Batch) ([]byte, error) {
+	raw, err := b.Raw(o.raw)
+	if err == nil && b.Compressed() {
+		o.raw = raw[:0]
+	}
+	return raw, err
+}
+
+// eachBatch calls visit for the batches of an entry, until it returns false.
+func eachBatch(e storage.Entry, visit func(storage.Offset, *wire.Batch) (bool, error)) error {
+	offset := e.Base
+	for rest := Batches(e); len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		more := false
+		if err == nil {
+			more, err = visit(offset, &b)
+		}
+		if err != nil {
+			return malformed("entry", "batch at offset %d: %v", offset, err)
+		}
+		if !more {
+			return nil
+		}
+		rest = rest[len(b.Bytes):]
+		offset += storage.Offset(b.Span)
+	}
+	return nil
+}
+
+// EntryOf returns a run of records as an entry, as if the log had it without its header. It copies the batches. Error: ErrFormat.
+func EntryOf(run *wire.Run) (storage.Entry, error) {
+	payload := append(make([]byte, 0, keptHeaderBytes+len(run.Batches)), keptVersion, kindKept, 0, 0, 0, 0)
+	e := storage.Entry{Base: storage.Offset(run.Base), Term: storage.Term(run.Epoch), Time: int64(run.Time), Payload: append(payload, run.Batches...)}
+	batches := uint32(0)
+	for rest := run.Batches; len(rest) > 0; batches++ {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return storage.Entry{}, malformed("entry", "batch at offset %d: %v", run.Base+uint64(e.Records), err)
+		}
+		e.Records += uint32(b.Span)
+		rest = rest[len(b.Bytes):]
+	}
+	binary.LittleEndian.PutUint32(e.Payload[2:], batches)
+	return e, nil
+}

@@ -1,0 +1,156 @@
+package raft
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// maxRecentKeys is how many keys each half of recentKeys has.
+const maxRecentKeys = 1 << 15
+
+// directoryWait is how long a batch waits until the caller knows more records of keys.
+const directoryWait = time.Millisecond
+
+// Newest is the newest record of a key.
+type Newest struct {
+	End     storage.Offset // the offset after the record; 0 if there is none
+	Deleted bool           // the record deletes the key
+}
+
+// Key is the key of a record.
+type Key struct {
+	Hash    uint64 // the same key must always have the same hash, as long as the process runs
+	Deletes bool   // the record deletes the key
+}
+
+// Keys says what conditions on keys need to know of a batch.
+type Keys struct {
+	Records []Key // the key of each record
+
+	// Stored is the newest record of the key on which the batch has a condition. It takes all records below Known into account, and
+	// perhaps later ones.
+	Stored Newest
+	Known  storage.Offset
+}
+
+// recentKeys has the newest record of each key that this leader has accepted in its term. The caller's directory of keys only has records
+// that are committed, and lags behind. Together they know all records.
+//
+// It works only while publishers use conditions on keys, so that others do not pay for it. It has two halves. When the newer one is full, it
+// becomes the older one, which is forgotten.
+type recentKeys struct {
+	on, asked    bool           // it works; there was a condition since the halves changed
+	from, middle storage.Offset // the older half has all records from here on; the newer one
+	older, newer map[uint64]Newest
+}
+
+// begin begins anew, with the records from an offset on.
+func (r *recentKeys) begin(from storage.Offset) {
+	*r = recentKeys{on: true, from: from, middle: from, newer: make(map[uint64]Newest)}
+}
+
+// add notes the keys of a batch that was accepted.
+func (r *recentKeys) add(keys *Keys, offset storage.Offset, count uint32) {
+	if keys == nil || len(keys.Records) != int(count) { // its publisher did not know yet that the keys are needed
+		r.begin(offset + storage.Offset(count))
+		return
+	}
+	if len(r.newer) >= maxRecentKeys {
+		if !r.asked {
+			*r = recentKeys{}
+			return
+		}
+		*r = recentKeys{on: true, from: r.middle, middle: offset, older: r.newer, newer: make(map[uint64]Newest, maxRecentKeys)}
+	}
+	for i, k := range keys.Records {
+		r.newer[k.Hash] = Newest{offset + storage.Offset(i) + 1, k.Deletes}
+	}
+}
+
+func (r *recentKeys) find(hash uint64) Newest {
+	if n, ok := r.newer[hash]; ok {
+		return n
+	}
+	return r.older[hash]
+}
+
+// TracksKeys reports whether Enqueue needs the keys of all batches. Otherwise only batches with a condition on their key need them.
+func (p *Partition) TracksKeys() bool { return p.tracksKeys.Load() }
+
+// addKeysLocked notes the keys of a batch that gets the next offset.
+func (p *Partition) addKeysLocked(keys *Keys, count uint32) {
+	if p.keys.on {
+		p.keys.add(keys, p.tail, count)
+		p.tracksKeys.Store(p.keys.on)
+	}
+}
+
+// ForgetKeys must be called after newest records of keys were removed. From then on, conditions on keys depend on what the caller says.
+func (p *Partition) ForgetKeys() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.forgetKeysLocked()
+}
+
+// forgetKeysLocked is called when this node begins or stops to lead. The records in flight may be lost, and others may get their offsets.
+func (p *Partition) forgetKeysLocked() {
+	p.keys = recentKeys{}
+	p.tracksKeys.Store(false)
+}
+
+// keyConditionLocked checks a condition on the key of the batch's only record. Records in flight count as stored: if they are lost, so is the
+// batch. If one of them is in the way, waits is true: the batch will be refused as soon as that record is committed.
+func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *Keys) (waits bool, err error) {
+	if keys == nil || len(keys.Records) != 1 {
+		return false, malformed("batch", "a condition on a key, and no key")
+	}
+	if !p.keys.on {
+		p.keys.begin(p.tail)
+		p.tracksKeys.Store(true)
+	}
+	p.keys.asked = true
+	if keys.Known < p.keys.from {
+		return false, &UndecidedError{RetryAfter: max(directoryWait, p.retryAfterLocked())}
+	}
+	newest := keys.Stored
+	if recent := p.keys.find(keys.Records[0].Hash); recent.End > newest.End {
+		newest = recent
+	}
+	if newest.End <= p.LogStart() {
+		newest = Newest{} // retention has removed it
+	}
+	switch {
+	case c.Key == wire.KeyFree && (newest.End == 0 || newest.Deleted):
+		return false, nil
+	case c.Key == wire.KeyAt && newest.End > 0 && uint64(newest.End-1) == c.Offset:
+		return false, nil
+	}
+	refusal := &KeyError{Newest: newest}
+	if newest.End <= p.state.end {
+		return false, refusal
+	}
+	o := p.holderLocked(newest.End)
+	if o == nil {
+		return false, &UndecidedError{RetryAfter: p.retryAfterLocked()}
+	}
+	if !p.cfg.Budget.take(batchOverhead) {
+		return false, p.overloadedLocked()
+	}
+	o.charged += batchOverhead
+	o.waiters = append(o.waiters, duplicate{pending: pend, refusal: refusal})
+	return true, nil
+}
+
+// holderLocked returns the entry that is queued or in flight and has the record before end.
+func (p *Partition) holderLocked(end storage.Offset) *outgoing {
+	for _, of := range [][]*outgoing{p.inFlight, p.full, {p.open}} {
+		for _, o := range of {
+			if o != nil && o.end >= end {
+				return o
+			}
+		}
+	}
+	return nil
+}

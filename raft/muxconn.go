@@ -1,0 +1,381 @@
+package raft
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// pingAfter is how long this end may send nothing before it sends a PING.
+	pingAfter = 250 * time.Millisecond
+	// lostAfter is how long nothing may arrive before the connection counts as lost.
+	lostAfter = 2 * time.Second
+	// gatherTime is how long heartbeats and their answers wait for others, so that they are written together.
+	gatherTime = 10 * time.Millisecond
+	// writeBytes is about how much payload of ordinary frames one write sends.
+	writeBytes = 256 << 10
+	// A frame with more payload than bulkBytes is a bulk frame. It is sent to a follower that catches up. Other frames overtake it. The
+	// caller does not write it itself, because the write may block for longer than the caller's context allows.
+	bulkBytes = 64 << 10
+	// readBytes is the size of the read buffer. The head of any append fits into it.
+	readBytes = 64 << 10
+)
+
+var _ [readBytes - appendHeadBytes - appendEntryBytes*maxAppendEntries]struct{}
+
+var errSilent = errors.New("raft: nothing arrived from the other node for too long")
+
+// muxConn is either end of a connection between two nodes. It writes and reads frames, answers PINGs, and notices when the other node is
+// silent. One goroutine reads, and any goroutine may send.
+//
+// If no other goroutine is writing, a goroutine that sends a frame writes it itself. That saves a switch of goroutines for each publish.
+// Otherwise the frame is queued, and the goroutine that is writing sends it too.
+type muxConn struct {
+	conn  net.Conn
+	in    *bufio.Reader
+	heard atomic.Int64  // when the last bytes arrived, in Unix nanoseconds
+	ended chan struct{} // closed by close
+
+	background sync.WaitGroup // everything that this connection has started
+
+	mu      sync.Mutex // guards the fields below
+	closed  bool
+	writing bool      // a goroutine is writing, or is about to
+	wrote   bool      // something was written since keepAlive last checked
+	small   []byte    // encoded frames without a body
+	ready   []message // frames with a body; each head is the whole frame without the body
+	bulk    []message // frames with more payload than bulkBytes
+	gather  *time.Timer
+	waiting bool // whether the gather timer runs
+
+	// Only the goroutine that writes uses these.
+	spare   []byte
+	buffers [][]byte
+	joined  []byte
+}
+
+// newMuxConn takes over conn. It closes conn when ctx ends, if not earlier.
+func newMuxConn(ctx context.Context, conn net.Conn) *muxConn {
+	c := &muxConn{conn: conn, ended: make(chan struct{})}
+	c.in = bufio.NewReaderSize(c, readBytes)
+	c.heard.Store(time.Now().UnixNano())
+	c.background.Go(func() { c.keepAlive(ctx) })
+	return c
+}
+
+// close ends the connection. It does not wait.
+func (c *muxConn) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closeLocked()
+}
+
+func (c *muxConn) closeLocked() {
+	if c.closed {
+		return
+	}
+	c.closed = true
+	c.small, c.ready, c.bulk = nil, nil, nil
+	if c.waiting && c.gather.Stop() {
+		c.background.Done()
+	}
+	close(c.ended)
+	c.conn.Close()
+}
+
+// keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends do so, because a
+// large frame delays the PINGs of its sender, but not those of its receiver.
+func (c *muxConn) keepAlive(ctx context.Context) {
+	tick := time.NewTicker(pingAfter)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			if c.silent() {
+				c.close()
+				return
+			}
+			c.mu.Lock()
+			if !c.wrote && !c.closed {
+				c.small = wire.Ping{}.AppendTo(c.small, wire.OpPing, 0)
+				c.writeSoonLocked()
+			}
+			c.wrote = false
+			c.mu.Unlock()
+		case <-ctx.Done():
+			c.close()
+			return
+		case <-c.ended:
+			return
+		}
+	}
+}
+
+// silent reports whether nothing has arrived for lostAfter.
+func (c *muxConn) silent() bool { return time.Since(time.Unix(0, c.heard.Load())) > lostAfter }
+
+// Read reads from the connection, for c.in.
+func (c *muxConn) Read(b []byte) (int, error) {
+	n, err := c.conn.Read(b)
+	if n > 0 {
+		c.heard.Store(time.Now().UnixNano())
+	} else if err != nil && c.silent() {
+		err = errSilent
+	}
+	return n, err
+}
+
+// errAltered means that a message has a wrong checksum. It ends the connection, and the request is sent again on the next one.
+var errAltered = errors.New("raft: a message was altered in transit")
+
+// sumBytes is the size of the checksum at the end of each message.
+const sumBytes = 4
+
+// sumOf returns the start value of a message's checksum, which depends on the fields before the payload.
+func sumOf(corr uint32, group uint64, kind uint8) uint32 {
+	return corr ^ uint32(group) ^ uint32(group>>32) ^ uint32(kind)<<24
+}
+
+func addSum(sum uint32, b []byte) uint32 { return crc32.Update(sum, castagnoli, b) }
+
+// incoming is a RAFT frame whose payload has not been read yet.
+type incoming struct {
+	corr  uint32
+	group uint64
+	kind  uint8
+	size  int // of the payload; the caller must read the payload from muxConn.in and then call verify
+}
+
+// verify reads the checksum after a payload. sum is the computed one: sumOf, updated with the payload.
+func (c *muxConn) verify(sum uint32) error {
+	b, err := c.in.Peek(sumBytes)
+	if err != nil {
+		return err
+	}
+	if binary.LittleEndian.Uint32(b) != sum {
+		return errAltered
+	}
+	_, err = c.in.Discard(sumBytes)
+	return err
+}
+
+// next reads the next RAFT frame up to its payload. It answers the PINGs that come before the frame.
+func (c *muxConn) next() (incoming, error) {
+	for {
+		b, err := c.in.Peek(wire.HeaderBytes)
+		if err != nil {
+			return incoming{}, err
+		}
+		f, size, err := wire.DecodeHeader(b, wire.MaxFrameLimit)
+		if err != nil {
+			return incoming{}, err
+		}
+		c.in.Discard(wire.HeaderBytes)
+		// These bytes are everything before the payload of a RAFT frame, or the whole body of a PING.
+		b, err = c.in.Peek(min(size, binary.MaxVarintLen64+1))
+		if err != nil {
+			return incoming{}, err
+		}
+		switch f.Op {
+		case wire.OpRaft:
+			var r wire.Raft
+			if err := r.Decode(b); err != nil {
+				return incoming{}, err
+			}
+			head := len(b) - len(r.Payload)
+			c.in.Discard(head)
+			if size-head < sumBytes {
+				return incoming{}, malformed("message", "%d bytes", size-head)
+			}
+			return incoming{corr: f.Corr, group: r.Group, kind: r.Kind, size: size - head - sumBytes}, nil
+		case wire.OpPing, wire.OpPong:
+			var p wire.Ping
+			if err := p.Decode(b); err != nil {
+				return incoming{}, err
+			}
+			c.in.Discard(size)
+			if f.Op == wire.OpPing {
+				c.mu.Lock()
+				c.small = p.AppendTo(c.small, wire.OpPong, f.Corr)
+				c.writeSoonLocked()
+				c.mu.Unlock()
+			}
+		default:
+			return incoming{}, fmt.Errorf("raft: a peer sent %s", f.Op)
+		}
+	}
+}
+
+// payload reads the payload of a frame into new memory.
+func (c *muxConn) payload(f incoming) ([]byte, error) {
+	var b []byte
+	if f.size > 0 {
+		b = make([]byte, f.size)
+		if _, err := io.ReadFull(c.in, b); err != nil {
+			return nil, err
+		}
+	}
+	return b, c.verify(addSum(sumOf(f.corr, f.group, f.kind), b))
+}
+
+// send queues a message. It also writes the message, unless another goroutine is writing. If mayDelay is true, the message waits up to
+// gatherTime for others, to be written together. A write blocks while the other node does not read, at most until the connection counts as
+// lost. A failed write closes the connection.
+//
+// The only error is net.ErrClosed. The message was then not sent.
+func (c *muxConn) send(m message, corr uint32, mayDelay bool) error {
+	sum := addSum(sumOf(corr, m.group, m.kind), m.head)
+	for _, b := range m.body {
+		sum = addSum(sum, b)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
+		return net.ErrClosed
+	}
+	r := wire.Raft{Group: m.group, Kind: m.kind, Payload: m.head}
+	if m.size == 0 {
+		at := len(c.small)
+		c.small = binary.LittleEndian.AppendUint32(r.AppendTo(c.small, corr), sum)
+		binary.LittleEndian.PutUint32(c.small[at:], uint32(len(c.small)-at-4))
+	} else {
+		// The payload is not copied. head becomes the whole frame without the payload.
+		m.head = r.AppendTo(make([]byte, 0, wire.HeaderBytes+binary.MaxVarintLen64+1+len(m.head)+sumBytes), corr)
+		binary.LittleEndian.PutUint32(m.head, uint32(len(m.head)+m.size+sumBytes-4))
+		m.body = append(m.body, binary.LittleEndian.AppendUint32(m.head[len(m.head):], sum)) // uses the rest of the memory of head
+		if m.size <= bulkBytes {
+			c.ready = append(c.ready, m)
+		} else {
+			c.bulk = append(c.bulk, m)
+		}
+	}
+	switch {
+	case c.writing:
+	case mayDelay:
+		c.writeSoonLocked()
+	default:
+		c.writing = true
+		if m.size <= bulkBytes {
+			c.writeLocked()
+		}
+		if c.queuedLocked() {
+			c.background.Go(c.writeAll)
+		} else {
+			c.writing = false
+		}
+	}
+	return nil
+}
+
+// writeSoonLocked makes another goroutine write the queue within gatherTime.
+func (c *muxConn) writeSoonLocked() {
+	if c.closed || c.writing || c.waiting {
+		return
+	}
+	c.waiting = true
+	c.background.Add(1)
+	if c.gather == nil {
+		c.gather = time.AfterFunc(gatherTime, c.gathered)
+	} else {
+		c.gather.Reset(gatherTime)
+	}
+}
+
+// gathered is called when gatherTime is over.
+func (c *muxConn) gathered() {
+	defer c.background.Done()
+	c.mu.Lock()
+	c.waiting = false
+	write := !c.writing && c.queuedLocked()
+	c.writing = c.writing || write
+	c.mu.Unlock()
+	if write {
+		c.writeAll()
+	}
+}
+
+// writeAll writes until the queue is empty. The caller has set writing.
+func (c *muxConn) writeAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for c.queuedLocked() {
+		c.writeLocked()
+	}
+	c.writing = false
+}
+
+func (c *muxConn) queuedLocked() bool { return !c.closed && len(c.small)+len(c.ready)+len(c.bulk) > 0 }
+
+// writeLocked writes the queued messages, but at most one bulk frame, so that messages that are queued meanwhile wait for no more than
+// that. It releases the lock while it writes.
+func (c *muxConn) writeLocked() {
+	small, buffers := c.small, c.buffers[:0]
+	if len(small) > 0 {
+		buffers = append(buffers, small)
+	}
+	n := 0
+	for size := 0; n < len(c.ready) && size < writeBytes; n++ {
+		size += c.ready[n].size
+	}
+	buffers = takeMessages(buffers, &c.ready, n)
+	buffers = takeMessages(buffers, &c.bulk, min(1, len(c.bulk)))
+	c.small, c.spare = c.spare, nil
+	c.wrote = true
+	c.mu.Unlock()
+
+	err := c.writeBuffers(buffers)
+	clear(buffers)
+	c.buffers = buffers
+
+	c.mu.Lock()
+	if cap(small) <= bulkBytes {
+		c.spare = small[:0]
+	}
+	if err != nil {
+		c.closeLocked()
+	}
+}
+
+// writeBuffers writes the buffers with one write. A TCP connection can take several at once. Any other, such as one with TLS, would write
+// each by itself, so they are copied together.
+func (c *muxConn) writeBuffers(buffers [][]byte) (err error) {
+	if _, tcp := c.conn.(*net.TCPConn); tcp && len(buffers) > 1 {
+		out := net.Buffers(buffers)
+		_, err = out.WriteTo(c.conn)
+		return err
+	}
+	if len(buffers) == 1 {
+		_, err = c.conn.Write(buffers[0])
+		return err
+	}
+	c.joined = c.joined[:0]
+	for _, b := range buffers {
+		c.joined = append(c.joined, b...)
+	}
+	_, err = c.conn.Write(c.joined)
+	if cap(c.joined) > 2*writeBytes { // it had a bulk frame
+		c.joined = nil
+	}
+	return err
+}
+
+// takeMessages moves the first n messages of the queue to buffers.
+func takeMessages(buffers [][]byte, queue *[]message, n int) [][]byte {
+	for _, m := range (*queue)[:n] {
+		buffers = append(append(buffers, m.head), m.body...)
+	}
+	*queue = slices.Delete(*queue, 0, n)
+	return buffers
+}

@@ -1,0 +1,187 @@
+package raft
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A replica that has settled its older entries (storage.Log.Settle) cannot send them to a follower that lacks them. Instead it sends its
+// newest snapshot, and the follower fetches the records in between by offset. Offsets are the same on every replica, however much each has
+// removed. The follower gets only what is left of the records, and no entry for each of the removed ones.
+
+// InstallRecordsRequest is an install of a snapshot by a leader with settled records.
+type InstallRecordsRequest struct {
+	*hraft.InstallSnapshotRequest
+	LogStart storage.Offset // first offset that the leader can send
+	// Since is a time, Unix milliseconds. The leader may have removed records of deletions that are older. A follower whose last record is
+	// older does not know of these deletions, so it keeps none of its records.
+	Since int64
+}
+
+// lastTime returns the time of the last record, if the group is that of a partition.
+func (g *Group) lastTime() int64 {
+	if m, ok := g.cfg.Machine.(*partitionMachine); ok {
+		return (*Partition)(m).LastTime()
+	}
+	return 0
+}
+
+// RecordsRequest asks a replica for its records with offsets of [From, To). Everything below To is committed.
+type RecordsRequest struct{ From, To storage.Offset }
+
+// RecordsResponse answers a RecordsRequest. Entries has the entries that hold the next records, one after the other:
+//
+//	Index u64 | Term u64 | Type u8 | Records u32 | Base u64 | Time i64 | Length u32 | Payload
+type RecordsResponse struct {
+	Next    storage.Offset // where the next request begins; To if nothing is left
+	Entries []byte
+}
+
+// recordsBytes is about how many bytes one answer carries, but at least one entry.
+const recordsBytes = 1 << 20
+
+// recordsHere answers a RecordsRequest.
+func (g *Group) recordsHere(r *RecordsRequest) (*RecordsResponse, error) {
+	if m, ok := g.cfg.Machine.(*partitionMachine); ok && r.To > (*Partition)(m).HighWatermark() { // what it has there may never be committed
+		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
+	}
+	reader := g.cfg.Log.Reader(r.From)
+	defer reader.Close()
+	entries, err := reader.Next(r.To, recordsBytes)
+	if err != nil {
+		if errors.Is(err, storage.ErrCorrupt) {
+			g.damaged(err) // a replica with a good copy can lead instead
+		}
+		return nil, err
+	}
+	a := &RecordsResponse{Next: reader.Position()}
+	if len(entries) == 0 {
+		a.Next = r.To
+	}
+	for _, e := range entries {
+		a.Entries = appendEntry(a.Entries, e)
+	}
+	return a, nil
+}
+
+// appendEntry appends an entry as in a RecordsResponse.
+func appendEntry(b []byte, e storage.Entry) []byte {
+	b = appendUint64s(b, uint64(e.Index), uint64(e.Term))
+	b = append(b, e.Type)
+	b = binary.LittleEndian.AppendUint32(b, e.Records)
+	b = appendUint64s(b, uint64(e.Base), uint64(e.Time))
+	b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Payload)))
+	return append(b, e.Payload...)
+}
+
+// eachEntry calls add for each entry in b. The payload aliases b.
+func eachEntry(b []byte, add func(storage.Entry) error) error {
+	d := unpacker{b: b}
+	for len(d.b) > 0 {
+		e := storage.Entry{Index: storage.Index(d.u64()), Term: storage.Term(d.u64()), Type: d.u8(), Records: d.u32(),
+			Base: storage.Offset(d.u64()), Time: int64(d.u64())}
+		if e.Payload = d.take(uint64(d.u32())); d.bad {
+			return malformed("message", "records are cut short")
+		}
+		if err := add(e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as usual. Only then does it
+// shut down raft and replace the log, as Install does.
+func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, body []byte) (*hraft.InstallSnapshotResponse, error) {
+	m, state, err := splitBody(body)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := decodeConfiguration(req.Configuration); err != nil {
+		return nil, err
+	}
+	if err := g.Failed(); err != nil {
+		return nil, err
+	}
+	if !g.importing.TryLock() {
+		return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)
+	}
+	defer g.importing.Unlock()
+	index, term := storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)
+	if req.Term < uint64(g.Term()) || g.holds(index, term) {
+		return g.Install(req.InstallSnapshotRequest, body) // which changes nothing
+	}
+	after := max(g.Applied(), g.cfg.Log.Bounds().First-1) // a snapshot may cover barriers, which are not applied here
+	if g.lastTime() < req.Since {
+		after = 0
+	}
+	im, err := g.cfg.Log.Import(after, req.LogStart)
+	if err != nil {
+		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
+	}
+	defer im.Discard()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)()
+	g.logger.Info("fetching records that the leader cannot send as entries", zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
+	if err := g.fetch(ctx, ServerID(req.ID), im, m.end); err != nil {
+		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
+	}
+	return g.install(req.InstallSnapshotRequest, &snapshotBlob{
+		index: index, term: term, configIndex: req.ConfigurationIndex, configuration: req.Configuration, mark: m, state: state,
+	}, im.Commit)
+}
+
+const (
+	// fetchAttempts is how often a request for records is sent before the follower gives up. The leader then begins again.
+	fetchAttempts = 5
+	fetchPause    = 200 * time.Millisecond
+)
+
+// fetch adds the records below end to im.
+func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, end storage.Offset) error {
+	for at, failures := im.From(), 0; at < end; {
+		var a RecordsResponse
+		err := g.cfg.Peers.Call(ctx, g.cfg.ID, from, &RecordsRequest{From: at, To: end}, &a, nil)
+		if err != nil {
+			if failures++; failures == fetchAttempts || ctx.Err() != nil {
+				return err
+			}
+			select {
+			case <-time.After(fetchPause):
+				continue
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		if a.Next <= at {
+			return malformed("message", "records up to offset %d after a request from %d", a.Next, at)
+		}
+		if err := eachEntry(a.Entries, im.Add); err != nil {
+			return err
+		}
+		at, failures = a.Next, 0
+	}
+	return nil
+}
+
+// sendSnapshot returns the request that installs a snapshot of this leader. It differs if the records before the snapshot can only be read
+// by offset.
+func (g *Group) sendSnapshot(req *hraft.InstallSnapshotRequest) any {
+	if b := g.cfg.Log.Bounds(); b.Settled > b.Start {
+		var since int64
+		if grace := time.Duration(g.grace.Load()); grace > 0 { // otherwise no deletions of keys have been removed
+			since = g.lastTime() - grace.Milliseconds()/2
+		}
+		return &InstallRecordsRequest{InstallSnapshotRequest: req, LogStart: b.Start, Since: since}
+	}
+	return req
+}

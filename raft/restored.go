@@ -1,0 +1,183 @@
+package raft
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A restored entry (kind 6) holds records that were copied from another log, with the offsets and the broker time that they had there. It has the
+// header of a data entry, with these differences: ProposerTerm and Follows are 0, Number is the offset of its first record, and Records counts
+// offsets. If the batches cover fewer offsets, the others, at the end, belong to records that were removed from the other log: they stay free.
+// There are no descriptors, as the producers are not known.
+//
+// The log gives a restored entry its offsets only if the log ends exactly at Number. Otherwise the entry is void, in the same way on every replica.
+// So an entry that is proposed again, because its outcome was unknown, changes nothing.
+
+// maxRestoredBytes is the largest size of the batches in a restored entry. A batch that lost records can be larger than MaxEntryBytes.
+const maxRestoredBytes = wire.MaxFilteredBatch
+
+// restoredEntry encodes a restored entry.
+func restoredEntry(base storage.Offset, offsets uint32, time int64, batches int, region []byte) []byte {
+	b := make([]byte, entryHeaderBytes, entryHeaderBytes+len(region))
+	h := entryHeader{kind: kindRestored, number: uint64(base), batches: uint32(batches), records: offsets, time: time, region: uint32(len(region))}
+	h.put(b)
+	return append(b, region...)
+}
+
+// checkRestored checks that the batches of a restored entry are whole and have no more offsets than the entry.
+func checkRestored(b []byte, h entryHeader) error {
+	batches, offsets := uint32(0), uint64(0)
+	for rest := b[entryHeaderBytes:]; len(rest) > 0; {
+		one, err := wire.ParseBatch(rest)
+		if err != nil {
+			return malformed("entry", "restored batch: %v", err)
+		}
+		batches++
+		offsets += uint64(one.Span)
+		rest = rest[len(one.Bytes):]
+	}
+	if batches != h.batches || offsets > uint64(h.records) {
+		return malformed("entry", "%d restored batches with %d offsets, but the header says %d and %d", batches, offsets, h.batches, h.records)
+	}
+	return nil
+}
+
+// restoredDescriptors describes the batches of a restored entry. Their producers are not known.
+func restoredDescriptors(e storage.Entry) (iter.Seq[Descriptor], error) {
+	h, err := parseEntry(e.Payload)
+	if err == nil && h.records != e.Records {
+		err = malformed("entry", "the log says %d records, but the entry says %d", e.Records, h.records)
+	}
+	return func(yield func(Descriptor) bool) {
+		offset := e.Base
+		for rest := e.Payload[entryHeaderBytes:]; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil || !yield(Descriptor{Sequence: b.Sequence, Count: b.Span, Offset: offset}) {
+				return
+			}
+			offset += storage.Offset(b.Span)
+			rest = rest[len(b.Bytes):]
+		}
+	}, err
+}
+
+func isRestored(payload []byte) bool {
+	return len(payload) >= entryHeaderBytes && entryKind(payload[1]) == kindRestored && payload[0] == kindRestored.version()
+}
+
+// applyRestored applies a restored entry that has its offsets.
+func (p *Partition) applyRestored(e storage.Entry, h entryHeader) {
+	p.mu.Lock()
+	p.state.advance(h.time)
+	p.setEndLocked(e)
+	p.tail = max(p.tail, p.state.end)
+	p.mu.Unlock()
+	p.raiseHighWatermark(p.state.end)
+	p.cfg.Advanced()
+}
+
+// Restore appends records with the offsets, times and bytes that they had in another log. runs are in the order of their offsets. The partition
+// must end at the first offset that is missing: Restore skips batches below its end. Offsets up to end that no batch covers stay free.
+//
+// Nobody may publish to the partition at the same time. All entries are written by the rules of that kind of entry (see above), so a call whose
+// outcome is unknown can be repeated. It works only on the leader and waits for the commit. It returns where the partition ends.
+//
+// Errors: ErrFormat for batches that cannot be stored, and times that go back; ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
+func (p *Partition) Restore(ctx context.Context, runs []wire.Run, end storage.Offset) (storage.Offset, error) {
+	if !p.IsLeader() {
+		return p.HighWatermark(), p.group.notLeader()
+	}
+	at := p.HighWatermark()
+	b := restoring{base: at, at: at, time: p.LastTime()}
+	for i := range runs {
+		if err := b.add(&runs[i]); err != nil {
+			return p.HighWatermark(), err
+		}
+	}
+	if err := b.skipTo(end); err != nil {
+		return p.HighWatermark(), err
+	}
+	b.seal()
+	futures := make([]Future, len(b.entries))
+	for i, e := range b.entries {
+		futures[i] = p.group.Propose(ctx, e)
+	}
+	var failed error
+	for _, f := range futures {
+		if _, err := f.Wait(); err != nil && failed == nil {
+			failed = fmt.Errorf("raft: restoring records of group %d: %w", p.cfg.ID, err)
+		}
+	}
+	return p.HighWatermark(), failed
+}
+
+// restoring makes entries of runs.
+type restoring struct {
+	at      storage.Offset // where the next batch goes
+	time    int64
+	entries [][]byte
+
+	base    storage.Offset // of the entry that is being filled
+	batches int
+	region  []byte
+}
+
+// add adds the batches of a run from r.at on.
+func (r *restoring) add(run *wire.Run) error {
+	offset := storage.Offset(run.Base)
+	for rest := run.Batches; len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err == nil {
+			err = b.Verify()
+		}
+		if err != nil {
+			return malformed("batch", "at offset %d: %v", offset, err)
+		}
+		rest = rest[len(b.Bytes):]
+		from := offset
+		offset += storage.Offset(b.Span)
+		switch {
+		case offset <= r.at:
+			continue
+		case from < r.at:
+			return malformed("batch", "offset %d is in the middle of the batch at %d", r.at, from)
+		case int64(run.Time) < r.time:
+			return malformed("batch", "at offset %d: the time %d is below %d", from, run.Time, r.time)
+		}
+		if err := r.skipTo(from); err != nil {
+			return err
+		}
+		if int64(run.Time) != r.time || len(r.region)+len(b.Bytes) > MaxEntryBytes || r.batches == maxBatches {
+			r.seal()
+		}
+		r.time = int64(run.Time)
+		r.region = append(r.region, b.Bytes...)
+		r.batches++
+		r.at = offset
+	}
+	return nil
+}
+
+// skipTo leaves the offsets below to free. They belong to the entry that is being filled, which ends there.
+func (r *restoring) skipTo(to storage.Offset) error {
+	if to > 1<<62 {
+		return malformed("entry", "offset %d", to)
+	}
+	for to > r.at {
+		r.at = min(to, r.base+maxRecords)
+		r.seal()
+	}
+	return nil
+}
+
+// seal ends the entry that is being filled.
+func (r *restoring) seal() {
+	if r.at > r.base {
+		r.entries = append(r.entries, restoredEntry(r.base, uint32(r.at-r.base), r.time, r.batches, r.region))
+	}
+	r.base, r.batches, r.region = r.at, 0, nil
+}

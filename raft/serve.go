@@ -1,0 +1,114 @@
+package raft
+
+import (
+	"context"
+	"fmt"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// Serve answers a request that another replica sent with Peers.Call. body is the snapshot of an *hraft.InstallSnapshotRequest, otherwise
+// nil. ctx limits the wait of a ConfirmRequest or a ForwardRequest. The other requests take as long as this replica's disk needs.
+//
+// Errors: those of Deliver, Install and GroupConfig.Forwarded; ErrNotLeader if only the leader can answer. After ErrFailed and ErrClosed,
+// the caller must not send any answer.
+func (g *Group) Serve(ctx context.Context, request any, body []byte) (response any, err error) {
+	switch r := request.(type) {
+	case *hraft.InstallSnapshotRequest:
+		return g.Install(r, body)
+	case *InstallRecordsRequest:
+		return g.InstallRecords(ctx, r, body)
+	case *RecordsRequest:
+		a, err := g.recordsHere(r)
+		if err == nil && g.learners.Load() != nil { // a new replica asks for most of the records
+			err = g.cfg.Learners.Wait(ctx, int64(len(a.Entries)))
+		}
+		return a, err
+	case *EntriesRequest:
+		return g.entriesHere(r)
+	case *ConfirmRequest:
+		applied, err := g.confirmHere(ctx)
+		return &ConfirmResponse{Applied: applied}, err
+	case *ForwardRequest:
+		return &ForwardResponse{}, g.forwardHere(ctx, r.Data)
+	}
+	return g.Deliver(request)
+}
+
+// Deliver gives a request from another node to raft and returns the answer, after all writes that the request needs. The log keeps the
+// payload of each entry for ever, so each must be a separate slice, not part of a larger buffer.
+//
+// Errors:
+//   - ErrRefused for a snapshot. Install handles snapshots, because raft's own installSnapshot leaves a stale last entry, and the group
+//     would then grant votes that it must refuse (hashicorp/raft #697).
+//   - ErrFull for records while the disk has no room.
+//   - ErrFailed and ErrClosed: the caller must not send any answer.
+func (g *Group) Deliver(request any) (any, error) {
+	if err := g.Failed(); err != nil {
+		return nil, err
+	}
+	run := g.current()
+	if run == nil {
+		return nil, ErrClosed
+	}
+	switch r := request.(type) {
+	case *hraft.AppendEntriesRequest:
+		if g.published(r.Entries) && g.cfg.Full() {
+			return nil, ErrFull
+		}
+		for _, l := range r.Entries {
+			if l.Type == hraft.LogCommand && len(l.Data) == 0 {
+				return nil, fmt.Errorf("%w: entry %d without its payload", ErrRefused, l.Index)
+			}
+		}
+		request = g.capped(r)
+	case *hraft.RequestVoteRequest:
+		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
+			return nil, err
+		}
+	case *hraft.RequestPreVoteRequest:
+		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
+			return nil, err
+		}
+	case *hraft.TimeoutNowRequest:
+	default:
+		return nil, fmt.Errorf("%w: %T", ErrRefused, request)
+	}
+	response, err := run.trans.deliver(request)
+	if failed := g.Failed(); failed != nil {
+		return nil, failed // the answer may depend on a term or vote that is not durable
+	}
+	return response, err
+}
+
+// published reports whether there are entries and all of them hold records of publishers. A replica with
+// a full disk refuses only such requests. It accepts all others completely, because entries such as a
+// new log start, the first entry of a new leader or the deletion of a stream are needed to free space.
+func (g *Group) published(entries []*hraft.Log) bool {
+	for _, l := range entries {
+		if l.Type != hraft.LogCommand || !g.cfg.rule.published(l.Data) {
+			return false
+		}
+	}
+	return len(entries) > 0
+}
+
+// capped returns the request with a commit index that is not above the last entry that the request covers. raft 1.7.3 commits min(leader's
+// commit index, its own last index), but Raft (figure 2) says "index of last new entry". The difference is the entries that a former leader
+// left at the end of the log. The new leader did not send them, and they are not committed.
+//
+// capped also removes entries that are already applied here. raft would look for them in the log, where retention may have deleted them or
+// they may be damaged, and would store them again after a snapshot.
+func (g *Group) capped(r *hraft.AppendEntriesRequest) *hraft.AppendEntriesRequest {
+	last, _ := lastOf(r)
+	applied := uint64(g.Applied())
+	if r.LeaderCommitIndex <= last && (len(r.Entries) == 0 || r.Entries[0].Index > applied) {
+		return r
+	}
+	c := *r
+	c.LeaderCommitIndex = min(r.LeaderCommitIndex, last)
+	for ; len(c.Entries) > 0 && c.Entries[0].Index <= applied; c.Entries = c.Entries[1:] {
+		c.PrevLogEntry, c.PrevLogTerm = c.Entries[0].Index, c.Entries[0].Term
+	}
+	return &c
+}

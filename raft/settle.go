@@ -1,0 +1,116 @@
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// entrySnapshots is how many snapshots a partition with settled records keeps, with the entries after them. There is one for each segment,
+// so a follower that was away for a short time still gets entries.
+const entrySnapshots = 3
+
+// Settle settles old entries (storage.Log.Settle), so that Rewrite may remove records from them. Only streams that keep the newest records
+// of each key call it. Unlike SettleBelow, it keeps the entries of the last segments.
+//
+// grace is how long the record of a deletion stays at least, by LastTime. If a replica was away for longer than half of that, it may have
+// missed such a record, and would keep what was deleted. So it fetches all records again.
+//
+// Damaged entries can be repaired more easily before they are settled. So Settle first looks for damage, and calls damaged with it. If that
+// returns true, nothing is settled. damaged may be nil.
+func (p *Partition) Settle(grace time.Duration, damaged func(*storage.CorruptError) (wait bool)) error {
+	p.group.grace.Store(int64(grace))
+	infos := p.cfg.Log.Snapshots()
+	if len(infos) <= entrySnapshots {
+		return nil
+	}
+	to := infos[len(infos)-entrySnapshots].Index
+	if damaged != nil {
+		err := p.cfg.Log.Scan(p.cfg.Log.Bounds().First, to, func(storage.Entry) error { return nil })
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damaged(damage) {
+			return nil
+		}
+	}
+	return p.written("settling entries", p.cfg.Log.Settle(to))
+}
+
+// SettleBelow settles all entries with records below an offset, so that Rewrite may remove any of these records. All of them must be applied
+// here. It also gives up the segments that lie below the log start.
+//
+// It returns false if the caller has to call it again a little later. With patient set, the leader waits like that for followers that are
+// about to get the entries. Otherwise they fetch the records by offset, which interrupts them.
+func (p *Partition) SettleBelow(to storage.Offset, patient bool) (bool, error) {
+	log := p.cfg.Log
+	last, err := log.SealBelow(to)
+	if err != nil {
+		return false, p.written("sealing a segment", err)
+	}
+	if log.Bounds().First <= last {
+		r := p.group.current()
+		if r == nil || p.group.Failed() != nil || patient && p.group.sending(last) {
+			return false, nil
+		}
+		p.group.takeSnapshot(r)
+		infos := log.Snapshots()
+		if len(infos) == 0 || infos[len(infos)-1].Index < last { // the last entries are not applied yet
+			return false, nil
+		}
+		if err := log.Settle(infos[len(infos)-1].Index); err != nil {
+			return false, p.written("settling entries", err)
+		}
+		if log.Bounds().First <= last { // a later snapshot has just replaced that one
+			return false, nil
+		}
+	}
+	return true, p.written("trimming the log", log.Trim(p.LocalStart()))
+}
+
+// sending reports whether this node leads, and a follower that answers lacks entries up to last.
+func (g *Group) sending(last storage.Index) bool {
+	return g.IsLeader() && slices.ContainsFunc(g.Members(), func(m Member) bool { return g.answers(m) && m.Matched < last })
+}
+
+// Importing reports whether this replica is fetching records that its leader cannot send as entries.
+func (p *Partition) Importing() bool {
+	if !p.group.importing.TryLock() {
+		return true
+	}
+	p.group.importing.Unlock()
+	return false
+}
+
+// Rewrite removes records from settled segments; see storage.Log.Rewrite. It returns the number of records that are left. Every replica does
+// this for itself.
+func (p *Partition) Rewrite(segments []storage.SettledSegment, what Thinning, pause func(bytes int64) error) (left uint64, err error) {
+	how := storage.Rewriting{
+		Entry: func(e storage.Entry, add func(storage.Entry) error) error {
+			return what.Thin(e, func(part storage.Entry, records uint32) error {
+				left += uint64(records)
+				return add(part)
+			})
+		},
+		Pause: pause,
+	}
+	if what.Damaged != nil {
+		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
+			return what.Damaged(damage, func(e storage.Entry) error { return how.Entry(e, add) })
+		}
+	}
+	err = p.written("rewriting records", p.cfg.Log.Rewrite(segments, how))
+	return left, err
+}
+
+// written ends the group if err is a failed write of the log.
+func (p *Partition) written(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("raft: %s of group %d: %w", what, p.cfg.ID, err)
+	if errors.Is(err, storage.ErrFailed) {
+		p.group.fail(err)
+	}
+	return err
+}

@@ -1,0 +1,106 @@
+package raft
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// Throttle limits how many bytes a node sends to new replicas in a second. All groups of the node share it. So replicas that move leave the
+// disks and the network to publishers. It is safe for concurrent use.
+type Throttle struct {
+	mu     sync.Mutex // guards the fields below
+	rate   int64
+	budget int64 // bytes that may be sent now; below 0 after a request that was larger than the budget
+	filled time.Time
+}
+
+const (
+	// throttleBurst is how much of a second's bytes may be sent at once after a pause.
+	throttleBurst = time.Second / 10
+	// throttlePause limits each sleep, so that a higher rate takes effect soon.
+	throttlePause = 100 * time.Millisecond
+)
+
+// NewThrottle returns a Throttle for so many bytes a second. 0 or less means no limit.
+func NewThrottle(rate int64) *Throttle { return &Throttle{rate: rate, filled: time.Now()} }
+
+// SetRate changes the limit. It also holds for calls of Wait that are in progress.
+func (t *Throttle) SetRate(rate int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.fillLocked(time.Now())
+	t.rate = rate
+}
+
+func (t *Throttle) fillLocked(now time.Time) {
+	if t.rate <= 0 {
+		t.budget, t.filled = 0, now
+		return
+	}
+	earned := float64(t.rate) * now.Sub(t.filled).Seconds()
+	most := float64(t.rate) * throttleBurst.Seconds()
+	t.budget, t.filled = int64(min(float64(t.budget)+earned, most)), now
+}
+
+// take takes bytes from the budget. If there is none left, it returns how long to wait before the next attempt.
+func (t *Throttle) take(bytes int64, now time.Time) (wait time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.fillLocked(now)
+	if t.rate <= 0 {
+		return 0
+	}
+	if t.budget < 0 {
+		return min(throttlePause, time.Duration(float64(-t.budget)/float64(t.rate)*float64(time.Second))+time.Millisecond)
+	}
+	t.budget -= bytes
+	return 0
+}
+
+// Wait returns when bytes may be sent, or with the error of ctx. A nil Throttle has no limit.
+func (t *Throttle) Wait(ctx context.Context, bytes int64) error {
+	if t == nil || bytes <= 0 {
+		return ctx.Err()
+	}
+	for {
+		wait := t.take(bytes, time.Now())
+		if wait == 0 {
+			return ctx.Err()
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// slowDown waits before entries go to a learner, if new replicas have got enough for the moment. Only the goroutine that serves this learner
+// waits, so the others, and publishers, go on.
+//
+// As many bytes as were published to the group since the last request do not count. Otherwise the learner of a busy partition would never
+// catch up.
+func (t *transport) slowDown(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest) error {
+	g := t.group
+	if g.cfg.Learners == nil || !g.isLearner(ServerID(f.id)) {
+		return nil
+	}
+	bytes, written := int64(0), g.logs.written.Load()
+	for _, l := range req.Entries {
+		bytes += int64(len(l.Data))
+	}
+	if f.written > 0 {
+		bytes -= written - f.written
+	}
+	f.written = written
+	return g.cfg.Learners.Wait(ctx, bytes)
+}
+
+// isLearner reports whether a server is a member without a vote.
+func (g *Group) isLearner(id ServerID) bool {
+	learners := g.learners.Load()
+	return learners != nil && (*learners)[id]
+}

@@ -1,0 +1,56 @@
+package storage
+
+import (
+	"errors"
+	"slices"
+)
+
+// SealedSegment describes a sealed segment.
+type SealedSegment struct {
+	ID     uint64 // a segment that is written again has a new one
+	Bytes  int64
+	Newest int64 // greatest time of an entry with records, Unix milliseconds; MinInt64 if there is none
+}
+
+// Sealed returns the sealed segments, oldest first.
+func (l *Log) Sealed() []SealedSegment {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	var out []SealedSegment
+	for _, s := range l.segments {
+		if s.meta.sealed {
+			out = append(out, SealedSegment{ID: s.meta.id, Bytes: s.meta.end.position, Newest: s.meta.maxTime})
+		}
+	}
+	return out
+}
+
+// pauseBytes is how much Check reads between two calls of pause.
+const pauseBytes = 1 << 20
+
+// Check reads a sealed segment and returns its damaged ranges. Nobody may have read it for years, so a caller that wants to know of damage
+// while other replicas are still good checks each segment from time to time. Check calls pause after each MiB or so, with the number of
+// bytes. pause may wait. If it returns an error, Check returns that error.
+//
+// Errors: ErrNotFound if the log no longer has the segment; ErrClosed; those of pause.
+func (l *Log) Check(id uint64, pause func(bytes int64) error) (damage []*CorruptError, err error) {
+	l.mu.RLock()
+	if l.closed {
+		l.mu.RUnlock()
+		return nil, ErrClosed
+	}
+	at := slices.IndexFunc(l.segments, func(s *segment) bool { return s.meta.sealed && s.meta.id == id })
+	if at < 0 {
+		l.mu.RUnlock()
+		return nil, errReplaced
+	}
+	s, end := l.segments[at], l.segments[at].meta.end
+	l.reading.Add(1)
+	l.mu.RUnlock()
+	defer l.reading.Done()
+	err = l.gaps(s, end, pause, func(c *CorruptError) { damage = append(damage, c) })
+	if errors.Is(err, errGone) {
+		err = errReplaced
+	}
+	return damage, err
+}

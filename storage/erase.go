@@ -1,0 +1,130 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// Erase destroys the data of removed logs that recycled files still hold. It deletes the recycled files of the pool. In all logs that are
+// open with this pool, it also cuts off the old bytes after the end of each segment in a recycled file. Spare files stay, because they hold
+// only zeros. When Erase returns nil, the data is gone even after a crash.
+//
+// Logs can write during Erase. They get no recycled files, and the files that they drop are deleted.
+func (p *Pool) Erase() error {
+	p.working.Lock() // waits until the pool's goroutine has finished its current file
+	defer p.working.Unlock()
+	p.moving.Lock()
+	p.mu.Lock()
+	p.erasing = true
+	files := append(p.excess, p.used...)
+	for _, f := range p.used {
+		p.bytes -= f.size
+	}
+	p.excess, p.used = nil, nil
+	logs := slices.Collect(maps.Keys(p.logs))
+	p.mu.Unlock()
+	p.moving.Unlock()
+	defer func() {
+		p.mu.Lock()
+		p.erasing = false
+		p.mu.Unlock()
+	}()
+
+	var errs []error
+	for _, f := range files {
+		if err := p.fs.Remove(f.name); err != nil && !isMissing(err) {
+			errs = append(errs, err)
+			p.mu.Lock()
+			p.excess = append(p.excess, f)
+			p.mu.Unlock()
+		}
+	}
+	for _, l := range logs {
+		errs = append(errs, l.cutOldBytes())
+	}
+	errs = append(errs, p.fs.SyncDir(p.dir))
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("storage: erase recycled files: %w", err)
+	}
+	return nil
+}
+
+// cutOldBytes cuts off the bytes that previous owners of the log's files left after the ends of its segments. Only Pool.Erase calls it.
+func (l *Log) cutOldBytes() error {
+	sealed, err := l.cutActive()
+	if errors.Is(err, ErrClosed) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer l.reading.Done()
+	for _, s := range sealed {
+		if err := l.cutSealed(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cutActive cuts the active segment and returns the sealed segments that have old bytes. Those need no lock, because nobody writes to them.
+// If it returns no error, it has counted the caller as a reader, which keeps the files open.
+func (l *Log) cutActive() (sealed []*segment, err error) {
+	if err := l.beginWrite(); err != nil {
+		return nil, err
+	}
+	defer l.writeMu.Unlock()
+	active := l.activeLocked()
+	for _, s := range l.segments {
+		if s.oldBytes.Load() && s != active {
+			sealed = append(sealed, s)
+		}
+	}
+	if active != nil && active.oldBytes.Load() {
+		err = l.cutTo(active, active.ready) // zeros reach up to there
+	}
+	if err == nil {
+		l.reading.Add(1)
+	}
+	return sealed, err
+}
+
+// cutTo shortens the file of the active segment to size.
+func (l *Log) cutTo(s *segment, size int64) error {
+	return l.timed(func() error {
+		if err := s.file.Truncate(size); err != nil {
+			return err
+		}
+		if err := l.cfg.Syncs.sync(s.file); err != nil {
+			return l.fail("sync", err)
+		}
+		s.oldBytes.Store(false)
+		return nil
+	})
+}
+
+func (l *Log) cutSealed(s *segment) error {
+	if err := s.hold(); errors.Is(err, errGone) || isMissing(err) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer s.release()
+	l.mu.RLock()
+	end := s.meta.end.position
+	l.mu.RUnlock()
+	size, err := s.file.Size()
+	if whole := roundUp(end, indexBlock); err == nil && size > whole {
+		size, err = whole, s.file.Truncate(whole)
+	}
+	if err == nil {
+		err = writeZeros(s.file, end, size) // removed entries may follow the end (Log.cut)
+	}
+	if err == nil {
+		err = l.cfg.Syncs.sync(s.file)
+	}
+	s.oldBytes.Store(err != nil)
+	return err
+}

@@ -1,0 +1,86 @@
+package storage
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+const (
+	hintHead = 24 // Envelope | segment ID u64
+
+	// MaxHintBytes is the size of the largest allowed hints.
+	MaxHintBytes = 256 << 20
+)
+
+func hintName(dir string, id uint64) string { return join(dir, fmt.Sprintf("%020d.hint", id)) }
+
+// SaveHints stores data beside the settled segment called id, for example which keys it has, so that the caller need not read the whole
+// segment after a restart. The data go when the segment goes. They are not synced, so a crash may lose them.
+func (l *Log) SaveHints(id uint64, data []byte) error {
+	if len(data) > MaxHintBytes {
+		return fmt.Errorf("%w: hints of %d bytes", ErrTooLarge, len(data))
+	}
+	s, err := l.holdSettled(id)
+	if err != nil {
+		return err
+	}
+	defer l.reading.Done()
+	defer s.release()
+	s.hinted.Store(true)
+	b := make([]byte, hintHead, hintHead+len(data))
+	binary.LittleEndian.PutUint64(b[envelopeBytes:], id)
+	b = append(b, data...)
+	sealEnvelope(b, magicHints)
+	name := hintName(l.dir, id)
+	_ = l.fs.Remove(name + tempSuffix)
+	f, err := l.fs.Create(name + tempSuffix)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(b, 0)
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = l.fs.Rename(name+tempSuffix, name)
+	}
+	return err
+}
+
+// Hints returns what SaveHints stored, or ErrNotFound if that is missing or damaged.
+func (l *Log) Hints(id uint64) ([]byte, error) {
+	s, err := l.holdSettled(id)
+	if err != nil {
+		return nil, err
+	}
+	defer l.reading.Done()
+	defer s.release()
+	name := hintName(l.dir, id)
+	b, err := readFile(l.fs, name, hintHead+MaxHintBytes)
+	if err == nil {
+		s.hinted.Store(true)
+		err = openEnvelope(b, magicHints, name)
+	}
+	if err != nil || len(b) < hintHead || binary.LittleEndian.Uint64(b[envelopeBytes:]) != id {
+		return nil, fmt.Errorf("%w: hints of segment %d", ErrNotFound, id)
+	}
+	return b[hintHead:], nil
+}
+
+// holdSettled holds a settled segment. The caller releases it, and then calls l.reading.Done.
+func (l *Log) holdSettled(id uint64) (*segment, error) {
+	l.mu.RLock()
+	segments, err := l.settledLocked([]SettledSegment{{ID: id}})
+	if err != nil {
+		l.mu.RUnlock()
+		return nil, err
+	}
+	l.reading.Add(1)
+	l.mu.RUnlock()
+	if err := segments[0].hold(); err != nil {
+		l.reading.Done()
+		if errors.Is(err, errGone) {
+			err = errReplaced
+		}
+		return nil, err
+	}
+	return segments[0], nil
+}

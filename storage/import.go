@@ -1,0 +1,183 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Import brings a log up to a peer's snapshot if the peer has settled the entries in between, so that it cannot send them. The records come
+// from the peer instead, with the offsets that they have everywhere. Add collects them in files that the log does not know yet, while it
+// takes entries as usual. Commit then adds them to the log.
+type Import struct {
+	log   *Log
+	after Index  // the last entry of the log that stays
+	none  bool   // nothing of the log stays
+	from  Offset // the first offset to get
+	start Offset // log start of the peer
+	w     *thinWriter
+	full  []*thinWriter // finished segments
+	at    mark
+}
+
+// Import begins an import. The entries up to after stay: they are committed, so the peer has the same. start is the peer's log start. If
+// after is 0, or the log ends below start or is damaged at after, nothing of the log stays.
+func (l *Log) Import(after Index, start Offset) (*Import, error) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	if err := l.writable(); err != nil {
+		return nil, err
+	}
+	im := &Import{log: l, after: after, start: start}
+	if after == 0 {
+		im.none, im.from = true, start
+		return im, nil
+	}
+	if after < l.head.index || after > l.tail.index {
+		return nil, fmt.Errorf("%w: import after entry %d, the log holds (%d, %d]", ErrOutOfRange, after, l.head.index, l.tail.index)
+	}
+	_, end, err := l.endBefore(after + 1)
+	switch {
+	case errors.Is(err, ErrCorrupt) || err == nil && end.offset < start:
+		im.none, im.from = true, start
+	case err != nil:
+		return nil, err
+	default:
+		im.from, im.at = end.offset, end
+	}
+	return im, nil
+}
+
+// From returns the first offset that Add needs.
+func (im *Import) From() Offset { return im.from }
+
+// Add adds an entry that a Reader of the peer returned. Entries must come in order. It does not keep the payload.
+func (im *Import) Add(e Entry) error {
+	if im.none && im.w == nil && len(im.full) == 0 && e.Index > 0 {
+		im.at = mark{index: e.Index - 1, offset: min(im.from, e.Base)} // the peer's log start may lie within an entry
+	}
+	if e.Index < im.at.index || e.Base < im.at.offset {
+		return fmt.Errorf("%w: entry %d at offset %d after entry %d and offset %d", ErrSequence, e.Index, e.Base, im.at.index, im.at.offset)
+	}
+	if im.w != nil && im.w.at.position+frameSize(len(e.Payload)) > im.log.cfg.SegmentBytes {
+		if err := im.finish(im.at); err != nil {
+			return err
+		}
+	}
+	if err := im.begin(); err != nil {
+		return err
+	}
+	if err := im.w.add(e); err != nil {
+		return err
+	}
+	im.at = im.w.at
+	return nil
+}
+
+func (im *Import) begin() (err error) {
+	if im.w == nil {
+		im.w, err = im.log.newThinWriter(im.at, nil)
+	}
+	return err
+}
+
+func (im *Import) finish(end mark) error {
+	if err := im.w.finish(end); err != nil {
+		return err
+	}
+	im.full, im.w = append(im.full, im.w), nil
+	return nil
+}
+
+// Discard removes the files of an import that is not committed.
+func (im *Import) Discard() {
+	for _, w := range im.full {
+		w.discard()
+	}
+	if im.w != nil {
+		im.w.discard()
+	}
+	im.full, im.w = nil, nil
+}
+
+// Commit adds the records to the log, which then begins after the snapshot s, and ends there. s is the peer's snapshot at the end of the
+// records. The entries of the log after the last one that stays are removed first. If the node crashes in between, only they are missing.
+func (im *Import) Commit(s Snapshot) error {
+	l := im.log
+	if s.Index <= im.after || s.Index < im.at.index || s.Offset < im.at.offset || len(s.Data) > MaxSnapshotBytes {
+		return fmt.Errorf("%w: import up to entry %d and offset %d, but the records reach %d and %d", ErrSequence, s.Index, s.Offset, im.at.index, im.at.offset)
+	}
+	im.at.offset = max(im.at.offset, im.from)
+	if err := im.begin(); err != nil {
+		return err
+	}
+	if err := im.finish(mark{index: s.Index, term: s.Term, offset: s.Offset}); err != nil {
+		return err
+	}
+	if !im.none {
+		if err := errors.Join(l.TruncateSuffix(im.after+1), l.Roll()); err != nil {
+			return err
+		}
+	}
+	if err := l.beginWrite(); err != nil {
+		return err
+	}
+	defer l.writeMu.Unlock()
+	if !im.none && l.tail.index != im.after {
+		return fmt.Errorf("%w: the log ends at entry %d, not at %d", ErrSequence, l.tail.index, im.after)
+	}
+	return l.timed(func() error { return im.commit(&s) })
+}
+
+func (im *Import) commit(s *Snapshot) error {
+	l := im.log
+	info, err := l.writeSnapshot(s)
+	if err != nil {
+		return err
+	}
+	active, keep := l.activeLocked(), len(l.segments)
+	if active != nil { // it is empty, or not needed
+		keep--
+	}
+	if im.none {
+		keep = 0
+	}
+	old, head := l.manifest.snapshots, mark{index: s.Index, term: s.Term, offset: s.Offset}
+	start := max(l.start, min(im.start, s.Offset))
+	if im.none {
+		start = min(im.start, s.Offset)
+	}
+	segments := append([]*segment(nil), l.segments[:keep]...)
+	added := im.full
+	im.full = nil // even if the commit fails, the manifest on disk may list the files
+	err = l.commitManifest(func(m *manifest) {
+		m.segments = m.segments[:keep]
+		for _, w := range added {
+			m.segments = append(m.segments, w.segment.meta)
+			segments = append(segments, w.segment)
+		}
+		m.head, m.start, m.commit, m.snapshots = head, start, s.Index, []SnapshotInfo{info}
+		m.nextFile++
+	})
+	if err != nil {
+		return err
+	}
+	dropped := l.segments[keep:]
+	l.mu.Lock()
+	l.segments = segments
+	l.head, l.tail, l.start, l.commit = head, segments[len(segments)-1].meta.end, start, s.Index
+	l.index = newDense(s.Index + 1)
+	l.countSealedLocked()
+	l.hot.clear()
+	l.generation++
+	l.mu.Unlock()
+	l.setSnapshots()
+	for _, w := range added {
+		w.writeIndex()
+	}
+	if active != nil {
+		active.release()
+	}
+	l.drop(dropped)
+	l.removeSnapshots(old)
+	return nil
+}

@@ -1,0 +1,184 @@
+package storage
+
+import (
+	"fmt"
+	"math"
+)
+
+// thinWriter writes a segment that will take the place of others: a compacted one, or one that was damaged and is whole again. The log does
+// not know the file until the manifest lists it. If the node crashes before that, the next Open removes the file.
+type thinWriter struct {
+	log     *Log
+	segment *segment
+	wait    func(bytes int64) error // Rewriting.Pause; may be nil
+	file    File
+	at      mark
+	buffer  []byte // frames that are not written yet; they end at at.position
+	index   sparseBuilder
+	passed  int64 // bytes read and written since the last call of wait
+}
+
+// thinChunk is how many bytes are written and synced at a time. A large sync at the end would hold up the syncs of publishers.
+const thinChunk = 1 << 20
+
+// newThinWriter creates the file of a segment that begins after the entry at before.
+func (l *Log) newThinWriter(before mark, wait func(int64) error) (*thinWriter, error) {
+	w, err := l.newWholeWriter(segmentMeta{first: before.index + 1, base: before.offset, before: before.term, thin: true}, wait)
+	if err == nil {
+		sealVersion(w.buffer, magicSegment, settledVersion)
+	}
+	return w, err
+}
+
+// newWholeWriter creates the file of a segment with the beginning that meta describes. If meta.thin is not set, the segment holds whole
+// entries.
+func (l *Log) newWholeWriter(meta segmentMeta, wait func(int64) error) (*thinWriter, error) {
+	w := &thinWriter{log: l, wait: wait}
+	if err := w.create(meta); err != nil {
+		return nil, err
+	}
+	w.at = w.segment.beginning()
+	w.buffer = make([]byte, headerBytes, thinChunk+thinChunk/4)
+	w.segment.id.encodeHeader(w.buffer)
+	return w, nil
+}
+
+// create creates the file. It first commits that the file's number is taken: if Open finds an unknown segment with a number that is still
+// free, it takes the manifest for an old one.
+func (w *thinWriter) create(meta segmentMeta) error {
+	l := w.log
+	if err := l.beginWrite(); err != nil {
+		return err
+	}
+	defer l.writeMu.Unlock()
+	w.segment = l.newSegment(segmentMeta{id: l.manifest.nextFile, salt: newSalt(), first: meta.first, base: meta.base, before: meta.before,
+		maxTime: math.MinInt64, sealed: true, thin: meta.thin})
+	return l.timed(func() error {
+		err := l.commitManifest(func(m *manifest) { m.nextFile++ })
+		if err != nil {
+			return err
+		}
+		if w.file, err = l.fs.Create(w.segment.name()); err != nil {
+			return fmt.Errorf("storage: create %s: %w", w.segment.name(), err)
+		}
+		return nil
+	})
+}
+
+// add appends e, or a part of an entry. It must not begin before the end of the last one.
+func (w *thinWriter) add(e Entry) error {
+	if e.Index < w.at.index || e.Base < w.at.offset {
+		panic(fmt.Sprintf("storage: entry %d at offset %d is added to a segment that ends at entry %d and offset %d", e.Index, e.Base, w.at.index, w.at.offset))
+	}
+	f := frame{length: uint32(len(e.Payload)), previous: w.at.crc, records: e.Records, index: e.Index, term: e.Term, base: e.Base, time: e.Time,
+		synced: headerBytes, kind: e.Type}
+	if len(e.Payload) > MaxPayloadBytes || w.at.position+f.size()+frameBytes > maxSegmentBytes {
+		return fmt.Errorf("%w: the rewritten segment would exceed %d bytes", ErrTooLarge, int64(maxSegmentBytes))
+	}
+	var head [frameBytes]byte
+	f.encode(head[:], w.segment.seed, e.Payload)
+	w.buffer = append(append(append(w.buffer, head[:]...), e.Payload...), zeroPad[:padding(len(e.Payload))]...)
+	w.index.add(e.Index, e.Base, e.Time, e.Records, w.at.position)
+	if e.Records > 0 {
+		w.segment.meta.maxTime = max(w.segment.meta.maxTime, e.Time)
+	}
+	w.at = mark{position: w.at.position + f.size(), index: e.Index, term: e.Term, offset: f.end(), crc: f.crc}
+	if len(w.buffer) >= thinChunk {
+		return w.flush()
+	}
+	return nil
+}
+
+// addBytes appends bytes that are no good frame.
+func (w *thinWriter) addBytes(b []byte) error {
+	if w.at.position+int64(len(b))+frameBytes > maxSegmentBytes {
+		return fmt.Errorf("%w: the segment would exceed %d bytes", ErrTooLarge, int64(maxSegmentBytes))
+	}
+	w.buffer = append(w.buffer, b...)
+	w.at.position += int64(len(b))
+	if len(w.buffer) >= thinChunk {
+		return w.flush()
+	}
+	return nil
+}
+
+// fillUp appends zeros up to a position.
+func (w *thinWriter) fillUp(to int64) error {
+	for w.at.position < to {
+		if err := w.addBytes(zeros[:min(int64(len(zeros)), to-w.at.position)]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// flush writes the buffer durably.
+func (w *thinWriter) flush() error {
+	if _, err := w.file.WriteAt(w.buffer, w.at.position-int64(len(w.buffer))); err != nil {
+		return fmt.Errorf("storage: write %s: %w", w.segment.name(), err)
+	}
+	if err := w.log.cfg.Syncs.sync(w.file); err != nil {
+		return fmt.Errorf("storage: sync %s: %w", w.segment.name(), err)
+	}
+	n := int64(len(w.buffer))
+	w.buffer = w.buffer[:0]
+	return w.pause(n)
+}
+
+// pause counts bytes that were read or written. From time to time it lets the caller wait.
+func (w *thinWriter) pause(bytes int64) error {
+	if w.passed += bytes; w.passed < thinChunk {
+		return nil
+	}
+	w.log.mu.RLock()
+	closed := w.log.closed
+	w.log.mu.RUnlock()
+	if closed {
+		return ErrClosed
+	}
+	n := w.passed
+	w.passed = 0
+	if w.wait == nil {
+		return nil
+	}
+	return w.wait(n)
+}
+
+// finish ends a compacted segment at end and makes the file and its name durable.
+func (w *thinWriter) finish(end mark) error {
+	if err := w.add(Entry{Index: end.index, Term: end.term, Base: end.offset}); err != nil {
+		return err
+	}
+	return w.end()
+}
+
+// end ends the segment here and makes the file and its name durable.
+func (w *thinWriter) end() error {
+	w.segment.meta.end = w.at
+	size := roundUp(w.at.position, indexBlock)
+	w.segment.meta.capacity = max(size, w.log.nextCapacity(0, true)) // the next segment will have about this size
+	w.at.position = size
+	w.buffer = append(w.buffer, make([]byte, w.at.position-w.segment.meta.end.position)...)
+	if err := w.flush(); err != nil {
+		return err
+	}
+	if err := w.log.fs.SyncDir(w.log.dir); err != nil {
+		return fmt.Errorf("storage: sync %s: %w", w.log.dir, err)
+	}
+	err := w.file.Close()
+	w.file = nil
+	return err
+}
+
+// writeIndex writes the index of the finished segment.
+func (w *thinWriter) writeIndex() {
+	w.segment.writeIndex(encodeIndex(w.segment.id.id, w.segment.seed, w.index.items))
+}
+
+// discard removes the file. If that fails, the next Open does it.
+func (w *thinWriter) discard() {
+	if w.file != nil {
+		_ = w.file.Close()
+	}
+	_ = w.log.fs.Remove(w.segment.name())
+}

@@ -1,0 +1,258 @@
+// Package accept says, as a client would see it, what a server must do for programs written for NATS.
+//
+// The tests share nothing with the server but the protocol. Their names begin with what they are about: Core needs no streams; Publish, Consume and KV
+// need JetStream; CLI runs the `nats` command. Each makes streams of its own and deletes them.
+//
+//	go test .                                                      against build/tidewire, which the tests start
+//	ACCEPT_NODES=3 go test .                                       against a cluster of three nodes
+//	ACCEPT_SERVER=../../build/nats-server go test .                against a NATS server
+//	ACCEPT_URL=nats://127.0.0.1:4222 go test -run 'Core|Publish' . against a server that runs
+package accept
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nuid"
+)
+
+// patience is for what should come at once: only a test that fails waits so long.
+const patience = 5 * time.Second
+
+var url = os.Getenv("ACCEPT_URL")
+
+func TestMain(m *testing.M) {
+	stop := func() {}
+	if url == "" {
+		var err error
+		if url, stop, err = startServer(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(2)
+		}
+	}
+	code := m.Run()
+	removeCLI()
+	stop()
+	os.Exit(code)
+}
+
+// connect gives a connection that ends with the test. An error that the server reports by itself fails the test.
+func connect(t *testing.T, options ...nats.Option) *nats.Conn {
+	t.Helper()
+	options = append([]nats.Option{
+		nats.Name(t.Name()), nats.Timeout(patience), nats.IgnoreDiscoveredServers(), nats.NoReconnect(),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { t.Errorf("the client was told: %v", err) }),
+	}, options...)
+	nc, err := nats.Connect(url, options...)
+	if err != nil {
+		t.Fatalf("connecting to %s: %v", url, err)
+	}
+	t.Cleanup(nc.Close)
+	return nc
+}
+
+// limited gives a context for calls that should take no time.
+func limited(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// fresh gives a token that no other test, and no other run, has.
+func fresh() string { return "accept" + nuid.Next()[14:] }
+
+// made is a stream of one test.
+type made struct {
+	jetstream.Stream
+	t      *testing.T
+	nc     *nats.Conn
+	js     jetstream.JetStream
+	ctx    context.Context
+	name   string
+	prefix string // of its subjects, with the dot
+}
+
+// stream makes a stream, deleted after the test, that captures everything below a prefix of its own.
+func stream(t *testing.T, edit ...func(*jetstream.StreamConfig)) *made {
+	t.Helper()
+	m, err := tryStream(t, edit...)
+	if err != nil {
+		t.Fatalf("making a stream: %v", err)
+	}
+	return m
+}
+
+func tryStream(t *testing.T, edit ...func(*jetstream.StreamConfig)) (*made, error) {
+	t.Helper()
+	m := &made{t: t, nc: connect(t), ctx: limited(t), name: fresh()}
+	m.prefix = m.name + "."
+	var err error
+	if m.js, err = jetstream.New(m.nc); err != nil {
+		t.Fatal(err)
+	}
+	cfg := jetstream.StreamConfig{Name: m.name, Subjects: []string{m.prefix + ">"}}
+	for _, e := range edit {
+		e(&cfg)
+	}
+	if m.Stream, err = m.js.CreateStream(m.ctx, cfg); err == nil {
+		deleteAfter(t, m.name)
+	}
+	return m, err
+}
+
+// deleteAfter deletes a stream at the end of the test, over a connection of its own.
+func deleteAfter(t *testing.T, name string) {
+	t.Cleanup(func() {
+		nc, err := nats.Connect(url, nats.Timeout(patience), nats.IgnoreDiscoveredServers())
+		if err != nil {
+			t.Errorf("stream %s is left behind: %v", name, err)
+			return
+		}
+		defer nc.Close()
+		js, _ := jetstream.New(nc)
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+		if err := js.DeleteStream(ctx, name); err != nil && !errors.Is(err, jetstream.ErrStreamNotFound) {
+			t.Errorf("stream %s is left behind: %v", name, err)
+		}
+	})
+}
+
+// publish stores a record below the stream's prefix and returns its sequence.
+func (m *made) publish(subject, data string, options ...jetstream.PublishOpt) uint64 {
+	m.t.Helper()
+	ack, err := m.js.Publish(m.ctx, m.prefix+subject, []byte(data), options...)
+	if err != nil {
+		m.t.Fatalf("publishing to %s: %v", subject, err)
+	}
+	if ack.Stream != m.name {
+		m.t.Fatalf("the ack names stream %q, want %q", ack.Stream, m.name)
+	}
+	return ack.Sequence
+}
+
+// fill publishes the numbers 1 to n to one subject.
+func (m *made) fill(subject string, n int) {
+	m.t.Helper()
+	for i := 1; i <= n; i++ {
+		m.publish(subject, fmt.Sprint(i))
+	}
+}
+
+// state asks the server how the stream stands.
+func (m *made) state() jetstream.StreamState {
+	m.t.Helper()
+	info, err := m.Info(m.ctx)
+	if err != nil {
+		m.t.Fatalf("stream info: %v", err)
+	}
+	return info.State
+}
+
+// consumer makes a consumer of the stream.
+func (m *made) consumer(cfg jetstream.ConsumerConfig) jetstream.Consumer {
+	m.t.Helper()
+	c, err := m.CreateConsumer(m.ctx, cfg)
+	if err != nil {
+		m.t.Fatalf("making a consumer: %v", err)
+	}
+	return c
+}
+
+// next takes one record from a consumer, and fails the test if none comes.
+func next(t *testing.T, c jetstream.Consumer) jetstream.Msg {
+	t.Helper()
+	msg, err := c.Next(jetstream.FetchMaxWait(patience))
+	if err != nil {
+		t.Fatalf("no record came: %v", err)
+	}
+	return msg
+}
+
+// none fails the test if the consumer has a record at once.
+func none(t *testing.T, c jetstream.Consumer, why string) {
+	t.Helper()
+	batch, err := c.FetchNoWait(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for msg := range batch.Messages() {
+		t.Errorf("%s, yet %q came", why, msg.Data())
+	}
+	if err := batch.Error(); err != nil {
+		t.Errorf("an empty fetch ended with %v", err)
+	}
+}
+
+// meta is what stands beside a delivered record.
+func meta(t *testing.T, msg jetstream.Msg) *jetstream.MsgMetadata {
+	t.Helper()
+	md, err := msg.Metadata()
+	if err != nil {
+		t.Fatalf("metadata of %q: %v", msg.Reply(), err)
+	}
+	return md
+}
+
+// collect reads n records of a callback or iterator from a channel, and fails the test if they do not come.
+func collect[T any](t *testing.T, from <-chan T, n int) []T {
+	t.Helper()
+	var got []T
+	late := time.After(patience)
+	for len(got) < n {
+		select {
+		case v := <-from:
+			got = append(got, v)
+		case <-late:
+			t.Fatalf("%d of %d came", len(got), n)
+		}
+	}
+	return got
+}
+
+// soon waits until the server says what it should.
+func soon(t *testing.T, what string, so func() bool) {
+	t.Helper()
+	if !within(patience, so) {
+		t.Fatalf("after %v it is not so that %s", patience, what)
+	}
+}
+
+func within(d time.Duration, so func() bool) bool {
+	for end := time.Now().Add(d); !so(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			return false
+		}
+	}
+	return true
+}
+
+// refused checks that err is the server's own refusal, with a number and words.
+func refused(t *testing.T, what string, err error, code jetstream.ErrorCode) {
+	t.Helper()
+	var api *jetstream.APIError
+	switch {
+	case err == nil:
+		t.Errorf("%s was not refused", what)
+	case !errors.As(err, &api):
+		t.Errorf("%s: the server did not say why: %v", what, err)
+	case code != 0 && api.ErrorCode != code:
+		t.Errorf("%s: error %d (%s), want %d", what, api.ErrorCode, api.Description, code)
+	case strings.TrimSpace(api.Description) == "":
+		t.Errorf("%s: error %d has no description", what, api.ErrorCode)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
