@@ -70,6 +70,7 @@
 //
 // # Several replicas
 //
+//	early.go     the leader sends entries to followers while it syncs them itself
 //	push.go      the leader tells followers at once which entries are committed
 //	confirm.go   a replica waits until it has everything that was acknowledged
 //	forward.go   a replica sends a request to the leader

@@ -74,7 +74,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	}
 	g.ctx, g.end = context.WithCancelCause(context.Background())
 	g.logs = &logStore{
-		log: cfg.Log, rule: cfg.rule, commit: g.commitIndex, rolled: g.snapshotSoon,
+		log: cfg.Log, rule: cfg.rule, commit: g.commitIndex, rolled: g.snapshotSoon, beforeWrite: g.sendEarly,
 		applied: func() storage.Index { return storage.Index(g.fsm.applied.Load()) },
 		failed:  g.Failed, fail: g.fail, logger: g.logger, single: g.single.Load, damaged: g.damaged,
 	}

@@ -28,6 +28,8 @@ type logStore struct {
 	// first is the configuration that this server wrote as entry 1, and replaces
 	// that entry if it is damaged. It is nil if entry 1 came from a leader.
 	first []byte
+	// beforeWrite is called with the entries that StoreLogs is about to write. It must not block, and may be nil.
+	beforeWrite func([]*hraft.Log)
 	// beforeFirstAck is called before the first entries of a run are acknowledged. It may be nil.
 	beforeFirstAck func() error
 	// damaged is called with the error of each damaged entry that is needed and cannot be skipped. It must not block.
@@ -230,6 +232,9 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 			end += storage.Offset(e.Records)
 		}
 		s.scratch = append(s.scratch, e)
+	}
+	if s.beforeWrite != nil {
+		s.beforeWrite(logs)
 	}
 	var began time.Time
 	if s.writes != nil {

@@ -26,18 +26,19 @@ type followers struct {
 	ctx       context.Context // ends with the leadership; the calls of that term use it
 	end       context.CancelFunc
 	byServer  map[hraft.ServerID]*follower
-	pushes    sync.WaitGroup
+	calls     sync.WaitGroup // pushes and early appends
 }
 
 // follower describes one follower. followers.mu guards it.
 type follower struct {
 	id            hraft.ServerID
-	matched, term uint64    // the last entry that the follower is known to have, and the term of that entry
-	knownCommit   uint64    // the highest commit index that the follower knows; never above matched
-	appending     bool      // an ordinary append is in progress
-	pushing       bool      // an empty append is in progress
-	contact       time.Time // when it last answered
-	written       int64     // logStore.written at the last append; only slowDown uses it, without the lock
+	matched, term uint64       // the last entry that the follower is known to have, and the term of that entry
+	knownCommit   uint64       // the highest commit index that the follower knows; never above matched
+	appending     bool         // an ordinary append is in progress
+	pushing       bool         // an empty append is in progress
+	early         *earlyAppend // sent, and raft has not asked for its entries yet
+	contact       time.Time    // when it last answered
+	written       int64        // logStore.written at the last append; only slowDown uses it, without the lock
 }
 
 // get returns the follower, and the context for calls to it. It returns nil if this node no longer leads in that term.
@@ -83,7 +84,7 @@ func (s *followers) endLocked() {
 	}
 }
 
-// close ends all calls. The caller must then wait for pushes.
+// close ends all calls. The caller must then wait for s.calls.
 func (s *followers) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,11 +92,15 @@ func (s *followers) close() {
 	s.endLocked()
 }
 
-// appendBegan notes that an ordinary append to f has begun.
-func (s *followers) appendBegan(f *follower) {
+// appendBegan notes that an ordinary append to f has begun. If it has entries, appendBegan removes and returns f's early append, or nil.
+func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (early *earlyAppend) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.appending = true
+	if len(req.Entries) > 0 {
+		early, f.early = f.early, nil
+	}
+	return early
 }
 
 // answered records the answer to a request to f. req is nil if it was not an ordinary append.
@@ -157,7 +162,7 @@ func (t *transport) push() {
 		}
 		f.pushing = true
 		term, ctx := s.term, s.ctx
-		s.pushes.Go(func() {
+		s.calls.Go(func() {
 			for t.pushTo(ctx, f, term) {
 			}
 		})
@@ -175,14 +180,10 @@ func (t *transport) pushTo(ctx context.Context, f *follower, term uint64) bool {
 		s.mu.Unlock()
 		return false
 	}
-	me := []byte(t.group.cfg.Server)
-	req := &hraft.AppendEntriesRequest{
-		RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: me, Addr: me},
-		Term:      term, PrevLogEntry: f.matched, PrevLogTerm: f.term, LeaderCommitIndex: covered,
-	}
+	req := t.appendAfter(f, term, covered)
 	s.mu.Unlock()
 	var resp hraft.AppendEntriesResponse
-	err := t.call(ctx, f.id, req, &resp, nil)
+	err := t.call(ctx, f.id, &req, &resp, nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -195,4 +196,13 @@ func (t *transport) pushTo(ctx context.Context, f *follower, term uint64) bool {
 		f.matched, f.pushing = 0, false
 	}
 	return f.pushing
+}
+
+// appendAfter returns an empty append that follows the last entry that f is known to have. The caller holds followers.mu.
+func (t *transport) appendAfter(f *follower, term, commit uint64) hraft.AppendEntriesRequest {
+	me := []byte(t.group.cfg.Server)
+	return hraft.AppendEntriesRequest{
+		RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: me, Addr: me},
+		Term:      term, PrevLogEntry: f.matched, PrevLogTerm: f.term, LeaderCommitIndex: commit,
+	}
 }

@@ -90,7 +90,7 @@ func (t *transport) deliver(request any) (any, error) {
 func (t *transport) close() {
 	t.stop()
 	t.followers.close()
-	t.followers.pushes.Wait()
+	t.followers.calls.Wait()
 }
 
 // call sends a request, unless the group has failed. After a failed write, the group's term and vote in memory may differ from those on
@@ -134,8 +134,7 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 	if err := t.slowDown(ctx, f, req); err != nil {
 		return err
 	}
-	t.followers.appendBegan(f)
-	err := t.call(ctx, id, req, resp, nil)
+	err := t.sendEntries(ctx, f, req, resp)
 	t.followers.answered(f, req, resp, err)
 	t.push()
 	return err

@@ -1,0 +1,94 @@
+package raft
+
+import (
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// publishIntoHeldSync publishes one record while the leader's sync hangs, and returns when both followers have stored it.
+func publishIntoHeldSync(t *testing.T, g *trio, leader *testPartition) (release func()) {
+	t.Helper()
+	last := leader.node.log.Bounds().Last
+	eventually(t, "followers that have everything", func() bool {
+		for _, m := range leader.Group().Members() {
+			if m.Matched < last {
+				return false
+			}
+		}
+		return true
+	})
+	held, resume := leader.node.fs.holdSync()
+	release = sync.OnceFunc(resume)
+	t.Cleanup(release)
+	must(t, leader.Publish(&Pending{Producer: 7, Count: 1}, batch(7, 0, 100)))
+	wait(t, held, "the leader's sync")
+	for _, p := range g.replicas {
+		if p != leader {
+			eventually(t, "the entry on a follower", func() bool { return p.node.log.Bounds().Last == last+1 })
+		}
+	}
+	return release
+}
+
+// Followers sync an entry while the leader does. They get it once, and nobody learns of it before the leader's sync has ended.
+func TestFollowersSyncBesideTheLeader(t *testing.T) {
+	g := newTrio(t, lasting)
+	leader := g.leader()
+	var sent atomic.Int32
+	g.net.mu.Lock()
+	g.net.passed = func(_, _ ServerID, request any) {
+		if r, ok := request.(*hraft.AppendEntriesRequest); ok && len(r.Entries) > 0 && r.Entries[0].Type == hraft.LogCommand {
+			sent.Add(1)
+		}
+	}
+	g.net.mu.Unlock()
+	release := publishIntoHeldSync(t, g, leader)
+	for id, p := range g.replicas {
+		if hw := p.HighWatermark(); hw != 0 || len(p.answers) > 0 {
+			t.Errorf("during the leader's sync, %s has the high watermark %d and %d answers", id, hw, len(p.answers))
+		}
+	}
+	release()
+	if pend := leader.take(1)[0]; pend.Err != nil || pend.Offset != 0 || pend.Quorum != 2 {
+		t.Fatalf("%+v", pend)
+	}
+	for _, p := range g.replicas {
+		eventually(t, "the follower's watermark", func() bool { return p.HighWatermark() == 1 })
+	}
+	if n := sent.Load(); n != 2 {
+		t.Errorf("the entry was sent %d times to two followers", n)
+	}
+}
+
+// The leader loses an entry that the followers have, as after a power cut during its sync. It gets the entry back from its successor, and
+// the producer's second attempt is a duplicate.
+func TestALeaderLosesWhatItSentEarly(t *testing.T) {
+	g := newTrio(t, lasting)
+	old := g.leader()
+	before := old.node.copyKilled()
+	release := publishIntoHeldSync(t, g, old)
+	g.net.isolate(old.id(), true)
+	release()
+	old.Close()
+	before.open()
+	returned := g.start(old.id(), before)
+	must(t, g.replicas["2.1"].Group().current().trans.timeoutNow())
+	leader := g.leader(old.id())
+	g.net.isolate(old.id(), false)
+	for sequence := range uint64(2) {
+		pend := leader.publish(&Pending{Producer: 7, Sequence: sequence, Count: 1}, batch(7, sequence, 100))
+		if pend.Err != nil || pend.Offset != storage.Offset(sequence) {
+			t.Fatalf("%+v", pend)
+		}
+	}
+	eventually(t, "the former leader's watermark", func() bool { return returned.HighWatermark() == 2 })
+	if got, want := returned.readAll(100), leader.readAll(100); !reflect.DeepEqual(got, want) {
+		t.Errorf("the former leader has %v, the leader %v", got, want)
+	}
+}
