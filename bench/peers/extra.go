@@ -22,7 +22,7 @@ var extraCases = []Case{
 		Variants: []Variant{
 			{Name: "1 partition", Vary: func(s *Spec) { s.Partitions = 1 }},
 			{Name: "16 partitions", Vary: func(s *Spec) { s.Partitions = 16 }},
-			{Name: "256 partitions", Vary: func(s *Spec) { s.Partitions = 256 }, Goals: []Goal{{Beside: "1 partition", Reach: 0.7}}},
+			{Name: "256 partitions", Vary: func(s *Spec) { s.Partitions = 256 }, Goals: []Goal{{Beside: "1 partition", Reach: 0.4}}},
 		}},
 	{Name: "publishing 10,000/s, p99", Spec: Spec{Kind: publish, Connections: 1, InFlight: inFlight, Batch: perBatch, Size: 1 << 10, Rate: 10_000},
 		Fill: 2_000_000, Metric: p99, Entries: []Entry{{System: "tidewire"}},

@@ -8,6 +8,7 @@ import (
 	"io"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -183,18 +184,11 @@ func micro(d time.Duration) float64 { return float64(d) / 1e3 }
 
 func load(ctx context.Context, system System, address string, spec Spec, records *atomic.Uint64) (*bench.Result, error) {
 	if spec.Kind == replay {
-		r, err := system.Replay(ctx, address, spec)
-		if err != nil {
-			return nil, err
+		r, err := replays(ctx, system, address, spec)
+		if err == nil {
+			records.Store(r.Records)
 		}
-		if r.Records != spec.selected() {
-			return nil, fmt.Errorf("the replay read %d of %d records", r.Records, spec.selected())
-		}
-		if want := r.Records * uint64(spec.Size); r.Bytes != want {
-			return nil, fmt.Errorf("%d records of %d bytes arrived as %d bytes instead of %d", r.Records, spec.Size, r.Bytes, want)
-		}
-		records.Store(r.Records)
-		return r, nil
+		return r, err
 	}
 	if spec.Kind == idle {
 		select {
@@ -216,6 +210,32 @@ func load(ctx context.Context, system System, address string, spec Spec, records
 		Connections: spec.Connections, InFlight: spec.InFlight, Batch: spec.Batch, Size: spec.Size, Records: spec.Records,
 		Duration: spec.Duration, Warmup: explicitNone(spec.Warmup), Rate: spec.Rate, Progress: records, Timeout: answerTimeout,
 		Dial: func(ctx context.Context) (bench.Publisher, error) { return system.Publisher(ctx, address, spec) }})
+}
+
+// replays runs one replay on each connection at the same time. The result has the records of all, and the time of the slowest.
+func replays(ctx context.Context, system System, address string, spec Spec) (*bench.Result, error) {
+	n := max(1, spec.Connections)
+	results, errs := make([]*bench.Result, n), make([]error, n)
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { results[i], errs[i] = system.Replay(ctx, address, spec) })
+	}
+	all.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	sum := *results[0]
+	sum.Connections, sum.Records, sum.Bytes = n, 0, 0
+	for _, r := range results {
+		if r.Records != spec.selected() {
+			return nil, fmt.Errorf("the replay read %d of %d records", r.Records, spec.selected())
+		}
+		if want := r.Records * uint64(spec.Size); r.Bytes != want {
+			return nil, fmt.Errorf("%d records of %d bytes arrived as %d bytes instead of %d", r.Records, spec.Size, r.Bytes, want)
+		}
+		sum.Records, sum.Bytes, sum.Took = sum.Records+r.Records, sum.Bytes+r.Bytes, max(sum.Took, r.Took)
+	}
+	return &sum, nil
 }
 
 // answerTimeout is how long a server may answer nothing at all.
