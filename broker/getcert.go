@@ -110,6 +110,9 @@ func readToken(value string) (creds.Token, error) {
 		return creds.ParseToken(value)
 	}
 	b, err := os.ReadFile(value)
+	if err != nil && creds.HasSecret(value) { // err repeats the value
+		return creds.Token{}, errors.New("the setting token is neither a token, which begins with tw_, nor the path of a file that the node can read")
+	}
 	if err == nil {
 		b, err = plaintext.Decode(b)
 	}

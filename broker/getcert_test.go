@@ -100,6 +100,8 @@ func TestJoinWithBadToken(t *testing.T) {
 		"of another cluster":    {foreign.String(), "another CA"},
 		"of a client":           {client.String(), "for a client"},
 		"cut":                   {good.String()[:40], "not a token"},
+		"without its beginning": {good.String()[1:], "neither a token"},
+		"after a word":          {"token=" + good.String(), "neither a token"},
 		"a file that is absent": {unreadable, unreadable},
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -140,7 +140,7 @@ func (s proofSource) exposed(p *proof) (files []string) {
 func (s proofSource) readToken() (string, error) {
 	if s.tokenFile != "" {
 		b, err := readText(s.tokenFile)
-		if errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(filepath.Base(s.tokenFile), "tw_") {
+		if errors.Is(err, fs.ErrNotExist) && (strings.HasPrefix(filepath.Base(s.tokenFile), "tw_") || creds.HasSecret(s.tokenFile)) {
 			err = errors.New("this is the token itself: write it to a file and give the path, or set TIDEWIRE_TOKEN") // does not repeat it
 		}
 		return string(b), err

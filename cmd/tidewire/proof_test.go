@@ -125,6 +125,17 @@ func TestTokenNeedsJoin(t *testing.T) {
 	}
 }
 
+// TestMistypedTokenIsNotRepeated gives a token with a mistake in the place of a file.
+func TestMistypedTokenIsNotRepeated(t *testing.T) {
+	token := creds.NewToken(creds.Fingerprint{1})
+	for _, command := range []string{"stream ls --token-file", "context add x --server a --token-file"} {
+		r := newCLI(t, nil).run(append(strings.Fields(command), token.String()[1:])...)
+		if r.code != exitUsage || !strings.Contains(r.err, "this is the token itself") || strings.Contains(r.out+r.err, token.Secret) {
+			t.Errorf("%s: %+v", command, r)
+		}
+	}
+}
+
 // TestContextProof: a context keeps absolute paths, and refuses what cannot be used.
 func TestContextProof(t *testing.T) {
 	a, dir := authority(t)

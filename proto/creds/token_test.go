@@ -42,6 +42,16 @@ func TestToken(t *testing.T) {
 	}
 }
 
+func TestHasSecret(t *testing.T) {
+	text := creds.NewToken(creds.Fingerprint{1, 2, 3}).String()
+	for s, want := range map[string]bool{text: true, text[1:]: true, "token=" + text: true, text[:38]: true,
+		"": false, "join.token": false, "/run/secrets/TIDEWIRE_TOKEN": false} {
+		if got := creds.HasSecret(s); got != want {
+			t.Errorf("%q: %v", s, got)
+		}
+	}
+}
+
 // What is read as a token is written as the same token, and a node accepts its credentials.
 func FuzzToken(f *testing.F) {
 	text := creds.Token{ID: "ABCDEFGH", Secret: strings.Repeat("S", 26), CA: creds.Fingerprint{7}}.String()
