@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -39,9 +40,15 @@ func (v *sub) begin(now time.Time) (client.Start, error) {
 
 // layouts are the forms of a time, after tidy.
 var layouts = []string{"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04:05Z0700", "2006-01-02T15:04Z07:00", "2006-01-02T15:04Z0700", "2006-01-02Z07:00",
-	"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
+	"2006-01-02T15:04:05Z07", "2006-01-02T15:04Z07", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
 
-const zoned = 5 // so many of layouts have a time zone
+const zoned = 7 // so many of layouts have a time zone
+
+// grouped matches an offset in groups of three digits. Messages print offsets with commas, so users paste them.
+var grouped = regexp.MustCompile(`^[1-9][0-9]{0,2}([,_][0-9]{3})+$`)
+
+// zoneName matches the name of a time zone, such as cet or europe/berlin, but not am and pm.
+var zoneName = regexp.MustCompile(`^[a-z][a-z/_]{2,}$`)
 
 // parseFrom reads where to begin: first, last, next, an offset, a time, or how long ago.
 func parseFrom(s string, now time.Time) (place, error) {
@@ -65,9 +72,19 @@ func parseFrom(s string, now time.Time) (place, error) {
 		}
 		return place{Start: client.FromOffset(offset), word: digits, year: !marked && offset >= 1990 && offset < 2100}, nil
 	}
+	if grouped.MatchString(digits) {
+		offset, err := config.ParseCount(digits)
+		if err != nil {
+			return place{}, fmt.Errorf("--from %w", err)
+		}
+		return place{Start: client.FromOffset(offset), word: strconv.FormatUint(offset, 10)}, nil
+	}
 	if epoch, ok := strings.CutPrefix(text, "@"); ok {
-		if seconds, err := strconv.ParseFloat(epoch, 64); err == nil && seconds >= 0 && seconds < 1e11 { // beyond, it is in milliseconds
+		switch seconds, err := strconv.ParseFloat(epoch, 64); {
+		case err == nil && seconds >= 0 && seconds < 1e11:
 			return placeAt(time.UnixMilli(int64(seconds * 1000))), nil
+		case err == nil && seconds >= 1e11 && seconds < 1e14:
+			return place{}, fmt.Errorf("--from %s looks like milliseconds, but @ takes seconds: write @%.3f", s, seconds/1000)
 		}
 	}
 	ago := strings.TrimSuffix(strings.TrimPrefix(text, "-"), "ago")
@@ -81,6 +98,14 @@ func parseFrom(s string, now time.Time) (place, error) {
 				at.local = t
 			}
 			return at, nil
+		}
+	}
+	if i := strings.LastIndexByte(text, ' '); i > 0 && zoneName.MatchString(text[i+1:]) {
+		if at, err := parseFrom(text[:i], now); err == nil && at.word == "" && strings.Contains(text, ":") {
+			if at.local.IsZero() { // the name follows an offset from UTC, as Go prints a time
+				return at, nil
+			}
+			return place{}, fmt.Errorf("--from %q names its time zone: write it as an offset, such as +01:00, or as Z for UTC", s)
 		}
 	}
 	return place{}, fmt.Errorf("--from %q is not a position to start from: give first, last, next, an offset (4711), "+

@@ -48,6 +48,11 @@ func TestParseFrom(t *testing.T) {
 		{"2026-11-22T08:00Z", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, time.UTC))},
 		{"2026-11-22 08:00 UTC", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, time.UTC))},
 		{"2026-11-22 08:00:00 +0100", client.FromTime(time.Date(2026, 11, 22, 7, 0, 0, 0, time.UTC))},
+		{"2026-11-22 08:00:00.5+01", client.FromTime(time.Date(2026, 11, 22, 7, 0, 0, 500e6, time.UTC))},  // PostgreSQL
+		{"2026-11-22 08:00:00 +0100 CET", client.FromTime(time.Date(2026, 11, 22, 7, 0, 0, 0, time.UTC))}, // Go
+		{"2026-11-22 08:00:00 +0000 UTC", client.FromTime(time.Date(2026, 11, 22, 8, 0, 0, 0, time.UTC))},
+		{"1_000", client.FromOffset(1000)},
+		{"offset:1,234,567", client.FromOffset(1234567)},
 		{"2026-11-22Z", client.FromTime(time.Date(2026, 11, 22, 0, 0, 0, 0, time.UTC))},
 		{"2026-11-22", client.FromTime(time.Date(2026, 11, 22, 0, 0, 0, 0, zone))},
 	} {
@@ -56,9 +61,15 @@ func TestParseFrom(t *testing.T) {
 			t.Errorf("%q: %v, %v; want %v", x.s, got, err, x.want)
 		}
 	}
-	for _, s := range []string{"", "-1", "--10m", "tomorrow", "20261122", "202611220800", "@", "@1795336245000", "2026-11-22 08:00 CET", "18446744073709551616", "2026-13-01", "d", "NaNd", "1e300d"} {
+	for _, s := range []string{"", "-1", "--10m", "tomorrow", "20261122", "202611220800", "@", "1,5", "1.000", "2026-11-22 08:00:00 +0100 PM", "18446744073709551616", "2026-13-01", "d", "NaNd", "1e300d"} {
 		if got, err := parseFrom(s, now); err == nil {
 			t.Errorf("%q is taken for %v", s, got)
+		}
+	}
+	for s, advice := range map[string]string{"@1795336245120": "write @1795336245.120", "2026-11-22 08:00 CET": "write it as an offset",
+		"2,026": "write it without the comma"} {
+		if _, err := parseFrom(s, now); err == nil || !strings.Contains(err.Error(), advice) {
+			t.Errorf("%q: %v; want %q", s, err, advice)
 		}
 	}
 }
