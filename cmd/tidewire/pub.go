@@ -215,6 +215,8 @@ func (v *pub) note(number int, line []byte) {
 		said = "line " + count(number) + " is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
 	case number > 1:
 		return
+	case bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0:
+		said = "line 1 contains a CR, but only LF ends a record; if CR ends your lines, convert them with tr '\\r' '\\n'"
 	case bytes.HasSuffix(line, []byte("\r")):
 		said = "the lines end in CR LF, and each record keeps its CR"
 	case bytes.HasPrefix(line, []byte(`{"stream":`)) && parseRecordJSON(line, &client.Message{}, &client.Message{}) == nil:

@@ -60,6 +60,8 @@ func TestPubText(t *testing.T) {
 		{"\xfe\xff\x00a\x00\r\x00\n", "a\r\n", "the lines end in CR LF"},
 		{"\uFEFF{\"id\": 1}\n\uFEFF\n", "{\"id\": 1}\n\uFEFF\n", ""},
 		{"id,name\r\n1,Ana\r\n", "id,name\r\n1,Ana\r\n", "the lines end in CR LF"},
+		{"id,name\r1,Ana\r", "id,name\r1,Ana\r\n", "only LF ends a record"},
+		{"id,name\r1,Ana", "id,name\r1,Ana\n", "only LF ends a record"},
 		{"a\n\xff\xfe\x00\n\xff\n", "a\n\xff\xfe\x00\n\xff\n", "line 2 is not text in UTF-8"},
 		{"\x89PNG\r\n\x1a\n\x00", "\x89PNG\r\n\x1a\n\x00\n", "--whole stores a file as one record"},
 	} {
