@@ -115,7 +115,7 @@ func (d *decisionJSON) why(who, right, subject string) string {
 		if isFilter(subject) {
 			all = " for all of " + subject
 		}
-		return fmt.Sprintf("denied: no rule gives %s the right %s%s\n`tidewire acl allow %s %s %s` would\n",
+		return fmt.Sprintf("denied: no rule gives %s the right %s%s\nto allow it: tidewire acl allow %s %s %s\n",
 			who, right, all, shellWord(who), right, shellWord(subject))
 	}
 	role := ""

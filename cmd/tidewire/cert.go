@@ -200,7 +200,7 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	}
 	fmt.Fprintf(v.app.out, "%s has the certificate of the %s %s%s\n", dir, h.Role, h.Name, hosts)
 	if h.Role == creds.Node {
-		fmt.Fprintln(v.app.err, "copy the directory to its machine, and start the node there:\n  tidewire server --data DIR --certs DIR --join HOST")
+		fmt.Fprintln(v.app.err, "copy the directory to its machine, and start the node there:\n  tidewire server --data DIR --certs COPY --join HOST")
 	} else {
 		fmt.Fprintf(v.app.err, "give the client a right, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n", h.Name, quoteArg(dir))
 	}

@@ -100,7 +100,7 @@ func (v *server) flags(c *cobra.Command, except ...string) {
 func (v *server) load(c *cobra.Command) (config.Options, *config.Loaded, error) {
 	o := v.app.configOptions(c, v.file)
 	if strings.HasPrefix(v.token, "tw_") {
-		return o, nil, usage(c, errors.New("--token names a file: other users of this machine can read the arguments of a process"))
+		return o, nil, usage(c, errors.New("--token takes a file, because other users of this machine can read arguments: write the token to a file, or set TIDEWIRE_TOKEN"))
 	}
 	if v.token != "" {
 		o.Flags = append(o.Flags, config.Given{Key: "token", Value: v.token, Origin: "--token"})
