@@ -115,6 +115,7 @@ func tests(o options) []step {
 		test("200 random faults in a cluster", "^TestClusterSchedule$", "TIDEWIRE_FAULTS=200"),
 		test("single faults in a cluster", "^(TestClusterPause|TestClusterRestart|TestClusterRefuses|TestClusterPartition|TestClusterDeposed|TestClusterDisk|TestClusterDamage)$",
 			"TIDEWIRE_PAUSE_SECONDS=30"),
+		test("kills and cut networks under TLS", "^(TestClusterKill|TestClusterPartition|TestClusterDeposed)$", "TIDEWIRE_TLS=1"),
 		test("upgrades from earlier versions", "^(TestUpgrade|TestUpgradeOneNode)$"),
 		test(fmt.Sprintf("%d power cuts", o.cuts), "^TestPowerCut", fmt.Sprintf("TIDEWIRE_POWER_CUTS=%d", o.cuts)),
 		test(fmt.Sprintf("%d kills", o.kills), "^TestKill$", fmt.Sprintf("TIDEWIRE_KILLS=%d", o.kills)),
