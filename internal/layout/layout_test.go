@@ -1,4 +1,4 @@
-// Package layout tests the structure of the module (DESIGN.md §3): which package may import which, and which packages a program
+// Package layout tests the structure of the module: which package may import which, and which packages a program
 // gets when it imports the client.
 package layout
 
@@ -102,7 +102,7 @@ func TestImports(t *testing.T) {
 	for _, p := range list(t, "-tags", "faults,nightly", "./...") {
 		room, _ := roomOf(p.ImportPath)
 		if room == "" {
-			t.Errorf("%s belongs to no room: DESIGN.md §3 lists the rooms", p.ImportPath)
+			t.Errorf("%s belongs to no room: add it to rooms", p.ImportPath)
 			continue
 		}
 		for _, imported := range p.Imports {
