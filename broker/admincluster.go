@@ -35,7 +35,7 @@ type nodeStatus struct {
 
 func (n *Node) status() nodeStatus {
 	disk := n.diskState()
-	s := nodeStatus{Version: Version, Now: n.config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
+	s := nodeStatus{Version: Built, Now: n.config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
 	if n.certs != nil {
 		s.CertEnds = min(n.certs.Leaf().NotAfter.UnixMilli(), n.certs.CA().NotAfter.UnixMilli())
 	}

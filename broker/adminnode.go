@@ -179,7 +179,7 @@ func (a *adminNode) Info() admin.Info {
 	n, cfg := a.n, a.n.config()
 	disk := n.diskState()
 	return admin.Info{
-		ID: n.identity.Node, Incarnation: n.identity.Incarnation, Cluster: n.identity.ClusterHex, Version: Version,
+		ID: n.identity.Node, Incarnation: n.identity.Incarnation, Cluster: n.identity.ClusterHex, Version: Built,
 		Began: a.began, Addresses: []string{n.addr.String()}, Connections: n.connections.Load(),
 		Streams: len(n.catalog.State().Living()), Partitions: len(n.partitions.all()), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free),
 		Limits: []admin.Limit{

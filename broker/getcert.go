@@ -153,7 +153,7 @@ func askCert(ctx context.Context, c net.Conn, r *certRequest) (*certAnswer, erro
 		return nil, err
 	}
 	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RolePeer, FrameLimit: wire.MaxFrameLimit,
-		Client: "tidewire/" + Version, Mechanism: certMechanism, Credentials: b}
+		Client: "tidewire/" + Built, Mechanism: certMechanism, Credentials: b}
 	if _, err := c.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
 		return nil, err
 	}

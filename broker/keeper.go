@@ -167,7 +167,7 @@ func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 }
 
 func (n *Node) retainLocal(p *partition, keep raft.Retention) {
-	_, err := p.raft.Retain(keep, p.countLost)
+	_, err := p.raft.RetainWith(keep, p.countLost)
 	n.retentionFailed(p, err)
 }
 

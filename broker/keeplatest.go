@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -111,12 +110,12 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *partition) error {
 	}
 	if s.conversations[corr] == nil && !behind() {
 		high := p.raft.HighWatermark() // read first, so the answer has all records of the key below it
-		if runs, ok := p.latest.GetCached(q.Key, q.Subject, count); ok {
+		if runs, ok := p.latest.GetCached([]byte(q.Key), q.Subject, count); ok {
 			s.sendLatest(corr, p, high, runs)
 			return nil
 		}
 	}
-	key, subject := slices.Clone(q.Key), q.Subject
+	key, subject := []byte(q.Key), q.Subject
 	var runs []*wire.Run
 	var high storage.Offset
 	return s.later(corr, func(ctx context.Context) (err error) {

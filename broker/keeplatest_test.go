@@ -22,7 +22,7 @@ func connectLatest(t testing.TB, n *Node) *peer {
 // latest asks a node for the newest records of a key.
 func (p *peer) latest(stream uint64, key string, count uint32) []string {
 	p.t.Helper()
-	q := wire.Fetch{Stream: stream, Read: wire.ReadLinearizable, Latest: count, Key: []byte(key)}
+	q := wire.Fetch{Stream: stream, Read: wire.ReadLinearizable, Latest: count, Key: key}
 	p.send(q.AppendTo(nil, p.next()))
 	_, got := records(p.t, p.recv(wire.OpRecords))
 	var all []string
@@ -100,7 +100,7 @@ func TestKeepLatestRefuses(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	p := connectLatest(t, n)
 	st := p.streamOf("all")
-	p.send((&wire.Fetch{Stream: st.ID, Latest: 1, Key: []byte("k")}).AppendTo(nil, p.next()))
+	p.send((&wire.Fetch{Stream: st.ID, Latest: 1, Key: "k"}).AppendTo(nil, p.next()))
 	p.recvError(wire.CodeUnsupported)
 	old := connect(t, n) // has not said that it knows them
 	old.send((&wire.CreateStream{Name: "users", KeepLatest: 1}).AppendTo(nil, old.next()))
@@ -165,7 +165,7 @@ func BenchmarkKeepLatestGet(b *testing.B) {
 	for b.Loop() {
 		var out []byte
 		for i := range pipelined {
-			out = (&wire.Fetch{Stream: st.ID, Latest: 1, Key: fmt.Appendf(nil, "key-%d", (count+i)*7919%keys)}).AppendTo(out, p.next())
+			out = (&wire.Fetch{Stream: st.ID, Latest: 1, Key: fmt.Sprintf("key-%d", (count+i)*7919%keys)}).AppendTo(out, p.next())
 		}
 		p.send(out)
 		for range pipelined {

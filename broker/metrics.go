@@ -17,7 +17,7 @@ import (
 // newMetrics makes the node's metrics. They can be collected once the node listens.
 func (n *Node) newMetrics(loops int) *telemetry.Metrics {
 	cfg := n.config()
-	return telemetry.New(telemetry.Config{Version: Version, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
+	return telemetry.New(telemetry.Config{Version: Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
 		Streams: cfg.MetricStreams, Loops: loops, State: n.measure})
 }
 
@@ -32,7 +32,7 @@ func (n *Node) webConfig() web.Config {
 			Platform string `json:"platform"`
 			Protocol int    `json:"protocol"`
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
-		}{Version, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
+		}{Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: n.metrics.Gatherer(), Live: n.liveChecks(), Ready: n.readyChecks(),
 		Pprof: cfg.Pprof, Observe: n.metrics.HTTP, Logger: n.log.Named("web"),
 	}
@@ -140,7 +140,7 @@ func (n *Node) startTracing() (err error) {
 	}
 	n.tracer, err = telemetry.NewTracer(telemetry.TraceConfig{
 		Endpoint: cfg.OTLPEndpoint, Insecure: cfg.OTLPInsecure, Ratio: cfg.TraceSampleRatio,
-		Version: Version, Node: strconv.FormatUint(n.identity.Node, 10), Cluster: n.identity.ClusterHex,
+		Version: Built, Node: strconv.FormatUint(n.identity.Node, 10), Cluster: n.identity.ClusterHex,
 		Logger: n.log.Named("trace"), Failed: n.metrics.ExportFailed,
 	})
 	return err

@@ -86,7 +86,7 @@ func TestClientsFollowReplicas(t *testing.T) {
 	awaitPlace(t, nodes, st, to)
 	f := old.recv(wire.OpTopology)
 	top := wire.Topology{Version: f.Version}
-	if err := top.Decode(f.Body); err != nil || !slices.Equal(top.Streams[0].Partitions[0].Replicas, []uint64{to}) {
+	if err := top.Decode(f.Body); err != nil || !slices.Equal(top.Streams[0].Partitions[0].Replicas.IDs(), []uint64{to}) {
 		t.Errorf("a reader of the partition learns %+v, %v", top.Streams, err)
 	}
 	if e := old.recvError(wire.CodeNotLeader); e.Leader != nodes[to-1].Addr().String() {

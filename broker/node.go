@@ -30,8 +30,11 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Version is the version of this software. The program replaces it at its start with the version that it was built from, if it knows that.
-var Version = "0.1.0"
+// Version is the version that this source says it is.
+const Version = "0.1.0"
+
+// Built is the version that a node reports. The program sets it at its start, if it knows from which tag or commit it was built.
+var Built = Version
 
 const (
 	// concurrentSyncs is how many fdatasync run at once. More only make each slower.
@@ -298,10 +301,10 @@ func (n *Node) open(ctx context.Context) (err error) {
 		n.log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
-	if n.stable, err = raft.OpenStable(n.data.path("stable.db"), mended); err != nil {
+	if n.stable, err = raft.OpenStableWith(n.data.path("stable.db"), mended); err != nil {
 		return err
 	}
-	if n.catalogStable, err = raft.OpenCatalogStable(n.data.path("catalog.db"), mended); err != nil {
+	if n.catalogStable, err = raft.OpenCatalogStableWith(n.data.path("catalog.db"), mended); err != nil {
 		return err
 	}
 	stable, err := n.catalogStable.Group(cluster.CatalogGroup)

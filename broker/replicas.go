@@ -79,7 +79,7 @@ func (n *Node) describe(st *cluster.Stream, looked map[uint64]replicaState) wire
 	info.Partitions = make([]wire.PartitionInfo, 0, len(st.Partitions))
 	for i := range st.Partitions {
 		at, p := &st.Partitions[i], all[partKey{st.ID, uint32(i)}]
-		pi := wire.PartitionInfo{Replicas: n.readNodes(at, p)}
+		pi := wire.PartitionInfo{Replicas: wire.NodeListOf(n.readNodes(at, p)...)}
 		s, asked := looked[at.Group]
 		if p != nil && !asked && (!p.joining.Load() || p.raft.IsLeader()) {
 			s, asked = p.state(), true

@@ -208,7 +208,7 @@ func (s *session) welcome(h *wire.Hello) {
 		Version: wire.Version, Features: s.features, Cluster: n.identity.Cluster, Node: n.identity.Node,
 		FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: wire.MaxInFlightBatches,
 		InFlightBytes: uint64(n.config().InFlightBytes), CreditLimit: uint64(n.config().Credit), Idle: n.config().IdleTimeout,
-		Server: "tidewire/" + Version,
+		Server: "tidewire/" + Built,
 	}
 	s.promised = promise{int64(w.InFlightBytes), int64(w.CreditLimit), w.Idle}
 	s.out = w.AppendTo(s.output(), 0)

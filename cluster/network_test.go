@@ -46,14 +46,15 @@ func (n *network) to(from, to raft.ServerID) *raft.Group {
 
 // serverPeers is the network as one server sees it (raft.Peers).
 type serverPeers struct {
+	raft.NoPeers
 	*network
 	from raft.ServerID
 }
 
-func (p serverPeers) Call(ctx context.Context, group uint64, to raft.ServerID, request, response any, body io.Reader) error {
+func (p serverPeers) CallContext(ctx context.Context, group uint64, to raft.ServerID, request, response any, body io.Reader) error {
 	g := p.to(p.from, to)
 	if g == nil {
-		return raft.NoPeers{}.Call(ctx, group, to, request, response, body)
+		return p.Call(group, to, request, response, body)
 	}
 	var snapshot []byte
 	if body != nil {
@@ -127,7 +128,7 @@ func (c *testCluster) start(n *Node, dir string, join bool) *testNode {
 func (c *testCluster) tryStart(n *Node, dir string, join bool) (*testNode, error) {
 	c.Helper()
 	m := &testNode{node: n, dir: dir, changes: make(chan string, 1000)}
-	cfg := CatalogConfig{Node: n.ID, Server: n.Server(), Peers: serverPeers{c.net, n.Server()}, Join: join, Fatal: func(err error) { c.Error(err) },
+	cfg := CatalogConfig{Node: n.ID, Server: n.Server(), Peers: serverPeers{raft.NoPeers{}, c.net, n.Server()}, Join: join, Fatal: func(err error) { c.Error(err) },
 		Changed: func(s *Stream, gone bool) {
 			name := s.Name
 			if gone {

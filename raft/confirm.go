@@ -25,7 +25,7 @@ func (g *Group) Confirm(ctx context.Context) error {
 			return err
 		}
 		var answer ConfirmResponse
-		err = g.cfg.Peers.Call(ctx, g.cfg.ID, leader, &ConfirmRequest{}, &answer, nil)
+		err = g.call(ctx, leader, &ConfirmRequest{}, &answer, nil)
 		applied = answer.Applied
 		return err
 	})

@@ -173,9 +173,9 @@ func TestAnEntryWithoutPayloadIsRefused(t *testing.T) {
 }
 
 // silentPeers never answers.
-type silentPeers struct{}
+type silentPeers struct{ NoPeers }
 
-func (silentPeers) Call(ctx context.Context, _ uint64, _ ServerID, _, _ any, _ io.Reader) error {
+func (silentPeers) CallContext(ctx context.Context, _ uint64, _ ServerID, _, _ any, _ io.Reader) error {
 	<-ctx.Done()
 	return ctx.Err()
 }

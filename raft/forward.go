@@ -17,7 +17,7 @@ func (g *Group) Forward(ctx context.Context, request []byte) error {
 		if leader == g.cfg.Server {
 			return g.forwardHere(ctx, request)
 		}
-		return g.cfg.Peers.Call(ctx, g.cfg.ID, leader, &ForwardRequest{Data: request}, &ForwardResponse{}, nil)
+		return g.call(ctx, leader, &ForwardRequest{Data: request}, &ForwardResponse{}, nil)
 	})
 }
 

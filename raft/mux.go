@@ -64,7 +64,7 @@ type Mux struct {
 	links  map[ServerID]*link
 }
 
-var _ Peers = (*Mux)(nil)
+var _ ContextPeers = (*Mux)(nil)
 
 // NewMux returns a Mux without connections.
 func NewMux(cfg MuxConfig) *Mux {
@@ -133,14 +133,24 @@ func (m *Mux) Close() {
 	m.all.Wait()
 }
 
-// Call sends a request of a group to another node and waits for the answer until ctx ends; see Peers.
+// Call is CallContext without a limit of time. It returns at the latest when the Mux is closed.
+func (m *Mux) Call(group uint64, to ServerID, request, response any, body io.Reader) error {
+	return m.CallContext(m.ctx, group, to, request, response, body)
+}
+
+// Pipeline fails with hraft.ErrPipelineReplicationNotSupported.
+func (m *Mux) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
+	return nil, hraft.ErrPipelineReplicationNotSupported
+}
+
+// CallContext sends a request of a group to another node and waits for the answer until ctx ends; see Peers.
 //
 // Without a connection, it fails at once with ErrNoPeer. Only appends and snapshots wait for a connection: if they failed at once, raft
 // would pause for up to 10 s after several failures, and a follower that has returned would lag behind meanwhile.
 //
 // If the connection is lost before the answer arrives, the error is ErrUnknownOutcome. Errors of the other node can be matched with
 // errors.Is if they are ErrNotLeader, ErrUnknownOutcome, ErrClosed, ErrRefused or ErrNoPeer.
-func (m *Mux) Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
+func (m *Mux) CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error {
 	msg, err := encodeRequest(group, request, body)
 	if err != nil {
 		return err

@@ -279,10 +279,10 @@ func TestAppendsWaitForAConnection(t *testing.T) {
 		a := n.add("1.1")
 		a.Connect("2.1")
 		heartbeat := &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}
-		wantErr(t, a.Call(t.Context(), 1, "2.1", heartbeat, &hraft.AppendEntriesResponse{}, nil), ErrNoPeer)
+		wantErr(t, a.CallContext(t.Context(), 1, "2.1", heartbeat, &hraft.AppendEntriesResponse{}, nil), ErrNoPeer)
 		failed := make(chan error)
 		entries := &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1, Entries: []*hraft.Log{noop(1, 1)}}
-		go func() { failed <- a.Call(t.Context(), 1, "2.1", entries, &hraft.AppendEntriesResponse{}, nil) }()
+		go func() { failed <- a.CallContext(t.Context(), 1, "2.1", entries, &hraft.AppendEntriesResponse{}, nil) }()
 		synctest.Wait()
 		began := time.Now()
 		n.add("2.1")
@@ -342,7 +342,7 @@ func TestRequestsReachAGroup(t *testing.T) {
 	vote := make(chan error)
 	var granted hraft.RequestVoteResponse
 	go func() { // the group is not open yet
-		vote <- a.Call(t.Context(), 1, "2.1", &hraft.RequestVoteRequest{
+		vote <- a.CallContext(t.Context(), 1, "2.1", &hraft.RequestVoteRequest{
 			RPCHeader: header("1.1"), Term: 3, LastLogIndex: 9, LastLogTerm: 2, LeadershipTransfer: true,
 		}, &granted, nil)
 	}()
@@ -356,7 +356,7 @@ func TestRequestsReachAGroup(t *testing.T) {
 	}
 	var answer hraft.AppendEntriesResponse
 	payload := bytes.Repeat([]byte("payload"), 100_000)
-	must(t, a.Call(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
+	must(t, a.CallContext(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
 		RPCHeader: header("1.1"), Term: 3, PrevLogEntry: 2, PrevLogTerm: 1,
 		Entries: []*hraft.Log{command(3, 3, []byte("a")), command(4, 3, payload)},
 	}, &answer, nil))
@@ -376,7 +376,7 @@ func TestRequestsReachAGroup(t *testing.T) {
 	held, release := node.fs.holdSync()
 	stuck := make(chan error)
 	go func() {
-		stuck <- a.Call(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
+		stuck <- a.CallContext(t.Context(), 1, "2.1", &hraft.AppendEntriesRequest{
 			RPCHeader: header("1.1"), Term: 3, PrevLogEntry: 4, PrevLogTerm: 3, Entries: []*hraft.Log{command(5, 3, []byte("b"))},
 		}, &hraft.AppendEntriesResponse{}, nil)
 	}()
@@ -443,7 +443,7 @@ func BenchmarkHeartbeats(b *testing.B) {
 				if left.Add(-1) < 0 {
 					return
 				}
-				err := a.Call(b.Context(), 1, "2.1", &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}, &hraft.AppendEntriesResponse{}, nil)
+				err := a.CallContext(b.Context(), 1, "2.1", &hraft.AppendEntriesRequest{RPCHeader: header("1.1"), Term: 1}, &hraft.AppendEntriesResponse{}, nil)
 				if err != nil {
 					b.Error(err)
 					return

@@ -68,14 +68,15 @@ func (n *network) repeated() bool {
 }
 
 // peers returns the Peers of one server.
-func (n *network) peers(id ServerID) Peers { return port{n, id} }
+func (n *network) peers(id ServerID) Peers { return port{network: n, from: id} }
 
 type port struct {
+	NoPeers
 	*network
 	from ServerID
 }
 
-func (p port) Call(ctx context.Context, _ uint64, to ServerID, request, response any, body io.Reader) error {
+func (p port) CallContext(ctx context.Context, _ uint64, to ServerID, request, response any, body io.Reader) error {
 	g, passed, ok := p.way(p.from, to)
 	if g == nil || !ok {
 		return &PeerError{Server: to, reason: ErrNoPeer}

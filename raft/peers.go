@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 
+	hraft "github.com/hashicorp/raft"
+
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -13,7 +15,7 @@ type ServerID string
 
 // Peers sends the requests of all groups to other nodes. It separates Raft from the network. A node without peers uses NoPeers.
 type Peers interface {
-	// Call sends a request to the group's replica on another server and waits for the answer until ctx ends. The other node passes the
+	// Call sends a request to the group's replica on another server and waits for the answer. The other node passes the
 	// request to Group.Serve. Calls come from many goroutines, several for each group. raft repeats a call that failed. Call writes the
 	// answer to response, whose type depends on the request:
 	//
@@ -33,7 +35,26 @@ type Peers interface {
 	//
 	// Errors of the other node: errors.Is finds ErrNotLeader (with the leader's name), ErrUnknownOutcome, ErrClosed and ErrRefused.
 	// ErrNoPeer means that the request was not sent.
-	Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
+	Call(group uint64, to ServerID, request, response any, body io.Reader) error
+
+	// Pipeline may return hraft.ErrPipelineReplicationNotSupported. Groups do not call it (see transport.AppendEntriesPipeline).
+	Pipeline(group uint64, to ServerID) (hraft.AppendPipeline, error)
+}
+
+// ContextPeers are Peers whose calls can be cancelled. A group uses CallContext if its Peers have it. Otherwise Stop waits for the calls
+// in progress.
+type ContextPeers interface {
+	Peers
+	// CallContext is Call, but waits only until ctx ends.
+	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
+}
+
+// call sends a request to this group's replica on another server.
+func (g *Group) call(ctx context.Context, to ServerID, request, response any, body io.Reader) error {
+	if peers, ok := g.cfg.Peers.(ContextPeers); ok {
+		return peers.CallContext(ctx, g.cfg.ID, to, request, response, body)
+	}
+	return g.cfg.Peers.Call(g.cfg.ID, to, request, response, body)
 }
 
 // ConfirmRequest asks the leader up to which index a replica must apply the log to have everything that was acknowledged earlier.
@@ -52,6 +73,11 @@ type ForwardResponse struct{}
 type NoPeers struct{}
 
 // Call fails with ErrNoPeer.
-func (NoPeers) Call(_ context.Context, group uint64, to ServerID, _, _ any, _ io.Reader) error {
+func (NoPeers) Call(group uint64, to ServerID, _, _ any, _ io.Reader) error {
 	return &PeerError{Group: group, Server: to, reason: ErrNoPeer}
+}
+
+// Pipeline fails with hraft.ErrPipelineReplicationNotSupported.
+func (NoPeers) Pipeline(uint64, ServerID) (hraft.AppendPipeline, error) {
+	return nil, hraft.ErrPipelineReplicationNotSupported
 }

@@ -150,7 +150,7 @@ const (
 func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, end storage.Offset) error {
 	for at, failures := im.From(), 0; at < end; {
 		var a RecordsResponse
-		err := g.cfg.Peers.Call(ctx, g.cfg.ID, from, &RecordsRequest{From: at, To: end}, &a, nil)
+		err := g.call(ctx, from, &RecordsRequest{From: at, To: end}, &a, nil)
 		if err != nil {
 			if failures++; failures == fetchAttempts || ctx.Err() != nil {
 				return err

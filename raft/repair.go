@@ -183,7 +183,7 @@ func (f *fetcher) ask(server ServerID, from, end storage.Index) (*EntriesRespons
 	ctx, cancel := context.WithTimeout(f.ctx, entriesTime)
 	defer cancel()
 	a := new(EntriesResponse)
-	return a, f.group.cfg.Peers.Call(ctx, f.group.cfg.ID, server, &EntriesRequest{From: from, To: end}, a, nil)
+	return a, f.group.call(ctx, server, &EntriesRequest{From: from, To: end}, a, nil)
 }
 
 // Records returns the entries of another replica that hold the records [from, to), which are committed. They may be original entries or what
@@ -210,7 +210,7 @@ func (g *Group) recordsOf(ctx context.Context, server ServerID, from, to storage
 	defer context.AfterFunc(g.ctx, cancel)()
 	for from < to {
 		var a RecordsResponse
-		if err := g.cfg.Peers.Call(ctx, g.cfg.ID, server, &RecordsRequest{From: from, To: to}, &a, nil); err != nil {
+		if err := g.call(ctx, server, &RecordsRequest{From: from, To: to}, &a, nil); err != nil {
 			return nil, err
 		}
 		if a.Next <= from {

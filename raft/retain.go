@@ -20,10 +20,13 @@ type Retention struct {
 // on the leader, which proposes the new start. Every replica that applies it frees the space in the
 // background. Retain deletes only whole sealed segments, and no record at or above the high watermark.
 //
-// Before it deletes records, it calls each function of before with their range.
-//
 // Retain waits for the commit. Errors: ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
-func (p *Partition) Retain(policy Retention, before ...func(from, to storage.Offset)) (storage.Offset, error) {
+func (p *Partition) Retain(policy Retention) (storage.Offset, error) {
+	return p.RetainWith(policy, func(_, _ storage.Offset) {})
+}
+
+// RetainWith is Retain, and calls before with the range of the records that it is about to delete.
+func (p *Partition) RetainWith(policy Retention, before func(from, to storage.Offset)) (storage.Offset, error) {
 	if !p.IsLeader() {
 		return p.LocalStart(), p.group.notLeader()
 	}
@@ -31,9 +34,7 @@ func (p *Partition) Retain(policy Retention, before ...func(from, to storage.Off
 	if err != nil || to <= p.LocalStart() {
 		return p.LocalStart(), err
 	}
-	for _, f := range before {
-		f(p.LocalStart(), to)
-	}
+	before(p.LocalStart(), to)
 	err = p.DeleteBelow(to)
 	return p.LocalStart(), err
 }

@@ -22,7 +22,12 @@ type CatalogStable struct {
 }
 
 // OpenCatalogStable opens the file at path and the second copy beside it, or creates them. It works as OpenStable does.
-func OpenCatalogStable(path string, repaired ...func(path string, damage error)) (*CatalogStable, error) {
+func OpenCatalogStable(path string) (*CatalogStable, error) {
+	return OpenCatalogStableWith(path, func(string, error) {})
+}
+
+// OpenCatalogStableWith is OpenCatalogStable, and calls repaired with the reason whenever a file is rebuilt.
+func OpenCatalogStableWith(path string, repaired func(path string, damage error)) (*CatalogStable, error) {
 	files, err := openBallots(path, openCatalogFile, repaired)
 	if err != nil {
 		return nil, err

@@ -21,7 +21,7 @@ func TestDamagedStableFiles(t *testing.T) {
 	for _, s := range stores {
 		t.Run(s.name, func(t *testing.T) {
 			open := func(path string) error {
-				store, err := s.open(path)
+				store, err := s.open(path, ignoreRepair)
 				if err == nil {
 					_, err = store.Group(1)
 					err = errors.Join(err, store.Close())
@@ -158,7 +158,7 @@ func TestOneDamagedFileOfVotes(t *testing.T) {
 func TestVotesAreDamagedWhileOpen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "stable.db")
 	var repaired []string
-	store, err := OpenStable(path, func(path string, _ error) { repaired = append(repaired, path) })
+	store, err := OpenStableWith(path, func(path string, _ error) { repaired = append(repaired, path) })
 	must(t, err)
 	defer store.Close()
 	must(t, vote(store, 3))
@@ -205,7 +205,7 @@ func TestVotesOfOlderVersions(t *testing.T) {
 			}))
 			must(t, db.Close())
 			for range 2 {
-				store, err := OpenStable(path, func(path string, damage error) { t.Errorf("%s is reported as damaged: %v", path, damage) })
+				store, err := OpenStableWith(path, func(path string, damage error) { t.Errorf("%s is reported as damaged: %v", path, damage) })
 				must(t, err)
 				g, err := store.Group(7)
 				if name == "both are bad" {
@@ -236,7 +236,7 @@ func TestVotesOfANewerVersion(t *testing.T) {
 	for _, s := range stores {
 		t.Run(s.name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "stable.db")
-			store, err := s.open(path)
+			store, err := s.open(path, ignoreRepair)
 			must(t, err)
 			g, err := store.Group(1)
 			must(t, err)
@@ -252,7 +252,7 @@ func TestVotesOfANewerVersion(t *testing.T) {
 			must(t, db.Close())
 			before, err := os.ReadFile(secondPath(path))
 			must(t, err)
-			_, err = s.open(path)
+			_, err = s.open(path, ignoreRepair)
 			if e, ok := errors.AsType[*VersionError](err); !ok || e.Version != ballotVersion+1 || errors.Is(err, ErrStable) {
 				t.Errorf("%v", err)
 			}

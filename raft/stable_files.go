@@ -64,13 +64,8 @@ func secondPath(path string) string {
 // openBallots opens both files, or creates them.
 //
 // Errors: ErrStable if there is a bad file and no good one; errors of the file system.
-func openBallots(path string, openFile func(string) (ballotFile, error), repaired []func(string, error)) (*ballotFiles, error) {
-	s := &ballotFiles{paths: [2]string{path, secondPath(path)}, openFile: openFile, ballots: make(map[uint64][]byte)}
-	s.repaired = func(path string, damage error) {
-		for _, f := range repaired {
-			f(path, damage)
-		}
-	}
+func openBallots(path string, openFile func(string) (ballotFile, error), repaired func(string, error)) (*ballotFiles, error) {
+	s := &ballotFiles{paths: [2]string{path, secondPath(path)}, openFile: openFile, repaired: repaired, ballots: make(map[uint64][]byte)}
 	if err := s.open(); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}

@@ -22,10 +22,15 @@ type StableStore struct {
 
 // OpenStable opens the file at path and the second copy beside it (stable.copy.db for stable.db),
 // or creates them. Only one process can have them open. If one file is damaged or missing, now or
-// later, it is rebuilt from the other one, and repaired is called with the reason.
+// later, it is rebuilt from the other one.
 //
 // Errors: ErrStable if there is no good copy; errors of the file system.
-func OpenStable(path string, repaired ...func(path string, damage error)) (*StableStore, error) {
+func OpenStable(path string) (*StableStore, error) {
+	return OpenStableWith(path, func(string, error) {})
+}
+
+// OpenStableWith is OpenStable, and calls repaired with the reason whenever a file is rebuilt.
+func OpenStableWith(path string, repaired func(path string, damage error)) (*StableStore, error) {
 	files, err := openBallots(path, openSharedFile, repaired)
 	if err != nil {
 		return nil, err

@@ -133,30 +133,32 @@ type openable interface {
 // stores lists both stores, with the place of group 1's record in their files.
 var stores = []struct {
 	name        string
-	open        func(path string, repaired ...func(string, error)) (openable, error)
+	open        func(path string, repaired func(string, error)) (openable, error)
 	bucket, key []byte
 }{
 	{
 		"partitions",
-		func(path string, repaired ...func(string, error)) (openable, error) {
-			return OpenStable(path, repaired...)
+		func(path string, repaired func(string, error)) (openable, error) {
+			return OpenStableWith(path, repaired)
 		},
 		firstCopies, ballotKey(1),
 	},
 	{
 		"catalog",
-		func(path string, repaired ...func(string, error)) (openable, error) {
-			return OpenCatalogStable(path, repaired...)
+		func(path string, repaired func(string, error)) (openable, error) {
+			return OpenCatalogStableWith(path, repaired)
 		},
 		boltStoreBucket, catalogFirst,
 	},
 }
 
+func ignoreRepair(string, error) {}
+
 func TestStableStores(t *testing.T) {
 	for _, s := range stores {
 		t.Run(s.name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "stable.db")
-			store, err := s.open(path)
+			store, err := s.open(path, ignoreRepair)
 			must(t, err)
 			g, err := store.Group(1)
 			must(t, err)
@@ -173,7 +175,7 @@ func TestStableStores(t *testing.T) {
 
 			check := func() {
 				t.Helper()
-				store, err := s.open(path)
+				store, err := s.open(path, ignoreRepair)
 				must(t, err)
 				defer store.Close()
 				g, err := store.Group(1)
@@ -200,7 +202,7 @@ func TestStableStores(t *testing.T) {
 			check()
 			spoil(path)
 			spoil(secondPath(path))
-			store, err = s.open(path)
+			store, err = s.open(path, ignoreRepair)
 			must(t, err)
 			defer store.Close()
 			_, err = store.Group(1)

@@ -16,7 +16,6 @@ import (
 // groups share the connections behind Peers.
 type transport struct {
 	group *Group
-	peers Peers
 
 	consumer chan hraft.RPC
 	// ctx ends before Shutdown. Then no more requests are delivered, and calls to peers end.
@@ -37,7 +36,6 @@ var (
 func newTransport(g *Group, booted func()) *transport {
 	t := &transport{
 		group:    g,
-		peers:    g.cfg.Peers,
 		consumer: make(chan hraft.RPC),
 		booted:   booted,
 		began:    time.Now(),
@@ -99,7 +97,7 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 	if err := t.group.Failed(); err != nil {
 		return err
 	}
-	return t.peers.Call(ctx, t.group.cfg.ID, ServerID(to), request, response, body)
+	return t.group.call(ctx, ServerID(to), request, response, body)
 }
 
 // callBriefly sends a request whose answer is useless after the time of an election.

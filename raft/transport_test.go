@@ -1,7 +1,6 @@
 package raft
 
 import (
-	"context"
 	"io"
 	"sync/atomic"
 	"testing"
@@ -147,9 +146,12 @@ func TestTransportDoesPreVoteAndHasNoClose(t *testing.T) {
 }
 
 // scriptedPeers grants every request.
-type scriptedPeers struct{ calls atomic.Int32 }
+type scriptedPeers struct {
+	NoPeers
+	calls atomic.Int32
+}
 
-func (p *scriptedPeers) Call(_ context.Context, _ uint64, _ ServerID, _, response any, _ io.Reader) error {
+func (p *scriptedPeers) Call(_ uint64, _ ServerID, _, response any, _ io.Reader) error {
 	p.calls.Add(1)
 	switch r := response.(type) {
 	case *hraft.RequestPreVoteResponse:

@@ -176,7 +176,7 @@ func (g *getter) PublishAsync(ctx context.Context, m client.Message, done func(c
 	g.mu.Lock()
 	g.slots[i] = getSlot{m.Subject, done}
 	g.mu.Unlock()
-	q := wire.Fetch{Stream: g.stream, Read: wire.ReadLinearizable, Latest: 1, Key: []byte(m.Subject)}
+	q := wire.Fetch{Stream: g.stream, Read: wire.ReadLinearizable, Latest: 1, Key: m.Subject}
 	g.out = q.AppendTo(g.out, i+1)
 	return nil
 }

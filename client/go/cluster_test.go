@@ -335,7 +335,7 @@ func (s *clusterConn) topology(of func(*clusterPart) bool) *wire.Topology {
 			name := fmt.Sprintf("s%d", p.stream)
 			t.Streams = append(t.Streams, wire.StreamInfo{ID: p.stream, Name: name, MapVersion: 1, Subjects: []string{name}})
 		}
-		info := wire.PartitionInfo{Leader: p.leader, Epoch: p.epoch, Replicas: p.replicas, HighWatermark: p.watermarks[s.n.id]}
+		info := wire.PartitionInfo{Leader: p.leader, Epoch: p.epoch, Replicas: wire.NodeListOf(p.replicas...), HighWatermark: p.watermarks[s.n.id]}
 		switch {
 		case p.leader == s.n.id:
 			info.HighWatermark = p.end

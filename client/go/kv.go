@@ -221,7 +221,7 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, en
 		if err != nil {
 			return nil, 0, err
 		}
-		got, err := kv.c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.partition, Read: wire.ReadLinearizable, Latest: n, Key: []byte(key)})
+		got, err := kv.c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.partition, Read: wire.ReadLinearizable, Latest: n, Key: key})
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
 			continue

@@ -20,7 +20,7 @@ func replicatedNetwork(t *testing.T) *network {
 // replicas returns a TOPOLOGY with the stream orders, whose one partition has replicas on these nodes.
 func replicas(leader, epoch uint64, nodes ...uint64) *wire.Topology {
 	s := orders(1)
-	s.Partitions[0] = wire.PartitionInfo{Leader: leader, Epoch: epoch, Replicas: nodes}
+	s.Partitions[0] = wire.PartitionInfo{Leader: leader, Epoch: epoch, Replicas: wire.NodeListOf(nodes...)}
 	top := topologyOf(s)
 	top.Version = 1
 	top.Nodes = append(top.Nodes, wire.NodeInfo{ID: 3, Address: "c:1"})
@@ -126,7 +126,7 @@ func TestSubscribeToSeveralNodes(t *testing.T) {
 	a.answerMetadata(both)
 	corr, _ := a.subscribe()
 	s := wait(t, r).value
-	both.Streams[0].Partitions = append(both.Streams[0].Partitions, wire.PartitionInfo{Leader: 2, Epoch: 1, Replicas: []uint64{2, 3}})
+	both.Streams[0].Partitions = append(both.Streams[0].Partitions, wire.PartitionInfo{Leader: 2, Epoch: 1, Replicas: wire.NodeListOf(2, 3)})
 	a.send(both.AppendTo(nil, 0, 0))
 
 	at := "c:1" // a follower

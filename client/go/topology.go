@@ -114,8 +114,8 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo) {
 		if p.Leader != 0 && p.Epoch >= at.epoch {
 			at.leader, at.epoch = p.Leader, p.Epoch
 		}
-		if len(p.Replicas) > 0 && info.MapVersion >= st.mapVersion {
-			at.replicas = p.Replicas
+		if replicas := p.Replicas.IDs(); len(replicas) > 0 && info.MapVersion >= st.mapVersion {
+			at.replicas = replicas
 		}
 	}
 	st.mapVersion = max(st.mapVersion, info.MapVersion)

@@ -14,7 +14,7 @@ import (
 )
 
 func main() {
-	broker.Version = currentVersion().Version
+	broker.Built = currentVersion().Version
 	a := &app{
 		self:     os.Args[0],
 		in:       os.Stdin,

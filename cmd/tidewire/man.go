@@ -21,7 +21,7 @@ func (a *app) manCommand(root *cobra.Command) *cobra.Command {
 			err := os.MkdirAll(args[0], 0o755)
 			if err == nil {
 				root.DisableAutoGenTag = true // the same pages from the same source
-				err = doc.GenManTree(root, &doc.GenManHeader{Title: "TIDEWIRE", Section: "1", Source: "Tidewire " + broker.Version, Manual: "Tidewire"}, args[0])
+				err = doc.GenManTree(root, &doc.GenManHeader{Title: "TIDEWIRE", Section: "1", Source: "Tidewire " + broker.Built, Manual: "Tidewire"}, args[0])
 			}
 			if err != nil {
 				return &problem{id: explain.NotWritten, what: "the manual pages were not written to " + args[0], err: err}

@@ -19,7 +19,7 @@ import (
 // What differs between machines, beside scrubs.
 func scrubNode(s string) string {
 	for _, x := range []struct{ re, with string }{
-		{regexp.QuoteMeta(broker.Version) + `, go\S+, \w+/\w+`, "VERSION"},
+		{regexp.QuoteMeta(broker.Built) + `, go\S+, \w+/\w+`, "VERSION"},
 		{`of cluster [0-9a-f]{32}`, "of cluster CLUSTER"},
 		{`(?m)^up .*, since`, "up SPAN, since"},
 		{`(?m)^(connections|max_connections|max_requests|max_conversations|max_cursors) +\S+$`, "$1  COUNT"},

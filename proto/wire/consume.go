@@ -78,7 +78,7 @@ type Fetch struct {
 	Filter    string        // read only records whose subject matches it (version 1); empty for version 0
 
 	Latest  uint32 // how many records of the key; 0 for versions 0 and 1
-	Key     []byte
+	Key     string // any bytes
 	Subject string // if Key is empty: the newest records without a key on this subject
 
 	Newest   bool // only the newest record of each key whose subject matches Filter (version 3)
@@ -109,7 +109,7 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 		dst = appendString(dst, f.Filter)
 	case 2:
 		dst = binary.AppendUvarint(dst, uint64(f.Latest))
-		dst = appendBytes(dst, f.Key)
+		dst = appendString(dst, f.Key)
 		dst = appendString(dst, f.Subject)
 	case 3:
 		dst = append(appendString(dst, f.Filter), 0)
@@ -133,14 +133,14 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	f.MaxWait = d.ms("max wait")
 	f.Read = Read(d.u8("read"))
 	f.MinOffset = d.uvarint("min offset")
-	f.Filter, f.Latest, f.Key, f.Subject = "", 0, nil, ""
+	f.Filter, f.Latest, f.Key, f.Subject = "", 0, "", ""
 	f.Newest, f.KeysOnly = version == 3, false
 	switch version {
 	case 1:
 		f.Filter = d.string("filter")
 	case 2:
-		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), d.bytes("key"), d.string("subject")
-		if d.err == nil && (f.Latest == 0 || (len(f.Key) == 0) == (f.Subject == "")) {
+		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), string(d.bytes("key")), d.string("subject")
+		if d.err == nil && (f.Latest == 0 || (f.Key == "") == (f.Subject == "")) {
 			d.fail("latest %d of a key of %d bytes and subject %q", f.Latest, len(f.Key), f.Subject)
 		}
 		if d.err == nil && (f.Start != Start{} || f.MaxBytes != 0 || f.MaxWait != 0) {

@@ -121,7 +121,7 @@ var vectors = []vector{
 		Nodes: []NodeInfo{{ID: 1, Address: "10.0.0.1:7420", Bits: NodeSelf}, {ID: 2, Address: "10.0.0.2:7420"}},
 		Streams: []StreamInfo{{
 			ID: 5, Name: "orders", MapVersion: 8, Created: newYear, Replicas: 2, Subjects: []string{"orders"},
-			Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, Start: 100, HighWatermark: 1140, Bytes: 65536, Replicas: []uint64{1, 2}}},
+			Partitions: []PartitionInfo{{Leader: 2, Epoch: 7, Start: 100, HighWatermark: 1140, Bytes: 65536, Replicas: NodeListOf(1, 2)}},
 		}},
 	}}},
 	{"stream_create", OpCreate, 2, &createBody{CreateStream{
@@ -149,7 +149,7 @@ var vectors = []vector{
 	{"fetch_filtered", OpFetch, 4, &fetchBody{version: 1, Fetch: Fetch{
 		Stream: 5, Start: Start{FromOffset, 1140}, MaxBytes: 256 << 10, Filter: "orders.new",
 	}}},
-	{"fetch_latest", OpFetch, 4, &fetchBody{version: 2, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 1, Key: []byte("4711")}}},
+	{"fetch_latest", OpFetch, 4, &fetchBody{version: 2, Fetch: Fetch{Stream: 5, Read: ReadLinearizable, Latest: 1, Key: "4711"}}},
 	{"records", OpRecords, 4, &recordsBody{
 		Header: RecordsHeader{Stream: 5, LogStart: 100, HighWatermark: 1145, First: 1140, Next: 1145},
 		Runs: []run{

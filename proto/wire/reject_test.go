@@ -323,7 +323,7 @@ func TestTopologyFrames(t *testing.T) {
 	}
 	// The largest possible stream must fit into the smallest frame limit. An empty topology must be one frame.
 	largest := Topology{Version: 1, Streams: []StreamInfo{{Name: strings.Repeat("n", 128), Partitions: make([]PartitionInfo, MaxPartitions)}}}
-	replicas := slices.Repeat([]uint64{math.MaxUint64}, MaxReplicas+1) // one too many, so the encoder omits it
+	replicas := NodeListOf(slices.Repeat([]uint64{math.MaxUint64}, MaxReplicas+1)...) // one too many, which is left out
 	for range MaxStreamSubjects {
 		largest.Streams[0].Subjects = append(largest.Streams[0].Subjects, strings.Repeat("s", 255))
 	}
@@ -340,7 +340,7 @@ func TestTopologyFrames(t *testing.T) {
 
 // A partition lists at most MaxReplicas replicas. The encoder omits the others, and the decoder refuses a longer list.
 func TestTopologyReplicas(t *testing.T) {
-	one := Topology{Version: 1, Streams: []StreamInfo{{Partitions: []PartitionInfo{{Replicas: make([]uint64, MaxReplicas)}}}}}
+	one := Topology{Version: 1, Streams: []StreamInfo{{Partitions: []PartitionInfo{{Replicas: NodeListOf(make([]uint64, MaxReplicas)...)}}}}}
 	body := mustDecode(t, one.AppendTo(nil, 1, 0)).Body
 	if err := one.Decode(body); err != nil {
 		t.Error(err)

@@ -157,7 +157,29 @@ type PartitionInfo struct {
 	HighWatermark uint64
 	Bytes         uint64 // on this node's disk; 0 if it holds no replica
 
-	Replicas []uint64 // version 1: ids of the nodes that have a replica; only the first MaxReplicas are encoded
+	Replicas NodeList // version 1: the nodes that have a replica
+}
+
+// NodeList is a list of at most MaxReplicas node ids. Unlike a slice it can be compared with ==, and so can a PartitionInfo. The zero value
+// is empty.
+type NodeList struct{ uvarints string }
+
+// NodeListOf returns a list of the first MaxReplicas ids.
+func NodeListOf(ids ...uint64) NodeList {
+	var b []byte
+	for _, id := range ids[:min(len(ids), MaxReplicas)] {
+		b = binary.AppendUvarint(b, id)
+	}
+	return NodeList{string(b)}
+}
+
+// IDs returns the ids in a new slice.
+func (l NodeList) IDs() (ids []uint64) {
+	for b := []byte(l.uvarints); len(b) > 0; {
+		id, n := binary.Uvarint(b)
+		ids, b = append(ids, id), b[n:]
+	}
+	return ids
 }
 
 // AppendTo appends one TOPOLOGY frame.
@@ -194,7 +216,7 @@ func (t *Topology) AppendFrames(dst []byte, corr uint32) []byte {
 		}
 		if t.Version > 0 {
 			for _, p := range s.Partitions {
-				size += 1 + 2*len(p.Replicas)
+				size += 1 + len(p.Replicas.uvarints)
 			}
 		}
 		if size >= topologyFrame && i+1 < len(t.Streams) {
@@ -229,11 +251,8 @@ func (s *StreamInfo) append(dst []byte, version uint8) []byte {
 		if version == 0 {
 			continue
 		}
-		replicas := p.Replicas[:min(len(p.Replicas), MaxReplicas)]
-		dst = binary.AppendUvarint(dst, uint64(len(replicas)))
-		for _, id := range replicas {
-			dst = binary.AppendUvarint(dst, id)
-		}
+		dst = binary.AppendUvarint(dst, uint64(len(p.Replicas.IDs())))
+		dst = append(dst, p.Replicas.uvarints...)
 	}
 	return dst
 }
@@ -293,7 +312,7 @@ func (d *decoder) stream(version uint8) (s StreamInfo) {
 			Bytes:         d.uvarint("bytes"),
 		}
 		if version > 0 {
-			p.Replicas = d.replicas()
+			p.Replicas = NodeListOf(d.replicas()...)
 		}
 		s.Partitions = append(s.Partitions, p)
 	}
