@@ -112,6 +112,7 @@ func tests(o options) []step {
 	return []step{
 		test("200 power cuts in a cluster", "^TestClusterPowerCut", "TIDEWIRE_POWER_CUTS=200"),
 		test("50 kills in a cluster", "^TestClusterKill$", "TIDEWIRE_KILLS=50"),
+		test("failover time in a cluster", "^TestFailover$"),
 		test("200 random faults in a cluster", "^TestClusterSchedule$", "TIDEWIRE_FAULTS=200"),
 		test("single faults in a cluster", "^(TestClusterPause|TestClusterRestart|TestClusterRefuses|TestClusterPartition|TestClusterDeposed|TestClusterDisk|TestClusterDamage)$",
 			"TIDEWIRE_PAUSE_SECONDS=30"),
