@@ -162,6 +162,7 @@ func TestHiddenStreams(t *testing.T) {
 		return names
 	}
 	secret := m.node.catalog.State().Stream("secret").ID
+	m.greeted(administrator).fill(m.node.describe(m.node.catalog.State().Streams[secret], nil), 0, values("secret.a", 100, "%0100d")) // so it is the largest stream
 	for r, want := range map[role][]string{administrator: {"orders", "secret"}, publisher: {"orders"}, reader: {"orders"}, nobodyKnown: nil} {
 		p := m.greeted(r)
 		if got := names(p); !slices.Equal(got, want) {
@@ -177,6 +178,10 @@ func TestHiddenStreams(t *testing.T) {
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("ListStreams of %s: %v", r, got)
+		}
+		activity, err := adminv1.NewClusterServiceClient(m.grpc(r)).GetActivity(t.Context(), &adminv1.GetActivityRequest{})
+		if err != nil || len(activity.Streams) != len(want) || r != administrator && strings.Contains(activity.String(), "secret") {
+			t.Errorf("GetActivity of %s: %v, %v", r, activity, err)
 		}
 		if r == administrator {
 			continue

@@ -31,9 +31,16 @@ type nodeStatus struct {
 	MoreDamaged int              `json:"more_damaged,omitempty"` // ranges that Damaged leaves out
 
 	Tiering string `json:"tiering,omitempty"` // why old records do not move to the object store; empty: they do
+
+	Activity *nodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 }
 
-func (n *Node) status() nodeStatus {
+// statusRequest asks a node for its status.
+type statusRequest struct {
+	Activity bool `json:"activity,omitempty"`
+}
+
+func (n *Node) status(request statusRequest) nodeStatus {
 	disk := n.diskState()
 	s := nodeStatus{Version: Version, Now: n.config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
 	if n.certs != nil {
@@ -48,6 +55,9 @@ func (n *Node) status() nodeStatus {
 		r.Votes = slices.ContainsFunc(p.raft.Group().Members(), func(m raft.Member) bool { return m.Server == n.server && m.Voter })
 		s.Replicas = append(s.Replicas, r)
 	}
+	if request.Activity {
+		s.Activity = n.activity(time.Now())
+	}
 	return s
 }
 
@@ -56,8 +66,11 @@ type adminCluster struct{ n *Node }
 
 // statuses asks every node for its status. Nodes that do not answer in time are left out.
 func (a *adminCluster) statuses(ctx context.Context, state *cluster.State) map[uint64]nodeStatus {
-	n := a.n
-	found := map[uint64]nodeStatus{n.identity.Node: n.status()}
+	return a.n.askStatuses(ctx, state, statusRequest{})
+}
+
+func (n *Node) askStatuses(ctx context.Context, state *cluster.State, request statusRequest) map[uint64]nodeStatus {
+	found := map[uint64]nodeStatus{n.identity.Node: n.status(request)}
 	if n.peers == nil {
 		return found
 	}
@@ -71,7 +84,7 @@ func (a *adminCluster) statuses(ctx context.Context, state *cluster.State) map[u
 		}
 		asked.Go(func() {
 			var s nodeStatus
-			if err := n.peers.ask(ctx, m.Server(), askStatus, nil, &s); err == nil {
+			if err := n.peers.ask(ctx, m.Server(), askStatus, request, &s); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				found[id] = s

@@ -14,7 +14,7 @@ import (
 // adminConfig connects the admin API with the node.
 func (n *Node) adminConfig() admin.Config {
 	return admin.Config{Logger: n.log.Named("admin"), Node: &adminNode{n: n, began: time.Now()},
-		Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n}, Access: &accessService{n: n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n}, Forecast: n.latestForecast, Restore: n.restoreRecords, Log: n.logAPI}
+		Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n}, Access: &accessService{n: n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n}, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI}
 }
 
 // adminNode is the node as the admin API sees it (admin.Node).

@@ -20,7 +20,7 @@ import (
 const (
 	askSuspects uint8 = 1 // a server's name; 1 if this node has lost it too, else 0
 	askReplicas uint8 = 2 // replicasRequest; []replicaState
-	askStatus   uint8 = 3 // nothing; nodeStatus
+	askStatus   uint8 = 3 // statusRequest; nodeStatus
 	askTransfer uint8 = 4 // transferRequest; nothing
 	askClock    uint8 = 5 // nothing; its clock, Unix ms
 	askUpdate   uint8 = 6 // a stream's id; nothing, when the node serves the stream as it is at present
@@ -59,7 +59,11 @@ func (p *peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request
 		}
 		return json.Marshal(replicaStates(ctx, parts, r.Confirm))
 	case askStatus:
-		return json.Marshal(n.status())
+		var r statusRequest
+		if err := json.Unmarshal(request, &r); err != nil {
+			return nil, err
+		}
+		return json.Marshal(n.status(r))
 	case askTransfer:
 		var r transferRequest
 		if err := json.Unmarshal(request, &r); err != nil {

@@ -59,6 +59,7 @@ func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error
 		states := p.consumers.states(r.Name)
 		if r.Change == nil {
 			p.countLeft(states, r.Name == "", &budget)
+			p.traffic.addProgress(states, time.Now())
 		}
 		for i := range states {
 			if r.Change != nil {

@@ -42,6 +42,7 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	if err := s.authorize(auth.Read, "", fetchedSubjects(q.Filter, p)...); err != nil {
 		return err
 	}
+	p.traffic.read()
 	switch {
 	case q.Latest > 0:
 		return s.fetchLatest(corr, q, p)

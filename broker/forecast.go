@@ -41,7 +41,8 @@ type forecasts struct {
 	stored *forecast.Store // bytes a second that each stream stores here
 	read   *forecast.Store // records a second that each consumer finishes in the partitions that this node leads
 
-	sampled   time.Time // when the rates were counted last
+	sampled   time.Time            // when the rates were counted last
+	written   map[*partition]int64 // partition.written at that time
 	finished  map[finisher]uint64
 	learned   int64 // the half hour in which the forecasts below were made
 	of        map[string]*forecast.Forecast
@@ -112,12 +113,13 @@ func (f *forecasts) sample(now time.Time) error {
 	missed := took > 2*forecast.Step.Seconds() // the machine was suspended, or the clock has jumped
 	f.sampled = now
 	stored, read := map[string]float64{storedSeries: 0}, make(map[string]float64)
-	finished := make(map[finisher]uint64)
+	written, finished := make(map[*partition]int64), make(map[finisher]uint64)
 	for _, p := range f.node.partitions.all() {
 		if p.gone.Load() {
 			continue
 		}
-		rate := float64(p.written.Swap(0)) / took
+		written[p] = p.written.Load()
+		rate := float64(written[p]-f.written[p]) / took
 		id := p.stream().ID
 		stored[streamSeries(id)] += rate
 		stored[storedSeries] += rate
@@ -132,7 +134,7 @@ func (f *forecasts) sample(now time.Time) error {
 			}
 		}
 	}
-	f.finished = finished
+	f.written, f.finished = written, finished
 	if missed {
 		return nil
 	}
@@ -421,12 +423,14 @@ func (n *Node) measureForecast(s *telemetry.State) {
 type logObserver struct {
 	diskObserver
 	written *atomic.Int64
+	syncs   *syncTimes
 }
 
 // Appended implements storage.Observer.
 func (o logObserver) Appended(entries int, bytes int64, sync time.Duration) {
 	o.diskObserver.Appended(entries, bytes, sync)
 	o.written.Add(bytes)
+	o.syncs.add(time.Now(), sync)
 }
 
 var _ storage.Observer = logObserver{}

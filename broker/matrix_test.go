@@ -451,6 +451,7 @@ var grpcMatrix = map[string][]call{
 	"tidewire.admin.v1.NodeService/GetNode":            {{"", clients, static(&adminv1.GetNodeRequest{})}},
 	"tidewire.admin.v1.NodeService/GetForecast":        {{"", clients, static(&adminv1.GetForecastRequest{})}},
 	"tidewire.admin.v1.ClusterService/GetCluster":      {{"", clients, static(&adminv1.GetClusterRequest{})}},
+	"tidewire.admin.v1.ClusterService/GetActivity":     {{"", clients, static(&adminv1.GetActivityRequest{})}},
 	"tidewire.admin.v1.ClusterService/TransferLeadership": {{"of a stream", admins, static(&adminv1.TransferLeadershipRequest{Stream: "orders"})},
 		{"of a node", admins, static(&adminv1.TransferLeadershipRequest{From: 1})}},
 	"tidewire.admin.v1.ClusterService/DrainNode":   {{"", admins, static(&adminv1.DrainNodeRequest{Node: 1, ValidateOnly: true})}},

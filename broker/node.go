@@ -63,6 +63,7 @@ type Node struct {
 	pool           *storage.Pool
 	hot            *storage.Memory
 	syncs          *storage.SyncLimit
+	syncTimes      syncTimes
 	budget         *raft.Budget
 	latestCache    *latest.Cache
 	trusted        atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
@@ -213,6 +214,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.keeping.Go(n.watchDisk)
 	n.keeping.Go(n.coolLogs)
 	n.keeping.Go(n.watchBacklogs)
+	n.keeping.Go(n.watchTraffic)
 	n.keeping.Go(n.foretell)
 	n.keeping.Go(n.keepLatest)
 	n.keeping.Go(n.sweepErasures)

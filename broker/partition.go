@@ -34,7 +34,8 @@ type partition struct {
 	moved    atomic.Bool // it is gone because its replicas are on other nodes
 	count    *telemetry.Stream
 	damage   damage
-	written  atomic.Int64 // bytes appended to the log since forecasts.sample looked
+	written  atomic.Int64 // bytes appended to the log since the partition was opened
+	traffic  traffic
 
 	followers followers
 	consumers attendance
@@ -469,6 +470,7 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 	group := meta.Group
 	p := &partition{number: number, group: group}
 	p.meta.Store(st)
+	p.traffic.samples = []trafficSample{{at: time.Now()}}
 	p.consumers.node, p.consumers.part = n, p
 	p.erasures.node, p.erasures.run = n, uint64(time.Now().UnixNano())
 	p.tier = tier.NewPartition(n.tiering.cache, n.tierPrefix(st.ID, group))
@@ -494,7 +496,7 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 	cfg := raft.PartitionConfig{
 		ID: group, Server: n.server, Log: data, Stable: stable, Logger: log,
 		Fatal: n.fatal, Committed: n.committed, Advanced: p.advanced, Budget: n.budget, Clock: n.config().Clock,
-		Observer: n.metrics.Partition(p.count), Attachment: (*replicated)(p), Older: p.tier, Damaged: func(c *storage.CorruptError) { n.foundDamage(p, c) },
+		Observer: publishObserver{n.metrics.Partition(p.count), &p.traffic}, Attachment: (*replicated)(p), Older: p.tier, Damaged: func(c *storage.CorruptError) { n.foundDamage(p, c) },
 		Leadership: func(leads bool, _ storage.Term) { p.consumers.lead(leads); n.leadershipChanged(p, leads); n.tellNATS() },
 	}
 	isNew := data.Bounds().Last == 0
@@ -653,7 +655,7 @@ func (n *Node) parallel(count int, work func(i int)) {
 func (n *Node) openLog(dir string, group uint64, log *zap.Logger, sealed func(), written *atomic.Int64) (*storage.Log, error) {
 	l, err := storage.Open(storage.Config{
 		FS: n.data.fs, Dir: dir, Cluster: n.identity.Cluster, Partition: group, SegmentBytes: n.config().SegmentBytes,
-		Memory: n.hot, Pool: n.pool, Syncs: n.syncs, OnRoll: sealed, Observer: logObserver{diskObserver{n.metrics.Storage(), &n.space}, written},
+		Memory: n.hot, Pool: n.pool, Syncs: n.syncs, OnRoll: sealed, Observer: logObserver{diskObserver{n.metrics.Storage(), &n.space}, written, &n.syncTimes},
 	})
 	if err != nil {
 		return nil, err

@@ -255,6 +255,7 @@ func (sub *subscription) attach(key partKey, p *partition, filter string, start 
 	c := &cursor{session: sub.session, part: p, sink: sub, corr: sub.corr, start: start, filter: filter}
 	sub.cursors[key] = c
 	sub.session.cursors++
+	p.traffic.subscribed()
 	if err := c.locate(); err != nil {
 		c.fail(err)
 		return
@@ -266,6 +267,7 @@ func (sub *subscription) attach(key partKey, p *partition, filter string, start 
 func (sub *subscription) detach(key partKey, c *cursor) {
 	delete(sub.cursors, key)
 	sub.session.cursors--
+	c.part.traffic.unsubscribed()
 	c.end()
 }
 
@@ -283,6 +285,7 @@ func (sub *subscription) end() {
 	sub.session.remembered -= len(sub.resumeAt)
 	sub.waiting, sub.resumeAt = nil, nil
 	for _, c := range sub.cursors {
+		c.part.traffic.unsubscribed()
 		c.end()
 	}
 	sub.session.cursors -= len(sub.cursors)

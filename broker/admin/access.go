@@ -45,6 +45,7 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see
 
 	"/tidewire.admin.v1.ClusterService/GetCluster":         auth.DescribeNode,
+	"/tidewire.admin.v1.ClusterService/GetActivity":        auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.ClusterService/TransferLeadership": auth.TransferLeadership,
 	"/tidewire.admin.v1.ClusterService/DrainNode":          auth.ChangeNodes,
 	"/tidewire.admin.v1.ClusterService/UndrainNode":        auth.ChangeNodes,
@@ -127,6 +128,15 @@ func (s *Server) identify(ctx context.Context) (context.Context, *auth.Identity,
 // sees returns a function that reports whether the caller may know of a stream.
 func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
 	return s.cfg.Node.Sees(Caller(ctx))
+}
+
+// hides returns a function that reports whether the caller may not know of the stream with a name, or there is none.
+func (s *Server) hides(ctx context.Context) func(stream string) bool {
+	state, sees := s.cfg.Node.State(), s.sees(ctx)
+	return func(stream string) bool {
+		st := state.Stream(stream)
+		return st == nil || !sees(st)
+	}
 }
 
 // authorize returns an error if the caller may not use the method on the stream that the request names.

@@ -102,6 +102,8 @@ type Config struct {
 	Consumers Consumers // nil: ConsumerService refuses its calls
 	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
 	Forecast func() *adminv1.Forecast
+	// Activity asks all nodes what they do. The server may change the result. nil: ClusterService refuses GetActivity.
+	Activity func(context.Context) *adminv1.GetActivityResponse
 	Erasures Erasures // nil: StreamService erases no records
 	// Restore adds records from a backup to a partition, and returns where the partition ends then. nil: StreamService restores no records.
 	Restore func(context.Context, Restore) (end uint64, err error)

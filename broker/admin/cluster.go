@@ -97,7 +97,8 @@ func (s *Server) GetCluster(ctx context.Context, _ *adminv1.GetClusterRequest) (
 	slices.SortFunc(info.Nodes, func(a, b Member) int { return int(a.ID) - int(b.ID) })
 	sees := s.sees(ctx)
 	streams := slices.DeleteFunc(slices.Clone(s.cfg.Node.State().Living()), func(st *cluster.Stream) bool { return !sees(st) })
-	out := &adminv1.Cluster{Id: info.ID, Quorum: uint32(quorum(info.Nodes)), Problems: problems(&info, streams, time.Now()), Rebalancing: info.Rebalancing}
+	out := &adminv1.Cluster{Id: info.ID, Quorum: uint32(quorum(info.Nodes)), ProblemDetails: problems(&info, streams, time.Now()), Rebalancing: info.Rebalancing}
+	out.Problems = problemTexts(out.ProblemDetails)
 	for i := range info.Nodes {
 		n := &info.Nodes[i]
 		m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
@@ -154,10 +155,13 @@ func having(streams []*cluster.Stream, such func(cluster.Partition) bool) string
 const muchLag = 100_000
 
 // problems says what is wrong, the worst first.
-func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (found []string) {
+func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (found []*adminv1.Problem) {
+	add := func(kind string, node uint64, format string, args ...any) {
+		found = append(found, &adminv1.Problem{Kind: kind, Node: node, Text: fmt.Sprintf(format, args...)})
+	}
 	all, up := voters(info.Nodes)
 	if need := all/2 + 1; up < need {
-		found = append(found, fmt.Sprintf("Streams cannot be created, changed or deleted: %d of %d nodes that vote answer, and %d must. Start the nodes that do not answer.", up, all, need))
+		add("no-quorum", 0, "Streams cannot be created, changed or deleted: %d of %d nodes that vote answer, and %d must. Start the nodes that do not answer.", up, all, need)
 	}
 	down := map[uint64]bool{}
 	for i := range info.Nodes {
@@ -173,10 +177,10 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 		return up < len(held)/2+1
 	}
 	if names := having(streams, stopped); names != "" {
-		found = append(found, fmt.Sprintf("Some partitions take no publishes, since most of their replicas do not answer. Streams: %s. Start the nodes that do not answer.", names))
+		add("streams-stopped", 0, "Some partitions take no publishes, since most of their replicas do not answer. Streams: %s. Start the nodes that do not answer.", names)
 	}
 	if names := having(streams, func(p cluster.Partition) bool { return info.Leaderless[p.Group] && !stopped(p) }); names != "" {
-		found = append(found, fmt.Sprintf("Some partitions have no leader yet, so publishes and reads wait. Streams: %s. Their replicas elect one by themselves, usually within seconds.", names))
+		add("streams-electing", 0, "Some partitions have no leader yet, so publishes and reads wait. Streams: %s. Their replicas elect one by themselves, usually within seconds.", names)
 	}
 	for i := range info.Nodes {
 		n := &info.Nodes[i]
@@ -194,7 +198,7 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 		case n.Drained:
 			todo = "It is drained: start it again after the maintenance, and then run `tidewire cluster undrain " + strconv.FormatUint(n.ID, 10) + "`."
 		}
-		found = append(found, fmt.Sprintf("Node %d at %s %s. %s", n.ID, n.Address, heard, todo))
+		add("node-down", n.ID, "Node %d at %s %s. %s", n.ID, n.Address, heard, todo)
 	}
 	held := map[uint64]int{} // how many partitions each node should have
 	for _, st := range streams {
@@ -215,16 +219,26 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 			lacks = fmt.Sprintf("lacks %d records", n.Lag)
 		}
 		if lacks != "" {
-			found = append(found, fmt.Sprintf("Node %d still %s, and catches up by itself. Do not stop another node until it has.", n.ID, lacks))
+			add("node-behind", n.ID, "Node %d still %s, and catches up by itself. Do not stop another node until it has.", n.ID, lacks)
 		}
 	}
 	if will := min(len(info.Nodes)-1+len(info.Nodes)%2, 5); all < will {
-		found = append(found, fmt.Sprintf("Only %d of the %d nodes that will vote on streams do so yet; the others catch up by themselves. Do not stop a node until they have.", all, will))
+		add("few-voters", 0, "Only %d of the %d nodes that will vote on streams do so yet; the others catch up by themselves. Do not stop a node until they have.", all, will)
 	}
 	if len(info.Nodes) == 2 {
-		found = append(found, "The cluster has two nodes, and needs both to take publishes. Add a third, so that any one may fail.")
+		add("two-nodes", 0, "The cluster has two nodes, and needs both to take publishes. Add a third, so that any one may fail.")
 	}
-	return append(found, info.Problems...)
+	for _, text := range info.Problems {
+		add("other", 0, "%s", text)
+	}
+	return found
+}
+
+func problemTexts(problems []*adminv1.Problem) (texts []string) {
+	for _, p := range problems {
+		texts = append(texts, p.Text)
+	}
+	return texts
 }
 
 // TransferLeadership implements adminv1.ClusterServiceServer.

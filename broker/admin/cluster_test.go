@@ -82,7 +82,7 @@ func TestProblems(t *testing.T) {
 		"four":           {append(nodes(true, true, true), Member{ID: 4, Role: RoleLearner, Reachable: true}), nil},
 		"one far behind": {[]Member{{ID: 1, Reachable: true}, {ID: 2, Reachable: true, Lag: muchLag}, {ID: 3, Reachable: true, Lag: muchLag - 1}}, []string{"Node 2 still lacks 100000 records"}},
 	} {
-		got := problems(&ClusterInfo{Nodes: tc.nodes}, nil, now)
+		got := problemTexts(problems(&ClusterInfo{Nodes: tc.nodes}, nil, now))
 		if !slices.EqualFunc(got, tc.want, strings.HasPrefix) {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -127,19 +127,19 @@ func TestProblemsOfStreams(t *testing.T) {
 	on := cluster.Partition{Nodes: []uint64{1, 2, 3}}
 	streams := []*cluster.Stream{{Name: "orders", Partitions: []cluster.Partition{on, on}}}
 	nodes := []Member{{ID: 1, Reachable: true, Votes: 2}, {ID: 2, Reachable: true, Votes: 1}, {ID: 3, Reachable: true, Votes: 2}}
-	if got := problems(&ClusterInfo{Nodes: nodes}, streams, time.Now()); len(got) != 1 || !strings.HasPrefix(got[0], "Node 2 still copies 1 of its 2 partitions") {
+	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes}, streams, time.Now())); len(got) != 1 || !strings.HasPrefix(got[0], "Node 2 still copies 1 of its 2 partitions") {
 		t.Errorf("while a replica is copied: %q", got)
 	}
 	nodes[1].Votes = 2
 	leaderless := map[uint64]bool{0: true}
-	if got := problems(&ClusterInfo{Nodes: nodes, Leaderless: leaderless}, streams, time.Now()); len(got) != 1 || !strings.HasPrefix(got[0], "Some partitions have no leader yet") || !strings.Contains(got[0], "Streams: orders.") {
+	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes, Leaderless: leaderless}, streams, time.Now())); len(got) != 1 || !strings.HasPrefix(got[0], "Some partitions have no leader yet") || !strings.Contains(got[0], "Streams: orders.") {
 		t.Errorf("before the election: %q", got)
 	}
 	nodes[1].Reachable, nodes[2].Reachable = false, false
-	if got := problems(&ClusterInfo{Nodes: nodes, Leaderless: leaderless}, streams, time.Now()); len(got) != 4 {
+	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes, Leaderless: leaderless}, streams, time.Now())); len(got) != 4 {
 		t.Errorf("a partition that cannot elect a leader is named twice: %q", got)
 	}
-	if got := problems(&ClusterInfo{Nodes: nodes}, streams, time.Now()); len(got) != 4 || !strings.Contains(got[1], "Streams: orders.") {
+	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes}, streams, time.Now())); len(got) != 4 || !strings.Contains(got[1], "Streams: orders.") {
 		t.Errorf("without a majority: %q", got)
 	}
 }

@@ -67,6 +67,8 @@ type ConsumerState struct {
 	Counted           bool          // false if an older node has sent this; then Left is not known
 	Bytes             uint64        // about how many are unfinished
 	Oldest            int64         // when the broker got the first unfinished record, Unix ms; 0: not known, or there is none
+	Speed             float64       // records a second that it finishes, with those that its filters leave out
+	Idle              time.Duration // it has had unfinished records for so long and finished none
 	To                uint64        // after a move: the new position
 }
 
@@ -126,13 +128,24 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		if lag.Oldest != nil && (c.Lag.Oldest == nil || lag.Oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {
 			c.Lag.Oldest = lag.Oldest
 		}
-		if partitions {
-			c.PartitionStates = append(c.PartitionStates, &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
-				Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
-				StartOffset: st.Start, HighWatermark: st.High, Lag: lag})
-			if st.Stalled > 0 {
-				c.PartitionStates[len(c.PartitionStates)-1].Stalled = durationpb.New(st.Stalled)
+		c.Speed += st.Speed
+		if i == 0 || st.Stream.Name != states[i-1].Stream.Name { // the states are ordered by stream
+			c.Streams = append(c.Streams, st.Stream.Name)
+		}
+		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
+			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
+			StartOffset: st.Start, HighWatermark: st.High, Lag: lag}
+		if st.Stalled > 0 {
+			one.Stalled = durationpb.New(st.Stalled)
+		}
+		if lag.Records > 0 {
+			one.Idle = durationpb.New(st.Idle)
+			if c.MostIdle == nil || st.Idle > c.MostIdle.Idle.AsDuration() {
+				c.MostIdle = one
 			}
+		}
+		if partitions {
+			c.PartitionStates = append(c.PartitionStates, one)
 		}
 	}
 	c.Members = slices.Sorted(maps.Keys(members))

@@ -19,11 +19,7 @@ func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest)
 		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.cfg.Node.Info().ID,
 			Stored: &adminv1.RateForecast{Reason: "the node has just started"}}}, nil
 	}
-	state, sees := s.cfg.Node.State(), s.sees(ctx)
-	hidden := func(stream string) bool {
-		st := state.Stream(stream)
-		return st == nil || !sees(st)
-	}
+	hidden := s.hides(ctx)
 	out := proto.CloneOf(latest)
 	if out.Disk != nil && hidden(out.Disk.Stream) {
 		out.Disk.Stream = ""

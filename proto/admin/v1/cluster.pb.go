@@ -9,6 +9,7 @@ package adminv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -115,9 +116,11 @@ type Cluster struct {
 	// Current problems, the most serious first. Each has a sentence or two and says what helps. Empty if there are none.
 	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
 	// Whether the cluster is spreading its replicas evenly, as Rebalance asked.
-	Rebalancing   bool `protobuf:"varint,5,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Rebalancing bool `protobuf:"varint,5,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`
+	// The same problems, for programs.
+	ProblemDetails []*Problem `protobuf:"bytes,6,rep,name=problem_details,json=problemDetails,proto3" json:"problem_details,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -185,6 +188,78 @@ func (x *Cluster) GetRebalancing() bool {
 	return false
 }
 
+func (x *Cluster) GetProblemDetails() []*Problem {
+	if x != nil {
+		return x.ProblemDetails
+	}
+	return nil
+}
+
+// Problem is a problem of a cluster.
+type Problem struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "no-quorum", "streams-stopped", "streams-electing", "node-down", "node-behind", "few-voters", "two-nodes" or "other". Later versions
+	// may have more kinds.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The node that has the problem. 0 if there is no single one, and for the kind "other".
+	Node uint64 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
+	// What is wrong and what helps, as in Cluster.problems.
+	Text          string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Problem) Reset() {
+	*x = Problem{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Problem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Problem) ProtoMessage() {}
+
+func (x *Problem) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Problem.ProtoReflect.Descriptor instead.
+func (*Problem) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Problem) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Problem) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Problem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 // Member describes one node of a cluster.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -222,7 +297,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	mi := &file_admin_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -234,7 +309,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	mi := &file_admin_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -247,7 +322,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Member) GetId() uint64 {
@@ -348,6 +423,442 @@ func (x *Member) GetSuccessor() uint64 {
 	return 0
 }
 
+type GetActivityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetActivityRequest) Reset() {
+	*x = GetActivityRequest{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetActivityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetActivityRequest) ProtoMessage() {}
+
+func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetActivityRequest.ProtoReflect.Descriptor instead.
+func (*GetActivityRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+// Rates and means are those of the last 10 to 15 seconds.
+type GetActivityResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The clock of the node that answers.
+	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	// The nodes, ordered by id. A node is missing if it does not answer, or if its version does not measure this.
+	Nodes []*NodeActivity `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The streams that are not deleted, ordered by name.
+	Streams       []*StreamActivity `protobuf:"bytes,3,rep,name=streams,proto3" json:"streams,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetActivityResponse) Reset() {
+	*x = GetActivityResponse{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetActivityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetActivityResponse) ProtoMessage() {}
+
+func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetActivityResponse.ProtoReflect.Descriptor instead.
+func (*GetActivityResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GetActivityResponse) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *GetActivityResponse) GetNodes() []*NodeActivity {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *GetActivityResponse) GetStreams() []*StreamActivity {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+// NodeActivity is what one node does at present.
+type NodeActivity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the node in the cluster.
+	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Number of open client, HTTP and gRPC connections.
+	Connections uint64 `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"`
+	// Records a second that clients publish to the partitions that the node leads.
+	PublishedRecords float64 `protobuf:"fixed64,3,opt,name=published_records,json=publishedRecords,proto3" json:"published_records,omitempty"`
+	// Bytes a second that the node stores, in all its replicas.
+	StoredBytes float64 `protobuf:"fixed64,4,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	// Median time of the last 32 syncs of its logs, with the wait for their turn. Absent if there were fewer than 5 in the last five minutes.
+	Sync *durationpb.Duration `protobuf:"bytes,5,opt,name=sync,proto3" json:"sync,omitempty"`
+	// How long the oldest write that is under way has been running.
+	WriteAge *durationpb.Duration `protobuf:"bytes,6,opt,name=write_age,json=writeAge,proto3" json:"write_age,omitempty"`
+	// Part of the memory for publishes that is in use, 0 to 1.
+	PublishMemory float64 `protobuf:"fixed64,7,opt,name=publish_memory,json=publishMemory,proto3" json:"publish_memory,omitempty"`
+	// Whether the node refuses publishes because its disk is almost full.
+	DiskFull bool `protobuf:"varint,8,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
+	// When the disk is full if the present rates go on. Absent if that is not within a day, or if retention prevents it.
+	FullAfter *durationpb.Duration `protobuf:"bytes,9,opt,name=full_after,json=fullAfter,proto3" json:"full_after,omitempty"`
+	// The stream that grows most until then. Empty without full_after, or if you may not see it.
+	FillingStream string `protobuf:"bytes,10,opt,name=filling_stream,json=fillingStream,proto3" json:"filling_stream,omitempty"`
+	// The stream that uses most of the node's disk. Empty if there is none, or if you may not see it.
+	LargestStream string `protobuf:"bytes,11,opt,name=largest_stream,json=largestStream,proto3" json:"largest_stream,omitempty"`
+	// Size of that stream on this node, in bytes.
+	LargestBytes uint64 `protobuf:"varint,12,opt,name=largest_bytes,json=largestBytes,proto3" json:"largest_bytes,omitempty"`
+	// Whether the node deletes nothing for its age, because a clock has jumped or the clocks of the nodes differ.
+	ClockDistrusted bool `protobuf:"varint,13,opt,name=clock_distrusted,json=clockDistrusted,proto3" json:"clock_distrusted,omitempty"`
+	// Whether the node deletes nothing, because its catalog is older than its data.
+	CatalogOlder bool `protobuf:"varint,14,opt,name=catalog_older,json=catalogOlder,proto3" json:"catalog_older,omitempty"`
+	// What the node foretells of its disk, as in GetForecast. Absent if it has no forecast.
+	DiskForecast *DiskForecast `protobuf:"bytes,15,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
+	// What the node foretells of consumers, as in GetForecast.
+	ConsumerForecasts []*ConsumerForecast `protobuf:"bytes,16,rep,name=consumer_forecasts,json=consumerForecasts,proto3" json:"consumer_forecasts,omitempty"`
+	// Size at which the node begins a new segment, in bytes. Retention deletes whole segments.
+	SegmentBytes  uint64 `protobuf:"varint,17,opt,name=segment_bytes,json=segmentBytes,proto3" json:"segment_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeActivity) Reset() {
+	*x = NodeActivity{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeActivity) ProtoMessage() {}
+
+func (x *NodeActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
+func (*NodeActivity) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *NodeActivity) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetConnections() uint64 {
+	if x != nil {
+		return x.Connections
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetPublishedRecords() float64 {
+	if x != nil {
+		return x.PublishedRecords
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetStoredBytes() float64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetSync() *durationpb.Duration {
+	if x != nil {
+		return x.Sync
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetWriteAge() *durationpb.Duration {
+	if x != nil {
+		return x.WriteAge
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetPublishMemory() float64 {
+	if x != nil {
+		return x.PublishMemory
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetDiskFull() bool {
+	if x != nil {
+		return x.DiskFull
+	}
+	return false
+}
+
+func (x *NodeActivity) GetFullAfter() *durationpb.Duration {
+	if x != nil {
+		return x.FullAfter
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetFillingStream() string {
+	if x != nil {
+		return x.FillingStream
+	}
+	return ""
+}
+
+func (x *NodeActivity) GetLargestStream() string {
+	if x != nil {
+		return x.LargestStream
+	}
+	return ""
+}
+
+func (x *NodeActivity) GetLargestBytes() uint64 {
+	if x != nil {
+		return x.LargestBytes
+	}
+	return 0
+}
+
+func (x *NodeActivity) GetClockDistrusted() bool {
+	if x != nil {
+		return x.ClockDistrusted
+	}
+	return false
+}
+
+func (x *NodeActivity) GetCatalogOlder() bool {
+	if x != nil {
+		return x.CatalogOlder
+	}
+	return false
+}
+
+func (x *NodeActivity) GetDiskForecast() *DiskForecast {
+	if x != nil {
+		return x.DiskForecast
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetConsumerForecasts() []*ConsumerForecast {
+	if x != nil {
+		return x.ConsumerForecasts
+	}
+	return nil
+}
+
+func (x *NodeActivity) GetSegmentBytes() uint64 {
+	if x != nil {
+		return x.SegmentBytes
+	}
+	return 0
+}
+
+// StreamActivity is what happens in one stream at present, as far as the nodes answer.
+type StreamActivity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Number of offsets between the start and the end of its partitions.
+	Records uint64 `protobuf:"varint,2,opt,name=records,proto3" json:"records,omitempty"`
+	// Size on disk in bytes, of one replica of each partition.
+	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Records a second that clients publish.
+	PublishedRecords float64 `protobuf:"fixed64,4,opt,name=published_records,json=publishedRecords,proto3" json:"published_records,omitempty"`
+	// Bytes a second that clients publish.
+	PublishedBytes float64 `protobuf:"fixed64,5,opt,name=published_bytes,json=publishedBytes,proto3" json:"published_bytes,omitempty"`
+	// Mean time from the arrival of a batch at the leader to its acknowledgement. Absent if nothing was published.
+	Ack *durationpb.Duration `protobuf:"bytes,6,opt,name=ack,proto3" json:"ack,omitempty"`
+	// Time since the last record was published. Absent if none was since the nodes have started.
+	SincePublished *durationpb.Duration `protobuf:"bytes,7,opt,name=since_published,json=sincePublished,proto3" json:"since_published,omitempty"`
+	// Number of subscriptions, in the partition that has most. Members of consumers do not count. For NATS clients, each JetStream consumer
+	// counts, and all subscriptions at a node count as one.
+	Subscriptions uint32 `protobuf:"varint,8,opt,name=subscriptions,proto3" json:"subscriptions,omitempty"`
+	// Time since a client last fetched from the stream, or a subscription ended. Absent if neither happened since the nodes have started.
+	SinceRead *durationpb.Duration `protobuf:"bytes,9,opt,name=since_read,json=sinceRead,proto3" json:"since_read,omitempty"`
+	// The nodes that have replicas, ordered by id.
+	Nodes []uint64 `protobuf:"varint,10,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
+	// Partitions that no node leads, although most of their replicas answer.
+	Electing []uint32 `protobuf:"varint,11,rep,packed,name=electing,proto3" json:"electing,omitempty"`
+	// Partitions that take no publishes, because too few of their replicas answer.
+	Stopped       []uint32 `protobuf:"varint,12,rep,packed,name=stopped,proto3" json:"stopped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamActivity) Reset() {
+	*x = StreamActivity{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamActivity) ProtoMessage() {}
+
+func (x *StreamActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamActivity.ProtoReflect.Descriptor instead.
+func (*StreamActivity) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *StreamActivity) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StreamActivity) GetRecords() uint64 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *StreamActivity) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *StreamActivity) GetPublishedRecords() float64 {
+	if x != nil {
+		return x.PublishedRecords
+	}
+	return 0
+}
+
+func (x *StreamActivity) GetPublishedBytes() float64 {
+	if x != nil {
+		return x.PublishedBytes
+	}
+	return 0
+}
+
+func (x *StreamActivity) GetAck() *durationpb.Duration {
+	if x != nil {
+		return x.Ack
+	}
+	return nil
+}
+
+func (x *StreamActivity) GetSincePublished() *durationpb.Duration {
+	if x != nil {
+		return x.SincePublished
+	}
+	return nil
+}
+
+func (x *StreamActivity) GetSubscriptions() uint32 {
+	if x != nil {
+		return x.Subscriptions
+	}
+	return 0
+}
+
+func (x *StreamActivity) GetSinceRead() *durationpb.Duration {
+	if x != nil {
+		return x.SinceRead
+	}
+	return nil
+}
+
+func (x *StreamActivity) GetNodes() []uint64 {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *StreamActivity) GetElecting() []uint32 {
+	if x != nil {
+		return x.Electing
+	}
+	return nil
+}
+
+func (x *StreamActivity) GetStopped() []uint32 {
+	if x != nil {
+		return x.Stopped
+	}
+	return nil
+}
+
 type TransferLeadershipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream. Default: every stream and the catalog; from is then required.
@@ -364,7 +875,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -376,7 +887,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -389,7 +900,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TransferLeadershipRequest) GetStream() string {
@@ -430,7 +941,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -442,7 +953,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -455,7 +966,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TransferLeadershipResponse) GetMoved() uint32 {
@@ -482,7 +993,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -494,7 +1005,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -507,7 +1018,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Work) GetPartitions() uint32 {
@@ -550,7 +1061,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +1073,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +1086,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DrainNodeRequest) GetNode() uint64 {
@@ -605,7 +1116,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -617,7 +1128,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -630,7 +1141,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DrainNodeResponse) GetWork() *Work {
@@ -659,7 +1170,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -671,7 +1182,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -684,7 +1195,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UndrainNodeRequest) GetNode() uint64 {
@@ -709,7 +1220,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +1232,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +1245,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 type RemoveNodeRequest struct {
@@ -751,7 +1262,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +1274,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +1287,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RemoveNodeRequest) GetNode() uint64 {
@@ -810,7 +1321,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -822,7 +1333,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -835,7 +1346,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveNodeResponse) GetWork() *Work {
@@ -857,7 +1368,7 @@ type KeepNodeRequest struct {
 
 func (x *KeepNodeRequest) Reset() {
 	*x = KeepNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1380,7 @@ func (x *KeepNodeRequest) String() string {
 func (*KeepNodeRequest) ProtoMessage() {}
 
 func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1393,7 @@ func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeRequest.ProtoReflect.Descriptor instead.
 func (*KeepNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *KeepNodeRequest) GetNode() uint64 {
@@ -907,7 +1418,7 @@ type KeepNodeResponse struct {
 
 func (x *KeepNodeResponse) Reset() {
 	*x = KeepNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1430,7 @@ func (x *KeepNodeResponse) String() string {
 func (*KeepNodeResponse) ProtoMessage() {}
 
 func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1443,7 @@ func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeResponse.ProtoReflect.Descriptor instead.
 func (*KeepNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 type RebalanceRequest struct {
@@ -947,7 +1458,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1470,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1483,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RebalanceRequest) GetStop() bool {
@@ -999,7 +1510,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1011,7 +1522,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1024,7 +1535,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RebalanceResponse) GetWork() *Work {
@@ -1046,7 +1557,7 @@ type ListMovesRequest struct {
 
 func (x *ListMovesRequest) Reset() {
 	*x = ListMovesRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1569,7 @@ func (x *ListMovesRequest) String() string {
 func (*ListMovesRequest) ProtoMessage() {}
 
 func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1582,7 @@ func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesRequest.ProtoReflect.Descriptor instead.
 func (*ListMovesRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListMovesRequest) GetStream() string {
@@ -1100,7 +1611,7 @@ type ListMovesResponse struct {
 
 func (x *ListMovesResponse) Reset() {
 	*x = ListMovesResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1623,7 @@ func (x *ListMovesResponse) String() string {
 func (*ListMovesResponse) ProtoMessage() {}
 
 func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1636,7 @@ func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesResponse.ProtoReflect.Descriptor instead.
 func (*ListMovesResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListMovesResponse) GetMoves() []*Move {
@@ -1167,7 +1678,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1690,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1703,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Move) GetStream() string {
@@ -1255,16 +1766,21 @@ var File_admin_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16admin/v1/cluster.proto\x12\x11tidewire.admin.v1\x1a\x13admin/v1/node.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x13\n" +
+	"\x16admin/v1/cluster.proto\x12\x11tidewire.admin.v1\x1a\x13admin/v1/node.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x13\n" +
 	"\x11GetClusterRequest\"J\n" +
 	"\x12GetClusterResponse\x124\n" +
-	"\acluster\x18\x01 \x01(\v2\x1a.tidewire.admin.v1.ClusterR\acluster\"\xa0\x01\n" +
+	"\acluster\x18\x01 \x01(\v2\x1a.tidewire.admin.v1.ClusterR\acluster\"\xe5\x01\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12/\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x19.tidewire.admin.v1.MemberR\x05nodes\x12\x1a\n" +
 	"\bproblems\x18\x04 \x03(\tR\bproblems\x12 \n" +
-	"\vrebalancing\x18\x05 \x01(\bR\vrebalancing\"\xa4\x03\n" +
+	"\vrebalancing\x18\x05 \x01(\bR\vrebalancing\x12C\n" +
+	"\x0fproblem_details\x18\x06 \x03(\v2\x1a.tidewire.admin.v1.ProblemR\x0eproblemDetails\"E\n" +
+	"\aProblem\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"\xa4\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x18\n" +
@@ -1283,7 +1799,47 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x04disk\x18\v \x01(\v2\x17.tidewire.admin.v1.DiskR\x04disk\x12\x18\n" +
 	"\adrained\x18\f \x01(\bR\adrained\x12\x1a\n" +
 	"\bremoving\x18\r \x01(\bR\bremoving\x12\x1c\n" +
-	"\tsuccessor\x18\x0e \x01(\x04R\tsuccessor\"w\n" +
+	"\tsuccessor\x18\x0e \x01(\x04R\tsuccessor\"\x14\n" +
+	"\x12GetActivityRequest\"\xb9\x01\n" +
+	"\x13GetActivityResponse\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x125\n" +
+	"\x05nodes\x18\x02 \x03(\v2\x1f.tidewire.admin.v1.NodeActivityR\x05nodes\x12;\n" +
+	"\astreams\x18\x03 \x03(\v2!.tidewire.admin.v1.StreamActivityR\astreams\"\xfb\x05\n" +
+	"\fNodeActivity\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\x04R\x04node\x12 \n" +
+	"\vconnections\x18\x02 \x01(\x04R\vconnections\x12+\n" +
+	"\x11published_records\x18\x03 \x01(\x01R\x10publishedRecords\x12!\n" +
+	"\fstored_bytes\x18\x04 \x01(\x01R\vstoredBytes\x12-\n" +
+	"\x04sync\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04sync\x126\n" +
+	"\twrite_age\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\bwriteAge\x12%\n" +
+	"\x0epublish_memory\x18\a \x01(\x01R\rpublishMemory\x12\x1b\n" +
+	"\tdisk_full\x18\b \x01(\bR\bdiskFull\x128\n" +
+	"\n" +
+	"full_after\x18\t \x01(\v2\x19.google.protobuf.DurationR\tfullAfter\x12%\n" +
+	"\x0efilling_stream\x18\n" +
+	" \x01(\tR\rfillingStream\x12%\n" +
+	"\x0elargest_stream\x18\v \x01(\tR\rlargestStream\x12#\n" +
+	"\rlargest_bytes\x18\f \x01(\x04R\flargestBytes\x12)\n" +
+	"\x10clock_distrusted\x18\r \x01(\bR\x0fclockDistrusted\x12#\n" +
+	"\rcatalog_older\x18\x0e \x01(\bR\fcatalogOlder\x12D\n" +
+	"\rdisk_forecast\x18\x0f \x01(\v2\x1f.tidewire.admin.v1.DiskForecastR\fdiskForecast\x12R\n" +
+	"\x12consumer_forecasts\x18\x10 \x03(\v2#.tidewire.admin.v1.ConsumerForecastR\x11consumerForecasts\x12#\n" +
+	"\rsegment_bytes\x18\x11 \x01(\x04R\fsegmentBytes\"\xc7\x03\n" +
+	"\x0eStreamActivity\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\arecords\x18\x02 \x01(\x04R\arecords\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\x12+\n" +
+	"\x11published_records\x18\x04 \x01(\x01R\x10publishedRecords\x12'\n" +
+	"\x0fpublished_bytes\x18\x05 \x01(\x01R\x0epublishedBytes\x12+\n" +
+	"\x03ack\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ack\x12B\n" +
+	"\x0fsince_published\x18\a \x01(\v2\x19.google.protobuf.DurationR\x0esincePublished\x12$\n" +
+	"\rsubscriptions\x18\b \x01(\rR\rsubscriptions\x128\n" +
+	"\n" +
+	"since_read\x18\t \x01(\v2\x19.google.protobuf.DurationR\tsinceRead\x12\x14\n" +
+	"\x05nodes\x18\n" +
+	" \x03(\x04R\x05nodes\x12\x1a\n" +
+	"\belecting\x18\v \x03(\rR\belecting\x12\x18\n" +
+	"\astopped\x18\f \x03(\rR\astopped\"w\n" +
 	"\x19TransferLeadershipRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1e\n" +
 	"\n" +
@@ -1339,10 +1895,11 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12!\n" +
 	"\fcopied_bytes\x18\x06 \x01(\x04R\vcopiedBytes\x12(\n" +
 	"\x10bytes_per_second\x18\a \x01(\x04R\x0ebytesPerSecond\x12\x1b\n" +
-	"\twaits_for\x18\b \x01(\tR\bwaitsFor2\xf4\x05\n" +
+	"\twaits_for\x18\b \x01(\tR\bwaitsFor2\xd2\x06\n" +
 	"\x0eClusterService\x12Y\n" +
 	"\n" +
-	"GetCluster\x12$.tidewire.admin.v1.GetClusterRequest\x1a%.tidewire.admin.v1.GetClusterResponse\x12q\n" +
+	"GetCluster\x12$.tidewire.admin.v1.GetClusterRequest\x1a%.tidewire.admin.v1.GetClusterResponse\x12\\\n" +
+	"\vGetActivity\x12%.tidewire.admin.v1.GetActivityRequest\x1a&.tidewire.admin.v1.GetActivityResponse\x12q\n" +
 	"\x12TransferLeadership\x12,.tidewire.admin.v1.TransferLeadershipRequest\x1a-.tidewire.admin.v1.TransferLeadershipResponse\x12V\n" +
 	"\tDrainNode\x12#.tidewire.admin.v1.DrainNodeRequest\x1a$.tidewire.admin.v1.DrainNodeResponse\x12\\\n" +
 	"\vUndrainNode\x12%.tidewire.admin.v1.UndrainNodeRequest\x1a&.tidewire.admin.v1.UndrainNodeResponse\x12Y\n" +
@@ -1364,62 +1921,84 @@ func file_admin_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_admin_v1_cluster_proto_rawDescData
 }
 
-var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_admin_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),          // 0: tidewire.admin.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),         // 1: tidewire.admin.v1.GetClusterResponse
 	(*Cluster)(nil),                    // 2: tidewire.admin.v1.Cluster
-	(*Member)(nil),                     // 3: tidewire.admin.v1.Member
-	(*TransferLeadershipRequest)(nil),  // 4: tidewire.admin.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 5: tidewire.admin.v1.TransferLeadershipResponse
-	(*Work)(nil),                       // 6: tidewire.admin.v1.Work
-	(*DrainNodeRequest)(nil),           // 7: tidewire.admin.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),          // 8: tidewire.admin.v1.DrainNodeResponse
-	(*UndrainNodeRequest)(nil),         // 9: tidewire.admin.v1.UndrainNodeRequest
-	(*UndrainNodeResponse)(nil),        // 10: tidewire.admin.v1.UndrainNodeResponse
-	(*RemoveNodeRequest)(nil),          // 11: tidewire.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 12: tidewire.admin.v1.RemoveNodeResponse
-	(*KeepNodeRequest)(nil),            // 13: tidewire.admin.v1.KeepNodeRequest
-	(*KeepNodeResponse)(nil),           // 14: tidewire.admin.v1.KeepNodeResponse
-	(*RebalanceRequest)(nil),           // 15: tidewire.admin.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),          // 16: tidewire.admin.v1.RebalanceResponse
-	(*ListMovesRequest)(nil),           // 17: tidewire.admin.v1.ListMovesRequest
-	(*ListMovesResponse)(nil),          // 18: tidewire.admin.v1.ListMovesResponse
-	(*Move)(nil),                       // 19: tidewire.admin.v1.Move
-	(*timestamppb.Timestamp)(nil),      // 20: google.protobuf.Timestamp
-	(*Disk)(nil),                       // 21: tidewire.admin.v1.Disk
+	(*Problem)(nil),                    // 3: tidewire.admin.v1.Problem
+	(*Member)(nil),                     // 4: tidewire.admin.v1.Member
+	(*GetActivityRequest)(nil),         // 5: tidewire.admin.v1.GetActivityRequest
+	(*GetActivityResponse)(nil),        // 6: tidewire.admin.v1.GetActivityResponse
+	(*NodeActivity)(nil),               // 7: tidewire.admin.v1.NodeActivity
+	(*StreamActivity)(nil),             // 8: tidewire.admin.v1.StreamActivity
+	(*TransferLeadershipRequest)(nil),  // 9: tidewire.admin.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 10: tidewire.admin.v1.TransferLeadershipResponse
+	(*Work)(nil),                       // 11: tidewire.admin.v1.Work
+	(*DrainNodeRequest)(nil),           // 12: tidewire.admin.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),          // 13: tidewire.admin.v1.DrainNodeResponse
+	(*UndrainNodeRequest)(nil),         // 14: tidewire.admin.v1.UndrainNodeRequest
+	(*UndrainNodeResponse)(nil),        // 15: tidewire.admin.v1.UndrainNodeResponse
+	(*RemoveNodeRequest)(nil),          // 16: tidewire.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 17: tidewire.admin.v1.RemoveNodeResponse
+	(*KeepNodeRequest)(nil),            // 18: tidewire.admin.v1.KeepNodeRequest
+	(*KeepNodeResponse)(nil),           // 19: tidewire.admin.v1.KeepNodeResponse
+	(*RebalanceRequest)(nil),           // 20: tidewire.admin.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),          // 21: tidewire.admin.v1.RebalanceResponse
+	(*ListMovesRequest)(nil),           // 22: tidewire.admin.v1.ListMovesRequest
+	(*ListMovesResponse)(nil),          // 23: tidewire.admin.v1.ListMovesResponse
+	(*Move)(nil),                       // 24: tidewire.admin.v1.Move
+	(*timestamppb.Timestamp)(nil),      // 25: google.protobuf.Timestamp
+	(*Disk)(nil),                       // 26: tidewire.admin.v1.Disk
+	(*durationpb.Duration)(nil),        // 27: google.protobuf.Duration
+	(*DiskForecast)(nil),               // 28: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),           // 29: tidewire.admin.v1.ConsumerForecast
 }
 var file_admin_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.GetClusterResponse.cluster:type_name -> tidewire.admin.v1.Cluster
-	3,  // 1: tidewire.admin.v1.Cluster.nodes:type_name -> tidewire.admin.v1.Member
-	20, // 2: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
-	21, // 3: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
-	6,  // 4: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	6,  // 5: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	6,  // 6: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
-	19, // 7: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
-	6,  // 8: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
-	0,  // 9: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
-	4,  // 10: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
-	7,  // 11: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
-	9,  // 12: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
-	11, // 13: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
-	13, // 14: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
-	15, // 15: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
-	17, // 16: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
-	1,  // 17: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
-	5,  // 18: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
-	8,  // 19: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
-	10, // 20: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
-	12, // 21: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
-	14, // 22: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
-	16, // 23: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
-	18, // 24: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
-	17, // [17:25] is the sub-list for method output_type
-	9,  // [9:17] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	4,  // 1: tidewire.admin.v1.Cluster.nodes:type_name -> tidewire.admin.v1.Member
+	3,  // 2: tidewire.admin.v1.Cluster.problem_details:type_name -> tidewire.admin.v1.Problem
+	25, // 3: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
+	26, // 4: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
+	25, // 5: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
+	7,  // 6: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
+	8,  // 7: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
+	27, // 8: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
+	27, // 9: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
+	27, // 10: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
+	28, // 11: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
+	29, // 12: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
+	27, // 13: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
+	27, // 14: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
+	27, // 15: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
+	11, // 16: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	11, // 17: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	11, // 18: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
+	24, // 19: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
+	11, // 20: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
+	0,  // 21: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
+	5,  // 22: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
+	9,  // 23: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
+	12, // 24: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
+	14, // 25: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
+	16, // 26: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
+	18, // 27: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
+	20, // 28: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
+	22, // 29: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
+	1,  // 30: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
+	6,  // 31: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
+	10, // 32: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
+	13, // 33: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
+	15, // 34: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
+	17, // 35: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
+	19, // 36: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
+	21, // 37: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
+	23, // 38: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
+	30, // [30:39] is the sub-list for method output_type
+	21, // [21:30] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_cluster_proto_init() }
@@ -1434,7 +2013,7 @@ func file_admin_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_cluster_proto_rawDesc), len(file_admin_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	ClusterService_GetCluster_FullMethodName         = "/tidewire.admin.v1.ClusterService/GetCluster"
+	ClusterService_GetActivity_FullMethodName        = "/tidewire.admin.v1.ClusterService/GetActivity"
 	ClusterService_TransferLeadership_FullMethodName = "/tidewire.admin.v1.ClusterService/TransferLeadership"
 	ClusterService_DrainNode_FullMethodName          = "/tidewire.admin.v1.ClusterService/DrainNode"
 	ClusterService_UndrainNode_FullMethodName        = "/tidewire.admin.v1.ClusterService/UndrainNode"
@@ -42,6 +43,9 @@ const (
 type ClusterServiceClient interface {
 	// GetCluster returns the nodes of the cluster and its current problems.
 	GetCluster(ctx context.Context, in *GetClusterRequest, opts ...grpc.CallOption) (*GetClusterResponse, error)
+	// GetActivity returns what the nodes and streams do at present: rates, readers, and how fast the disks are. The node that you ask
+	// collects it from all nodes.
+	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
 	// TransferLeadership transfers the leadership of partitions to other nodes that have a replica. Clients find the new leaders by
 	// themselves. The call returns when the new leaders lead.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
@@ -73,6 +77,16 @@ func (c *clusterServiceClient) GetCluster(ctx context.Context, in *GetClusterReq
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetClusterResponse)
 	err := c.cc.Invoke(ctx, ClusterService_GetCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterServiceClient) GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetActivityResponse)
+	err := c.cc.Invoke(ctx, ClusterService_GetActivity_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +176,9 @@ func (c *clusterServiceClient) ListMoves(ctx context.Context, in *ListMovesReque
 type ClusterServiceServer interface {
 	// GetCluster returns the nodes of the cluster and its current problems.
 	GetCluster(context.Context, *GetClusterRequest) (*GetClusterResponse, error)
+	// GetActivity returns what the nodes and streams do at present: rates, readers, and how fast the disks are. The node that you ask
+	// collects it from all nodes.
+	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
 	// TransferLeadership transfers the leadership of partitions to other nodes that have a replica. Clients find the new leaders by
 	// themselves. The call returns when the new leaders lead.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
@@ -191,6 +208,9 @@ type UnimplementedClusterServiceServer struct{}
 
 func (UnimplementedClusterServiceServer) GetCluster(context.Context, *GetClusterRequest) (*GetClusterResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetCluster not implemented")
+}
+func (UnimplementedClusterServiceServer) GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
 }
 func (UnimplementedClusterServiceServer) TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TransferLeadership not implemented")
@@ -248,6 +268,24 @@ func _ClusterService_GetCluster_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServiceServer).GetCluster(ctx, req.(*GetClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ClusterService_GetActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetActivityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).GetActivity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_GetActivity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).GetActivity(ctx, req.(*GetActivityRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -388,6 +426,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetCluster",
 			Handler:    _ClusterService_GetCluster_Handler,
+		},
+		{
+			MethodName: "GetActivity",
+			Handler:    _ClusterService_GetActivity_Handler,
 		},
 		{
 			MethodName: "TransferLeadership",

@@ -46,8 +46,14 @@ type Consumer struct {
 	Expire *durationpb.Duration `protobuf:"bytes,9,opt,name=expire,proto3" json:"expire,omitempty"`
 	// Number of partitions whose leader did not answer. The other fields do not count them.
 	UnknownPartitions uint32 `protobuf:"varint,10,opt,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Records a second that the consumer has finished in the last 10 to 15 seconds, with those that its filters leave out.
+	Speed float64 `protobuf:"fixed64,11,opt,name=speed,proto3" json:"speed,omitempty"`
+	// The partition with the longest idle time. Absent if the consumer has finished all records.
+	MostIdle *ConsumerPartition `protobuf:"bytes,12,opt,name=most_idle,json=mostIdle,proto3" json:"most_idle,omitempty"`
+	// Names of the streams that the consumer reads.
+	Streams       []string `protobuf:"bytes,13,rep,name=streams,proto3" json:"streams,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Consumer) Reset() {
@@ -148,6 +154,27 @@ func (x *Consumer) GetUnknownPartitions() uint32 {
 		return x.UnknownPartitions
 	}
 	return 0
+}
+
+func (x *Consumer) GetSpeed() float64 {
+	if x != nil {
+		return x.Speed
+	}
+	return 0
+}
+
+func (x *Consumer) GetMostIdle() *ConsumerPartition {
+	if x != nil {
+		return x.MostIdle
+	}
+	return nil
+}
+
+func (x *Consumer) GetStreams() []string {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
 }
 
 // QueueSettings are the settings that a program gave a queue.
@@ -322,7 +349,10 @@ type ConsumerPartition struct {
 	// How far the consumer is behind in this partition.
 	Lag *Lag `protobuf:"bytes,11,opt,name=lag,proto3" json:"lag,omitempty"`
 	// The owner has had records for this long and finished none of them: perhaps it hangs. Absent if it makes progress.
-	Stalled       *durationpb.Duration `protobuf:"bytes,12,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	Stalled *durationpb.Duration `protobuf:"bytes,12,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// The consumer has had unfinished records here for at least this long and finished none, with or without members. Absent if it has finished
+	// all records.
+	Idle          *durationpb.Duration `protobuf:"bytes,13,opt,name=idle,proto3" json:"idle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -437,6 +467,13 @@ func (x *ConsumerPartition) GetLag() *Lag {
 func (x *ConsumerPartition) GetStalled() *durationpb.Duration {
 	if x != nil {
 		return x.Stalled
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetIdle() *durationpb.Duration {
+	if x != nil {
+		return x.Idle
 	}
 	return nil
 }
@@ -1289,7 +1326,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9b\x03\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\x04\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -1303,7 +1340,10 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x05queue\x18\b \x01(\v2 .tidewire.admin.v1.QueueSettingsR\x05queue\x121\n" +
 	"\x06expire\x18\t \x01(\v2\x19.google.protobuf.DurationR\x06expire\x12-\n" +
 	"\x12unknown_partitions\x18\n" +
-	" \x01(\rR\x11unknownPartitions\"\xc2\x01\n" +
+	" \x01(\rR\x11unknownPartitions\x12\x14\n" +
+	"\x05speed\x18\v \x01(\x01R\x05speed\x12A\n" +
+	"\tmost_idle\x18\f \x01(\v2$.tidewire.admin.v1.ConsumerPartitionR\bmostIdle\x12\x18\n" +
+	"\astreams\x18\r \x03(\tR\astreams\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -1314,7 +1354,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\x9f\x03\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xce\x03\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1328,7 +1368,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x0ehigh_watermark\x18\n" +
 	" \x01(\x04R\rhighWatermark\x12(\n" +
 	"\x03lag\x18\v \x01(\v2\x16.tidewire.admin.v1.LagR\x03lag\x123\n" +
-	"\astalled\x18\f \x01(\v2\x19.google.protobuf.DurationR\astalled\"j\n" +
+	"\astalled\x18\f \x01(\v2\x19.google.protobuf.DurationR\astalled\x12-\n" +
+	"\x04idle\x18\r \x01(\v2\x19.google.protobuf.DurationR\x04idle\"j\n" +
 	"\x14ListConsumersRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -1432,32 +1473,34 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	3,  // 1: tidewire.admin.v1.Consumer.partition_states:type_name -> tidewire.admin.v1.ConsumerPartition
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
 	17, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
-	17, // 4: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	17, // 5: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	18, // 6: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 7: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	17, // 8: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	0,  // 9: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	6,  // 10: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 11: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	18, // 12: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	11, // 13: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	16, // 14: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	4,  // 15: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	7,  // 16: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	9,  // 17: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	12, // 18: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	14, // 19: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	5,  // 20: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	8,  // 21: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	10, // 22: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	13, // 23: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	15, // 24: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	20, // [20:25] is the sub-list for method output_type
-	15, // [15:20] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
+	17, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	17, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	18, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 8: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
+	17, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	17, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	0,  // 11: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	6,  // 12: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 13: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	18, // 14: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	11, // 15: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	16, // 16: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	4,  // 17: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	7,  // 18: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	9,  // 19: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	12, // 20: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	14, // 21: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	5,  // 22: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	8,  // 23: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	10, // 24: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	13, // 25: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	15, // 26: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	22, // [22:27] is the sub-list for method output_type
+	17, // [17:22] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

@@ -1,0 +1,33 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
+func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
+	if s.cfg.Activity == nil {
+		return nil, &failure{explain.NoCluster, "NO_CLUSTER", codes.FailedPrecondition, "", "this node cannot tell what the cluster does"}
+	}
+	out, hidden := s.cfg.Activity(ctx), s.hides(ctx)
+	out.Streams = slices.DeleteFunc(out.Streams, func(st *adminv1.StreamActivity) bool { return hidden(st.Name) })
+	for _, n := range out.Nodes {
+		if hidden(n.FillingStream) {
+			n.FillingStream = ""
+		}
+		if hidden(n.LargestStream) {
+			n.LargestStream, n.LargestBytes = "", 0
+		}
+		if n.DiskForecast != nil && hidden(n.DiskForecast.Stream) {
+			n.DiskForecast.Stream = ""
+		}
+		n.ConsumerForecasts = slices.DeleteFunc(n.ConsumerForecasts, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
+	}
+	return out, nil
+}
