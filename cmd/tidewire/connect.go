@@ -189,12 +189,17 @@ func checkServers(addresses string) error {
 	return nil
 }
 
+// checkFlags is check, and also refuses a timeout that no request can meet.
+func (cn *connection) checkFlags() error {
+	if cn.timeout <= 0 {
+		return &problem{id: explain.Usage, what: fmt.Sprintf("--timeout %v is not above 0", cn.timeout), code: exitUsage}
+	}
+	return cn.check()
+}
+
 // connect finds the node, and says on stderr what becomes of the connection afterwards.
 func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*client.Client, error) {
-	if cn.timeout <= 0 {
-		return nil, &problem{id: explain.Usage, what: fmt.Sprintf("--timeout %v is not above 0", cn.timeout), code: exitUsage}
-	}
-	if err := cn.check(); err != nil {
+	if err := cn.checkFlags(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)

@@ -201,7 +201,7 @@ func (a *app) listConsumers(all []consumerJSON, names, wide bool) {
 			row[4] += fmt.Sprintf(" (%s not known)", plural(one.Unknown, "partition"))
 		}
 		if wide {
-			row = append(row, orDash(strings.Join(one.Members, " ")))
+			row = append(row, orDash(printable(strings.Join(one.Members, " "))))
 		}
 		rows = append(rows, row)
 	}
@@ -247,7 +247,7 @@ func (cn *connection) consumer(ctx context.Context, what, name string) (one *adm
 
 func (a *app) showConsumer(one *consumerJSON) {
 	seconds := func(s float64) string { return ageText(time.Duration(s * float64(time.Second))) }
-	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", orDash(strings.Join(one.Members, " "))}}
+	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", orDash(printable(strings.Join(one.Members, " ")))}}
 	if one.Kind == "queue" {
 		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
 		gives := "never"
@@ -283,7 +283,7 @@ func (a *app) showConsumer(one *consumerJSON) {
 		if one.Kind == "queue" {
 			row = append(row, count(p.InFlight), count(p.Waiting))
 		} else {
-			owner := orDash(p.Owner)
+			owner := orDash(printable(p.Owner))
 			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > shortStall {
 				owner += " (finished nothing for " + ageText(stalled.Truncate(time.Second)) + ")"
 			}

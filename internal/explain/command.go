@@ -42,6 +42,8 @@ const (
 	NoRecord         ID = 6039
 	ConsumerRequest  ID = 6040
 	SomeConsumers    ID = 6041
+	UnknownName      ID = 6042
+	AmbiguousName    ID = 6043
 	AccessRequest    ID = 6050
 	UnknownToken     ID = 6051
 	NotErased        ID = 6052
@@ -190,6 +192,12 @@ var commandEntries = []Entry{
 	{SomeConsumers, "the list may lack consumers",
 		"Some partitions have no leader that answers. `tidewire consumer ls` lists the consumers of all others.",
 		"`tidewire cluster status` says which nodes are down: start them. If none is, the replicas elect a leader by themselves, usually within seconds."},
+	{UnknownName, "unknown name",
+		"`tidewire why` found no stream, consumer or node with this name, or you may not see it.",
+		"`tidewire top --once` lists all streams, consumers and nodes."},
+	{AmbiguousName, "ambiguous name",
+		"The name that `tidewire why` got fits more than one of a stream, a consumer and a node.",
+		"Give the kind before the name, as in `tidewire why consumer NAME`."},
 	{NotErased, "records are not erased everywhere yet",
 		"`tidewire stream purge` has begun to erase records, and a replica still has them on its disk. The message says which one, and why. " +
 			"The erasure goes on without the command.",

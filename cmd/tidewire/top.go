@@ -1,0 +1,117 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	tea "charm.land/bubbletea/v2"
+	"github.com/spf13/cobra"
+
+	"github.com/tidewire/tidewire/internal/explain"
+)
+
+const topLong = `Show streams, consumers and nodes with their rates, their lag and what is wrong with them, and
+keep the table up to date. Rates are those of the last 10 to 15 seconds. LAG is the age of
+the oldest record that a consumer has not finished; a stream has that of its slowest consumer.
+For a node, it is the number of records that its replicas lack.
+
+Keys:
+` + topKeys + `
+
+With --once, with another format than text, or without a terminal, the command prints the
+tables once. If the node stops answering, the command asks the other nodes of its cluster.`
+
+const topExample = `  tidewire top
+  tidewire top consumers --sort lag
+  tidewire top --once -o json | jq '.consumers[] | select(.lag_s > 60) | .name'`
+
+// fastestTop limits the load on the nodes, which all answer each request.
+const fastestTop = 500 * time.Millisecond
+
+func (a *app) topCommand() *cobra.Command {
+	var once bool
+	var interval time.Duration
+	var v *view
+	var cn *connection
+	order := byRate
+	c := &cobra.Command{
+		Use: "top [streams|consumers|nodes]", Short: "Watch the rates and the lag of streams, consumers and nodes", Long: topLong, Example: topExample,
+		Args: cobra.MaximumNArgs(1), ValidArgs: topTables,
+		RunE: func(c *cobra.Command, args []string) error {
+			tables := topTables
+			if len(args) > 0 {
+				if tables = []string{tableNamed(args[0])}; tables[0] == "" {
+					return usage(c, fmt.Errorf("%q is none of %s", args[0], strings.Join(topTables, ", ")))
+				}
+			}
+			if interval < fastestTop {
+				return usage(c, fmt.Errorf("--interval %v is below %v", interval, fastestTop))
+			}
+			s, err := cn.firstSnapshot(c.Context())
+			if err != nil {
+				return err
+			}
+			if once || !v.is(formatText) || !a.typed || a.width == 0 || a.getenv("TERM") == "dumb" {
+				top := s.top(order)
+				return v.print(top, func() { a.showTop(top, tables) })
+			}
+			screen := &topScreen{interval: interval, table: tables[0], order: order, color: a.outColor, flags: connectionFlags(c)}
+			screen.take = func(last *snapshot) (*snapshot, error) { return cn.snapshot(c.Context(), cn.topAddresses(last)) }
+			screen.show(s)
+			return a.runScreen(screen)
+		},
+	}
+	cn = a.connection(c)
+	c.Flags().BoolVar(&once, "once", false, "print the tables once, and end")
+	c.Flags().DurationVar(&interval, "interval", 2*time.Second, "time between two updates")
+	choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName}, "sort by `WHAT`: rate, lag, name")
+	v = a.view(c, topJSON{})
+	return c
+}
+
+// tableNamed returns the table whose name begins with prefix; "" if there is none.
+func tableNamed(prefix string) string {
+	if i := slices.IndexFunc(topTables, func(name string) bool { return prefix != "" && strings.HasPrefix(name, prefix) }); i >= 0 {
+		return topTables[i]
+	}
+	return ""
+}
+
+// topAddresses are the addresses at which top asks next: the one that has answered, those that the user gave, and those of all nodes.
+func (cn *connection) topAddresses(last *snapshot) (all []string) {
+	for _, address := range slices.Concat([]string{last.from}, hostPorts(cn.address()), last.addresses()) {
+		if !slices.Contains(all, address) {
+			all = append(all, address)
+		}
+	}
+	return all
+}
+
+func (a *app) showTop(top *topJSON, tables []string) {
+	fmt.Fprintln(a.out, top.State)
+	for _, name := range tables {
+		fmt.Fprintln(a.out)
+		head, rows := top.table(name)
+		if len(rows) == 0 {
+			fmt.Fprintln(a.out, "there are no", name)
+			continue
+		}
+		a.headed(cellsOf(head, rows))
+	}
+}
+
+// runScreen shows the screen until the user ends it.
+func (a *app) runScreen(screen *topScreen) error {
+	out := a.out
+	if checked, ok := out.(*checkedOutput); ok {
+		out = checked.w // the library needs the file of the terminal
+	}
+	_, err := tea.NewProgram(screen, tea.WithInput(a.in), tea.WithOutput(out)).Run()
+	if err != nil && !errors.Is(err, tea.ErrInterrupted) {
+		return &problem{id: explain.OutputFailed, what: "the terminal cannot show the screen", err: err, todo: "`tidewire top --once` needs no terminal"}
+	}
+	return nil
+}

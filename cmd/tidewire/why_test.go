@@ -1,0 +1,198 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/deaf"
+)
+
+// why runs the command. On a busy machine it also finds a slow disk, so tests look only for the findings that they have caused.
+func (c *cli) why(args ...string) (r report) {
+	c.t.Helper()
+	if err := json.Unmarshal([]byte(c.ok(append([]string{"why", "-o", "json", "--timeout", "1m"}, args...)...)), &r); err != nil {
+		c.t.Fatal(err)
+	}
+	return r
+}
+
+func (r report) find(kind, about string) *finding {
+	if i := slices.IndexFunc(r.Findings, func(f finding) bool { return f.Kind == kind && f.About == about }); i >= 0 {
+		return &r.Findings[i]
+	}
+	return nil
+}
+
+// A node has a consumer without a program and a stream without subscribers. The commands that why suggests end both troubles.
+func TestWhyReaders(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	for _, subject := range []string{"orders.new", "orders.new", "clicks.home"} {
+		c.ok("pub", subject, "x")
+	}
+	c.ok("sub", "orders.>", "--as", "billing", "--count", "1")
+	waitFor(t, "the end of the consumer's program", func() bool { return c.why().find("consumer-absent", "consumer billing") != nil })
+	for _, args := range [][]string{{"billing"}, {"consumer", "billing"}, {"orders"}, {"orders.new"}, {"*.new"}} {
+		if r := c.why(args...); r.OK || r.find("consumer-absent", "consumer billing") == nil || r.find("stream-unread", "stream orders") != nil {
+			t.Errorf("why %v: %+v", args, r)
+		}
+	}
+	var top topJSON
+	if err := json.Unmarshal([]byte(c.ok("top", "--once", "-o", "json", "--sort", "name")), &top); err != nil {
+		t.Fatal(err)
+	}
+	if len(top.Streams) != 2 || top.Streams[1].Records != 2 || top.Streams[1].Consumers != 1 || top.Consumers[0].Left != 1 ||
+		!slices.Equal(top.Consumers[0].Trouble, []string{"consumer-absent"}) || !top.Nodes[0].Reachable {
+		t.Errorf("top: %+v", top)
+	}
+	if got := c.ok("top", "consumers"); !strings.Contains(got, "\nbilling ") || strings.Contains(got, "\x1b") || strings.Contains(got, "NODE") {
+		t.Errorf("top without a terminal:\n%s", got)
+	}
+
+	for _, x := range [][2]string{{"consumer-absent", "consumer billing"}, {"stream-unread", "stream clicks"}} {
+		f := c.why().find(x[0], x[1])
+		if f == nil {
+			t.Fatalf("why does not find %v", x)
+		}
+		args := strings.Fields(strings.ReplaceAll(f.Do[len(f.Do)-1].Command, "'", ""))[1:]
+		if args[0] == "consumer" {
+			args = append(args, "--yes")
+		}
+		c.ok(args...)
+		if c.why().find(x[0], x[1]) != nil {
+			t.Errorf("after tidewire %v, why still finds %v", args, x)
+		}
+	}
+}
+
+// A program takes a record and hangs. Its name has escapes, which no command passes on to the terminal.
+func TestWhyStuckProgram(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	c.ok("pub", "orders.new", "x")
+	cl, err := client.Connect(t.Context(), n.Addr().String(), client.WithName("bill\x1b[2J\u009bing"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if _, err := cl.Consumer(t.Context(), "billing", "orders.>", client.FromFirst()); err != nil {
+		t.Fatal(err)
+	}
+	a := &app{getenv: func(k string) string { return c.env[k] }, err: new(buffer)}
+	cn := a.connection(a.versionCommand())
+	var s *snapshot
+	waitFor(t, "an owner", func() bool {
+		if s, err = cn.firstSnapshot(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		return len(s.consumers) == 1 && s.consumers[0].MostIdle.GetOwner() != ""
+	})
+	s.consumers[0].MostIdle.Idle.Seconds = 45 // the broker's tests show that it counts this time
+	f := s.why(target{}).find("consumer-stuck", "consumer billing")
+	if f == nil || !strings.Contains(f.What, "in orders/0 for 45s") || !strings.Contains(f.Why, `bill\x1b[2J\u009bing`) {
+		t.Errorf("why finds %+v", f)
+	}
+	if got := c.ok("consumer", "show", "billing") + c.ok("consumer", "ls", "-o", "wide"); strings.ContainsAny(got, "\x1b\u009b") {
+		t.Errorf("the name reaches the terminal: %q", got)
+	}
+}
+
+// A node has stored so much for ten days that its disk is full in half a day.
+func TestWhyDiskFills(t *testing.T) {
+	dir := t.TempDir()
+	n := startNode(t, dir, true)
+	c := newCLI(t, n)
+	c.ok("pub", "orders.new", "x")
+	var node nodeJSON
+	if err := json.Unmarshal([]byte(c.ok("node", "show", "-o", "json")), &node); err != nil {
+		t.Fatal(err)
+	}
+	stopNode(t, n)
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	now, rate := time.Now(), float64(node.Disk.Free)/(12*3600)
+	history, err := forecast.Open(root, "forecast/streams", 10, now.AddDate(0, 0, -10))
+	for at := now.AddDate(0, 0, -10); err == nil && !at.After(now); at = at.Add(forecast.Step) {
+		err = history.Add(at, map[string]float64{"disk": rate, "stream/1": rate})
+		if next := at.Add(forecast.Step); err == nil && (next.Unix()/86400 != at.Unix()/86400 || next.After(now)) {
+			err = history.Save()
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c = newCLI(t, startNode(t, dir, true))
+	var f *finding
+	waitFor(t, "the forecast", func() bool {
+		f = c.why().find("disk-filling", "node 1")
+		return f != nil
+	})
+	if !strings.Contains(f.Why, "Stream orders grows most") || !slices.ContainsFunc(f.Do, func(r remedy) bool { return strings.HasPrefix(r.Command, "tidewire stream edit orders ") }) {
+		t.Errorf("why finds %+v", f)
+	}
+}
+
+func TestWhyDiskFull(t *testing.T) {
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), MinFree: 1 << 60})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stopNode(t, n)
+	if r := newCLI(t, n).why(n.Addr().String()); r.OK || r.About != "node 1" || r.find("disk-full", "node 1") == nil {
+		t.Errorf("why says %+v", r)
+	}
+}
+
+func TestWhyNames(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	c.ok("pub", "jobs.a", "x")
+	c.ok("sub", "jobs.>", "--queue", "jobs", "--count", "1")
+	c.ok("stream", "create", "orders")
+	c.ok("stream", "create", "old")
+	c.ok("stream", "rm", "old", "--yes")
+	for args, want := range map[string][2]string{
+		"orders":        {"stream orders", "stream-quiet"},
+		"stream jobs":   {"stream jobs", "stream-unlimited"},
+		"consumer jobs": {"consumer jobs", "consumer-caught-up"},
+		"old":           {"stream old", "stream-deleted"},
+		"ordres.new":    {"subject ordres.new", "subject-uncaptured"},
+		"subject x":     {"subject x", "subject-uncaptured"},
+	} {
+		if r := c.why(strings.Fields(args)...); r.About != want[0] || r.find(want[1], want[0]) == nil {
+			t.Errorf("why %s: %+v", args, r)
+		}
+	}
+	c.fails(exitUsage, []string{"why", "jobs"}, "TW-6043", `"jobs" is a stream and a consumer`, "tidewire why stream jobs, or tidewire why consumer jobs")
+	c.fails(exitError, []string{"why", "ordres"}, "TW-6042", "did you mean tidewire why orders?")
+	c.fails(exitError, []string{"why", "node", "orders"}, `there is no node "orders"`)
+	c.fails(exitError, []string{"why", "a\x1b[2J.b"}, `"a\x1b[2J.b"`)
+	c.fails(exitUsage, []string{"why", "topic", "orders"}, `the kind "topic" is none of`)
+	c.fails(exitUsage, []string{"why", "subject", "a..b"}, "empty token")
+	c.fails(exitUsage, []string{"top", "topics"}, `"topics" is none of streams, consumers, nodes`)
+	c.fails(exitUsage, []string{"top", "--interval", "1ms"}, "is below 500ms")
+
+	gone := deaf.Address(t)
+	c.fails(exitError, []string{"why", "--server", gone}, "TW-5001", "ask another one with --server")
+	servers := fmt.Sprintf("%s,%s", gone, n.Addr())
+	r := c.why("old", "--server", servers)
+	if f := r.find("stream-deleted", "stream old"); r.OK || f == nil || !strings.HasSuffix(f.Do[0].Command, " --server "+servers) {
+		t.Errorf("with --server: %+v", r)
+	}
+
+	for args, want := range map[string]string{"": "subject\njobs\tstream\norders\tstream\nold\tstream\njobs\tconsumer\n1\tnode\n:4\n", "node": "1\tnode\n:4\n", "subject": "orders.>\n:4\n"} {
+		words := append(strings.Fields("__complete why "+args), "")
+		waitFor(t, "the completion of why "+args, func() bool { return strings.HasSuffix(c.ok(words...), want) }) // it gives up on a busy machine
+	}
+}

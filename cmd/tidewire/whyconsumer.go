@@ -1,0 +1,148 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+var consumerChecks = []string{"consumers: a program uses them, they finish records, keep up, and lose nothing to retention"}
+
+func aboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
+
+// describeConsumer says what a consumer does at present.
+func (s *snapshot) describeConsumer(c *adminv1.Consumer) string {
+	return fmt.Sprintf("reads %s with %s; finishes %s; %s", someNames(c.Filters), plural(len(c.Members), "member"), rate(c.Speed), s.left(c))
+}
+
+// left says what a consumer has not finished.
+func (s *snapshot) left(c *adminv1.Consumer) string {
+	if c.Lag.GetRecords() == 0 {
+		return "nothing left"
+	}
+	said := plural(c.Lag.Records, "record") + " left"
+	if c.Lag.AtMost {
+		said = "at most " + said
+	}
+	if c.Lag.Oldest != nil {
+		said += ", the oldest " + roughly(s.lag(c)) + " old"
+	}
+	return said
+}
+
+// examineConsumer adds what is wrong with a consumer.
+func (s *snapshot) examineConsumer(found *findings, c *adminv1.Consumer) {
+	if c.Lag.GetRecords() == 0 {
+		return
+	}
+	idle := c.MostIdle.GetIdle().AsDuration()
+	patience := max(shortStall, c.Queue.GetAckWait().AsDuration())
+	// NATS clients are no members, but count as subscriptions.
+	otherClients := slices.ContainsFunc(s.streamsOf(c), func(st *streamState) bool { return st.activity.Subscriptions > 0 })
+	switch {
+	case len(c.Members) == 0 && (!otherClients || idle >= shortStall):
+		found.add(levelProblem, "consumer-absent", aboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
+			because("It has %s.", s.left(c)).do("Start its program, or look in the program's log why it cannot connect.").
+			do("If the consumer is not needed any more:", "consumer", "rm", c.Name)
+	case idle >= patience:
+		s.explainStuck(found, c)
+	case s.lag(c) >= 2*patience:
+		s.explainBehind(found, c)
+	}
+	s.examineLoss(found, c)
+}
+
+// explainStuck adds a consumer whose members finish nothing in a partition.
+func (s *snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
+	p := c.MostIdle
+	f := found.add(levelProblem, "consumer-stuck", aboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
+		roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
+	switch {
+	case c.Queue == nil && p.Owner != "":
+		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, max(p.Position, p.StartOffset))
+	case p.InFlight > 0 || p.Waiting > 0:
+		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", plural(p.InFlight, "record"), numbered(p.Waiting, "is", "are"))
+		if c.Queue.GetMaxDeliveries() == 0 {
+			f.because("The queue never gives up a record that fails.")
+		}
+	default:
+		f.because("Its programs are connected, but ask for no records: %s.", someNames(c.Members))
+	}
+	f.do("Look at the log of the program, and restart it. See all partitions and their members:", "consumer", "show", c.Name)
+	if c.Queue == nil {
+		f.do("To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, max(p.Position, p.StartOffset)+1, "--stream", p.Stream, "--partition", p.Partition)
+	}
+}
+
+// explainBehind adds a consumer that works, but has old records left.
+func (s *snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
+	arriving := 0.0
+	for _, st := range s.streamsOf(c) {
+		arriving += st.activity.PublishedRecords
+	}
+	f := found.add(levelWarning, "consumer-behind", aboutConsumer(c), "Consumer %s is %s behind.", c.Name, roughly(s.lag(c))).
+		because("It has %s. It finishes %s, and its streams get %s.", s.left(c), rate(c.Speed), rate(arriving))
+	if gain := c.Speed - arriving; gain > 0 && float64(c.Lag.Records)/gain < fullLater.Seconds() {
+		f.because("At these rates it catches up in %s.", roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
+	} else {
+		f.because("At these rates it does not catch up.")
+	}
+	if c.Queue != nil && c.Queue.MaxDeliveries == 0 && c.MostIdle.GetWaiting() > 0 {
+		f.because("Some records wait for another delivery, and the queue never gives up a record that fails.")
+	}
+	switch streams := s.streamsOf(c); {
+	case c.Queue != nil || len(c.Members) < int(c.Partitions) || len(streams) != 1:
+		f.do("Make its program faster, or run more copies of it. See where it is behind:", "consumer", "show", c.Name)
+	default:
+		f.do("Make its program faster. Only one member reads each partition, so more members need more partitions:",
+			"stream", "edit", streams[0].Name, "--partitions", 2*streams[0].Partitions)
+	}
+}
+
+// examineLoss finds a consumer whose unfinished records retention will delete.
+func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
+	for _, st := range s.streamsOf(c) {
+		var loses *time.Time
+		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && len(c.Streams) == 1 && s.lag(c) > age/4*3 {
+			loses = timeOf(c.Lag.Oldest.AsTime().Add(age))
+		}
+		for _, n := range s.nodes {
+			for _, f := range n.activity.GetConsumerForecasts() {
+				if f.Consumer == c.Name && f.Stream == st.Name && f.LosesTime != nil && (loses == nil || f.LosesTime.AsTime().Before(*loses)) {
+					loses = timeOf(f.LosesTime.AsTime())
+				}
+			}
+		}
+		if loses == nil {
+			continue
+		}
+		flag, value := "--max-age", "DURATION"
+		if r := st.Retention; r.GetMaxAge() == nil && r.GetMaxBytes() > 0 {
+			flag, value = "--max-bytes", "SIZE"
+		} else if r.GetMaxAge() == nil {
+			flag, value = "--max-records", "N"
+		}
+		found.add(levelWarning, "consumer-losing", aboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when(loses, s.now)).
+			because("The stream %s, whether consumers have finished the records or not.", st.keeps()).
+			do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, flag, value)
+	}
+}
+
+// examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.
+func examineMembers(found *findings, c *adminv1.Consumer) {
+	if c.UnknownPartitions > 0 {
+		found.add(levelProblem, "consumer-unserved", aboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, plural(c.UnknownPartitions, "partition")).
+			do("Look at the whole cluster:", "why")
+		return
+	}
+	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {
+		found.add(levelNote, "consumer-spare", aboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, plural(len(c.Members), "member"), plural(c.Partitions, "partition")).
+			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", c.Name)
+	}
+	if c.Lag.GetRecords() == 0 {
+		found.add(levelNote, "consumer-caught-up", aboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, someNames(c.Filters)).
+			because("Its programs get only new records.").do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
+	}
+}

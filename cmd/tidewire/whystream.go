@@ -1,0 +1,191 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	lately  = time.Minute            // a stream that was read or published to within this time is in use
+	slowAck = 100 * time.Millisecond // far more than a sync and a round trip should take
+)
+
+var streamChecks = []string{"streams: each partition has a leader, publishes are acknowledged fast, and a client reads the records"}
+
+func (st *streamState) about() string { return "stream " + st.Name }
+
+// describe says what happens in the stream at present.
+func (st *streamState) describe() string {
+	a := st.activity
+	said := fmt.Sprintf("%s (%s) in %s; %s published", plural(a.Records, "record"), size(a.Bytes), plural(st.Partitions, "partition"), rate(a.PublishedRecords))
+	if a.Ack != nil {
+		said += ", acknowledged after " + span(a.Ack.AsDuration())
+	}
+	said += fmt.Sprintf("; %s, %s", plural(a.Subscriptions, "subscription"), plural(len(st.consumers), "consumer"))
+	if !st.served() {
+		said += "; partitions without a leader may not be counted"
+	}
+	return said
+}
+
+// served reports whether all partitions have a leader.
+func (st *streamState) served() bool { return len(st.activity.Stopped)+len(st.activity.Electing) == 0 }
+
+// limits are the limits of the stream's retention, in words.
+func (st *streamState) limits() (all []string) {
+	r := st.Retention
+	if r.GetMaxAge() != nil {
+		all = append(all, "records for "+ageText(r.MaxAge.AsDuration()))
+	}
+	if r.GetMaxBytes() > 0 {
+		all = append(all, size(r.MaxBytes)+" in each partition")
+	}
+	if r.GetMaxRecords() > 0 {
+		all = append(all, plural(r.MaxRecords, "record")+" in each partition")
+	}
+	if st.KeepLatest > 0 {
+		all = append(all, fmt.Sprintf("the newest %s of each key", plural(st.KeepLatest, "record")))
+	}
+	return all
+}
+
+func (st *streamState) keeps() string {
+	if limits := st.limits(); len(limits) > 0 {
+		return "keeps " + strings.Join(limits, ", or ")
+	}
+	return "keeps all records for ever"
+}
+
+// examineStream adds what is wrong with a stream.
+func (s *snapshot) examineStream(found *findings, st *streamState) {
+	s.examineLeaders(found, st)
+	if st.Restoring {
+		found.add(levelWarning, "stream-restoring", st.about(), "Stream %s is being restored, so it takes no publishes and deletes nothing.", st.Name).
+			do("If the restore was interrupted, run the same tidewire backup restore again.")
+		return
+	}
+	if ack := st.activity.Ack.AsDuration(); ack >= slowAck {
+		s.explainSlow(found.add(levelWarning, "stream-slow", st.about(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, span(ack)), st)
+	}
+	s.examineReaders(found, st)
+}
+
+// examineLeaders says why partitions have no leader.
+func (s *snapshot) examineLeaders(found *findings, st *streamState) {
+	if stopped := st.activity.Stopped; len(stopped) > 0 {
+		var down []string
+		for _, n := range s.nodesOf(st) {
+			if !n.Reachable {
+				down = append(down, n.about())
+			}
+		}
+		f := found.add(levelProblem, "stream-stopped", st.about(), "Stream %s has no leader for %s, so publishes and consumers wait.", st.Name, partitionNames(stopped))
+		if st.Replicas == 1 {
+			f.because("Each partition has only one replica.")
+		} else {
+			f.because("A leader needs %d of the %d replicas.", st.Replicas/2+1, st.Replicas)
+		}
+		if len(down) > 0 {
+			f.because("There is no answer from %s.", someNames(down))
+		}
+		f.do("Start the nodes that do not answer, and see where the replicas are:", "stream", "show", st.Name)
+	}
+	if electing := st.activity.Electing; len(electing) > 0 {
+		found.add(levelProblem, "stream-electing", st.about(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).
+			because("Enough replicas answer, and usually elect one within seconds. If they do not, they cannot reach each other or cannot write; their logs say why.").
+			do("Wait for the election:", "cluster", "status", "--wait", "30s")
+	}
+}
+
+func partitionNames(numbers []uint32) string {
+	names := make([]string, len(numbers))
+	for i, number := range numbers {
+		names[i] = strconv.Itoa(int(number))
+	}
+	if len(names) == 1 {
+		return "partition " + names[0]
+	}
+	return "partitions " + someNames(names)
+}
+
+// explainSlow says whether the disks explain slow acknowledgements.
+func (s *snapshot) explainSlow(f *finding, st *streamState) {
+	var slowest *nodeState
+	for _, n := range s.nodesOf(st) {
+		if n.activity.GetSync() != nil && (slowest == nil || n.activity.Sync.AsDuration() > slowest.activity.Sync.AsDuration()) {
+			slowest = n
+		}
+	}
+	if slowest != nil && 4*slowest.activity.Sync.AsDuration() >= st.activity.Ack.AsDuration() { // a batch also waits for the entries before it
+		f.because("A sync takes %s on node %d.", span(slowest.activity.Sync.AsDuration()), slowest.Id).do("Look at that node:", "why", "node", slowest.Id)
+		return
+	}
+	if slowest != nil {
+		f.because("The disks do not explain it: a sync takes at most %s.", span(slowest.activity.Sync.AsDuration()))
+	}
+	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", size(uint64(st.activity.PublishedBytes))).
+		do("See how the load is spread:", "top", "nodes")
+}
+
+// examineReaders finds a stream that no client reads. A stream that keeps the newest records of each key is there to be read at any time.
+func (s *snapshot) examineReaders(found *findings, st *streamState) {
+	a := st.activity
+	read := a.Subscriptions > 0 || len(st.consumers) > 0 || a.SinceRead != nil && a.SinceRead.AsDuration() < lately
+	unknown := !st.served() || slices.ContainsFunc(s.nodesOf(st), func(n *nodeState) bool { return n.Reachable && n.activity == nil })
+	if read || unknown || a.Records == 0 || st.KeepLatest > 0 {
+		return
+	}
+	level := levelNote
+	if a.SincePublished != nil && a.SincePublished.AsDuration() < 10*lately {
+		level = levelWarning
+	}
+	f := found.add(level, "stream-unread", st.about(), "Nobody reads stream %s: it has no subscribers and no consumers.", st.Name).
+		because("It has %s and %s.", plural(a.Records, "record"), st.keeps())
+	if a.PublishedRecords > 0 {
+		f.because("Clients publish %s.", rate(a.PublishedRecords))
+	} else if a.SincePublished != nil {
+		f.because("The newest arrived %s ago.", roughly(a.SincePublished.AsDuration()))
+	}
+	if a.SinceRead != nil {
+		f.because("A client last read it %s ago.", roughly(a.SinceRead.AsDuration()))
+	}
+	f.do("Start the program that should read it. If that runs, compare its filter with the subjects of the records:",
+		"sub", st.Subjects[len(st.Subjects)-1], "--last", 5, "--no-follow", "-o", "wide")
+}
+
+// examineArrivals says that no records arrive. That is often intended, so only a question about the stream or its consumers leads here.
+func examineArrivals(found *findings, st *streamState) {
+	var f *finding
+	switch a := st.activity; {
+	case !st.served() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
+		return
+	case a.SincePublished != nil:
+		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s for %s.", st.Name, roughly(a.SincePublished.AsDuration()))
+	case a.Records == 0:
+		f = found.add(levelNote, "stream-quiet", st.about(), "Stream %s is empty, and nothing is published to it.", st.Name)
+	default:
+		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s since its nodes have started.", st.Name)
+	}
+	f.because("It captures %s.", someNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
+}
+
+// examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
+func (s *snapshot) examineRetention(found *findings, st *streamState) {
+	a, r, partitions := st.activity, st.Retention, uint64(st.Partitions)
+	switch {
+	case a.Records == 0 || st.Restoring:
+	case len(st.limits()) == 0:
+		found.add(levelNote, "stream-unlimited", st.about(), "Stream %s keeps all records for ever, and uses %s.", st.Name, size(a.Bytes)).
+			because("Reading or acknowledging a record does not delete it.").do("To free space, set a limit:", "stream", "edit", st.Name, "--max-age", "DURATION")
+	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
+		f := found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s (%s).", st.Name, plural(a.Records, "record"), size(a.Bytes)).
+			because("It %s, but retention deletes only whole segments.", st.keeps())
+		if i := slices.IndexFunc(s.nodes, func(n *nodeState) bool { return n.activity != nil }); i >= 0 {
+			f.because("So each partition can have up to %s more.", size(s.nodes[i].activity.SegmentBytes))
+		}
+		f.do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
+	}
+}
