@@ -478,6 +478,19 @@ var grpcMatrix = map[string][]call{
 	"tidewire.log.v1.LogService/ConsumeStream": {{"", subscribers, static(&logv1.ConsumeStreamRequest{Filter: "orders.new", Start: fromFirst()})},
 		{"too wide", admins, static(&logv1.ConsumeStreamRequest{Filter: ">", Start: fromFirst()})},
 		{"as a consumer", subscribers, static(&logv1.ConsumeStreamRequest{Filter: "orders.new", Consumer: "billing"})}},
+	"tidewire.log.v1.LogService/GetValue": keyCalls(subscribers, func(store string) proto.Message {
+		return &logv1.GetValueRequest{Stream: store, Key: []byte("k")}
+	}),
+	"tidewire.log.v1.LogService/GetHistory": keyCalls(subscribers, func(store string) proto.Message {
+		return &logv1.GetHistoryRequest{Stream: store, Key: []byte("k")}
+	}),
+	// A change needs the rights to read and to publish, and no other role has both.
+	"tidewire.log.v1.LogService/PutValue": keyCalls(admins, func(store string) proto.Message {
+		return &logv1.PutValueRequest{Stream: store, Key: []byte("k")}
+	}),
+	"tidewire.log.v1.LogService/DeleteValue": keyCalls(admins, func(store string) proto.Message {
+		return &logv1.DeleteValueRequest{Stream: store, Key: []byte("k")}
+	}),
 	"tidewire.log.v1.LogService/WatchNode": {{"", clients, static(&logv1.WatchNodeRequest{})}},
 	"grpc.health.v1.Health/Check":          {{"", clients, static(&healthpb.HealthCheckRequest{})}},
 	"grpc.health.v1.Health/List":           {{"", clients, static(&healthpb.HealthListRequest{})}},
@@ -495,6 +508,21 @@ func consumerCalls(request func(name string) proto.Message) []call {
 		{"of another stream", admins, func(m *matrix) proto.Message { return request(m.consumer("secret")) }},
 		{"that does not exist", clients, func(*matrix) proto.Message { return request("none") }},
 	}
+}
+
+// keyCalls are the rows of a method that concerns one key of a key-value store.
+func keyCalls(allowed []role, request func(store string) proto.Message) []call {
+	in := func(store string) func(*matrix) proto.Message {
+		return func(m *matrix) proto.Message {
+			if m.node.catalog.State().Stream(store) == nil {
+				if _, err := m.node.createStream(m.t.Context(), cluster.StreamSpec{Name: store, KeepLatest: 1}); err != nil {
+					m.t.Fatal(err)
+				}
+			}
+			return request(store)
+		}
+	}
+	return []call{{"", allowed, in("made.store")}, {"in another store", admins, in("vault")}}
 }
 
 // consumer makes a consumer that reads a whole stream.

@@ -71,6 +71,10 @@ var access = map[string]auth.Action{
 	"/tidewire.log.v1.LogService/Consume":       auth.DescribeNode,
 	"/tidewire.log.v1.LogService/ConsumeStream": auth.DescribeNode,
 	"/tidewire.log.v1.LogService/WatchNode":     auth.DescribeNode,
+	"/tidewire.log.v1.LogService/GetValue":      auth.DescribeNode,
+	"/tidewire.log.v1.LogService/PutValue":      auth.DescribeNode,
+	"/tidewire.log.v1.LogService/DeleteValue":   auth.DescribeNode,
+	"/tidewire.log.v1.LogService/GetHistory":    auth.DescribeNode,
 
 	"/grpc.health.v1.Health/Check": auth.DescribeNode,
 	"/grpc.health.v1.Health/List":  auth.DescribeNode,

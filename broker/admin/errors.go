@@ -51,7 +51,7 @@ var grpcCodes = map[wire.Code]codes.Code{
 	wire.CodeOverloaded: codes.ResourceExhausted, wire.CodeUnknownStream: codes.NotFound, wire.CodeStreamExists: codes.AlreadyExists,
 	wire.CodeSubjectOverlap: codes.FailedPrecondition, wire.CodeBadName: codes.InvalidArgument, wire.CodeUnknownPart: codes.NotFound,
 	wire.CodeNotLeader: codes.Unavailable, wire.CodeLimit: codes.ResourceExhausted, wire.CodeUnknownOutcome: codes.Unavailable,
-	wire.CodeOffsetRange: codes.OutOfRange, wire.CodeDataLoss: codes.DataLoss,
+	wire.CodeOffsetRange: codes.OutOfRange, wire.CodeDataLoss: codes.DataLoss, wire.CodeKeyChanged: codes.Aborted,
 	wire.CodeConsumerExists: codes.FailedPrecondition, wire.CodeNoDeadLetters: codes.FailedPrecondition, wire.CodeFenced: codes.Aborted, wire.CodeNotHeld: codes.Aborted, wire.CodeProducerExpired: codes.Aborted, wire.CodeProducerFenced: codes.Aborted,
 }
 

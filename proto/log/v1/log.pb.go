@@ -1730,6 +1730,534 @@ func (x *Replica) GetEpoch() uint64 {
 	return 0
 }
 
+// Entry is one value of a key, or its deletion.
+type Entry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The value.
+	Value []byte `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	// Offset of the record. It grows with each change of the key, but not by one.
+	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Time of the change.
+	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	// The change deleted the key. Only GetHistory returns such entries.
+	Deleted       bool `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Entry) Reset() {
+	*x = Entry{}
+	mi := &file_log_v1_log_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Entry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Entry) ProtoMessage() {}
+
+func (x *Entry) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Entry.ProtoReflect.Descriptor instead.
+func (*Entry) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Entry) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *Entry) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Entry) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Entry) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
+}
+
+type GetValueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the store.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The key. It must not be empty.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetValueRequest) Reset() {
+	*x = GetValueRequest{}
+	mi := &file_log_v1_log_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetValueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetValueRequest) ProtoMessage() {}
+
+func (x *GetValueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetValueRequest.ProtoReflect.Descriptor instead.
+func (*GetValueRequest) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *GetValueRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *GetValueRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+type GetValueResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Absent: the key has no value.
+	Entry         *Entry `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetValueResponse) Reset() {
+	*x = GetValueResponse{}
+	mi := &file_log_v1_log_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetValueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetValueResponse) ProtoMessage() {}
+
+func (x *GetValueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetValueResponse.ProtoReflect.Descriptor instead.
+func (*GetValueResponse) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *GetValueResponse) GetEntry() *Entry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+type PutValueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the store.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The key. It must not be empty.
+	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Any bytes, or none.
+	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// The key loses the value after this time, which is at least 1 ms. Absent: never.
+	Ttl *durationpb.Duration `protobuf:"bytes,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Absent: store the value, whatever the key had before.
+	//
+	// Types that are valid to be assigned to Condition:
+	//
+	//	*PutValueRequest_Create
+	//	*PutValueRequest_Revision
+	Condition     isPutValueRequest_Condition `protobuf_oneof:"condition"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutValueRequest) Reset() {
+	*x = PutValueRequest{}
+	mi := &file_log_v1_log_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutValueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutValueRequest) ProtoMessage() {}
+
+func (x *PutValueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutValueRequest.ProtoReflect.Descriptor instead.
+func (*PutValueRequest) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *PutValueRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *PutValueRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *PutValueRequest) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *PutValueRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *PutValueRequest) GetCondition() isPutValueRequest_Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+func (x *PutValueRequest) GetCreate() bool {
+	if x != nil {
+		if x, ok := x.Condition.(*PutValueRequest_Create); ok {
+			return x.Create
+		}
+	}
+	return false
+}
+
+func (x *PutValueRequest) GetRevision() uint64 {
+	if x != nil {
+		if x, ok := x.Condition.(*PutValueRequest_Revision); ok {
+			return x.Revision
+		}
+	}
+	return 0
+}
+
+type isPutValueRequest_Condition interface {
+	isPutValueRequest_Condition()
+}
+
+type PutValueRequest_Create struct {
+	// True: store the value only if the key has none.
+	Create bool `protobuf:"varint,5,opt,name=create,proto3,oneof"`
+}
+
+type PutValueRequest_Revision struct {
+	// Store the value only if the last change of the key has this revision.
+	Revision uint64 `protobuf:"varint,6,opt,name=revision,proto3,oneof"`
+}
+
+func (*PutValueRequest_Create) isPutValueRequest_Condition() {}
+
+func (*PutValueRequest_Revision) isPutValueRequest_Condition() {}
+
+type PutValueResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Revision of the new value.
+	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutValueResponse) Reset() {
+	*x = PutValueResponse{}
+	mi := &file_log_v1_log_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutValueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutValueResponse) ProtoMessage() {}
+
+func (x *PutValueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutValueResponse.ProtoReflect.Descriptor instead.
+func (*PutValueResponse) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *PutValueResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+type DeleteValueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the store.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The key. It must not be empty.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteValueRequest) Reset() {
+	*x = DeleteValueRequest{}
+	mi := &file_log_v1_log_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteValueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteValueRequest) ProtoMessage() {}
+
+func (x *DeleteValueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteValueRequest.ProtoReflect.Descriptor instead.
+func (*DeleteValueRequest) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *DeleteValueRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *DeleteValueRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+type DeleteValueResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteValueResponse) Reset() {
+	*x = DeleteValueResponse{}
+	mi := &file_log_v1_log_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteValueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteValueResponse) ProtoMessage() {}
+
+func (x *DeleteValueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteValueResponse.ProtoReflect.Descriptor instead.
+func (*DeleteValueResponse) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{28}
+}
+
+type GetHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the store.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The key. It must not be empty.
+	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistoryRequest) Reset() {
+	*x = GetHistoryRequest{}
+	mi := &file_log_v1_log_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistoryRequest) ProtoMessage() {}
+
+func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
+func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *GetHistoryRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *GetHistoryRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+type GetHistoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next change.
+	Entry         *Entry `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistoryResponse) Reset() {
+	*x = GetHistoryResponse{}
+	mi := &file_log_v1_log_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistoryResponse) ProtoMessage() {}
+
+func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_log_v1_log_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
+func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_log_v1_log_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *GetHistoryResponse) GetEntry() *Entry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
 var File_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_log_v1_log_proto_rawDesc = "" +
@@ -1854,14 +2382,48 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\breplicas\x18\x05 \x03(\v2\x18.tidewire.log.v1.ReplicaR\breplicas\"=\n" +
 	"\aReplica\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch2\xc6\x03\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x83\x01\n" +
+	"\x05Entry\x12\x14\n" +
+	"\x05value\x18\x01 \x01(\fR\x05value\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
+	"\adeleted\x18\x04 \x01(\bR\adeleted\";\n" +
+	"\x0fGetValueRequest\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"@\n" +
+	"\x10GetValueResponse\x12,\n" +
+	"\x05entry\x18\x01 \x01(\v2\x16.tidewire.log.v1.EntryR\x05entry\"\xc3\x01\n" +
+	"\x0fPutValueRequest\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12+\n" +
+	"\x03ttl\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x18\n" +
+	"\x06create\x18\x05 \x01(\bH\x00R\x06create\x12\x1c\n" +
+	"\brevision\x18\x06 \x01(\x04H\x00R\brevisionB\v\n" +
+	"\tcondition\".\n" +
+	"\x10PutValueResponse\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\">\n" +
+	"\x12DeleteValueRequest\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\x15\n" +
+	"\x13DeleteValueResponse\"=\n" +
+	"\x11GetHistoryRequest\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"B\n" +
+	"\x12GetHistoryResponse\x12,\n" +
+	"\x05entry\x18\x01 \x01(\v2\x16.tidewire.log.v1.EntryR\x05entry2\x9b\x06\n" +
 	"\n" +
 	"LogService\x12L\n" +
 	"\aProduce\x12\x1f.tidewire.log.v1.ProduceRequest\x1a .tidewire.log.v1.ProduceResponse\x12b\n" +
 	"\rProduceStream\x12%.tidewire.log.v1.ProduceStreamRequest\x1a&.tidewire.log.v1.ProduceStreamResponse(\x010\x01\x12L\n" +
 	"\aConsume\x12\x1f.tidewire.log.v1.ConsumeRequest\x1a .tidewire.log.v1.ConsumeResponse\x12b\n" +
 	"\rConsumeStream\x12%.tidewire.log.v1.ConsumeStreamRequest\x1a&.tidewire.log.v1.ConsumeStreamResponse(\x010\x01\x12T\n" +
-	"\tWatchNode\x12!.tidewire.log.v1.WatchNodeRequest\x1a\".tidewire.log.v1.WatchNodeResponse0\x01B1Z/github.com/tidewire/tidewire/proto/log/v1;logv1b\x06proto3"
+	"\tWatchNode\x12!.tidewire.log.v1.WatchNodeRequest\x1a\".tidewire.log.v1.WatchNodeResponse0\x01\x12O\n" +
+	"\bGetValue\x12 .tidewire.log.v1.GetValueRequest\x1a!.tidewire.log.v1.GetValueResponse\x12O\n" +
+	"\bPutValue\x12 .tidewire.log.v1.PutValueRequest\x1a!.tidewire.log.v1.PutValueResponse\x12X\n" +
+	"\vDeleteValue\x12#.tidewire.log.v1.DeleteValueRequest\x1a$.tidewire.log.v1.DeleteValueResponse\x12W\n" +
+	"\n" +
+	"GetHistory\x12\".tidewire.log.v1.GetHistoryRequest\x1a#.tidewire.log.v1.GetHistoryResponse0\x01B1Z/github.com/tidewire/tidewire/proto/log/v1;logv1b\x06proto3"
 
 var (
 	file_log_v1_log_proto_rawDescOnce sync.Once
@@ -1875,7 +2437,7 @@ func file_log_v1_log_proto_rawDescGZIP() []byte {
 	return file_log_v1_log_proto_rawDescData
 }
 
-var file_log_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_log_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_log_v1_log_proto_goTypes = []any{
 	(*Header)(nil),                // 0: tidewire.log.v1.Header
 	(*Message)(nil),               // 1: tidewire.log.v1.Message
@@ -1899,52 +2461,73 @@ var file_log_v1_log_proto_goTypes = []any{
 	(*Node)(nil),                  // 19: tidewire.log.v1.Node
 	(*StreamPlace)(nil),           // 20: tidewire.log.v1.StreamPlace
 	(*Replica)(nil),               // 21: tidewire.log.v1.Replica
-	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
+	(*Entry)(nil),                 // 22: tidewire.log.v1.Entry
+	(*GetValueRequest)(nil),       // 23: tidewire.log.v1.GetValueRequest
+	(*GetValueResponse)(nil),      // 24: tidewire.log.v1.GetValueResponse
+	(*PutValueRequest)(nil),       // 25: tidewire.log.v1.PutValueRequest
+	(*PutValueResponse)(nil),      // 26: tidewire.log.v1.PutValueResponse
+	(*DeleteValueRequest)(nil),    // 27: tidewire.log.v1.DeleteValueRequest
+	(*DeleteValueResponse)(nil),   // 28: tidewire.log.v1.DeleteValueResponse
+	(*GetHistoryRequest)(nil),     // 29: tidewire.log.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),    // 30: tidewire.log.v1.GetHistoryResponse
+	(*timestamppb.Timestamp)(nil), // 31: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 32: google.protobuf.Duration
 }
 var file_log_v1_log_proto_depIdxs = []int32{
 	0,  // 0: tidewire.log.v1.Message.headers:type_name -> tidewire.log.v1.Header
-	22, // 1: tidewire.log.v1.Message.time:type_name -> google.protobuf.Timestamp
+	31, // 1: tidewire.log.v1.Message.time:type_name -> google.protobuf.Timestamp
 	1,  // 2: tidewire.log.v1.ProduceRequest.message:type_name -> tidewire.log.v1.Message
 	2,  // 3: tidewire.log.v1.ProduceResponse.ack:type_name -> tidewire.log.v1.Ack
 	1,  // 4: tidewire.log.v1.ProduceStreamRequest.messages:type_name -> tidewire.log.v1.Message
 	2,  // 5: tidewire.log.v1.ProduceStreamResponse.acks:type_name -> tidewire.log.v1.Ack
-	22, // 6: tidewire.log.v1.Start.time:type_name -> google.protobuf.Timestamp
+	31, // 6: tidewire.log.v1.Start.time:type_name -> google.protobuf.Timestamp
 	0,  // 7: tidewire.log.v1.Record.headers:type_name -> tidewire.log.v1.Header
-	22, // 8: tidewire.log.v1.Record.time:type_name -> google.protobuf.Timestamp
-	22, // 9: tidewire.log.v1.Record.stored_time:type_name -> google.protobuf.Timestamp
+	31, // 8: tidewire.log.v1.Record.time:type_name -> google.protobuf.Timestamp
+	31, // 9: tidewire.log.v1.Record.stored_time:type_name -> google.protobuf.Timestamp
 	7,  // 10: tidewire.log.v1.ConsumeRequest.start:type_name -> tidewire.log.v1.Start
-	23, // 11: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
+	32, // 11: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
 	8,  // 12: tidewire.log.v1.ConsumeResponse.records:type_name -> tidewire.log.v1.Record
 	7,  // 13: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
 	11, // 14: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
 	13, // 15: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
 	14, // 16: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
-	23, // 17: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	23, // 18: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	23, // 19: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
-	23, // 20: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
+	32, // 17: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	32, // 18: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	32, // 19: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
+	32, // 20: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
 	8,  // 21: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
 	11, // 22: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
 	16, // 23: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
 	19, // 24: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
 	20, // 25: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
 	21, // 26: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
-	3,  // 27: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
-	5,  // 28: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
-	9,  // 29: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
-	12, // 30: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
-	17, // 31: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
-	4,  // 32: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
-	6,  // 33: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
-	10, // 34: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
-	15, // 35: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
-	18, // 36: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
-	32, // [32:37] is the sub-list for method output_type
-	27, // [27:32] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	31, // 27: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	22, // 28: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
+	32, // 29: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
+	22, // 30: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
+	3,  // 31: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
+	5,  // 32: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
+	9,  // 33: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
+	12, // 34: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
+	17, // 35: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
+	23, // 36: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
+	25, // 37: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
+	27, // 38: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
+	29, // 39: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
+	4,  // 40: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
+	6,  // 41: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
+	10, // 42: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
+	15, // 43: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
+	18, // 44: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
+	24, // 45: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
+	26, // 46: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
+	28, // 47: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
+	30, // 48: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
+	40, // [40:49] is the sub-list for method output_type
+	31, // [31:40] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_log_v1_log_proto_init() }
@@ -1965,13 +2548,17 @@ func file_log_v1_log_proto_init() {
 		(*Answer_Reject)(nil),
 		(*Answer_Extend)(nil),
 	}
+	file_log_v1_log_proto_msgTypes[25].OneofWrappers = []any{
+		(*PutValueRequest_Create)(nil),
+		(*PutValueRequest_Revision)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_v1_log_proto_rawDesc), len(file_log_v1_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

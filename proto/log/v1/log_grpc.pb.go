@@ -24,6 +24,10 @@ const (
 	LogService_Consume_FullMethodName       = "/tidewire.log.v1.LogService/Consume"
 	LogService_ConsumeStream_FullMethodName = "/tidewire.log.v1.LogService/ConsumeStream"
 	LogService_WatchNode_FullMethodName     = "/tidewire.log.v1.LogService/WatchNode"
+	LogService_GetValue_FullMethodName      = "/tidewire.log.v1.LogService/GetValue"
+	LogService_PutValue_FullMethodName      = "/tidewire.log.v1.LogService/PutValue"
+	LogService_DeleteValue_FullMethodName   = "/tidewire.log.v1.LogService/DeleteValue"
+	LogService_GetHistory_FullMethodName    = "/tidewire.log.v1.LogService/GetHistory"
 )
 
 // LogServiceClient is the client API for LogService service.
@@ -46,6 +50,15 @@ type LogServiceClient interface {
 	ConsumeStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConsumeStreamRequest, ConsumeStreamResponse], error)
 	// WatchNode tells which partitions the node has and leads, at once and after each change. Load balancers use it.
 	WatchNode(ctx context.Context, in *WatchNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchNodeResponse], error)
+	// GetValue returns the present value of a key in a key-value store. It sees every change that was acknowledged before the call.
+	GetValue(ctx context.Context, in *GetValueRequest, opts ...grpc.CallOption) (*GetValueResponse, error)
+	// PutValue stores the value of a key. If its condition does not hold, it stores nothing and fails with ABORTED and the reason KEY_CHANGED.
+	// After UNKNOWN_OUTCOME or a lost connection, the value may be stored: GetValue tells.
+	PutValue(ctx context.Context, in *PutValueRequest, opts ...grpc.CallOption) (*PutValueResponse, error)
+	// DeleteValue deletes the value of a key. It is no error if the key has none.
+	DeleteValue(ctx context.Context, in *DeleteValueRequest, opts ...grpc.CallOption) (*DeleteValueResponse, error)
+	// GetHistory returns the changes of a key that the store still has, the oldest first.
+	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetHistoryResponse], error)
 }
 
 type logServiceClient struct {
@@ -121,6 +134,55 @@ func (c *logServiceClient) WatchNode(ctx context.Context, in *WatchNodeRequest, 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type LogService_WatchNodeClient = grpc.ServerStreamingClient[WatchNodeResponse]
 
+func (c *logServiceClient) GetValue(ctx context.Context, in *GetValueRequest, opts ...grpc.CallOption) (*GetValueResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetValueResponse)
+	err := c.cc.Invoke(ctx, LogService_GetValue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *logServiceClient) PutValue(ctx context.Context, in *PutValueRequest, opts ...grpc.CallOption) (*PutValueResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PutValueResponse)
+	err := c.cc.Invoke(ctx, LogService_PutValue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *logServiceClient) DeleteValue(ctx context.Context, in *DeleteValueRequest, opts ...grpc.CallOption) (*DeleteValueResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteValueResponse)
+	err := c.cc.Invoke(ctx, LogService_DeleteValue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *logServiceClient) GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetHistoryResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &LogService_ServiceDesc.Streams[3], LogService_GetHistory_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[GetHistoryRequest, GetHistoryResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type LogService_GetHistoryClient = grpc.ServerStreamingClient[GetHistoryResponse]
+
 // LogServiceServer is the server API for LogService service.
 // All implementations must embed UnimplementedLogServiceServer
 // for forward compatibility.
@@ -141,6 +203,15 @@ type LogServiceServer interface {
 	ConsumeStream(grpc.BidiStreamingServer[ConsumeStreamRequest, ConsumeStreamResponse]) error
 	// WatchNode tells which partitions the node has and leads, at once and after each change. Load balancers use it.
 	WatchNode(*WatchNodeRequest, grpc.ServerStreamingServer[WatchNodeResponse]) error
+	// GetValue returns the present value of a key in a key-value store. It sees every change that was acknowledged before the call.
+	GetValue(context.Context, *GetValueRequest) (*GetValueResponse, error)
+	// PutValue stores the value of a key. If its condition does not hold, it stores nothing and fails with ABORTED and the reason KEY_CHANGED.
+	// After UNKNOWN_OUTCOME or a lost connection, the value may be stored: GetValue tells.
+	PutValue(context.Context, *PutValueRequest) (*PutValueResponse, error)
+	// DeleteValue deletes the value of a key. It is no error if the key has none.
+	DeleteValue(context.Context, *DeleteValueRequest) (*DeleteValueResponse, error)
+	// GetHistory returns the changes of a key that the store still has, the oldest first.
+	GetHistory(*GetHistoryRequest, grpc.ServerStreamingServer[GetHistoryResponse]) error
 	mustEmbedUnimplementedLogServiceServer()
 }
 
@@ -165,6 +236,18 @@ func (UnimplementedLogServiceServer) ConsumeStream(grpc.BidiStreamingServer[Cons
 }
 func (UnimplementedLogServiceServer) WatchNode(*WatchNodeRequest, grpc.ServerStreamingServer[WatchNodeResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchNode not implemented")
+}
+func (UnimplementedLogServiceServer) GetValue(context.Context, *GetValueRequest) (*GetValueResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetValue not implemented")
+}
+func (UnimplementedLogServiceServer) PutValue(context.Context, *PutValueRequest) (*PutValueResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutValue not implemented")
+}
+func (UnimplementedLogServiceServer) DeleteValue(context.Context, *DeleteValueRequest) (*DeleteValueResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteValue not implemented")
+}
+func (UnimplementedLogServiceServer) GetHistory(*GetHistoryRequest, grpc.ServerStreamingServer[GetHistoryResponse]) error {
+	return status.Error(codes.Unimplemented, "method GetHistory not implemented")
 }
 func (UnimplementedLogServiceServer) mustEmbedUnimplementedLogServiceServer() {}
 func (UnimplementedLogServiceServer) testEmbeddedByValue()                    {}
@@ -248,6 +331,71 @@ func _LogService_WatchNode_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type LogService_WatchNodeServer = grpc.ServerStreamingServer[WatchNodeResponse]
 
+func _LogService_GetValue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetValueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServiceServer).GetValue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LogService_GetValue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServiceServer).GetValue(ctx, req.(*GetValueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _LogService_PutValue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PutValueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServiceServer).PutValue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LogService_PutValue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServiceServer).PutValue(ctx, req.(*PutValueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _LogService_DeleteValue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteValueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LogServiceServer).DeleteValue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LogService_DeleteValue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LogServiceServer).DeleteValue(ctx, req.(*DeleteValueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _LogService_GetHistory_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(GetHistoryRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LogServiceServer).GetHistory(m, &grpc.GenericServerStream[GetHistoryRequest, GetHistoryResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type LogService_GetHistoryServer = grpc.ServerStreamingServer[GetHistoryResponse]
+
 // LogService_ServiceDesc is the grpc.ServiceDesc for LogService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -262,6 +410,18 @@ var LogService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Consume",
 			Handler:    _LogService_Consume_Handler,
+		},
+		{
+			MethodName: "GetValue",
+			Handler:    _LogService_GetValue_Handler,
+		},
+		{
+			MethodName: "PutValue",
+			Handler:    _LogService_PutValue_Handler,
+		},
+		{
+			MethodName: "DeleteValue",
+			Handler:    _LogService_DeleteValue_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
@@ -280,6 +440,11 @@ var LogService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "WatchNode",
 			Handler:       _LogService_WatchNode_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "GetHistory",
+			Handler:       _LogService_GetHistory_Handler,
 			ServerStreams: true,
 		},
 	},
