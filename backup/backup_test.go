@@ -424,3 +424,16 @@ func TestLock(t *testing.T) {
 		t.Errorf("the lock was in use %d times", waited)
 	}
 }
+
+// A backup from a machine whose clock is behind is still the newest.
+func TestClockIsBehind(t *testing.T) {
+	store, _ := directory(t)
+	l := &log{id: 5}
+	l.publish(t, 1, 10)
+	now := time.Date(2026, 12, 24, 2, 0, 0, 0, time.UTC)
+	must[*Result](t)(create(t, store, l, func(c *Creation) { c.Began = now }))
+	second := must[*Result](t)(create(t, store, l, func(c *Creation) { c.Began = now.Add(-time.Hour) }))
+	if newest := must[string](t)(Find(t.Context(), store, "")); newest != second.ID || newest != "20261224T020001Z" {
+		t.Errorf("the newest backup is %s, and the second one %s", newest, second.ID)
+	}
+}

@@ -155,9 +155,20 @@ type sealed struct {
 	Backup json.RawMessage `json:"backup"`
 }
 
-// write stores the manifest, under a new ID.
+// write stores the manifest under a new ID. The ID sorts after all others, even if the clock is behind them. Otherwise the new backup would count
+// as an old one, and be the first to be removed.
 func (m *Manifest) write(ctx context.Context, store objects.Store) error {
-	for at := m.Began; ; at = at.Add(time.Second) { // two backups may have begun in the same second
+	ids, err := IDs(ctx, store)
+	if err != nil {
+		return err
+	}
+	at := m.Began
+	for _, id := range ids {
+		if taken, err := time.Parse(idLayout, id); err == nil && taken.After(at) {
+			at = taken
+		}
+	}
+	for ; ; at = at.Add(time.Second) { // another backup may have this second
 		m.ID = at.UTC().Format(idLayout)
 		b, err := json.Marshal(m)
 		if err != nil {
