@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -338,11 +339,14 @@ func (a *app) backupRmCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := backupRemovedJSON{Removed: args[1:]}
+			if slices.Contains(args[1:], "") || slices.Contains(args[1:], "latest") {
+				return usage(c, errors.New("name each backup as `tidewire backup ls` does, such as 20261224T020000Z"))
+			}
+			out := backupRemovedJSON{Removed: slices.Compact(slices.Sorted(slices.Values(args[1:])))}
 			err = a.locked(ctx, store, func(ctx context.Context) (err error) {
-				for _, id := range args[1:] {
-					if _, err := backup.Find(ctx, store, id); err != nil || id == "latest" {
-						return errors.Join(err, ctx.Err())
+				for _, id := range out.Removed {
+					if _, err := backup.Find(ctx, store, id); err != nil {
+						return err
 					}
 				}
 				out.Bytes, err = backup.Remove(ctx, store, out.Removed...)

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -49,6 +50,8 @@ func (a *app) backupCreateCommand() *cobra.Command {
 acknowledged before it began. Only records that the store does not have yet are read.
 
 If it is interrupted, there is no new backup. Run the command again: it continues.
+
+With --stream, --keep neither counts nor removes backups that have other streams.
 
 A user with access rules needs the right to read the subjects of the streams. With the right
 admin, the backup also has the access rules.`,
@@ -133,7 +136,7 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		if f.keep == 0 {
 			return nil
 		}
-		ids, err := backup.IDs(ctx, store)
+		ids, err := backupsOf(ctx, store, f.streams)
 		if err == nil && len(ids) > f.keep {
 			out.Removed = ids[:len(ids)-f.keep]
 			_, err = backup.Remove(ctx, store, out.Removed...)
@@ -144,6 +147,25 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		return nil
 	})
 	return out, err
+}
+
+// backupsOf returns the backups that have only streams with these names, the oldest first. Without names, it returns all backups.
+func backupsOf(ctx context.Context, store objects.Store, names []string) ([]string, error) {
+	all, err := backup.IDs(ctx, store)
+	if err != nil || len(names) == 0 {
+		return all, err
+	}
+	var ids []string
+	for _, id := range all {
+		m, err := backup.Load(ctx, store, id)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(m.Streams, func(st backup.Stream) bool { return !slices.Contains(names, st.Name) }) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
 }
 
 // marked returns the streams with the offsets up to which everything was acknowledged, as the leaders of the partitions say.

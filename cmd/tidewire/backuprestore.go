@@ -61,9 +61,9 @@ A stream is never restored into one that exists. With --as, it gets another name
 old one, and the subjects of its records change with it: a record of orders.new is in
 orders-yesterday.new.
 
-Nobody can publish to a stream before it is restored completely. If the command is
-interrupted, run it again: it continues. Or remove the incomplete stream with tidewire
-stream rm.
+Nobody can publish to the streams before all of them are restored. If the command is
+interrupted, run it again: it continues. Or finish one stream with --stream, or remove it
+with tidewire stream rm.
 
 Records that were erased from the cluster after the backup are back after a restore.`,
 		Example: "  tidewire backup restore /var/backups/tidewire\n" +
@@ -186,12 +186,16 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 		}
 		records, err := r.Restore(ctx, store)
 		if err != nil {
-			return out, t.incomplete(into.Name, err)
-		}
-		if err := t.finish(ctx, into.Name); err != nil {
-			return out, t.incomplete(into.Name, err)
+			return out, t.incomplete(into.Name, err, len(streams) > 1)
 		}
 		out.Streams = append(out.Streams, restoredStreamJSON{into.Name, st.Name, records})
+	}
+	// The streams open only when all are complete, because an open stream would keep the same command from continuing. For the same reason,
+	// Ctrl-C does not end this loop.
+	for _, st := range out.Streams {
+		if err := t.finish(context.WithoutCancel(ctx), st.Name); err != nil {
+			return out, t.incomplete(st.Name, err, len(streams) > 1)
+		}
 	}
 	if f.access {
 		if err := cn.addRules(ctx, m.Rules); err != nil {
@@ -285,7 +289,7 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 			return nil
 		}
 		made, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
-		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 { // there may be fewer nodes than there were
+		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 && f.replicas == 0 { // there may be fewer nodes than there were
 			asked := want.Replicas
 			want.Replicas = 0
 			if made, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want}); err == nil {
@@ -344,8 +348,8 @@ func (t *restoreTarget) finish(ctx context.Context, name string) error {
 	})
 }
 
-// incomplete says what to do about a stream that was not restored completely.
-func (t *restoreTarget) incomplete(name string, err error) error {
+// incomplete says what to do about a stream that was not restored completely. several means that the command restores other streams too.
+func (t *restoreTarget) incomplete(name string, err error, several bool) error {
 	p, ok := errors.AsType[*problem](backupProblem("stream "+name+" was not restored completely", err))
 	if !ok {
 		return err
@@ -353,6 +357,9 @@ func (t *restoreTarget) incomplete(name string, err error) error {
 	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " + name + " --purge`"
 	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrOtherRecords) {
 		again = "remove the incomplete stream with `tidewire stream rm " + name + " --purge`, and restore another backup"
+	}
+	if several {
+		again += ". To finish one of the other streams alone, add --stream NAME"
 	}
 	q := *p
 	q.todo = again

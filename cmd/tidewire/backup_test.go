@@ -1,0 +1,85 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// backedUp returns a node with one record in each of the streams jobs and orders, and a store with a backup of them.
+func backedUp(t *testing.T) (c *cli, store string) {
+	c, store = newCLI(t, startNode(t, t.TempDir(), true)), t.TempDir()
+	c.ok("pub", "jobs.new", "a job")
+	c.ok("pub", "orders.new", "an order")
+	c.ok("backup", "create", store)
+	return c, store
+}
+
+func (c *cli) backups(store string) (all []backupJSON) {
+	c.t.Helper()
+	if err := json.Unmarshal([]byte(c.ok("backup", "ls", store, "--json")), &all); err != nil {
+		c.t.Fatal(err)
+	}
+	return all
+}
+
+func TestBackupRm(t *testing.T) {
+	c, store := backedUp(t)
+	id := c.backups(store)[0].ID
+	c.fails(2, []string{"backup", "rm", store, "latest"}, "name each backup")
+	c.fails(2, []string{"backup", "rm", store, id, ""}, "name each backup")
+	c.fails(1, []string{"backup", "rm", store, id, "20200101T000000Z"}, "has no backup 20200101T000000Z")
+	if out := c.ok("backup", "rm", store, id, id); !strings.HasPrefix(out, "removed 1 backup,") || len(c.backups(store)) != 0 {
+		t.Errorf("after %q the store has %v", out, c.backups(store))
+	}
+}
+
+// Backups of one stream do not push out the backup that has the other streams.
+func TestBackupKeepsOtherStreams(t *testing.T) {
+	c, store := backedUp(t)
+	streams := func() (all string) {
+		for _, b := range c.backups(store) {
+			all += fmt.Sprint(b.Streams)
+		}
+		return all
+	}
+	for range 2 {
+		c.ok("backup", "create", store, "--stream", "jobs", "--keep", "1")
+	}
+	if got := streams(); got != "[jobs orders][jobs]" {
+		t.Errorf("the backups have %s", got)
+	}
+	c.ok("backup", "create", store, "--keep", "1")
+	if got := streams(); got != "[jobs orders]" {
+		t.Errorf("after a backup of all streams, the backups have %s", got)
+	}
+}
+
+// A restore fails at its second stream, and the same command continues.
+func TestRestoreContinues(t *testing.T) {
+	_, store := backedUp(t)
+	parts, err := filepath.Glob(filepath.Join(store, "records", "*", "2", "0", "*"))
+	if err != nil || len(parts) != 1 {
+		t.Fatalf("the parts of orders: %v, %v", parts, err)
+	}
+	aside := filepath.Join(t.TempDir(), "part")
+	if err := os.Rename(parts[0], aside); err != nil {
+		t.Fatal(err)
+	}
+	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c.fails(1, []string{"backup", "restore", store, "--replicas", "3"}, "3 replicas")
+	c.fails(1, []string{"backup", "restore", store}, "stream orders was not restored completely", "--stream NAME")
+	if err := os.Rename(aside, parts[0]); err != nil {
+		t.Fatal(err)
+	}
+	c.ok("backup", "restore", store)
+	for stream, first := range map[string]string{"jobs": "a job", "orders": "an order"} {
+		c.ok("pub", stream+".new", "later")
+		if got := c.ok("sub", stream+".new", "--count", "2"); got != first+"\nlater\n" {
+			t.Errorf("stream %s has %q", stream, got)
+		}
+	}
+}
