@@ -31,6 +31,7 @@ type nodeStatus struct {
 	MoreDamaged int              `json:"more_damaged,omitempty"` // ranges that Damaged leaves out
 
 	Tiering string `json:"tiering,omitempty"` // why old records do not move to the object store; empty: they do
+	Unread  string `json:"unread,omitempty"`  // why readers wait for the object store; empty: none does
 }
 
 func (n *Node) status() nodeStatus {
@@ -43,6 +44,7 @@ func (n *Node) status() nodeStatus {
 	if why := n.tiering.problem.Load(); why != nil {
 		s.Tiering = *why
 	}
+	s.Unread = n.tiering.whyUnread(time.Now())
 	for _, p := range n.partitions.all() {
 		r := p.state()
 		r.Votes = slices.ContainsFunc(p.raft.Group().Members(), func(m raft.Member) bool { return m.Server == n.server && m.Voter })
@@ -142,6 +144,9 @@ func (a *adminCluster) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		info.Nodes = append(info.Nodes, one)
 		if s.Tiering != "" {
 			info.Problems = append(info.Problems, fmt.Sprintf("Old records stay on the disks, because node %d cannot move them to the object store. %s.", id, s.Tiering))
+		}
+		if s.Unread != "" {
+			info.Problems = append(info.Problems, fmt.Sprintf("Readers of old records wait, because node %d cannot read the object store: %s.", id, s.Unread))
 		}
 		if left := time.Until(time.UnixMilli(s.CertEnds)); s.CertEnds != 0 && left < certsWarning {
 			info.Problems = append(info.Problems, expiryProblem(id, time.UnixMilli(s.CertEnds), left))

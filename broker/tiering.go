@@ -24,8 +24,35 @@ type tiering struct {
 	cache   *tier.Cache   // nil likewise
 	readers *readers      // for cursors that wait for the store, so that those that read the disk do not wait behind them
 	problem atomic.Pointer[string]
+	unread  atomic.Pointer[failedRead] // the last one
 
 	moved, failures atomic.Uint64 // bytes that were moved; attempts that failed
+}
+
+// failedRead says why and when the store could not be read for a client.
+type failedRead struct {
+	why string
+	at  time.Time
+}
+
+// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one sooner.
+const failedReadLasts = 30 * time.Second
+
+// whyUnread returns why readers wait for the store; "" if none does.
+func (t *tiering) whyUnread(now time.Time) string {
+	if last := t.unread.Load(); last != nil && now.Sub(last.at) < failedReadLasts {
+		return last.why
+	}
+	return ""
+}
+
+// noteFailedRead remembers why a reader has to wait. Clients try again silently, so the node tells the operator. It logs only the first failure of
+// a series.
+func (n *Node) noteFailedRead(why string) {
+	now := time.Now()
+	if last := n.tiering.unread.Swap(&failedRead{why, now}); last == nil || now.Sub(last.at) >= failedReadLasts {
+		n.log.Warn("readers of old records wait, because the node cannot read the object store", zap.String("error", why))
+	}
 }
 
 // measure returns what metrics say, except for Stored.
@@ -313,6 +340,9 @@ func (n *Node) tierError(where string, err error) *wire.Error {
 		n.log.Error("a reader met damaged records in the object store", zap.Error(err))
 		return &wire.Error{Code: wire.CodeDataLoss, Value: uint64(damage.Chunk.End), Message: where + ": " + damage.Error()}
 	case errors.Is(err, tier.ErrNoStore), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
+		if !errors.Is(err, context.Canceled) {
+			n.noteFailedRead(where + ": " + err.Error())
+		}
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: where + ": " + err.Error()}
 	}
 	return nil

@@ -202,6 +202,10 @@ func TestTieringStoreFails(t *testing.T) {
 	if e := c.recvError(wire.CodeOverloaded); e.Bits&wire.ErrorRetriable == 0 || !strings.Contains(e.Message, "denies access") {
 		t.Fatalf("%+v", e)
 	}
+	if last := n.tiering.unread.Load(); last == nil || !strings.Contains(n.tiering.whyUnread(last.at), "denies access") ||
+		n.tiering.whyUnread(last.at.Add(failedReadLasts)) != "" {
+		t.Fatalf("the node remembers this of the failed read: %+v", last)
+	}
 	c.send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: uint64(start)}, MaxBytes: 1 << 20}).AppendTo(nil, c.next()))
 	if _, got := records(t, c.recv(wire.OpRecords)); len(got) == 0 {
 		t.Fatal("records on the disk cannot be read")
