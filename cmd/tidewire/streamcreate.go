@@ -56,6 +56,9 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 			if c.Flags().Changed("keep-latest") && (cfg.KeepLatest < 1 || cfg.KeepLatest > wire.MaxKeepLatest) {
 				return usage(c, fmt.Errorf("--keep-latest %d is not 1 to %d", cfg.KeepLatest, wire.MaxKeepLatest))
 			}
+			if t := tiers.merge(c, nil); cfg.KeepLatest > 0 && (t.After != nil || t.LocalBytes > 0) {
+				return usage(c, errors.New("--keep-latest excludes --tier-after and --tier-bytes: the newest records of each key have to stay on the nodes"))
+			}
 			if err := wire.ValidStreamName(args[0]); err != nil {
 				return usage(c, err)
 			}
