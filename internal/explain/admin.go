@@ -21,9 +21,7 @@ var adminEntries = []Entry{
 	{BadRequest, "invalid field in the request",
 		"A request to the admin API has an invalid value, lacks a required one, or names a field that cannot be changed. " +
 			"The answer names the field.",
-		"Correct the field. docs/reference/admin-api.md lists what each field accepts. " +
-			"If several deleted streams have the same name, choose one by its number: " +
-			"`tidewire stream ls --deleted` shows the numbers, and --id takes one."},
+		"Correct what the message names. The --help of the command says what it accepts, and docs/reference/admin-api.md what each field does."},
 	{ETagMismatch, "the stream has changed",
 		"The request has the etag of an older version of the stream, because another client has changed the stream. " +
 			"This request changed nothing.",

@@ -14,8 +14,8 @@ var wireEntries = []Entry{
 			"Or store large data elsewhere, and publish a reference to it."},
 	{Wire(4), "not supported",
 		"The client asked for an operation, protocol version, batch format or compression that the node does not support. " +
-			"One of the two programs is older than the other.",
-		"Compare `tidewire version` here and on the node, and update the older program. Or do without the feature."},
+			"Either one of the two programs is older than the other, or the stream cannot do this, such as having fewer partitions.",
+		"Follow the message. If it names no other reason, compare `tidewire version` here and on the node, and update the older program."},
 	{Wire(5), "unexpected request",
 		"The client sent a request that the protocol does not allow in the current state of the connection.",
 		"The client has a bug: update it. If the error remains, report it."},
