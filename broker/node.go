@@ -23,6 +23,7 @@ import (
 	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -583,6 +584,7 @@ func (n *Node) close() error {
 	}
 	_ = closing.Wait()
 	n.partitions.working.Unlock()
+	objects.Release(n.tiering.store)
 	n.stopTracing()
 	if n.catalog != nil {
 		n.catalog.Stop()

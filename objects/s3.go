@@ -44,6 +44,15 @@ type s3 struct {
 	url      string
 	region   string // as given; may be empty
 	patience time.Duration
+
+	transport *http.Transport
+}
+
+// Release closes the connections that a store keeps open for later calls. The store stays usable, and may be nil.
+func Release(store Store) {
+	if s, ok := store.(*s3); ok {
+		s.transport.CloseIdleConnections()
+	}
 }
 
 func openS3(address string) (Store, error) {
@@ -111,7 +120,7 @@ func openS3(address string) (Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the address of the store: %w", err)
 	}
-	s.client = *client
+	s.client, s.transport = *client, transport
 	s.url = (&url.URL{Scheme: "s3", Host: s.bucket, Path: "/" + strings.TrimSuffix(s.prefix, "/"), RawQuery: u.RawQuery}).String()
 	if s.prefix == "" {
 		s.url = strings.Replace(s.url, s.bucket+"/", s.bucket, 1)
