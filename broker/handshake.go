@@ -43,8 +43,10 @@ const (
 	forJoin   purpose = "join"   // one joinRequest, one joinAnswer
 	forMeet   purpose = "meet"   // no exchange: the handshake has told each node the other's identity and address
 	forGossip purpose = "gossip" // one exchange of Serf's state, or one ping
-	forNATS   purpose = "nats"   // the same for clients of NATS; see natslink.go
 	forClient purpose = "client" // what a client of a gateway and this node say, until it ends; see inside.go
+
+	forNATS      purpose = "nats"       // as forClient, for a client of NATS; see natslink.go
+	forNATSRoute purpose = "nats-route" // subscriptions and messages of all clients of NATS, until it ends
 )
 
 // claim is what a node says about itself. The other node trusts it once the secret is proved.

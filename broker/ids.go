@@ -10,8 +10,10 @@ import (
 // may publish to one subject could use up ids of another one, and the records there would be taken for duplicates. raw has the records of b.
 // The result is valid until the next call.
 //
+// NATS has one set of ids for a whole stream. So with wholeStream the ids do not depend on the subject, and differ from all that do.
+//
 // All nodes must compute the same ids, because a new leader looks for those that others have stored.
-func (l *loop) subjectIDs(b *wire.Batch, raw, ids []byte) []byte {
+func (l *loop) subjectIDs(b *wire.Batch, raw, ids []byte, wholeStream bool) []byte {
 	l.ids = l.ids[:0]
 	subject := b.Subject
 	it := b.Iterate(raw)
@@ -19,6 +21,9 @@ func (l *loop) subjectIDs(b *wire.Batch, raw, ids []byte) []byte {
 	for ; len(ids) > 0; ids = ids[wire.IDBytes:] {
 		if b.Mixed() && it.Next(&rec) {
 			subject = rec.Subject
+		}
+		if wholeStream {
+			subject = nil
 		}
 		id := wire.ID(ids)
 		if id != (wire.ID{}) {

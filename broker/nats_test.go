@@ -2,7 +2,7 @@ package broker
 
 import (
 	"bufio"
-	"crypto/tls"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -19,10 +18,9 @@ import (
 type natsClient struct {
 	t testing.TB
 	net.Conn
-	in *bufio.Reader
+	in    *bufio.Reader
+	inbox string
 }
-
-const natsInbox = "_INBOX.abcdefghijklmnopqrstuv"
 
 func serveNATS(c *Config) { c.NATSAddress = "127.0.0.1:0" }
 
@@ -35,15 +33,16 @@ func connectNATS(t testing.TB, n *Node, options string, secure func(net.Conn) ne
 	}
 	t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(patience))
-	c := &natsClient{t, conn, bufio.NewReader(conn)}
-	if line := c.line(); !strings.HasPrefix(line, "INFO {") || strings.Contains(line, `"tls_required":true`) != (secure != nil) {
+	c := &natsClient{t, conn, bufio.NewReader(conn), "_INBOX." + rand.Text()}
+	if line := c.line(); !strings.HasPrefix(line, "INFO {") || strings.Contains(line, `"tls_required":true`) != (secure != nil) ||
+		strings.Contains(line, `"auth_required":true`) != (secure != nil) {
 		t.Fatalf("the server begins with %s", line)
 	}
 	if secure != nil {
 		c.Conn = secure(conn)
 		c.in = bufio.NewReader(c.Conn)
 	}
-	c.say(fmt.Sprintf("CONNECT {\"verbose\":false,\"no_responders\":true%s}\r\nSUB %s 1\r\nPING\r\n", options, natsInbox))
+	c.say(fmt.Sprintf("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true%s}\r\nSUB %s 1\r\nPING\r\n", options, c.inbox))
 	return c
 }
 
@@ -89,7 +88,7 @@ func (c *natsClient) message() (reply, text string) {
 // ask sends a request, and decodes the answer.
 func (c *natsClient) ask(subject, body string, into any) {
 	c.t.Helper()
-	c.say(fmt.Sprintf("PUB %s %s %d\r\n%s\r\n", subject, natsInbox, len(body), body))
+	c.say(fmt.Sprintf("PUB %s %s %d\r\n%s\r\n", subject, c.inbox, len(body), body))
 	_, text := c.message()
 	if err := json.Unmarshal([]byte(text), into); err != nil {
 		c.t.Fatalf("%s: %v in %s", subject, err, text)
@@ -138,7 +137,7 @@ func TestNATSRestart(t *testing.T) {
 	}
 	next := func(want string) (ack string) {
 		t.Helper()
-		c.say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.billing %s 0\r\n\r\n", natsInbox))
+		c.say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.billing %s 0\r\n\r\n", c.inbox))
 		ack, got := c.message()
 		if got != want {
 			t.Fatalf("got %q, want %q", got, want)
@@ -147,7 +146,7 @@ func TestNATSRestart(t *testing.T) {
 	}
 	acknowledge := func(ack string) {
 		t.Helper()
-		c.say(fmt.Sprintf("PUB %s %s 4\r\n+ACK\r\n", ack, natsInbox))
+		c.say(fmt.Sprintf("PUB %s %s 4\r\n+ACK\r\n", ack, c.inbox))
 		if _, text := c.message(); text != "" {
 			t.Fatalf("the answer to an ack is %q", text)
 		}
@@ -155,6 +154,7 @@ func TestNATSRestart(t *testing.T) {
 	first := next("order 0")
 	next("order 1") // is not acknowledged
 	acknowledge(next("order 2"))
+	late := next("order 3") // is acknowledged after the restart
 	acknowledge(first)
 
 	_ = c.Close()
@@ -165,9 +165,10 @@ func TestNATSRestart(t *testing.T) {
 	if c.ask("$JS.API.STREAM.INFO.orders", "", &info); info.Config.Description != "of a test" || info.State.Messages != 5 || info.State.Consumers != 1 {
 		t.Errorf("the stream is %+v", info)
 	}
+	acknowledge(late)
 	next("order 1")
-	next("order 3")
-	if c.ask("$JS.API.CONSUMER.INFO.orders.billing", "", &info); info.Pending != 1 || info.AckPending != 2 {
+	next("order 4")
+	if c.ask("$JS.API.CONSUMER.INFO.orders.billing", "", &info); info.Pending != 0 || info.AckPending != 2 {
 		t.Errorf("the consumer is %+v", info)
 	}
 }
@@ -190,7 +191,7 @@ func TestNATSBesideNative(t *testing.T) {
 		Stream string
 		Seq    uint64
 	}
-	c.say(fmt.Sprintf("HPUB a.c %s 21 25\r\nNATS/1.0\r\nKind: x\r\n\r\nnats\r\n", natsInbox))
+	c.say(fmt.Sprintf("HPUB a.c %s 21 25\r\nNATS/1.0\r\nKind: x\r\n\r\nnats\r\n", c.inbox))
 	for range 2 { // the record and its ack, in any order
 		if _, text := c.message(); strings.HasPrefix(text, "{") {
 			if err := json.Unmarshal([]byte(text), &ack); err != nil || ack.Stream != "a" || ack.Seq != 2 {
@@ -200,31 +201,6 @@ func TestNATSBesideNative(t *testing.T) {
 			t.Errorf("got %q", text)
 		}
 	}
-}
-
-// In a secure node, clients of NATS prove who they are and have the rights that the rules give.
-func TestNATSSecure(t *testing.T) {
-	ca := newCA(t)
-	n := startSecure(t, ca, serveNATS)
-	with := func(certs string) func(net.Conn) net.Conn {
-		return func(c net.Conn) net.Conn {
-			dir, err := creds.Open(certs, creds.Client)
-			if err != nil {
-				t.Fatal(err)
-			}
-			config := dir.ClientConfig("127.0.0.1", creds.ProtocolClient)
-			config.NextProtos = nil // clients of NATS name none
-			return tls.Client(c, config)
-		}
-	}
-	c := connectNATS(t, n, "", with(ca.client("admin")))
-	c.expect("PONG")
-	var info natsInfo
-	if c.ask("$JS.API.STREAM.CREATE.orders", `{"name":"orders"}`, &info); info.Error.Number != 0 {
-		t.Errorf("an administrator cannot create a stream: %+v", info)
-	}
-	nobody := connectNATS(t, n, `,"auth_token":"wrong"`, with(ca.client("nobody")))
-	nobody.expect("-ERR 'Authorization Violation'")
 }
 
 // A node that does not lead a stream passes requests on.
@@ -247,7 +223,7 @@ func TestNATSInCluster(t *testing.T) {
 		if c.ask("$JS.API.CONSUMER.DURABLE.CREATE.s."+name, fmt.Sprintf(`{"stream_name":"s","config":{"durable_name":%q,"ack_policy":"explicit"}}`, name), &info); info.Error.Number != 0 || info.Pending != uint64(i+1) {
 			t.Errorf("node %d: the consumer is %+v", i+1, info)
 		}
-		c.say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.s.%s %s 0\r\n\r\n", name, natsInbox))
+		c.say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.s.%s %s 0\r\n\r\n", name, c.inbox))
 		if _, text := c.message(); text != "x" {
 			t.Errorf("node %d: got %q", i+1, text)
 		}

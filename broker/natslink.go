@@ -3,7 +3,12 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
@@ -12,24 +17,101 @@ import (
 
 // A node that does not lead a stream passes the requests of its NATS clients on to the one that does. For that it connects to the other node once
 // more for each client, with the protocol of NATS, and the claim of the connection names the client.
+//
+// The routes of the mesh are connections between nodes too, one for each pair. Raft has connections of its own, so it never waits for either kind.
 
 // Leader implements nats.Node.
-func (a natsNode) Leader(stream uint64) (address string) {
+func (a natsNode) Leader(stream uint64) (address string, here bool) {
 	n := a.n
 	if n.peers == nil {
-		return ""
+		return "", true
 	}
-	p, err := n.find(stream, 0)
-	var leader raft.ServerID
-	if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok {
-		leader = elsewhere.Leader
-	} else if err == nil {
-		leader, _ = p.raft.Leader()
+	var ask raft.ServerID
+	if p, err := n.find(stream, 0); err == nil {
+		if p.raft.IsLeader() {
+			return "", true
+		}
+		ask, _ = p.raft.Leader()
+	} else if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && elsewhere.Leader != "" {
+		ask = n.peers.firstUp(append([]raft.ServerID{elsewhere.Leader}, n.otherReplicas(stream)...))
 	}
-	if leader == n.server {
-		return ""
+	if ask == n.server { // it is elected, and does not serve yet
+		return "", false
 	}
-	return n.addressOf(leader)
+	return n.addressOf(ask), false
+}
+
+// otherReplicas returns the other servers that have a replica of the first partition of a stream.
+func (n *Node) otherReplicas(stream uint64) (all []raft.ServerID) {
+	state := n.catalog.State()
+	if st := state.Streams[stream]; st != nil {
+		for _, id := range st.Partitions[0].Nodes {
+			if m := state.Nodes[id]; m != nil && id != n.identity.Node {
+				all = append(all, m.Server())
+			}
+		}
+	}
+	return all
+}
+
+// spreadTime is how long a change of a stream waits for the other nodes.
+const spreadTime = 2 * time.Second
+
+// Spread implements nats.Node. A node that does not know a new stream yet would take its messages for ones that nobody stores.
+func (a natsNode) Spread(ctx context.Context) {
+	n := a.n
+	if n.peers == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, spreadTime)
+	defer cancel()
+	var asked sync.WaitGroup
+	for _, l := range n.peers.mux.Links() {
+		if l.Up {
+			asked.Go(func() {
+				if err := n.peers.ask(ctx, l.To, askUpdate, uint64(0), nil); err != nil { // no stream has this id: the node only catches up
+					n.log.Debug("another node learns of a change later", zap.String("node", string(l.To)), zap.Error(err))
+				}
+			})
+		}
+	}
+	asked.Wait()
+}
+
+// Others implements nats.Node.
+func (a natsNode) Others() (all []uint64) {
+	for id := range a.n.catalog.State().Nodes {
+		if id != a.n.identity.Node {
+			all = append(all, id)
+		}
+	}
+	return all
+}
+
+// Route implements nats.Node.
+func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
+	n := a.n
+	m := n.catalog.State().Nodes[node]
+	if m == nil || n.peers.firstUp([]raft.ServerID{m.Server()}) == "" { // Raft finds out when the node is back
+		return nil, fmt.Errorf("node %d cannot be reached", node)
+	}
+	address := n.peers.address(m.Server())
+	if err := n.catalog.State().Reads(address, cluster.FormatNATS); err != nil {
+		return nil, err
+	}
+	c, theirs, err := n.peers.reach(ctx, address, forNATSRoute)
+	if err == nil && theirs.Node != node {
+		_ = c.Close()
+		return nil, fmt.Errorf("node %d answers at %s, which was the address of node %d", theirs.Node, address, node)
+	}
+	return c, err
+}
+
+// natsRoute serves a route that another node has dialled.
+func (p *peers) natsRoute(c net.Conn, from uint64) {
+	if port := p.node.natsReady.Load(); port != nil {
+		port.server.ServeRoute(c, from)
+	}
 }
 
 // Dial implements nats.Node.

@@ -43,6 +43,9 @@ func (n *Node) listenNATS() error {
 		return nil
 	}
 	n.nats = &natsPort{node: n, listener: l, server: nats.New(natsNode{n}, fmt.Sprintf("tidewire-%d", n.identity.Node), n.log.Named("nats"))}
+	if l != nil && n.peers != nil {
+		n.nats.server.KeepRoutes(n.identity.Node)
+	}
 	n.natsReady.Store(n.nats)
 	if l != nil {
 		n.nats.done.Go(n.nats.run)
@@ -127,8 +130,11 @@ type natsNode struct{ n *Node }
 // Limits implements nats.Node.
 func (a natsNode) Limits() nats.Limits {
 	c := a.n.config()
-	return nats.Limits{Handshake: c.HandshakeTimeout, Idle: c.IdleTimeout, Frame: c.FrameTimeout, Slow: c.SlowConsumerTimeout}
+	return nats.Limits{Handshake: c.HandshakeTimeout, Idle: c.IdleTimeout, Frame: c.FrameTimeout, Slow: c.SlowConsumerTimeout, Settle: natsSettle}
 }
+
+// natsSettle is nats.Limits.Settle. Clients wait at least five seconds for a PONG.
+const natsSettle = 3 * time.Second
 
 // Unsent implements nats.Node.
 func (a natsNode) Unsent(more int64) (most int64) {
@@ -198,8 +204,11 @@ func (a natsNode) DeleteStream(ctx context.Context, name string) error {
 
 // Connect implements nats.Node.
 func (a natsNode) Connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
-	return client.Connect(ctx, a.n.address, client.WithDialer(a.n.dialAs(id)), client.WithName("NATS"))
+	return client.Connect(ctx, a.n.address, client.WithDialer(a.n.dialAs(id)), client.WithName(natsClientName))
 }
+
+// natsClientName is the name of the native clients that publish for clients of NATS.
+const natsClientName = "NATS"
 
 // WireError implements nats.Node.
 func (a natsNode) WireError(err error) *wire.Error { return a.n.wireError(err) }

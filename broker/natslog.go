@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 
 // followers are called when the high watermark of a partition has risen.
 type followers struct {
+	led   atomic.Uint64 // the last term in which this node led the partition
 	count atomic.Int32
 	mu    sync.Mutex
 	next  uint64
@@ -41,6 +43,13 @@ func (f *followers) add(wake func()) (stop func()) {
 		delete(f.wakes, id)
 		f.count.Add(-1)
 	})
+}
+
+// lead is called when this node begins to lead the partition, before it takes records, and when it stops.
+func (f *followers) lead(leads bool, term storage.Term) {
+	if leads {
+		f.led.Store(uint64(term))
+	}
 }
 
 // wake calls all. The goroutine of the state machine calls it after each commit.
@@ -68,6 +77,9 @@ func (l natsLog) Follow(wake func()) (stop func()) { return l.p.followers.add(wa
 func (l natsLog) DeleteBelow(offset uint64) error {
 	return l.p.raft.DeleteBelow(storage.Offset(offset))
 }
+
+// Confirm implements nats.Log.
+func (l natsLog) Confirm(ctx context.Context) error { return l.p.raft.Group().Confirm(ctx) }
 
 // Bounds implements nats.Log.
 func (l natsLog) Bounds() (start, end uint64, bytes int64) {
@@ -146,7 +158,7 @@ func (r *natsReader) Next(visit func(*nats.Record)) (next uint64, err error) {
 	erased, now := r.log.erased(from), p.expiredBy()
 	rec := new(nats.Record)
 	for _, e := range entries {
-		rec.Stored = e.Time
+		rec.Stored, rec.Own = e.Time, uint64(e.Term) == p.followers.led.Load()
 		err := raft.Records(e, func(o storage.Offset, record *wire.Record) {
 			if o >= from && o < high && (erased == nil || !erased.Match(o, record)) && (now == 0 || !record.Expired(e.Time, now)) {
 				rec.Record, rec.Offset = record, uint64(o)

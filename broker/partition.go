@@ -495,7 +495,12 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 		ID: group, Server: n.server, Log: data, Stable: stable, Logger: log,
 		Fatal: n.fatal, Committed: n.committed, Advanced: p.advanced, Budget: n.budget, Clock: n.config().Clock,
 		Observer: n.metrics.Partition(p.count), Attachment: (*replicated)(p), Older: p.tier, Damaged: func(c *storage.CorruptError) { n.foundDamage(p, c) },
-		Leadership: func(leads bool, _ storage.Term) { p.consumers.lead(leads); n.leadershipChanged(p, leads); n.tellNATS() },
+		Leadership: func(leads bool, term storage.Term) {
+			p.consumers.lead(leads)
+			p.followers.lead(leads, term)
+			n.leadershipChanged(p, leads)
+			n.tellNATS()
+		},
 	}
 	isNew := data.Bounds().Last == 0
 	switch {

@@ -273,6 +273,8 @@ func (p *peers) serve(c net.Conn, credentials []byte) {
 		p.gateway(c, theirs.Client)
 	case forNATS:
 		p.natsClient(c, theirs.Client)
+	case forNATSRoute:
+		p.natsRoute(c, theirs.Node)
 	}
 }
 

@@ -271,7 +271,7 @@ func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, size int64)
 		}
 	}
 	if conditions != nil {
-		if conditions.IDs = s.loop.subjectIDs(b, raw, conditions.IDs); len(conditions.IDs) > 0 {
+		if conditions.IDs = s.loop.subjectIDs(b, raw, conditions.IDs, s.forNATS); len(conditions.IDs) > 0 {
 			if err := s.node.allRead(cluster.FormatIDs); err != nil {
 				return nil, err
 			}

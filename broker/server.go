@@ -28,7 +28,7 @@ func (s *server) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
 		if e.secured != nil {
 			sess.secure(e)
 		} else if e.inside {
-			sess.identity = e.identity
+			sess.identity, sess.inside = e.identity, true
 			sess.log = s.node.log.WithLazy(zap.Stringer("client", &sess.identity))
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"github.com/panjf2000/gnet/v2"
@@ -48,6 +49,8 @@ type session struct {
 	whileStopping bool      // the client connected when the node was already stopping, so the node does not wait for it
 
 	identity   auth.Identity // does not change after WELCOME
+	inside     bool          // the client is a gateway in a node
+	forNATS    bool          // it is the gateway for clients of NATS
 	proving    bool          // the node asks the others whether they know the client's token
 	answers    answers       // what the rules have said about the client
 	checked    *access       // the rules by which open conversations were last checked
@@ -214,6 +217,7 @@ func (s *session) welcome(h *wire.Hello) {
 	s.out = w.AppendTo(s.output(), 0)
 	s.state = stateReady
 	s.welcomed = true
+	s.forNATS = s.inside && strings.HasPrefix(h.Client, natsClientName+" ")
 	s.loop.count.Sessions.Add(1)
 	s.log.Debug("client connected", zap.String("software", h.Client))
 	switch {

@@ -16,24 +16,28 @@ import (
 const ackPrefix = "$JS.ACK."
 
 // ack serves what a client says of a record: nothing or +ACK, -NAK, +WPI (it still works), +TERM, or +NXT (it wants the next one).
-func (c *conn) ack(o *operation) {
+func (c *conn) ack(o *operation) error {
 	f := strings.Split(string(o.subject[len(ackPrefix):]), ".")
 	reply := string(o.reply)
 	if len(f) < 7 {
-		return
+		return errNoConsumer
 	}
 	seq, err := strconv.ParseUint(f[3], 10, 64)
 	if err != nil || seq == 0 {
-		return
+		return errNoConsumer
 	}
 	k, err := c.server.consumer(f[0], f[1])
 	if err != nil {
-		return
+		return err
+	}
+	if err := c.mayConsume(k.stream.log.Stream(), k.shown.Load()); err != nil {
+		c.violates("Publish", string(o.subject), err)
+		return err
 	}
 	word, argument, _ := bytes.Cut(bytes.TrimSpace(o.data), []byte(" "))
 	verb, argument := string(word), bytes.Clone(argument)
 	offset := seq - 1
-	k.do(func() {
+	taken := k.do(func() {
 		k.used = time.Now()
 		switch verb {
 		case "-NAK":
@@ -42,20 +46,27 @@ func (c *conn) ack(o *operation) {
 			if d := k.pending[offset]; d != nil && !d.queued {
 				k.extend(d, k.used.Add(k.config.wait(d.count)))
 			}
-		default: // +ACK, +TERM, +NXT, and nothing, as nats.py says it
+		case "+ACK", "+OK", "+TERM", "+NXT", "": // nats.py says nothing
 			k.acknowledge(offset)
 		}
 		if reply != "" && verb != "+NXT" {
 			k.progress.whenKept(func() { c.send(reply, nil, nil) })
 		}
 	})
+	if !taken {
+		return errNoConsumer
+	}
 	if verb == "+NXT" {
 		c.pull(f[0], f[1], argument, reply)
 	}
+	return nil
 }
 
 // acknowledge notes that a record is done; if the consumer says so, with all before it.
 func (k *consumer) acknowledge(offset uint64) {
+	if offset < k.resumed {
+		k.acknowledgeEarlier(offset)
+	}
 	if k.config.Ack != "all" {
 		k.finish(offset)
 		return
@@ -70,6 +81,34 @@ func (k *consumer) acknowledge(offset uint64) {
 	for _, o := range all {
 		k.finish(o)
 	}
+}
+
+// acknowledgeEarlier notes that a record is done that an earlier leader has delivered. This one would deliver it again.
+func (k *consumer) acknowledgeEarlier(offset uint64) {
+	k.stream.mu.Lock()
+	defer k.stream.mu.Unlock()
+	x, c := k.stream.index, &k.cursor
+	for c.next <= offset {
+		at, found := x.find(c.next, c.want)
+		if !found || at > offset {
+			break
+		}
+		c.only, c.next = append(c.only, at), at+1
+	}
+	k.last = max(k.last, min(c.next, sequence(offset)))
+	from, found := slices.BinarySearch(c.only, offset)
+	to := from
+	if found {
+		to++
+	}
+	if k.config.Ack == "all" {
+		from = 0
+	}
+	for _, done := range c.only[from:to] {
+		k.progress.done(done)
+	}
+	c.only = slices.Delete(c.only, from, to)
+	c.left -= uint64(to - from)
 }
 
 // refuse has a record be delivered again, at once or after a delay.
@@ -88,8 +127,6 @@ func (k *consumer) refuse(offset uint64, argument []byte) {
 		} else if given, err := time.ParseDuration(string(argument)); err == nil {
 			delay = given
 		}
-	} else if len(k.config.Backoff) > 0 {
-		delay = k.config.wait(d.count)
 	}
 	if delay <= 0 {
 		k.redeliver(offset)

@@ -13,6 +13,9 @@ import (
 // apiPrefix begins the subjects of requests to JetStream. The answer is a message on the reply subject.
 const apiPrefix = "$JS.API."
 
+// nextPrefix begins the subjects of requests for records.
+const nextPrefix = apiPrefix + "CONSUMER.MSG.NEXT."
+
 // function is one function of the API. Those of a family stand together, each family in a file of its own.
 type function struct {
 	name string // how the subject goes on after apiPrefix
@@ -26,6 +29,8 @@ type function struct {
 	serve func(*call) (any, error)
 	// quick functions do not wait, so they run before the client's next operation is read.
 	quick bool
+	// anywhere functions do not need the leader of their stream.
+	anywhere bool
 }
 
 var functions = func() map[string]*function {
@@ -60,15 +65,22 @@ func (c *conn) jetstream(o *operation) {
 	case bytes.HasPrefix(o.subject, []byte(apiPrefix)):
 		c.api(o)
 	case bytes.HasPrefix(o.subject, []byte(ackPrefix)):
-		if !c.elsewhere(streamOf(o.subject, 2), o) {
-			c.ack(o)
-		}
+		c.atLeader(o, c.ack)
 	case bytes.HasPrefix(o.subject, []byte(flowPrefix)):
-		if !c.elsewhere(streamOf(o.subject, 2), o) {
-			c.flow(string(o.subject))
-		}
-	case len(o.reply) > 0:
-		c.server.noResponders(o.reply, o.subject)
+		c.atLeader(o, c.flow)
+	default:
+		c.noResponders(o)
+	}
+}
+
+// atLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
+func (c *conn) atLeader(o *operation, serve func(*operation) error) {
+	passed, err := c.elsewhere(streamOf(o.subject, 2), o)
+	if !passed && err == nil {
+		err = serve(o)
+	}
+	if err != nil {
+		c.noResponders(o)
 	}
 }
 
@@ -94,9 +106,19 @@ func (c *conn) api(o *operation) {
 	case f.args > 0 && len(args) > f.args:
 		args = append(args[:f.args-1:f.args-1], strings.Join(args[f.args-1:], "."))
 	}
-	if f.args > 0 {
+	if f.args > 0 && !f.anywhere {
 		stream, _, _ := strings.Cut(args[0], ".")
-		if c.elsewhere(stream, o) {
+		switch passed, err := c.elsewhere(stream, o); {
+		case passed:
+			return
+		case err != nil && bytes.HasPrefix(o.subject, []byte(nextPrefix)):
+			c.later(q.askAgain)
+			return
+		case err != nil && f.answer == "": // the client would take JSON for a record
+			c.noResponders(o)
+			return
+		case err != nil:
+			q.respond(nil, err)
 			return
 		}
 	}
@@ -147,11 +169,6 @@ func (q *call) respond(result any, err error) {
 	q.send(q.reply, nil, b)
 }
 
-// send sends a message to whoever subscribes to the subject.
-func (c *conn) send(to string, head, data []byte) bool {
-	return to != "" && c.server.router.deliver(&message{subject: []byte(to), head: head, data: data}, nil)
-}
-
 // decode reads the request's JSON. An empty request is an empty object.
 func (q *call) decode(into any) error {
 	if len(bytes.TrimSpace(q.body)) == 0 {
@@ -182,10 +199,11 @@ func paged[T any](all []T, offset, limit int) ([]T, page) {
 
 // accountInfo serves INFO. nats.js and the key-value clients ask it first.
 func (q *call) accountInfo() (any, error) {
-	streams := 0
+	streams, consumers := 0, 0
 	for _, st := range q.server.node.Catalog().Living() {
 		if served(st) == nil {
 			streams++
+			consumers += len(keptConsumers(st))
 		}
 	}
 	type limits struct {
@@ -207,7 +225,7 @@ func (q *call) accountInfo() (any, error) {
 		Consumers int            `json:"consumers"`
 		Limits    limits         `json:"limits"`
 		API       map[string]int `json:"api"`
-	}{Streams: streams, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}, nil
+	}{Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}, nil
 }
 
 // apiError is how JetStream refuses something. Clients show the description word for word.

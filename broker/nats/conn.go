@@ -17,7 +17,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// conn is the connection of one client. One goroutine reads and serves it, another one writes.
+// conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
 type conn struct {
 	server   *Server
 	id       uint64
@@ -25,13 +25,17 @@ type conn struct {
 	log      *zap.Logger
 	identity auth.Identity
 	since    time.Time
-	inside   bool // it comes from another node, see link
-	open     bool // the client may do everything
+	inside   bool   // it comes from another node, see link
+	route    *route // nil: it is a client's
+	open     bool   // the client may do everything
 
 	// Only the reading goroutine uses these.
 	options   options
 	unserved  int64 // bytes that the node counts for this connection
 	capturing capturing
+	ahead     bool // much waits for a subscriber of the last messages
+	unsettled bool // other nodes may not know the subscriptions as they are
+	unheard   bool // the same, of a subscription that may get records of streams
 
 	naming    sync.Mutex     // guards publishes and release
 	publishes *client.Client // nil: nobody has needed it
@@ -43,8 +47,10 @@ type conn struct {
 
 	calls   chan struct{} // holds one item for each request to JetStream that runs
 	waiting atomic.Int64  // messages to streams without an answer
+	stored  chan struct{} // gets an item when waiting falls to 0
 
 	connected atomic.Bool  // the client has sent CONNECT, and may go on
+	headers   atomic.Bool  // it can read messages with headers
 	heard     atomic.Int64 // when it last sent something, Unix ns
 	partial   atomic.Int64 // since when an operation has been arriving, Unix ns; 0: none is
 	pinged    atomic.Bool  // the client owes a PONG
@@ -53,7 +59,7 @@ type conn struct {
 	subs map[string]*subscription
 
 	outbox
-	closer
+	links
 }
 
 // buffers of a connection have at least and at most so many bytes, unless an operation needs more.
@@ -64,7 +70,7 @@ const (
 
 func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
-		calls: make(chan struct{}, mostCalls)}
+		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.options = options{Verbose: true, Echo: true}
 	c.heard.Store(c.since.UnixNano())
@@ -75,9 +81,9 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 // read serves what the client sends, until the connection ends.
 func (c *conn) read() {
 	defer c.end()
-	buf, have, need := make([]byte, smallBuffer), 0, 1
+	buf, have, need, filled := make([]byte, smallBuffer), 0, 1, false
 	for {
-		if need > len(buf) || have == len(buf) {
+		if need > len(buf) || filled && len(buf) < largeBuffer {
 			size := min(max(2*len(buf), need), max(need, largeBuffer))
 			if !c.countUnserved(int64(size)) {
 				c.log.Info("connection closed: too many bytes of unfinished messages wait in this node")
@@ -92,22 +98,27 @@ func (c *conn) read() {
 		now := time.Now()
 		c.heard.Store(now.UnixNano())
 		have += n
-		if have < need {
+		if filled = have == len(buf); have < need {
 			continue
 		}
 		used, err := c.serve(buf[:have], &need)
+		c.flushLinks()
 		if err != nil {
 			c.fatal(err)
 			return
 		}
+		if c.ahead {
+			c.ahead = false
+			time.Sleep(pause)
+		}
 		have = copy(buf, buf[used:have])
+		if len(buf) > largeBuffer && need <= largeBuffer { // after a large message
+			buf = append(make([]byte, 0, largeBuffer), buf[:have]...)[:largeBuffer]
+			c.countUnserved(0)
+		}
 		switch {
 		case have == 0:
 			c.partial.Store(0)
-			if len(buf) > largeBuffer { // after a large message
-				buf = make([]byte, smallBuffer)
-				c.countUnserved(0)
-			}
 		case used > 0 || c.partial.Load() == 0:
 			c.partial.Store(now.UnixNano())
 		}
@@ -126,8 +137,16 @@ func (c *conn) countUnserved(size int64) bool {
 
 // serve serves the operations in b, and returns how many bytes they have. need is how many bytes there must be before the next call.
 func (c *conn) serve(b []byte, need *int) (used int, err error) {
+	next := parse
+	if c.route != nil {
+		next = parseFrame
+	}
 	for o := new(operation); used < len(b); {
-		n, err := parse(b[used:], o)
+		if c.route == nil && (b[used] == '\r' || b[used] == '\n') { // empty lines do not pile up in the buffer
+			used++
+			continue
+		}
+		n, err := next(b[used:], o)
 		if errors.Is(err, errShort) {
 			*need = n
 			return used, nil
@@ -146,6 +165,10 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 
 // do serves one operation. An error ends the connection.
 func (c *conn) do(o *operation) error {
+	if c.route != nil {
+		c.routed(o)
+		return nil
+	}
 	if !c.connected.Load() && o.verb != verbConnect {
 		if c.server.node.Secure() {
 			return errAuthorization
@@ -157,7 +180,10 @@ func (c *conn) do(o *operation) error {
 		if err := c.connect(o.options); err != nil {
 			return err
 		}
-	case verbPing:
+	case verbPing: // clients use it to wait until the server has served all before it
+		c.flushLinks()
+		c.settle()
+		c.awaitStored(c.server.node.Limits().Settle)
 		c.say("PONG\r\n")
 		return nil
 	case verbPong:
@@ -182,53 +208,11 @@ func (c *conn) do(o *operation) error {
 	return nil
 }
 
-// subscribe serves SUB. It returns false if the client may not do that.
-func (c *conn) subscribe(o *operation) bool {
-	s := &subscription{conn: c, sid: string(o.sid), filter: string(o.subject), queue: string(o.queue)}
-	var err error
-	if !validFilter(s.filter) {
-		err = errFilter
-	} else if !private(s.filter) {
-		err = c.may(auth.Read, "", s.filter)
-	}
-	if err != nil {
-		c.violates("Subscription", s.filter, err)
-		return false
-	}
-	c.mu.Lock()
-	if c.subs[s.sid] != nil { // a repetition changes nothing
-		c.mu.Unlock()
-		return true
-	}
-	c.subs[s.sid] = s
-	c.mu.Unlock()
-	if !private(s.filter) {
-		c.server.tails.add(s)
-	}
-	c.server.router.add(s)
-	c.server.subscribed(s)
-	return true
-}
-
-var errFilter = errors.New("the subject has an empty token, or > before its end")
-
-// private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these: each has
-// a long random name, which only those know whom the client asks.
-func private[S ~string | ~[]byte](filter S) bool {
-	const prefix, least = "_INBOX.", 20
-	if len(filter) < len(prefix)+least || string(filter[:len(prefix)]) != prefix {
-		return false
-	}
-	for _, c := range []byte(filter[len(prefix) : len(prefix)+least]) {
-		if c == '.' || c == '*' || c == '>' {
-			return false
-		}
-	}
-	return true
-}
-
 // violates tells the client that it may not use a subject. Clients go on after these texts, and close after others.
 func (c *conn) violates(what, subject string, err error) {
+	if c.route != nil {
+		return
+	}
 	reason := strings.Map(func(r rune) rune {
 		if r < ' ' || r == '\'' {
 			return -1
@@ -236,33 +220,6 @@ func (c *conn) violates(what, subject string, err error) {
 		return r
 	}, err.Error())
 	c.say("-ERR 'Permissions Violation for " + what + " to \"" + subject + "\": " + reason + "'\r\n")
-}
-
-// unsub serves UNSUB.
-func (c *conn) unsub(sid string, most int64) {
-	c.mu.Lock()
-	s := c.subs[sid]
-	c.mu.Unlock()
-	if s == nil { // clients say it again after the last message has come
-		return
-	}
-	s.max.Store(most)
-	if most == 0 || s.got.Load() >= most {
-		c.unsubscribe(s)
-	}
-}
-
-// unsubscribe ends a subscription.
-func (c *conn) unsubscribe(s *subscription) {
-	c.mu.Lock()
-	known := c.subs[s.sid] == s
-	if known {
-		delete(c.subs, s.sid)
-	}
-	c.mu.Unlock()
-	if known {
-		c.server.drop(s)
-	}
 }
 
 // publish serves PUB and HPUB.
@@ -280,13 +237,13 @@ func (c *conn) publish(o *operation) {
 		return
 	}
 	m := message{subject: o.subject, reply: o.reply, head: o.head, data: o.data}
-	without := c
-	if c.options.Echo {
-		without = nil
+	if !c.options.Echo {
+		m.without = c
 	}
-	if !c.server.router.deliver(&m, without) && len(o.reply) > 0 && c.options.NoResponders {
-		c.server.noResponders(o.reply, o.subject)
+	if !c.server.router.deliver(&m) {
+		c.noResponders(o)
 	}
+	c.ahead = c.ahead || m.ahead
 }
 
 // mayPublish returns an error if the client may not publish to the subject.
@@ -309,7 +266,9 @@ func (c *conn) may(action auth.Action, resource string, subjects ...string) erro
 
 // end releases everything after the connection has ended.
 func (c *conn) end() {
-	c.server.awaitAnswers(c)
+	if c.server.stopping() { // a client that has gone needs no answers
+		c.awaitStored(lastWrites)
+	}
 	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
 	c.outbox.stop()
 	c.mu.Lock()
@@ -320,13 +279,13 @@ func (c *conn) end() {
 		c.server.drop(s)
 	}
 	c.countUnserved(0)
-	c.unlink("")
-	c.naming.Lock()
+	c.eachLink((*link).finish)
+	for range cap(c.calls) { // requests that still run may use the publisher
+		c.calls <- struct{}{}
+	}
 	if c.release != nil {
 		c.release()
 	}
-	c.naming.Unlock()
-	c.server.forget(c)
 }
 
 // fatal tells the client why the connection ends.
@@ -336,7 +295,9 @@ func (c *conn) fatal(err error) {
 		text = protocolError(err.Error())
 	}
 	c.log.Info("connection closed", zap.String("reason", string(text)))
-	c.say("-ERR '" + string(text) + "'\r\n")
+	if c.route == nil {
+		c.say("-ERR '" + string(text) + "'\r\n")
+	}
 }
 
 // recheck looks whether the client still has the rights that it had.
@@ -355,7 +316,7 @@ func (c *conn) recheck() {
 		c.hangUpSoon()
 		return
 	}
-	if rules == before || before == nil {
+	if rules == before {
 		return
 	}
 	c.mu.Lock()
@@ -383,6 +344,8 @@ func (c *conn) look(now time.Time, l *Limits) {
 	since := func(ns int64) time.Duration { return now.Sub(time.Unix(0, ns)) }
 	partial, silent := c.partial.Load(), since(c.heard.Load())
 	switch {
+	case c.route != nil:
+		c.lookAtRoute(now)
 	case !c.connected.Load() && now.Sub(c.since) > l.Handshake:
 		c.drop(ClosedHandshake, "the client did not say who it is")
 	case c.stuck(now, l.Slow):
@@ -399,8 +362,12 @@ func (c *conn) look(now time.Time, l *Limits) {
 
 // drop closes the connection at once, after what can be sent without waiting.
 func (c *conn) drop(cause Cause, why string) {
-	c.server.node.Closed(cause)
-	c.log.Info("connection closed: " + why)
+	if c.route != nil {
+		c.log.Warn("the route to another node ends, and messages for its clients are lost until the next one: " + why)
+	} else {
+		c.server.node.Closed(cause)
+		c.log.Info("connection closed: " + why)
+	}
 	c.hangUp()
 }
 

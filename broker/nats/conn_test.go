@@ -27,7 +27,8 @@ type fakeNode struct {
 	unserved atomic.Int64
 	closed   chan Cause
 	rules    atomic.Int64 // counts changes
-	looked   atomic.Bool  // somebody has asked for rules
+	cluster  *fakeCluster
+	number   uint64 // in cluster
 	may      func(action auth.Action, subjects []string) error
 }
 
@@ -56,10 +57,12 @@ func (n *fakeNode) Rights(auth.Identity) Rights {
 }
 
 func (n *fakeNode) Valid(id *auth.Identity) (any, error) {
-	defer n.looked.Store(true)
 	return n.rules.Load(), nil
 }
 func (n *fakeNode) Catalog() *cluster.State { return new(cluster.State) }
+
+// patience bounds every wait. A test that reaches it has failed.
+const patience = time.Minute
 
 // serve starts a server for the test.
 func serve(t *testing.T, n *fakeNode) *Server {
@@ -68,7 +71,7 @@ func serve(t *testing.T, n *fakeNode) *Server {
 		n.most = 1 << 20
 	}
 	if n.limits == (Limits{}) {
-		n.limits = Limits{time.Minute, time.Minute, time.Minute, time.Minute}
+		n.limits = Limits{patience, patience, patience, patience, patience}
 	}
 	n.closed = make(chan Cause, 10)
 	s := New(n, "test", zap.NewNop())
@@ -110,7 +113,7 @@ func talk(t *testing.T, s *Server) *talker {
 	}
 	go s.Serve(socket, auth.Identity{}, nil)
 	c := &talker{t, client, bufio.NewReader(client)}
-	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(patience))
 	if line := c.line(); !strings.HasPrefix(line, "INFO {") {
 		t.Fatalf("the server begins with %q", line)
 	}
@@ -178,9 +181,9 @@ func TestDeadlines(t *testing.T) {
 		say    string
 		want   Cause
 	}{
-		{Limits{0, never, never, never}, "", ClosedHandshake},
-		{Limits{never, 0, never, never}, "PING\r\n", ClosedIdle},
-		{Limits{never, never, 0, never}, "PUB a 100\r\nhalf", ClosedFrame},
+		{Limits{0, never, never, never, never}, "", ClosedHandshake},
+		{Limits{never, 0, never, never, never}, "PING\r\n", ClosedIdle},
+		{Limits{never, never, 0, never, never}, "PUB a 100\r\nhalf", ClosedFrame},
 	} {
 		n := &fakeNode{limits: c.limits}
 		client := talk(t, serve(t, n))
@@ -231,10 +234,6 @@ func TestWithdrawnRight(t *testing.T) {
 	c := talk(t, serve(t, n))
 	c.say("CONNECT {\"verbose\":false,\"pass\":\"right\"}\r\nSUB a 1\r\nPING\r\n")
 	c.expect("PONG")
-	for !n.looked.Load() { // the server has seen the rules that hold
-		c.say("PING\r\n")
-		c.expect("PONG")
-	}
 	withdrawn.Store(true)
 	n.rules.Store(2)
 	c.expect(`-ERR 'Permissions Violation for Subscription to "a": not any more'`)
@@ -260,4 +259,20 @@ func TestUnsubscribeAfter(t *testing.T) {
 	c := talk(t, serve(t, new(fakeNode)))
 	c.say("CONNECT {\"verbose\":false}\r\nSUB a 1\r\nUNSUB 1 2\r\nPUB a 1\r\n1\r\nPUB a 1\r\n2\r\nPUB a 1\r\n3\r\nUNSUB 1\r\nPING\r\n")
 	c.expect("MSG a 1 1", "1", "MSG a 1 1", "2", "PONG")
+}
+
+// Empty lines need no memory, however many there are, and answers to a client that does not read them have the same limit as messages.
+func TestEndlessInput(t *testing.T) {
+	n := &fakeNode{most: 64 << 10}
+	c := talk(t, serve(t, n))
+	c.say(strings.Repeat("\r\n", 6<<20) + "PING\r\n") // more than the node has for unfinished operations
+	c.expect("PONG")
+	for pings := []byte(strings.Repeat("PING\r\n", 10_000)); len(n.closed) == 0; {
+		if _, err := c.Write(pings); err != nil {
+			break
+		}
+	}
+	if len(n.closed) == 0 || <-n.closed != ClosedUnread {
+		t.Error("the client was not disconnected for what it has left unread")
+	}
 }

@@ -17,6 +17,8 @@ type consumer struct {
 	created time.Time
 	log     *zap.Logger
 	shown   atomic.Pointer[consumerConfig] // config, for other goroutines
+	removed atomic.Bool                    // somebody has removed it, or it has expired
+	stopped chan struct{}                  // closed when it has ended
 
 	inbox struct {
 		sync.Mutex
@@ -36,12 +38,13 @@ type consumer struct {
 	pending  map[uint64]*delivery
 	again    []uint64  // offsets of pending records to be delivered again, in order
 	due      time.Time // no record of pending is due before
+	retry    time.Time // when it tries again to read a record; zero: reading works
 	waiting  []*pull
 	push     push
 	used     time.Time // when somebody last used it
 	progress progress
 	over     bool
-	removed  bool // somebody has removed it
+	resumed  uint64 // an earlier leader may have delivered the records below this offset
 }
 
 // place is a position, for a client.
@@ -60,7 +63,7 @@ type delivery struct {
 }
 
 func newConsumer(s *stream, c *consumerConfig, created time.Time) *consumer {
-	k := &consumer{stream: s, name: c.Name, config: c, created: created, pending: make(map[uint64]*delivery), used: time.Now(),
+	k := &consumer{stream: s, name: c.Name, config: c, created: created, pending: make(map[uint64]*delivery), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", s.log.Stream().Name), zap.String("consumer", c.Name))}
 	k.inbox.wake = make(chan struct{}, 1)
 	return k
@@ -100,6 +103,7 @@ func (k *consumer) wake() { signal(k.inbox.wake) }
 
 // run does the consumer's work until it ends.
 func (k *consumer) run() {
+	defer close(k.stopped)
 	defer k.stop()
 	defer k.stream.log.Follow(k.wake)()
 	timer := time.NewTimer(time.Hour)
@@ -136,12 +140,11 @@ func (k *consumer) stop() {
 	for _, f := range work { // somebody may wait for it
 		f()
 	}
-	why := "409 Leadership Change" // clients ask again, and find the consumer where it is then
-	if st := k.stream.log.Stream(); k.removed || k.stream.server.node.Catalog().Stream(st.Name) == nil {
-		why = "409 Consumer Deleted"
+	if !k.removed.Load() {
+		k.progress.keepRest(k)
 	}
 	for _, p := range k.waiting {
-		p.end(why)
+		p.end(k.whyEnded())
 	}
 	k.waiting = nil
 	if k.reader != nil {
@@ -160,16 +163,28 @@ func (k *consumer) stop() {
 	k.stream.server.mu.Unlock()
 }
 
+// leaderChanged is the status after which clients ask again, and find the consumer where it is then.
+const leaderChanged = "409 Leadership Change"
+
+// whyEnded returns the status for clients that want records of a consumer that has ended.
+func (k *consumer) whyEnded() string {
+	if k.removed.Load() || k.stream.server.node.Catalog().Stream(k.stream.log.Stream().Name) == nil {
+		return "409 Consumer Deleted"
+	}
+	return leaderChanged
+}
+
 // serve delivers what can be delivered now, and returns when there is something to do by itself.
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()
-	if k.stream.log.Gone() || !k.stream.log.Leads() {
+	if k.stream.log.Gone() || !k.stream.log.Leads() || k.stream.followed.Load() {
 		k.over = true
 		return now
 	}
 	if k.expired(now) {
 		if k.config.Durable == "" {
-			k.over, k.removed = true, true
+			k.over = true
+			k.removed.Store(true)
 			return now
 		}
 		k.used = now
@@ -179,10 +194,16 @@ func (k *consumer) serve() (next time.Time) {
 			}
 		})
 	}
+	if !k.retry.After(now) {
+		k.retry = time.Time{}
+	}
 	k.takeBack(now)
 	if err := k.stream.look(func(*index) {}); err != nil {
 		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
 		return now.Add(time.Second)
+	}
+	if k.full() {
+		k.dropDeleted()
 	}
 	if k.config.DeliverTo != "" {
 		k.pushAll(now)
@@ -215,6 +236,7 @@ func (k *consumer) nextTime(now time.Time) time.Time {
 		}
 	}
 	sooner(k.due)
+	sooner(k.retry)
 	for _, p := range k.waiting {
 		sooner(p.expires)
 		sooner(p.beat)
@@ -223,7 +245,9 @@ func (k *consumer) nextTime(now time.Time) time.Time {
 		sooner(k.used.Add(k.config.Inactive + time.Millisecond))
 	}
 	sooner(k.push.beat)
-	sooner(k.progress.due)
+	if !k.progress.keeping { // otherwise the end of that wakes the consumer
+		sooner(k.progress.due)
+	}
 	return next
 }
 
@@ -260,29 +284,40 @@ func (k *consumer) redeliver(offset uint64) {
 	k.again = append(k.again, offset)
 }
 
-// next returns the next record to deliver, and how many are left after it. It returns none if there is none, or if too many are not acknowledged.
+// next returns the next record to deliver, and how many are left after it. It returns none if there is none, if too many are not acknowledged, or
+// if the log cannot be read at present.
 func (k *consumer) next() (r *record, left uint64) {
-	for len(k.again) > 0 {
-		offset := k.again[0]
-		if r = k.single(offset); r != nil {
-			return r, k.left()
+	for k.retry.IsZero() {
+		var err error
+		if len(k.again) > 0 {
+			offset := k.again[0]
+			if r, err = k.single(offset); r == nil && err == nil { // the stream has deleted it
+				k.finish(offset)
+			}
+			left = k.left()
+		} else {
+			if k.full() {
+				return nil, 0
+			}
+			k.stream.mu.Lock()
+			offset, after, ok := k.stream.index.take(&k.cursor)
+			k.stream.mu.Unlock()
+			if !ok {
+				return nil, 0
+			}
+			if r, err = k.read(offset); err != nil {
+				k.untake(offset)
+			}
+			left = after
 		}
-		k.finish(offset) // the stream has deleted it
-	}
-	for {
-		if k.full() {
-			return nil, 0
-		}
-		k.stream.mu.Lock()
-		offset, left, ok := k.stream.index.take(&k.cursor)
-		k.stream.mu.Unlock()
-		if !ok {
-			return nil, 0
-		}
-		if r = k.read(offset); r != nil {
+		if err != nil {
+			k.log.Warn("a consumer cannot read a record, and tries again", zap.Error(err))
+			k.retry = time.Now().Add(time.Second)
+		} else if r != nil {
 			return r, left
 		}
 	}
+	return nil, 0
 }
 
 // full reports whether clients have to acknowledge something before they get new records.
@@ -290,19 +325,41 @@ func (k *consumer) full() bool {
 	return k.config.Ack != "none" && k.config.MaxAckPending > 0 && len(k.pending) >= k.config.MaxAckPending
 }
 
+// dropDeleted stops waiting for the acks of records that the stream no longer has.
+func (k *consumer) dropDeleted() {
+	var gone []uint64
+	k.stream.mu.Lock()
+	for offset := range k.pending {
+		if k.stream.index.at(offset) == 0 {
+			gone = append(gone, offset)
+		}
+	}
+	k.stream.mu.Unlock()
+	for _, offset := range gone {
+		k.finish(offset)
+	}
+}
+
 // giveBack undoes next.
 func (k *consumer) giveBack(r *record) {
 	if len(k.again) > 0 && k.again[0] == r.offset {
 		return
 	}
+	if k.untake(r.offset) {
+		k.ahead = slices.Insert(k.ahead, 0, r)
+	}
+}
+
+// untake makes a record the next one of the cursor again. It returns false if the record was deleted meanwhile.
+func (k *consumer) untake(offset uint64) bool {
 	k.stream.mu.Lock()
 	defer k.stream.mu.Unlock()
-	if k.stream.index.at(r.offset) == 0 { // it was deleted meanwhile
-		return
+	if k.stream.index.at(offset) == 0 {
+		return false
 	}
-	k.cursor.only = slices.Insert(k.cursor.only, 0, r.offset)
+	k.cursor.only = slices.Insert(k.cursor.only, 0, offset)
 	k.cursor.left++
-	k.ahead = slices.Insert(k.ahead, 0, r)
+	return true
 }
 
 func (k *consumer) left() uint64 {
@@ -312,36 +369,41 @@ func (k *consumer) left() uint64 {
 }
 
 // single reads one record. It returns nil if the record is gone.
-func (k *consumer) single(offset uint64) (r *record) {
-	if _, err := k.stream.log.At(offset, func(found *Record) { r = copyOf(found) }); err != nil {
-		k.log.Warn("a record cannot be read", zap.Uint64("offset", offset), zap.Error(err))
+func (k *consumer) single(offset uint64) (r *record, err error) {
+	k.stream.mu.Lock()
+	visible := k.stream.index.at(offset) != 0
+	k.stream.mu.Unlock()
+	if visible {
+		_, err = k.stream.log.At(offset, func(found *Record) { r = copyOf(found) })
 	}
-	return r
+	return r, err
 }
 
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
 // gone.
-func (k *consumer) read(offset uint64) *record {
+func (k *consumer) read(offset uint64) (*record, error) {
 	passed := 0
 	for passed < len(k.ahead) && k.ahead[passed].offset < offset {
 		passed++
 	}
-	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 && offset >= k.through || offset < k.through && len(k.ahead) == 0 {
-		k.fill(offset)
+	if k.ahead = k.ahead[passed:]; len(k.ahead) == 0 || k.ahead[0].offset > offset {
+		if err := k.fill(offset); err != nil {
+			return nil, err
+		}
 	}
 	if len(k.ahead) == 0 || k.ahead[0].offset != offset {
-		return nil
+		return nil, nil
 	}
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
-	return r
+	return r, nil
 }
 
 // farAhead is how many records the reader passes rather than looking for a place in the log.
 const farAhead = 1 << 10
 
 // fill reads records from an offset on.
-func (k *consumer) fill(offset uint64) {
+func (k *consumer) fill(offset uint64) error {
 	if k.reader == nil {
 		k.reader = k.stream.log.Reader(offset)
 	} else if offset < k.through || offset > k.through+farAhead {
@@ -355,17 +417,40 @@ func (k *consumer) fill(offset uint64) {
 				k.ahead = append(k.ahead, copyOf(r))
 			}
 		})
-		if k.through = next; err != nil || next == before {
-			if err != nil {
-				k.log.Warn("records cannot be read", zap.Error(err))
-			}
-			return
+		if err != nil {
+			k.reader.Close()
+			k.reader, k.ahead = nil, nil
+			return err
+		}
+		if k.through = next; next == before {
+			break
 		}
 	}
+	return nil
 }
 
-// hand makes the reply subject of a delivery, and notes the delivery.
-func (k *consumer) hand(r *record, left uint64, now time.Time) (ack []byte) {
+// offer returns the message with which a record would be delivered now, without its recipients.
+func (k *consumer) offer(r *record, left uint64) message {
+	m := message{shown: r.subject, head: r.head, data: r.data}
+	if k.config.HeadersOnly {
+		m.head, m.data = withSize(r.head, len(r.data)), nil
+	}
+	count := 1
+	if d := k.pending[r.offset]; d != nil {
+		count += d.count
+	}
+	b := append(make([]byte, 0, 120), ackPrefix...)
+	b = append(append(b, k.stream.log.Stream().Name...), '.')
+	b = append(append(b, k.name...), '.')
+	for _, n := range []uint64{uint64(count), sequence(r.offset), k.sent + 1, uint64(r.time.UnixNano())} {
+		b = append(strconv.AppendUint(b, n, 10), '.')
+	}
+	m.reply = strconv.AppendUint(b, left, 10)
+	return m
+}
+
+// hand notes that a record is delivered.
+func (k *consumer) hand(r *record, now time.Time) {
 	k.sent++
 	d := k.pending[r.offset]
 	if d == nil {
@@ -384,13 +469,6 @@ func (k *consumer) hand(r *record, left uint64, now time.Time) (ack []byte) {
 		k.progress.done(r.offset)
 	}
 	k.used = now
-	b := append(make([]byte, 0, 120), ackPrefix...)
-	b = append(append(b, k.stream.log.Stream().Name...), '.')
-	b = append(append(b, k.name...), '.')
-	for _, n := range []uint64{uint64(d.count), sequence(r.offset), k.sent, uint64(r.time.UnixNano())} {
-		b = append(strconv.AppendUint(b, n, 10), '.')
-	}
-	return strconv.AppendUint(b, left, 10)
 }
 
 // extend sets until when a client has a record.

@@ -2,6 +2,7 @@ package nats
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -59,6 +60,8 @@ const (
 	defaultMaxWaiting    = 512
 	defaultInactive      = 5 * time.Second
 	shortestHeartbeat    = 100 * time.Millisecond
+	longestName          = 255
+	longestDeliverTo     = 1024
 )
 
 // consumerFields are the names of all fields in JSON.
@@ -78,12 +81,13 @@ func parseConsumerConfig(data json.RawMessage, name string) (*consumerConfig, er
 	for _, field := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := consumersLack[field]
 		switch {
-		case unset(given[field]):
+		case field == "max_ack_pending" || field == "metadata": // -1 is no limit, and not the default
+		case unset(given[field]) || field == "priority_policy" && string(given[field]) == `"none"`:
 			delete(given, field)
 		case lacks:
-			return nil, refuse(500, 10012, "%s", why)
+			return nil, refuse(400, 10012, "%s", why)
 		case !consumerFields[field]:
-			return nil, refuse(500, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
+			return nil, refuse(400, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
 		}
 	}
 	c := new(consumerConfig)
@@ -128,10 +132,10 @@ func (c *consumerConfig) complete() error {
 			*s.value = s.known[0]
 		}
 		if *s.value == "original" {
-			return refuse(500, 10012, "Tidewire delivers as fast as the client reads: leave out replay_policy")
+			return refuse(400, 10012, "Tidewire delivers as fast as the client reads: leave out replay_policy")
 		}
 		if !slices.Contains(s.known, *s.value) {
-			return refuse(500, 10012, "Tidewire does not know %q", *s.value)
+			return refuse(400, 10012, "Tidewire does not know %q", *s.value)
 		}
 	}
 	if c.Ack != "none" {
@@ -167,10 +171,16 @@ func (c *consumerConfig) complete() error {
 		return refuse(400, 10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
 	case c.Deliver != "by_start_sequence" && c.StartSeq > 0, c.Deliver != "by_start_time" && c.StartTime != nil:
 		return refuse(400, 10094, "consumer delivery policy is deliver %s, but another start is set", c.Deliver)
-	case c.Ack == "none" && c.MaxAckPending > 0:
+	case c.DeliverTo != "" && c.Ack == "none" && c.MaxAckPending > 0:
 		return refuse(400, 10082, "consumer requires ack policy for max ack pending")
 	case c.MaxDeliver > 0 && len(c.Backoff) > c.MaxDeliver:
 		return refuse(400, 10116, "max deliver is required to be > length of backoff values")
+	case len(c.Name) > longestName:
+		return refuse(400, 10102, "consumer name is too long, maximum allowed is %d", longestName)
+	case c.MaxWaiting < 0:
+		return refuse(400, 10087, "consumer max waiting needs to be positive")
+	case c.Inactive < 0 || c.Heartbeat < 0 || slices.ContainsFunc(c.Backoff, func(d time.Duration) bool { return d < 0 }):
+		return refuse(400, 10012, "inactive_threshold, idle_heartbeat and backoff cannot be below 0")
 	case c.AckWait < 0:
 		return refuse(400, 10183, "consumer ack wait needs to be positive")
 	case c.Heartbeat > 0 && c.Heartbeat < shortestHeartbeat:
@@ -181,6 +191,8 @@ func (c *consumerConfig) complete() error {
 		return refuse(400, 10089, "consumer flow control requires a push based consumer")
 	case c.DeliverTo != "" && !literal(c.DeliverTo):
 		return refuse(400, 10079, "consumer deliver subject has wildcards")
+	case len(c.DeliverTo) > longestDeliverTo || strings.ContainsAny(c.DeliverTo, " \t\r\n"):
+		return refuse(400, 10112, "invalid push consumer deliver subject")
 	case c.DeliverTo != "" && c.MaxWaiting > 0:
 		return refuse(400, 10080, "consumer in push mode can not set max waiting")
 	}
@@ -236,23 +248,31 @@ func keptConsumer(st *cluster.Stream, name string) *kept {
 	return k
 }
 
+func (c *consumerConfig) startText() string {
+	if c.StartTime == nil {
+		return ""
+	}
+	return c.StartTime.UTC().Format(time.RFC3339Nano)
+}
+
 // changes returns an error if a consumer that exists cannot get these settings.
 func (c *consumerConfig) changes(next *consumerConfig) error {
 	fixed := func(what, has, wants string) error {
 		if has == wants {
 			return nil
 		}
-		return refuse(500, 10012, "%s can not be updated: remove the consumer, and make another one", what)
+		return refuse(400, 10012, "%s can not be updated: remove the consumer, and make another one", what)
 	}
 	for _, err := range []error{
 		fixed("deliver policy", c.Deliver, next.Deliver), fixed("ack policy", c.Ack, next.Ack), fixed("durable name", c.Durable, next.Durable),
+		fixed("start sequence", fmt.Sprint(c.StartSeq), fmt.Sprint(next.StartSeq)), fixed("start time", c.startText(), next.startText()),
 	} {
 		if err != nil {
 			return err
 		}
 	}
 	if (c.DeliverTo == "") != (next.DeliverTo == "") {
-		return refuse(500, 10012, "can not update a push consumer to a pull consumer, or the other way: make another one")
+		return refuse(400, 10012, "can not update a push consumer to a pull consumer, or the other way: make another one")
 	}
 	return nil
 }

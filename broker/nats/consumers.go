@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -49,6 +52,7 @@ func (k *consumer) describe() (*consumerInfo, error) {
 	}
 	ok := k.ask(func() {
 		k.forget()
+		k.dropDeleted()
 		info = &consumerInfo{Stream: k.stream.log.Stream().Name, Name: k.name, Created: k.created, Config: k.config, Delivered: place{Consumer: k.sent, Stream: k.last},
 			Floor: k.floor(), AckPending: len(k.pending), Waiting: len(k.waiting), Pending: k.left(), PushBound: k.config.DeliverTo != "" && k.listens(), Time: time.Now().UTC()}
 		for _, d := range k.pending {
@@ -103,6 +107,23 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	return s.start(known.Config, known.Created, &state)
 }
 
+// resume starts the durable consumers of a stream that nobody asks for records: those that push, and those that end by themselves. After a restart
+// or an election they would not run otherwise.
+func (s *Server) resume(st *cluster.Stream) {
+	for name, note := range st.Notes {
+		name, ok := strings.CutPrefix(name, consumerNote)
+		if !ok || !strings.Contains(note, `"deliver_subject"`) && !strings.Contains(note, `"inactive_threshold"`) {
+			continue
+		}
+		if _, here := s.node.Leader(st.ID); !here {
+			return
+		}
+		if _, err := s.consumer(st.Name, name); err != nil {
+			s.log.Debug("a durable consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
+		}
+	}
+}
+
 // keptName is the name of a NATS consumer among those of the cluster, where `tidewire consumer ls` shows it.
 func keptName(stream, name string) string {
 	name = stream + "." + name
@@ -134,10 +155,13 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 			}
 			k.sent = x.count(x.first, k.cursor.want) - x.count(k.cursor.next, k.cursor.want)
 			k.sent -= min(k.sent, uint64(len(k.cursor.only)))
-			k.last = state.To
+			k.last, k.resumed = state.To, x.next
 		default:
 			begin(x, k)
-			k.last = min(k.cursor.next, x.next)
+			k.last = min(max(k.cursor.next, x.oldest()), x.next)
+			if len(k.cursor.only) > 0 {
+				k.last = k.cursor.only[0]
+			}
 		}
 		x.open(&k.cursor)
 	})
@@ -229,18 +253,20 @@ func (q *call) createConsumer() (any, error) {
 	if c.Name == "" {
 		c.Name = rand.Text()
 	}
-	if err := q.mayConsume(st.Subjects, c); err != nil {
+	if err := q.mayConsume(st, c); err != nil {
 		return nil, err
 	}
-	for _, f := range c.filters() {
-		if !slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, f) }) {
-			return nil, refuse(400, 10093, "consumer filter subject is not a valid subset of the interest subjects")
+	if c.DeliverTo != "" && !private(c.DeliverTo) { // the node publishes there for the client
+		if err := q.may(auth.Publish, "", c.DeliverTo); err != nil {
+			return nil, err
 		}
 	}
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return nil, err
 	}
+	s.creating.Lock()
+	defer s.creating.Unlock()
 	k, err := s.consumer(c.Name)
 	if err != nil && err != errNoConsumer {
 		return nil, err
@@ -253,7 +279,9 @@ func (q *call) createConsumer() (any, error) {
 	case r.Action == "create" && !sameJSON(c, k.shown.Load()):
 		return nil, refuse(400, 10148, "consumer already exists")
 	default:
-		err = k.reconfigure(c)
+		if err = q.mayConsume(st, k.shown.Load()); err == nil {
+			err = k.reconfigure(c)
+		}
 	}
 	if err != nil {
 		return nil, err
@@ -267,18 +295,23 @@ func sameJSON(a, b any) bool {
 	return string(one) == string(other)
 }
 
+// mostConsumers is how many consumers a stream has at most.
+const mostConsumers = 10_000
+
 // make makes a consumer. A durable one is kept by the cluster.
 func (s *stream) make(c *consumerConfig) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
 	st := s.log.Stream()
-	if most := configOf(st).MaxConsumers; most > 0 {
-		s.mu.Lock()
-		has := len(s.names(st))
-		s.mu.Unlock()
-		if has >= most {
-			return nil, refuse(400, 10026, "maximum consumers limit reached")
-		}
+	most := configOf(st).MaxConsumers
+	if most <= 0 {
+		most = mostConsumers
+	}
+	s.mu.Lock()
+	has := len(s.names(st))
+	s.mu.Unlock()
+	if has >= min(most, mostConsumers) {
+		return nil, refuse(400, 10026, "maximum consumers limit reached")
 	}
 	created := time.Now().UTC()
 	if c.Durable == "" {
@@ -377,6 +410,9 @@ func (q *call) consumerInfo() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := q.mayConsume(st, k.shown.Load()); err != nil {
+		return nil, err
+	}
 	return k.describe()
 }
 
@@ -389,7 +425,7 @@ func (q *call) deleteConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := q.mayConsume(st.Subjects, k.shown.Load()); err != nil {
+	if err := q.mayConsume(st, k.shown.Load()); err != nil {
 		return nil, err
 	}
 	return success{true}, k.remove()
@@ -405,7 +441,8 @@ func (k *consumer) remove() error {
 			return err
 		}
 	}
-	k.ask(func() { k.over, k.removed = true, true })
+	k.ask(func() { k.removed.Store(true); k.over = true })
+	<-k.stopped // a request after this one finds no consumer
 	return nil
 }
 
@@ -413,15 +450,13 @@ func (k *consumer) remove() error {
 func (s *stream) names(st *cluster.Stream) []string {
 	all := keptConsumers(st)
 	for name := range s.consumers {
-		if !slices.Contains(all, name) {
-			all = append(all, name)
-		}
+		all = append(all, name)
 	}
 	slices.Sort(all)
-	return all
+	return slices.Compact(all)
 }
 
-// listed returns the names of the consumers that a request asks for.
+// consumers returns the names of the consumers that a request asks for.
 func (q *call) consumers(limit int) (s *stream, names []string, place page, err error) {
 	var r listRequest
 	if err := q.decode(&r); err != nil {
@@ -456,8 +491,8 @@ func (q *call) listConsumers() (any, error) {
 	infos := []*consumerInfo{}
 	for _, name := range names {
 		k, err := s.consumer(name)
-		if err != nil {
-			continue // it was just removed
+		if err != nil || q.mayConsume(s.log.Stream(), k.shown.Load()) != nil { // it was just removed, or it is for others
+			continue
 		}
 		if info, err := k.describe(); err == nil {
 			infos = append(infos, info)

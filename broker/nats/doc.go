@@ -1,7 +1,15 @@
 // Package nats serves programs that speak the protocol of NATS, JetStream included, as if Tidewire were a NATS server.
 //
-//	Server   the clients of one node, and what they subscribe to
-//	router   passes messages on between clients; nobody stores these
+//	Server    the clients of one node
+//	router    finds the subscriptions to a subject, and gives a message to them
+//	mesh      one route to each other node, over which the nodes exchange subscriptions and messages (frame.go has the bytes)
+//	link      passes one client's requests about a stream to the node that leads it
+//	tails     give the new records of streams to plain subscribers
+//	stream    the index of a stream that this node leads, and its consumers
 //
-// Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox.
+// Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox. No event loop and no
+// goroutine of Raft ever waits for this package.
+//
+// Messages for a stream go through a native client inside the node. The package writes no files: settings are notes in the catalog, and durable
+// consumers are those of the partition.
 package nats

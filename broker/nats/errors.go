@@ -42,5 +42,8 @@ func (s *Server) apiErrorOf(err error, number int) *apiError {
 	case wire.CodeInternal:
 		code = 500
 	}
+	if number == 10077 { // a message could not be stored, for example because the disk is almost full
+		code = 503
+	}
 	return &apiError{code, number, fmt.Sprintf("%s (%s)", we.Message, explain.Wire(uint16(we.Code)))}
 }

@@ -61,6 +61,11 @@ func (s *stream) find(r *getRequest) (found *record, err error) {
 		return nil, err
 	}
 	_, err = s.log.At(offset, func(r *Record) { found = copyOf(r) })
+	if found == nil && err == nil { // it has expired, or an administrator has erased it
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.index.hide(offset)
+	}
 	return found, err
 }
 
@@ -71,7 +76,7 @@ func (q *call) get(st *cluster.Stream, r *getRequest) (*record, error) {
 		if err := wire.ValidFilter(filter); err != nil {
 			return nil, err
 		}
-		subjects = []string{filter}
+		subjects = narrowed(st, filter)
 	}
 	if err := q.may(auth.Read, "", subjects...); err != nil {
 		return nil, err
@@ -121,12 +126,16 @@ func (q *call) getDirect() (any, error) {
 	if bySubject {
 		r.Last = subject
 	} else if err := q.decode(&r); err != nil {
-		return nil, err
+		q.send(q.reply, status("408 Malformed Request"), nil)
+		return nil, nil
 	}
 	q.args = []string{name}
 	st, err := q.known()
 	var found *record
 	switch {
+	case err == errNoStream: // as if nobody listened
+		q.send(q.reply, status("503"), nil)
+		return nil, nil
 	case err != nil:
 	case r.Batch > 1:
 		q.send(q.reply, status("408 Unsupported: Tidewire gets one message at a time"), nil)

@@ -63,9 +63,11 @@ func recordHead(r *wire.Record) (head []byte) {
 	return head
 }
 
+var oneLine = strings.NewReplacer("\r", " ", "\n", " ")
+
 // status returns headers that only have a status, such as 404 No Messages, and further lines.
 func status(what string, lines ...string) []byte {
-	head := headLine + " " + what + "\r\n"
+	head := headLine + " " + oneLine.Replace(what) + "\r\n"
 	if len(lines) > 0 {
 		head += strings.Join(lines, "\r\n") + "\r\n"
 	}

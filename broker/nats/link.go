@@ -6,44 +6,78 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"strings"
+	"strconv"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
-
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// link passes requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the same client.
-// Only the goroutine that reads from the client uses it, except for end.
+// link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
+// same client: the client's rights hold there, and a client that reads slowly slows down its consumers, and nobody else.
 type link struct {
-	net.Conn
-	subscribed map[string]*subscription // by their sids: those on which answers come
+	socket net.Conn
+
+	writing sync.Mutex // held during a write; taken before mu
+
+	mu      sync.Mutex // guards the fields below
+	unsent  []byte
+	mirrors map[*subscription]*mirror
+	bySID   map[string]*mirror
+	sids    uint64 // the last one
 }
 
-// elsewhere passes an operation on if another node leads its stream. It returns false if this node has to serve it.
-func (c *conn) elsewhere(stream string, o *operation) bool {
-	st := c.server.node.Catalog().Stream(stream)
-	if st == nil || served(st) != nil || c.inside {
-		return false
-	}
-	address := c.server.node.Leader(st.ID)
-	if address == "" {
-		return false
-	}
-	l, err := c.link(address)
-	if err == nil {
-		err = l.pass(c, o)
-	}
-	if err != nil {
-		c.log.Info("the node that leads a stream cannot be asked", zap.String("stream", stream), zap.String("address", address), zap.Error(err))
-		c.unlink(address)
-		if len(o.reply) > 0 {
-			q := &call{conn: c, function: &function{answer: "error"}, reply: string(o.reply)}
-			q.respond(nil, refuse(503, 10008, "the node that leads stream %s cannot be reached at present: try again", stream))
+// mirror is a subscription of the client that the other node has too, because answers come on it.
+type mirror struct {
+	*subscription
+	name   string // its sid on the link
+	pulled string // the reply subject of the last request for records; empty: there was none
+}
+
+// links are the links of a connection.
+type links struct {
+	linking    sync.Mutex       // guards to
+	to         map[string]*link // by the address of the node
+	leaderless time.Time        // when the client last waited for a leader in vain; only the reading goroutine uses it
+}
+
+const (
+	// mostHops is over how many links a request may go. A node without a replica asks one that has, and that one knows the leader.
+	mostHops = 2
+	// leaderTime is how long a request waits for a leader. Clients give up after five seconds.
+	leaderTime = 4 * time.Second
+)
+
+// elsewhere passes an operation on if another node leads its stream. It returns false if this node has to serve it. During an election it waits.
+//
+// Errors: *apiError if no leader can be reached.
+func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
+	for began := time.Now(); ; time.Sleep(leaderTime / 200) {
+		st := c.server.node.Catalog().Stream(stream)
+		if st == nil || served(st) != nil {
+			return false, nil
+		}
+		address, here := c.server.node.Leader(st.ID)
+		if here {
+			return false, nil
+		}
+		if address != "" && c.options.Hops < mostHops {
+			var l *link
+			if l, err = c.link(address); err == nil {
+				l.pass(c, o)
+				return true, nil
+			}
+		}
+		if began.Sub(c.leaderless) < leaderTime || c.server.ctx.Err() != nil { // many operations may be behind this one: they do not all wait
+			break
+		}
+		if time.Since(began) > leaderTime {
+			c.leaderless = time.Now()
+			c.log.Info("no node that leads a stream can be reached", zap.String("stream", stream), zap.Error(err))
+			break
 		}
 	}
-	return true
+	return false, refuse(503, 10008, "no node that leads stream %s can be reached at present: try again", stream)
 }
 
 // streamOf returns the stream that the subject of a request names, after so many tokens.
@@ -55,11 +89,12 @@ func streamOf(subject []byte, tokens int) string {
 	return string(f[tokens])
 }
 
-// link returns the connection to a node, and makes it if there is none.
+// link returns the connection to a node, and makes it if there is none. Only the reading goroutine calls it.
 func (c *conn) link(address string) (*link, error) {
 	c.linking.Lock()
-	defer c.linking.Unlock()
-	if l := c.links[address]; l != nil {
+	l := c.to[address]
+	c.linking.Unlock()
+	if l != nil {
 		return l, nil
 	}
 	ctx, cancel := c.server.bounded()
@@ -68,95 +103,171 @@ func (c *conn) link(address string) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &link{socket, make(map[string]*subscription)}
-	if _, err := io.WriteString(l, "CONNECT {\"verbose\":false,\"no_responders\":true}\r\n"); err != nil {
-		_ = l.Close()
-		return nil, err
+	l = &link{socket: socket, mirrors: make(map[*subscription]*mirror), bySID: make(map[string]*mirror),
+		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", c.options.NoResponders, c.options.Hops+1)}
+	c.linking.Lock()
+	if c.to == nil {
+		c.to = make(map[string]*link)
 	}
-	if c.links == nil {
-		c.links = make(map[string]*link)
-	}
-	c.links[address] = l
+	c.to[address] = l
+	c.linking.Unlock()
 	c.server.done.Go(func() {
-		if err := c.relay(l); err != nil {
-			c.log.Debug("a connection to the leader of a stream has ended", zap.String("address", address), zap.Error(err))
-		}
-		c.unlink(address)
+		err := c.relay(l)
+		c.log.Debug("a connection to the leader of a stream has ended", zap.String("address", address), zap.Error(err))
+		_ = socket.Close()
+		c.linking.Lock()
+		delete(c.to, address)
+		c.linking.Unlock()
+		l.endPulls()
 	})
 	return l, nil
 }
 
-// unlink closes the connection to a node, or to all if address is empty.
-func (c *conn) unlink(address string) {
+// eachLink calls f for each link. f may block.
+func (c *conn) eachLink(f func(*link)) {
+	var room [4]*link
+	all := room[:0]
 	c.linking.Lock()
-	defer c.linking.Unlock()
-	for to, l := range c.links {
-		if address == "" || to == address {
-			_ = l.Close()
-			delete(c.links, to)
-		}
+	for _, l := range c.to {
+		all = append(all, l)
+	}
+	c.linking.Unlock()
+	for _, l := range all {
+		f(l)
 	}
 }
 
-// pass sends an operation. Before that, it subscribes to what the client listens to for the answer.
-func (l *link) pass(c *conn, o *operation) error {
-	var b []byte
-	c.mu.Lock()
-	for sid, s := range l.subscribed {
-		if c.subs[sid] != s {
-			b = fmt.Appendf(b, "UNSUB %s\r\n", sid)
-			delete(l.subscribed, sid)
+// flushLinks sends what waits for other nodes.
+func (c *conn) flushLinks() { c.eachLink((*link).flush) }
+
+// pass adds an operation to what the next flush sends. Before that, it subscribes to what the client listens to for the answer.
+func (l *link) pass(c *conn, o *operation) {
+	var listening []*subscription
+	if len(o.reply) > 0 {
+		listening = c.server.router.find(&message{subject: o.reply, only: c}, nil)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range listening {
+		m := l.mirrors[s]
+		if m == nil {
+			l.sids++
+			m = &mirror{subscription: s, name: strconv.FormatUint(l.sids, 36)}
+			l.mirrors[s], l.bySID[m.name] = m, m
+			l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", s.filter, s.queue, m.name)
+		}
+		if bytes.HasPrefix(o.subject, []byte(nextPrefix)) {
+			m.pulled = string(o.reply)
 		}
 	}
-	for sid, s := range c.subs {
-		if l.subscribed[sid] == nil && (private(s.filter) || len(o.reply) > 0 && wire.Match(s.filter, o.reply)) {
-			b = fmt.Appendf(b, "SUB %s %s\r\n", s.filter, sid)
-			l.subscribed[sid] = s
-		}
-	}
-	c.mu.Unlock()
-	if len(o.head) > 0 {
-		b = fmt.Appendf(b, "HPUB %s %s %d %d\r\n", o.subject, o.reply, len(o.head), len(o.head)+len(o.data))
-	} else {
-		b = fmt.Appendf(b, "PUB %s %s %d\r\n", o.subject, o.reply, len(o.data))
-	}
-	b = append(append(append(b, o.head...), o.data...), "\r\n"...)
-	_, err := l.Write(b)
-	return err
+	l.unsent = fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.subject, o.reply, len(o.head), len(o.head)+len(o.data))
+	l.unsent = append(append(append(l.unsent, o.head...), o.data...), "\r\n"...)
 }
 
-// relay gives the client what comes from the other node.
+// forget has the next flush end the mirror of a subscription, if there is one.
+func (l *link) forget(s *subscription) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if m := l.mirrors[s]; m != nil {
+		delete(l.mirrors, s)
+		delete(l.bySID, m.name)
+		l.unsent = fmt.Appendf(l.unsent, "UNSUB %s\r\n", m.name)
+	}
+}
+
+// flush sends what waits. If that fails, the link ends.
+func (l *link) flush() {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	l.mu.Lock()
+	b := l.unsent
+	l.unsent = nil
+	l.mu.Unlock()
+	if len(b) == 0 {
+		return
+	}
+	_ = l.socket.SetWriteDeadline(time.Now().Add(requestTime))
+	if _, err := l.socket.Write(b); err != nil {
+		_ = l.socket.Close()
+	}
+}
+
+// finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
+func (l *link) finish() {
+	_ = l.socket.SetReadDeadline(time.Now().Add(lingering))
+	if half, ok := l.socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
+		_ = l.socket.Close()
+	}
+}
+
+// endPulls tells the client that its requests for records have ended with the link. Otherwise it would only notice when heartbeats are missing.
+func (l *link) endPulls() {
+	l.mu.Lock()
+	var pulling []mirror
+	for _, m := range l.mirrors {
+		if m.pulled != "" {
+			pulling = append(pulling, *m)
+		}
+	}
+	l.mu.Unlock()
+	for _, m := range pulling {
+		m.deliver(&message{subject: []byte(m.pulled), head: status(leaderChanged)})
+	}
+}
+
+// relay gives the client what comes from the other node, until the link ends.
 func (c *conn) relay(l *link) error {
-	in := bufio.NewReaderSize(l, smallBuffer)
+	in := bufio.NewReaderSize(l.socket, 4*maxLine)
 	for {
-		line, err := in.ReadBytes('\n')
+		line, err := in.ReadSlice('\n')
 		if err != nil {
 			return err
 		}
-		switch word, _, _ := strings.Cut(string(line), " "); strings.TrimSpace(word) {
+		switch word, rest := cutWord(bytes.TrimSuffix(line, []byte("\r\n"))); string(word) {
 		case "PING":
-			if _, err := io.WriteString(l, "PONG\r\n"); err != nil {
-				return err
-			}
+			l.mu.Lock()
+			l.unsent = append(l.unsent, "PONG\r\n"...)
+			l.mu.Unlock()
+			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
 		case "MSG", "HMSG":
-			f := bytes.Fields(line)
-			size, ok := number(f[len(f)-1])
-			if !ok || size > 2*maxPayload {
-				return errParser
-			}
-			whole := append(line, make([]byte, size+2)...)
-			if _, err := io.ReadFull(in, whole[len(line):]); err != nil {
+			sid, m, err := readMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))
+			if err != nil {
 				return err
 			}
-			if !c.pour(whole) {
-				return net.ErrClosed
+			c.awaitRoom()
+			l.mu.Lock()
+			to := l.bySID[string(sid)]
+			l.mu.Unlock()
+			if to != nil {
+				to.deliver(&m)
 			}
 		}
 	}
 }
 
-// closer guards the links of a connection.
-type closer struct {
-	linking sync.Mutex
-	links   map[string]*link // by the address of the node
+// readMessage reads the bytes of a message. args is what its line has after MSG or HMSG.
+func readMessage(in io.Reader, args []byte, headers bool) (sid []byte, m message, err error) {
+	var f fields
+	count, sizes := f.split(args), 1
+	if headers {
+		sizes = 2
+	}
+	if count != 2+sizes && count != 3+sizes {
+		return nil, m, errParser
+	}
+	if m.subject, sid = f[0], f[1]; count == 3+sizes {
+		m.reply = f[2]
+	}
+	total, ok := number(f[count-1])
+	head := int64(0)
+	if headers && ok {
+		head, ok = number(f[count-2])
+	}
+	if !ok || head > total || total > maxFrame {
+		return nil, m, errParser
+	}
+	b := make([]byte, total+2)
+	_, err = io.ReadFull(in, b)
+	m.head, m.data = b[:head], b[head:total]
+	return sid, m, err
 }

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -19,6 +20,8 @@ type Log interface {
 	Gone() bool
 	// Leads reports whether this node leads the partition.
 	Leads() bool
+	// Confirm waits until this replica has all records that were acknowledged before the call.
+	Confirm(ctx context.Context) error
 	// Bounds returns the offsets of the first record and after the last one that is committed, and how many bytes the log has on disk.
 	Bounds() (start, end uint64, bytes int64)
 	// OffsetAt returns the offset of the first record that the node received at a time, in Unix ms, or later.
@@ -62,6 +65,7 @@ type Record struct {
 	*wire.Record
 	Offset uint64
 	Stored int64 // when the node received it, Unix ms
+	Own    bool  // this node received it, when it last led the partition; only a Reader sets it
 }
 
 // sequence is the number of a record for NATS clients, which count from 1.

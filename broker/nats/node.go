@@ -30,8 +30,15 @@ type Node interface {
 	DeleteStream(ctx context.Context, name string) error
 	// Log returns this node's replica of a partition. Error: ErrStarting if it is about to serve.
 	Log(stream uint64, partition uint32) (Log, error)
-	// Leader returns the address of the node that leads a stream with one partition; empty if this node does, or nobody.
-	Leader(stream uint64) (address string)
+	// Spread waits for a moment until the other nodes know the catalog as this one does.
+	Spread(ctx context.Context)
+	// Leader reports whether this node leads a stream with one partition. If not, it returns the address of the leader, or of a node that knows the
+	// leader; empty if there is none at present.
+	Leader(stream uint64) (address string, here bool)
+	// Others returns the numbers of the other nodes of the cluster.
+	Others() []uint64
+	// Route connects to another node for the mesh (Server.ServeRoute).
+	Route(ctx context.Context, node uint64) (net.Conn, error)
 	// Dial connects to another node as this client (Server.ServeInside).
 	Dial(ctx context.Context, address string, id auth.Identity) (net.Conn, error)
 	// Connect returns a client of the cluster with this identity. The caller closes it.
@@ -59,6 +66,7 @@ type Limits struct {
 	Idle      time.Duration // a client may be silent for so long
 	Frame     time.Duration // an operation may take so long to arrive
 	Slow      time.Duration // a client may take so long to read 64 KiB
+	Settle    time.Duration // a PING waits at most so long until what the client has sent before has taken effect
 }
 
 // Cause says why the node has closed a connection.

@@ -11,6 +11,7 @@ type outbox struct {
 	drained *sync.Cond             // less waits than before, or no more will come
 	ready   *sync.Cond             // there is something to write, or no more will come
 	bytes   []byte                 // to be written next
+	least   int64                  // so many bytes may wait, whatever the node says
 	writing int                    // bytes that are being written
 	counted int64                  // bytes that the node counts for this connection
 	began   time.Time              // when writing the present part began; zero: nothing is being written
@@ -25,23 +26,30 @@ const (
 	countStep = 16 << 10
 	// littleUnsent is up to how many bytes may wait for a client when more records are read for it.
 	littleUnsent = 512 << 10
+	// pause is how long a sender waits after a buffer of messages, if it is far ahead of a subscriber. So subscribers get through a burst, but one
+	// that stays slow is disconnected.
+	pause = 5 * time.Millisecond
+	// hopeless is after how long a write no longer makes senders pause.
+	hopeless = time.Second
 )
 
 func (b *outbox) init() { b.ready, b.drained = sync.NewCond(&b.out), sync.NewCond(&b.out) }
 
 // say adds a line of the protocol.
-func (c *conn) say(line string) {
-	c.out.Lock()
-	defer c.out.Unlock()
-	if !c.ended {
-		c.bytes = append(c.bytes, line...)
-		c.ready.Signal()
+func (c *conn) say(line string) { c.add(nil, func(b []byte) []byte { return append(b, line...) }) }
+
+// message adds a message for a subscription. It returns false if the connection has ended.
+func (c *conn) message(sid string, m *message) bool {
+	head := m.head
+	if !c.headers.Load() {
+		head = nil
 	}
+	return c.add(&m.ahead, func(b []byte) []byte { return appendMessage(b, sid, m, head) })
 }
 
-// message adds a message for a subscription. It returns false if the connection has ended. A client that leaves too much unread is disconnected,
-// without a word: clients give up for good after an error that they do not know.
-func (c *conn) message(sid string, m *message) bool {
+// add has put append to what waits. It sets ahead, unless that is nil, if the sender should pause. It returns false if the connection has ended.
+// A client that leaves too much unread is disconnected, without a word: clients give up for good after an error that they do not know.
+func (c *conn) add(ahead *bool, put func([]byte) []byte) bool {
 	c.out.Lock()
 	defer c.out.Unlock()
 	if c.ended {
@@ -53,35 +61,33 @@ func (c *conn) message(sid string, m *message) bool {
 		more = 0
 	}
 	c.counted += more
-	if most := c.server.node.Unsent(more); waits > most {
+	most := max(c.server.node.Unsent(more), c.least)
+	if waits > most {
 		c.ended = true
-		go c.drop(ClosedUnread, "the client does not read its messages fast enough")
+		go c.drop(ClosedUnread, "it does not read its messages fast enough")
 		return false
 	}
-	idle := len(c.bytes) == 0
-	c.bytes = appendMessage(c.bytes, sid, m)
-	if idle {
+	if ahead != nil && waits > most/4 && (c.began.IsZero() || time.Since(c.began) < hopeless) {
+		*ahead = true
+	}
+	if len(c.bytes) == 0 {
 		c.ready.Signal()
 	}
+	c.bytes = put(c.bytes)
 	return true
 }
 
-// pour adds a whole message that another node has sent for this client. It waits while much is unread. It returns false if the connection has ended.
-func (c *conn) pour(whole []byte) bool {
+// awaitRoom waits while much is unread.
+func (c *conn) awaitRoom() {
 	c.out.Lock()
 	defer c.out.Unlock()
 	for !c.ended && len(c.bytes)+c.writing > littleUnsent {
 		c.drained.Wait()
 	}
-	if !c.ended {
-		c.bytes = append(c.bytes, whole...)
-		c.ready.Signal()
-	}
-	return !c.ended
 }
 
-func appendMessage(b []byte, sid string, m *message) []byte {
-	if len(m.head) > 0 {
+func appendMessage(b []byte, sid string, m *message, head []byte) []byte {
+	if len(head) > 0 {
 		b = append(b, 'H')
 	}
 	b = append(append(append(b, "MSG "...), m.name()...), ' ')
@@ -89,11 +95,11 @@ func appendMessage(b []byte, sid string, m *message) []byte {
 	if len(m.reply) > 0 {
 		b = append(append(b, m.reply...), ' ')
 	}
-	if len(m.head) > 0 {
-		b = append(appendCount(b, len(m.head)), ' ')
+	if len(head) > 0 {
+		b = append(appendCount(b, len(head)), ' ')
 	}
-	b = append(appendCount(b, len(m.head)+len(m.data)), "\r\n"...)
-	return append(append(append(b, m.head...), m.data...), "\r\n"...)
+	b = append(appendCount(b, len(head)+len(m.data)), "\r\n"...)
+	return append(append(append(b, head...), m.data...), "\r\n"...)
 }
 
 // write writes to the client until the connection ends.

@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// verb is the kind of an operation.
+// verb is the kind of an operation. Frames have these numbers.
 type verb uint8
 
 const (
@@ -16,6 +16,7 @@ const (
 	verbUnsub
 	verbPing
 	verbPong
+	verbPassed // only in frames
 )
 
 const (
@@ -30,6 +31,7 @@ type operation struct {
 	verb    verb
 	options []byte // of CONNECT: JSON
 	subject []byte
+	shown   []byte // only in frames, see message
 	reply   []byte
 	queue   []byte
 	sid     []byte

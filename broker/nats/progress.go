@@ -51,6 +51,20 @@ func (p *progress) whenKept(f func()) {
 	p.due = time.Now()
 }
 
+// keepRest keeps what was done, when the consumer ends. That succeeds if the node stops, and fails if it has lost the leadership.
+func (p *progress) keepRest(k *consumer) {
+	if len(p.finished) == 0 || !k.stream.log.Leads() {
+		return
+	}
+	if err := k.stream.log.Finish(keptName(k.stream.log.Stream().Name, k.name), p.id, k.floor().Stream, p.finished); err != nil {
+		k.log.Debug("the last acks of a consumer could not be kept", zap.Error(err))
+		return
+	}
+	for _, f := range p.answers {
+		f()
+	}
+}
+
 // flush begins to keep what was done, if it is time.
 func (p *progress) flush(k *consumer, now time.Time) {
 	if p.due.IsZero() || p.due.After(now) || p.keeping {
@@ -67,8 +81,9 @@ func (p *progress) flush(k *consumer, now time.Time) {
 				k.over = true
 				return
 			}
-			if err != nil { // the records may come again
+			if err != nil { // it is tried again, so a later answer does not claim too much
 				k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
+				p.finished, p.due = append(finished, p.finished...), time.Now().Add(keepInterval)
 				return
 			}
 			for _, f := range answers {

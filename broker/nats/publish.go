@@ -7,18 +7,18 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
-	"sync"
+	"time"
 
+	"github.com/tidewire/tidewire/auth"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // capturing remembers which streams store the subjects to which a client publishes.
 type capturing struct {
 	catalog *cluster.State
 	known   map[string]*target // nil: no stream stores the subject
+	linked  map[uint64]bool    // by id: streams whose messages go over a link, as one of them had to
 }
 
 // target is a stream to which a client publishes.
@@ -38,7 +38,7 @@ func (c *conn) target(subject []byte) *target {
 		return nil
 	}
 	if now := c.server.node.Catalog(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
-		c.capturing = capturing{now, make(map[string]*target)}
+		c.capturing.catalog, c.capturing.known = now, make(map[string]*target)
 	}
 	t, known := c.capturing.known[string(subject)]
 	if known {
@@ -70,271 +70,245 @@ var refusedHeaders = map[string]*apiError{
 	expectedSubjectOfLast: {400, 10193, "Tidewire compares the last sequence only of the subject to which a message is published"},
 }
 
+// publication is a message on its way to a stream.
+type publication struct {
+	client.Message
+	conn      *conn
+	target    *target
+	reply     string
+	publisher *client.Client
+	stream    *stream // nil: the node does not look at the stream for this message
+	admitted  bool    // it counts in stream.room
+	repeated  bool    // the native client has once taken it for one of a deleted stream
+	kept      bool    // Message has bytes of its own
+}
+
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
 func (c *conn) store(t *target, o *operation) {
-	reply := string(o.reply)
-	refuse := func(err error) { c.pubError(t, reply, err) }
-	if t.refuse != nil {
-		refuse(t.refuse)
+	if c.unheard { // the client gets its own message, and the leader may be another node
+		c.settle()
+	}
+	p := &publication{Message: client.Message{Subject: string(o.subject), Value: o.data}, conn: c, target: t, reply: string(o.reply)}
+	e, err := p.read(o)
+	if err != nil {
+		p.refuse(err)
 		return
 	}
-	if t.looksBack(o.head) && c.elsewhere(t.stream.Name, o) {
-		return
-	}
-	if most := t.config.MaxSize; most >= 0 && int64(len(o.head)+len(o.data)) > most {
-		refuse(&apiError{400, 10054, "message size exceeds maximum allowed"})
-		return
-	}
-	m := client.Message{Subject: string(o.subject), Value: o.data}
-	var condition *client.Condition
-	if len(o.head) > 0 {
-		m.Headers = parseHead(o.head)
-		var err error
-		if condition, err = c.wishes(t, &m); err != nil {
-			refuse(err)
+	looks := e.looksBack() || t.config.refusesNew() || p.shortWindow()
+	if looks || c.capturing.linked[t.stream.ID] {
+		switch passed, err := c.storeElsewhere(t, o); {
+		case passed:
+			return
+		case err != nil:
+			p.refuse(err)
 			return
 		}
 	}
-	done, err := c.admit(t)
+	if p.publisher, err = c.publisher(); err == nil && looks {
+		p.stream, err = c.server.openStream(t.stream)
+	}
+	if err == nil && t.config.refusesNew() {
+		err = p.stream.admit(t.config)
+		p.admitted = err == nil
+	}
 	if err != nil {
-		refuse(err)
+		p.refuse(err)
 		return
 	}
-	c.naming.Lock()
-	publisher, err := c.publisher()
-	c.naming.Unlock()
-	if err != nil {
-		done()
-		refuse(err)
-		return
+	byKey := t.stream.KeepLatest > 0 && e.subjectLast != nil && e.last == nil && e.lastID == nil
+	if e.looksBack() && !byKey {
+		c.awaitStored(checkTime)
 	}
-	short := m.ID != "" && t.config.Duplicates < longestWindow
-	if short {
-		m.Value = bytes.Clone(m.Value) // it may be published again, later
-		for i := range m.Headers {
-			m.Headers[i].Value = bytes.Clone(m.Headers[i].Value)
-		}
-	}
-	var answered func(ack client.Ack, err error)
-	answered = func(ack client.Ack, err error) {
-		if short && err == nil && ack.Duplicate && c.server.forgotten(t, ack.Offset) {
-			m.ID += "@" + strconv.FormatUint(ack.Offset, 10)
-			if publisher.PublishAsync(c.server.ctx, m, answered) == nil {
-				return
-			}
-		}
-		done()
-		switch {
-		case err != nil:
-			refuse(conditionError(err, condition != nil))
-		case reply != "":
-			b := append(make([]byte, 0, len(t.ack)+40), t.ack...)
-			b = strconv.AppendUint(b, sequence(ack.Offset), 10)
-			if ack.Duplicate {
-				b = append(b, `,"duplicate":true`...)
-			}
-			c.send(reply, nil, append(b, '}'))
-		}
-	}
-	if condition != nil {
-		err = publisher.PublishIf(c.server.ctx, m, *condition, answered)
-	} else {
-		err = publisher.PublishAsync(c.server.ctx, m, answered)
-	}
-	if err != nil {
-		answered(client.Ack{}, err)
+	c.waiting.Add(1)
+	switch {
+	case byKey:
+		p.publishIfNewest(p.stream, *e.subjectLast)
+	case e.looksBack():
+		p.publishChecked(p.stream, e)
+	case e.last != nil:
+		p.publishIf(client.AtOffset(*e.last), p.answer)
+	default:
+		p.publishIf(client.Condition{}, p.answer)
 	}
 }
 
-// forgotten reports whether the record at an offset is too old for its id to count. Some streams have a shorter time for that than the node.
-func (s *Server) forgotten(t *target, offset uint64) (old bool) {
-	if opened, err := s.openStream(t.stream); err == nil {
-		_, _ = opened.log.At(offset, func(r *Record) { old = s.now().Sub(timeOf(r.Stored)) > t.config.Duplicates })
+// storeElsewhere does what elsewhere does, for a message. Later messages to the stream take the same way, so that they stay in order.
+func (c *conn) storeElsewhere(t *target, o *operation) (passed bool, err error) {
+	if _, here := c.server.node.Leader(t.stream.ID); !here {
+		c.awaitStored(leaderTime)
 	}
+	if passed, err = c.elsewhere(t.stream.Name, o); passed {
+		if c.capturing.linked == nil {
+			c.capturing.linked = make(map[uint64]bool)
+		}
+		c.capturing.linked[t.stream.ID] = true
+	}
+	return passed, err
+}
+
+// awaitStored waits until the client's messages to streams are answered, but not longer than most. Only the reading goroutine calls it.
+func (c *conn) awaitStored(most time.Duration) {
+	if c.waiting.Load() == 0 {
+		return
+	}
+	for late := time.After(most); c.waiting.Load() > 0; {
+		select {
+		case <-c.stored:
+		case <-late:
+			return
+		}
+	}
+}
+
+// read checks the message, and reads the headers that ask for something.
+func (p *publication) read(o *operation) (e expectations, err error) {
+	t := p.target
+	if t.refuse != nil {
+		return e, t.refuse
+	}
+	if most := t.config.MaxSize; most >= 0 && int64(len(o.head)+len(o.data)) > most {
+		return e, refuse(400, 10054, "message size exceeds maximum allowed")
+	}
+	if len(o.head) == 0 {
+		return e, nil
+	}
+	p.Headers = parseHead(o.head)
+	for _, h := range p.Headers {
+		if refusal := refusedHeaders[h.Name]; refusal != nil {
+			return e, refusal
+		}
+		switch h.Name {
+		case idHeader:
+			p.ID = string(h.Value)
+		case expectedStream:
+			if string(h.Value) != t.stream.Name {
+				return e, refuse(400, 10060, "expected stream does not match")
+			}
+		case rollupHeader:
+			if err := p.mayRollUp(string(h.Value)); err != nil {
+				return e, err
+			}
+		}
+	}
+	return parseExpectations(p.Headers)
+}
+
+// mayRollUp returns an error if the message may not replace older ones.
+func (p *publication) mayRollUp(which string) error {
+	switch t := p.target; {
+	case !t.config.AllowRollup || t.config.DenyPurge:
+		return refuse(500, 10111, "rollup not permitted")
+	case which == "all":
+		return p.conn.may(auth.EraseRecords, t.stream.Name, t.stream.Subjects...)
+	case which != "sub":
+		return refuse(500, 10111, "rollup value invalid: %q", which)
+	}
+	return nil
+}
+
+// keep copies the bytes of the message, so that it can be published again after store has returned.
+func (p *publication) keep() {
+	if p.kept {
+		return
+	}
+	p.kept, p.Value = true, bytes.Clone(p.Value)
+	for i := range p.Headers {
+		p.Headers[i].Value = bytes.Clone(p.Headers[i].Value)
+	}
+}
+
+// shortWindow reports whether the message has an id, and its stream forgets ids sooner than the node does.
+func (p *publication) shortWindow() bool {
+	return p.ID != "" && p.target.config.Duplicates < longestWindow
+}
+
+// publishIf publishes the message and calls done once. The zero condition always holds.
+func (p *publication) publishIf(condition client.Condition, done func(client.Ack, error)) {
+	answered := done
+	if p.shortWindow() || condition != (client.Condition{}) {
+		p.keep()
+		answered = func(ack client.Ack, err error) {
+			switch {
+			case err == nil && ack.Duplicate && p.shortWindow() && p.forgotten(ack.Offset):
+				p.ID += "@" + strconv.FormatUint(ack.Offset, 10)
+			case errors.Is(err, client.ErrUnknownStream) && !p.repeated && p.streamLives(): // the native client knew its predecessor
+				p.repeated = true
+			default:
+				done(ack, err)
+				return
+			}
+			p.publishIf(condition, done)
+		}
+	}
+	var err error
+	if condition == (client.Condition{}) {
+		err = p.publisher.PublishAsync(p.conn.server.ctx, p.Message, answered)
+	} else {
+		err = p.publisher.PublishIf(p.conn.server.ctx, p.Message, condition, answered)
+	}
+	if err != nil {
+		done(client.Ack{}, err)
+	}
+}
+
+// streamLives reports whether the stream for which the message was meant still has its name.
+func (p *publication) streamLives() bool {
+	st := p.conn.server.node.Catalog().Stream(p.target.stream.Name)
+	return st != nil && st.ID == p.target.stream.ID
+}
+
+// forgotten reports whether the record at an offset is too old for its id to count.
+func (p *publication) forgotten(offset uint64) (old bool) {
+	_, _ = p.stream.log.At(offset, func(r *Record) { old = time.Since(timeOf(r.Stored)) > p.target.config.Duplicates })
 	return old
 }
 
-// looksBack reports whether the message is only stored after a look at the records before it. Only the leader has all of them.
-func (t *target) looksBack(head []byte) bool {
-	return t.config.Discard == "new" && (t.config.MaxMsgs >= 0 || t.config.MaxBytes >= 0) ||
-		len(head) > 0 && (bytes.Contains(head, []byte(expectedLastID)) || t.stream.KeepLatest == 0 && bytes.Contains(head, []byte(expectedSubjectLast)))
+// answer tells the client what has become of the message.
+func (p *publication) answer(ack client.Ack, err error) {
+	if p.admitted {
+		p.stream.room.release()
+	}
+	if has, failed := failedCondition(err); failed {
+		err = wrongLast(has)
+	}
+	switch {
+	case err != nil:
+		p.refuse(err)
+	case p.reply != "":
+		b := append(make([]byte, 0, len(p.target.ack)+40), p.target.ack...)
+		b = strconv.AppendUint(b, sequence(ack.Offset), 10)
+		if ack.Duplicate {
+			b = append(b, `,"duplicate":true`...)
+		}
+		p.conn.send(p.reply, nil, append(b, '}'))
+	}
+	if p.conn.waiting.Add(-1) == 0 {
+		signal(p.conn.stored)
+	}
 }
 
-// pubError tells the client that a message is not stored. If the client waits for no answer, it may only learn of a lack of rights.
-func (c *conn) pubError(t *target, reply string, err error) {
-	e := c.server.apiErrorOf(err, 10077)
-	if reply == "" {
-		c.violates("Publish", t.stream.Name, e)
+// refuse tells the client that the message is not stored. A client that waits for no answer learns nothing, as with NATS, unless NATS would have
+// stored the message.
+func (p *publication) refuse(err error) {
+	e := p.conn.server.apiErrorOf(err, 10077)
+	if p.reply == "" {
+		if _, usual := errors.AsType[*apiError](err); !usual || err == p.target.refuse {
+			p.conn.violates("Publish", p.Subject, e)
+		}
 		return
 	}
 	b, _ := json.Marshal(struct {
 		Error  *apiError `json:"error"`
 		Stream string    `json:"stream"`
 		Seq    uint64    `json:"seq"`
-	}{e, t.stream.Name, 0})
-	c.send(reply, nil, b)
+	}{e, p.target.stream.Name, 0})
+	p.conn.send(p.reply, nil, b)
 }
 
-// wishes reads the headers that ask for something. It returns the condition under which the message is stored; nil: none.
-func (c *conn) wishes(t *target, m *client.Message) (*client.Condition, error) {
-	condition := func(c client.Condition) (*client.Condition, error) { return &c, nil }
-	for i := range m.Headers {
-		if len(m.Headers[i].Name) < 5 || !strings.EqualFold(m.Headers[i].Name[:5], "Nats-") {
-			continue
-		}
-		name, value := m.Headers[i].Name, string(m.Headers[i].Value)
-		if refusal := refusedHeaders[name]; refusal != nil {
-			return nil, refusal
-		}
-		switch name {
-		case idHeader:
-			m.ID = value
-		case expectedStream:
-			if value != t.stream.Name {
-				return nil, refuse(400, 10060, "expected stream does not match")
-			}
-		case rollupHeader:
-			if !t.config.AllowRollup || t.config.DenyPurge {
-				return nil, refuse(500, 10111, "rollup not permitted")
-			}
-			if value != "sub" || t.stream.KeepLatest == 0 {
-				return nil, refuse(500, 10111, "Tidewire replaces only the older messages of one subject (sub), in streams with max_msgs_per_subject")
-			}
-		}
-	}
-	if value, ok := headerOf(m.Headers, expectedLast); ok {
-		last, err := strconv.ParseUint(value, 10, 64)
-		if err != nil {
-			return nil, refuse(400, 10003, "%s is %q, and not a number", expectedLast, value)
-		}
-		return condition(client.AtOffset(last))
-	}
-	if value, ok := headerOf(m.Headers, expectedSubjectLast); ok {
-		last, err := strconv.ParseUint(value, 10, 64)
-		if err != nil {
-			return nil, refuse(400, 10003, "%s is %q, and not a number", expectedSubjectLast, value)
-		}
-		return c.afterSubject(t, m.Subject, last)
-	}
-	if value, ok := headerOf(m.Headers, expectedLastID); ok {
-		return c.afterID(t, value)
-	}
-	return nil, nil
-}
-
-// afterSubject returns the condition that the last message of the subject has a sequence; 0: there is none.
-func (c *conn) afterSubject(t *target, subject string, last uint64) (*client.Condition, error) {
-	if t.stream.KeepLatest > 0 {
-		condition := client.NoneYet()
-		if last > 0 {
-			condition = client.NewestAt(last - 1)
-		}
-		return &condition, nil
-	}
-	s, err := c.server.openStream(t.stream)
-	if err != nil {
-		return nil, err
-	}
-	var has, end uint64
-	err = s.look(func(x *index) {
-		end = x.next
-		if id := x.byName[subject]; id != 0 {
-			has = sequence(x.names[id].last)
-		}
-	})
-	if err != nil {
-		return nil, err
-	}
-	if has != last {
-		return nil, refuse(400, 10071, "wrong last sequence: %d", has)
-	}
-	condition := client.AtOffset(end) // if another message comes before this one, it might have the same subject
-	return &condition, nil
-}
-
-// afterID returns the condition that the last message has this id.
-func (c *conn) afterID(t *target, id string) (*client.Condition, error) {
-	s, err := c.server.openStream(t.stream)
-	if err != nil {
-		return nil, err
-	}
-	has, end := "", uint64(0)
-	if _, end, _ = s.log.Bounds(); end > 0 {
-		_, err = s.log.At(end-1, func(r *Record) {
-			for h := range r.Headers {
-				if string(h.Name) == idHeader {
-					has = string(h.Value)
-				}
-			}
-		})
-	}
-	if err != nil {
-		return nil, err
-	}
-	if has != id {
-		return nil, refuse(400, 10070, "wrong last msg ID: %s", has)
-	}
-	condition := client.AtOffset(end)
-	return &condition, nil
-}
-
-// conditionError returns how clients learn that a condition did not hold.
-func conditionError(err error, conditional bool) error {
-	if e, ok := errors.AsType[*client.Error](err); ok && conditional && (e.Code == wire.CodeWrongOffset || e.Code == wire.CodeKeyChanged) {
-		return refuse(400, 10071, "wrong last sequence: %d", e.Value)
-	}
-	return err
-}
-
-// room counts the messages on their way to a stream that refuses new ones when it is full.
-type room struct {
-	mu       sync.Mutex
-	inFlight map[uint64]int64 // by the id of the stream
-}
-
-// admit refuses a message for a stream that is full and keeps what it has. done must be called when the message is answered.
-func (c *conn) admit(t *target) (done func(), err error) {
-	most := t.config.MaxMsgs
-	c.waiting.Add(1)
-	if t.config.Discard != "new" || most < 0 && t.config.MaxBytes < 0 {
-		return func() { c.waiting.Add(-1) }, nil
-	}
-	s, err := c.server.openStream(t.stream)
-	if err != nil {
-		c.waiting.Add(-1)
-		return nil, err
-	}
-	r := &c.server.room
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	state, err := s.state("")
-	switch {
-	case err != nil:
-	case most >= 0 && int64(state.Messages)+r.inFlight[t.stream.ID] >= most:
-		err = refuse(503, 10077, "maximum messages exceeded")
-	case t.config.MaxBytes >= 0 && int64(state.Bytes) >= t.config.MaxBytes:
-		err = refuse(503, 10077, "maximum bytes exceeded")
-	}
-	if err != nil {
-		c.waiting.Add(-1)
-		return nil, err
-	}
-	if r.inFlight == nil {
-		r.inFlight = make(map[uint64]int64)
-	}
-	r.inFlight[t.stream.ID]++
-	return func() {
-		c.waiting.Add(-1)
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.inFlight[t.stream.ID]--; r.inFlight[t.stream.ID] == 0 {
-			delete(r.inFlight, t.stream.ID)
-		}
-	}, nil
-}
-
-// publisher returns the native client that publishes for this connection. The caller holds naming.
+// publisher returns the native client that publishes for this connection.
 func (c *conn) publisher() (*client.Client, error) {
+	c.naming.Lock()
+	defer c.naming.Unlock()
 	if c.publishes == nil {
 		ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
 		defer cancel()

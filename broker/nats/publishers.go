@@ -19,6 +19,7 @@ type publishers struct {
 // publisherKey tells identities apart.
 type publisherKey struct {
 	name, token string
+	expires     int64 // of the certificate, Unix s
 	host        netip.Addr
 }
 
@@ -31,7 +32,7 @@ type publisher struct {
 
 // acquire returns the client for a connection, which calls release when it ends.
 func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, release func(), err error) {
-	key := publisherKey{c.identity.Name, c.identity.Token, c.identity.Remote.Addr()}
+	key := publisherKey{c.identity.Name, c.identity.Token, c.identity.Expires.Unix(), c.identity.Remote.Addr()}
 	p.mu.Lock()
 	shared := p.open[key]
 	first := shared == nil

@@ -8,14 +8,16 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 // pull is a client that waits for records of a consumer.
 type pull struct {
 	conn      *conn
-	reply     string
-	left      int // records that may still be sent
-	bytes     int // bytes that may still be sent; 0: no limit
+	reply     []byte
+	only      *conn // see audience
+	left      int   // records that may still be sent
+	bytes     int   // bytes that may still be sent; 0: no limit
 	got       int
 	noWait    bool      // ends when there are no more records
 	expires   time.Time // zero: never
@@ -48,7 +50,7 @@ func parsePull(b []byte) (r pullRequest, err error) {
 	case err != nil:
 	case r.Batch < 0 || r.MaxBytes < 0 || r.Expires < 0:
 		err = refuse(400, 10003, "a number is below 0")
-	case r.Heartbeat > 0 && r.Heartbeat*2 > r.Expires:
+	case r.Heartbeat > 0 && r.Heartbeat > r.Expires/2:
 		err = refuse(400, 10003, "heartbeat value too large")
 	case r.Group != "":
 		err = refuse(400, 10003, "Tidewire has no priority groups")
@@ -62,6 +64,15 @@ func (q *call) next() (any, error) {
 	return nil, nil
 }
 
+// askAgain ends a request for records of a stream without a leader. Clients repeat the request at once, so the answer waits for a second.
+func (q *call) askAgain() {
+	select {
+	case <-time.After(time.Second):
+	case <-q.server.ctx.Done():
+	}
+	q.send(q.reply, status(leaderChanged), nil)
+}
+
 func (c *conn) pull(stream, name string, body []byte, reply string) {
 	r, err := parsePull(body)
 	if err != nil {
@@ -70,31 +81,34 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	}
 	k, err := c.server.consumer(stream, name)
 	if err == nil {
-		err = c.mayConsume(k.stream.log.Stream().Subjects, k.shown.Load())
+		if err = c.mayConsume(k.stream.log.Stream(), k.shown.Load()); err != nil {
+			c.violates("Publish", nextPrefix+stream+"."+name, err)
+		}
 	}
 	if err != nil { // as if nobody listened
-		c.send(reply, status("503", "Nats-Subject: "+apiPrefix+"CONSUMER.MSG.NEXT."+stream+"."+name), nil)
+		c.send(reply, status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
 		return
 	}
-	p := &pull{conn: c, reply: reply, left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait, heartbeat: r.Heartbeat}
+	p := &pull{conn: c, reply: []byte(reply), only: c.audience([]byte(reply)), left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait}
 	now := time.Now()
 	if r.Expires > 0 {
 		p.expires = now.Add(r.Expires)
 	}
 	if r.Heartbeat > 0 {
-		p.beat = now.Add(r.Heartbeat)
+		p.heartbeat = max(r.Heartbeat, time.Millisecond)
+		p.beat = now.Add(p.heartbeat)
 	}
 	if !k.do(func() { k.wait(p, &r) }) {
-		p.end("409 Consumer Deleted")
+		p.end(k.whyEnded())
 	}
 }
 
 // mayConsume returns an error if the client may not read what a consumer delivers.
-func (c *conn) mayConsume(subjects []string, config *consumerConfig) error {
-	if f := config.filters(); len(f) > 0 {
-		subjects = f
+func (c *conn) mayConsume(st *cluster.Stream, config *consumerConfig) error {
+	if c.open {
+		return nil
 	}
-	return c.may(auth.Read, "", subjects...)
+	return c.may(auth.Read, "", narrowed(st, config.filters()...)...)
 }
 
 // wait takes a client that waits for records.
@@ -120,12 +134,17 @@ func (k *consumer) wait(p *pull, r *pullRequest) {
 // forget drops the clients that do not listen any more. It returns false if all do.
 func (k *consumer) forget() bool {
 	had := len(k.waiting)
-	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return !k.stream.server.router.listens(&message{subject: []byte(p.reply)}) })
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return !k.stream.server.router.listens(&message{subject: p.reply, only: p.only}) })
 	return len(k.waiting) < had
 }
 
 // end tells the client that it gets no more records, and why.
-func (p *pull) end(why string, lines ...string) { p.conn.send(p.reply, status(why, lines...), nil) }
+func (p *pull) end(why string, lines ...string) { p.tell(status(why, lines...)) }
+
+// tell sends a status. It returns false if nobody listens.
+func (p *pull) tell(head []byte) bool {
+	return p.conn.server.router.deliver(&message{subject: p.reply, only: p.only, head: head})
+}
 
 // endUnfinished does the same, and tells how much the client has not got.
 func (p *pull) endUnfinished(why string) {
@@ -134,6 +153,7 @@ func (p *pull) endUnfinished(why string) {
 
 // pullAll delivers records to the clients that wait for some. They take turns.
 func (k *consumer) pullAll(now time.Time) {
+	drained := false // the consumer has no more records at present
 	for busy := 0; busy < len(k.waiting); {
 		p := k.waiting[0]
 		if !p.expires.IsZero() && !p.expires.After(now) {
@@ -147,17 +167,19 @@ func (k *consumer) pullAll(now time.Time) {
 			continue
 		}
 		r, left := k.next()
-		if r == nil {
+		if drained = r == nil; drained {
 			break
 		}
-		size := len(r.subject) + len(r.head) + len(r.data) + 100
+		m := k.offer(r, left)
+		m.subject, m.only = p.reply, p.only
+		size := m.size()
 		if p.bytes > 0 && size > p.bytes {
 			k.giveBack(r)
 			k.waiting = k.waiting[1:]
 			p.endUnfinished("409 Message Size Exceeds MaxBytes")
 			continue
 		}
-		if !k.deliver(p.reply, r, left, now) {
+		if !k.deliver(&m, r, now) {
 			k.waiting = k.waiting[1:]
 			continue
 		}
@@ -178,21 +200,21 @@ func (k *consumer) pullAll(now time.Time) {
 			p.endUnfinished("409 Batch Completed")
 		}
 	}
-	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.idle(p, now) })
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.idle(p, now, drained) })
 }
 
 // idle looks after a client for which there is no record now. It returns true if the client does not wait any longer.
-func (k *consumer) idle(p *pull, now time.Time) (over bool) {
+func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
 	switch {
 	case !p.expires.IsZero() && !p.expires.After(now):
 		p.endUnfinished("408 Request Timeout")
 		return true
-	case p.noWait && (p.expires.IsZero() || p.got > 0):
+	case p.noWait && drained && (p.expires.IsZero() || p.got > 0):
 		p.end("404 No Messages")
 		return true
 	case p.heartbeat > 0 && !p.beat.After(now):
 		p.beat = now.Add(p.heartbeat)
-		return !p.conn.send(p.reply, k.heartbeat(), nil)
+		return !p.tell(k.heartbeat())
 	}
 	return false
 }
@@ -202,21 +224,18 @@ func (k *consumer) heartbeat(lines ...string) []byte {
 	return status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", k.sent), fmt.Sprintf("Nats-Last-Stream: %d", k.last)}, lines...)...)
 }
 
-// deliver sends a record to a subject. If nobody listens there, the record is as if it had not been taken, and deliver returns false.
-func (k *consumer) deliver(to string, r *record, left uint64, now time.Time) bool {
-	if !k.stream.server.router.listens(&message{subject: []byte(to)}) {
+// deliver sends the message of a record. If nobody listens, the record is as if it had not been taken, and deliver returns false.
+func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
+	if !k.stream.server.router.deliver(m) {
 		k.giveBack(r)
 		return false
 	}
-	m := message{subject: []byte(to), shown: r.subject, head: r.head, data: r.data}
-	if k.config.HeadersOnly {
-		m.head, m.data = withSize(r.head, len(r.data)), nil
-	}
-	m.reply = k.hand(r, left, now)
-	k.stream.server.router.deliver(&m, nil) // if it is lost, it comes again
-	k.push.to = m.taker
+	k.hand(r, now) // if the message is lost on its way, it comes again
 	return true
 }
+
+// size is what a message counts against max_bytes. Clients count the same, and ask for more when they have got it all.
+func (m *message) size() int { return len(m.shown) + len(m.reply) + len(m.head) + len(m.data) }
 
 // withSize adds the header that tells how large a message is.
 func withSize(head []byte, size int) []byte {

@@ -26,7 +26,12 @@ const flowPrefix = "$JS.FC."
 
 // listens reports whether a client is there for the records of a push consumer. Many clients make the consumer first, and subscribe then.
 func (k *consumer) listens() bool {
-	return k.stream.server.router.listens(&message{subject: []byte(k.config.DeliverTo)})
+	return k.stream.server.router.listens(k.pushed(nil))
+}
+
+// pushed returns a message with a status for the clients of a push consumer.
+func (k *consumer) pushed(head []byte) *message {
+	return &message{subject: []byte(k.config.DeliverTo), group: k.config.DeliverGroup, head: head}
 }
 
 // pushAll sends what there is.
@@ -39,26 +44,29 @@ func (k *consumer) pushAll(now time.Time) {
 		if r == nil {
 			break
 		}
-		size := len(r.subject) + len(r.head) + len(r.data) + 100
-		if !k.deliver(k.config.DeliverTo, r, left, now) {
+		m := k.offer(r, left)
+		m.subject, m.group = []byte(k.config.DeliverTo), k.config.DeliverGroup
+		if !k.deliver(&m, r, now) {
 			break
 		}
-		k.push.beat = time.Time{}
-		if k.push.unread += size; k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
+		k.push.to, k.push.beat = m.taker, time.Time{}
+		if k.push.unread += m.size(); k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
 			k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.log.Stream().Name, k.name, rand.Uint32())
 			k.push.askedFor = k.push.unread
-			k.stream.server.router.deliver(&message{subject: []byte(k.config.DeliverTo), reply: []byte(k.push.asked), head: status("100 FlowControl Request")}, nil)
+			ask := k.pushed(status("100 FlowControl Request"))
+			ask.reply = []byte(k.push.asked)
+			k.stream.server.router.deliver(ask)
 		}
 	}
 	if k.config.Heartbeat == 0 {
 		return
 	}
-	if !k.push.beat.IsZero() && !k.push.beat.After(now) && k.listens() {
+	if !k.push.beat.IsZero() && !k.push.beat.After(now) {
 		var stalled []string
 		if k.push.asked != "" {
 			stalled = append(stalled, "Nats-Consumer-Stalled: "+k.push.asked)
 		}
-		k.stream.server.router.deliver(&message{subject: []byte(k.config.DeliverTo), head: k.heartbeat(stalled...)}, nil)
+		k.stream.server.router.deliver(k.pushed(k.heartbeat(stalled...)))
 		k.push.beat = time.Time{}
 	}
 	if k.push.beat.IsZero() {
@@ -67,19 +75,23 @@ func (k *consumer) pushAll(now time.Time) {
 }
 
 // flow serves the answer to a flow control request.
-func (c *conn) flow(subject string) {
+func (c *conn) flow(o *operation) error {
+	subject := string(o.subject)
 	f := strings.Split(subject[len(flowPrefix):], ".")
 	if len(f) != 3 {
-		return
+		return errNoConsumer
 	}
-	if k, err := c.server.consumer(f[0], f[1]); err == nil {
-		k.do(func() {
-			if k.push.asked == subject {
-				k.push.unread -= k.push.askedFor
-				k.push.asked, k.push.askedFor = "", 0
-			}
-		})
+	k, err := c.server.consumer(f[0], f[1])
+	if err != nil {
+		return err
 	}
+	k.do(func() {
+		if k.push.asked == subject { // only a subscriber knows its last token
+			k.push.unread -= k.push.askedFor
+			k.push.asked, k.push.askedFor = "", 0
+		}
+	})
+	return nil
 }
 
 // subscribed wakes the push consumers that send to a subject that the filter matches.

@@ -2,14 +2,13 @@ package nats
 
 import (
 	"bytes"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 )
 
-// router knows who subscribes to what on this node.
+// router knows the subscriptions of this node's clients, and those that other nodes have announced.
 type router struct {
 	mu   sync.RWMutex
 	root level
@@ -127,107 +126,13 @@ func validFilter(filter string) bool {
 	return true
 }
 
-// recipients is room for the result of match.
-var recipients = sync.Pool{New: func() any { return new([]*subscription) }}
-
-// message is a message on its way to subscribers. Nobody keeps its bytes.
-type message struct {
-	subject, reply []byte
-	head, data     []byte
-
-	shown []byte // the subject that clients see, if it is another one
-	taker *conn  // has got it last
-
-	from   *tail // for a record of a stream
-	offset uint64
-}
-
-// name is the subject that clients see.
-func (m *message) name() []byte {
-	if m.shown != nil {
-		return m.shown
-	}
-	return m.subject
-}
-
-// wants reports whether the subscription existed when the message came.
-func (s *subscription) wants(m *message) bool {
-	if all := s.begins.Load(); m.from != nil && all != nil {
-		for _, b := range *all {
-			if b.tail == m.from {
-				return m.offset >= b.offset
-			}
-		}
-	}
-	return true
-}
-
-// listens reports whether anybody subscribes to the subject of the message.
-func (r *router) listens(m *message) bool {
-	room := recipients.Get().(*[]*subscription)
-	r.mu.RLock()
-	found := r.root.match(m.subject, (*room)[:0])
-	r.mu.RUnlock()
-	heard := slices.ContainsFunc(found, func(s *subscription) bool { return s.wants(m) })
-	clear(found)
-	*room = found[:0]
-	recipients.Put(room)
-	return heard
-}
-
-// deliver gives a message to every subscriber, and to one member of each group. It leaves out the client without, which may be nil. It returns
-// whether anybody got the message.
-func (r *router) deliver(m *message, without *conn) bool {
+// find appends the subscriptions that want a message to found.
+func (r *router) find(m *message, found []*subscription) []*subscription {
 	if !literal(m.subject) {
-		return false
+		return found
 	}
-	room := recipients.Get().(*[]*subscription)
 	r.mu.RLock()
-	found := r.root.match(m.subject, (*room)[:0])
+	found = r.root.match(m.subject, found)
 	r.mu.RUnlock()
-	heard, grouped := false, 0
-	for _, s := range found {
-		switch {
-		case s.conn == without || !s.wants(m):
-		case s.queue == "":
-			heard = s.deliver(m) || heard
-		default:
-			found[grouped] = s
-			grouped++
-		}
-	}
-	for groups := found[:grouped]; len(groups) > 0; {
-		members := 1 // they come first
-		for i := 1; i < len(groups); i++ {
-			if groups[i].queue == groups[0].queue {
-				groups[i], groups[members] = groups[members], groups[i]
-				members++
-			}
-		}
-		first := rand.IntN(members)
-		for i := range members { // another member takes its place if it is just leaving
-			if groups[(first+i)%members].deliver(m) {
-				heard = true
-				break
-			}
-		}
-		groups = groups[members:]
-	}
-	clear(found)
-	*room = found[:0]
-	recipients.Put(room)
-	return heard
-}
-
-// deliver gives the message to the client, unless the subscription has ended.
-func (s *subscription) deliver(m *message) bool {
-	got, most := s.got.Add(1), s.max.Load()
-	if most > 0 && got > most {
-		return false
-	}
-	if most > 0 && got == most {
-		defer s.conn.unsubscribe(s)
-	}
-	m.taker = s.conn
-	return s.conn.message(s.sid, m)
+	return slices.DeleteFunc(found, func(s *subscription) bool { return !s.wants(m) })
 }

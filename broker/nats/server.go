@@ -34,9 +34,9 @@ type Server struct {
 	router router
 	done   sync.WaitGroup
 
+	mesh       mesh
 	tails      tails
 	publishers publishers
-	room       room
 
 	mu      sync.Mutex // guards the fields below
 	conns   map[*conn]struct{}
@@ -49,10 +49,11 @@ type Server struct {
 func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
-	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[uint64]uint64)}
-	s.tails.changed()
+	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
+	s.mesh.init(s)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
+	s.done.Go(s.tend)
 	return s
 }
 
@@ -77,15 +78,10 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	}
 	c.rights = s.node.Rights(c.identity)
 	c.open = c.rights == nil
-	if !s.add(c) {
-		_ = c.socket.Close()
-		return
-	}
 	if secure == nil {
-		c.say("INFO " + string(info) + "\r\n")
+		c.bytes = fmt.Appendf(nil, "INFO %s\r\n", info)
 	}
-	s.done.Go(c.write)
-	c.read()
+	s.run(c)
 }
 
 // ServeInside serves a client of another node, which has found out who it is.
@@ -94,12 +90,22 @@ func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 	c.inside, c.rights = true, s.node.Rights(id)
 	c.open = c.rights == nil
 	c.connected.Store(true)
+	s.run(c)
+}
+
+// run serves a connection until it has ended and is closed.
+func (s *Server) run(c *conn) {
 	if !s.add(c) {
-		_ = socket.Close()
+		c.stop()
+		c.hangUp()
 		return
 	}
-	s.done.Go(c.write)
+	defer s.done.Done()
+	defer s.forget(c)
+	var writing sync.WaitGroup
+	writing.Go(c.write)
 	c.read()
+	writing.Wait()
 }
 
 // info is what the server says first.
@@ -124,7 +130,8 @@ func (s *Server) info(c *conn, secure bool) *info {
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
 	number, _ := strconv.Atoi(port)
 	i := &info{ServerID: s.name, ServerName: s.name, Version: announced, Proto: 1, Go: "tidewire", Host: host, Port: number, Headers: true,
-		MaxPayload: maxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure}
+		MaxPayload: maxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure,
+		AuthRequired: s.node.Secure()} // some clients send their token only then
 	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
 	return i
 }
@@ -133,12 +140,14 @@ func (s *Server) info(c *conn, secure bool) *info {
 type options struct {
 	Verbose      bool   `json:"verbose"`
 	Echo         bool   `json:"echo"`
+	Headers      bool   `json:"headers"`
 	NoResponders bool   `json:"no_responders"`
 	Token        string `json:"auth_token"`
 	Password     string `json:"pass"`
 	Name         string `json:"name"`
 	Lang         string `json:"lang"`
 	Version      string `json:"version"`
+	Hops         int    `json:"tidewire_hops"` // of a link: how many links the client's requests have gone over
 }
 
 // errAuthorization refuses a client that the node does not know.
@@ -155,7 +164,11 @@ func (c *conn) connect(given []byte) error {
 		token = o.Password
 	}
 	o.Token, o.Password = "", ""
+	if !c.inside {
+		o.Hops = 0
+	}
 	c.options = o
+	c.headers.Store(o.Headers)
 	if c.server.node.Secure() && !c.connected.Load() {
 		c.deciding.Lock()
 		defer c.deciding.Unlock()
@@ -171,18 +184,6 @@ func (c *conn) connect(given []byte) error {
 	return nil
 }
 
-// noResponders tells a client that nobody has got its request.
-func (s *Server) noResponders(reply, subject []byte) {
-	head := append(append([]byte("NATS/1.0 503\r\nNats-Subject: "), subject...), "\r\n\r\n"...)
-	s.router.deliver(&message{subject: reply, head: head}, nil)
-}
-
-// drop ends a subscription.
-func (s *Server) drop(sub *subscription) {
-	s.router.remove(sub)
-	s.tails.remove(sub)
-}
-
 // StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
 func (s *Server) StreamsChanged() {
 	s.tails.changed()
@@ -190,15 +191,53 @@ func (s *Server) StreamsChanged() {
 	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.Unlock()
 	for _, one := range streams {
+		if !one.log.Leads() {
+			one.followed.Store(true)
+		}
 		one.wakeAll() // they end if the stream is gone, or another node leads it
 	}
 }
 
+// tend looks after the streams each second. It releases those that are gone, and starts the consumers that work without being asked.
+func (s *Server) tend() {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-s.ctx.Done():
+			return
+		}
+		s.closeStreams(Log.Gone)
+		for _, st := range s.node.Catalog().Living() {
+			s.resume(st)
+		}
+	}
+}
+
+// closeStreams releases the streams for whose logs over returns true.
+func (s *Server) closeStreams(over func(Log) bool) {
+	var all []*stream
+	s.mu.Lock()
+	for id, one := range s.streams {
+		if over(one.log) {
+			delete(s.streams, id)
+			all = append(all, one)
+		}
+	}
+	s.mu.Unlock()
+	for _, one := range all {
+		one.close()
+	}
+}
+
+// add counts a connection, unless the server is closed. The caller calls forget and done.Done.
 func (s *Server) add(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.ended {
 		s.conns[c] = struct{}{}
+		s.done.Add(1)
 	}
 	return !s.ended
 }
@@ -237,13 +276,6 @@ func (s *Server) watch() {
 	}
 }
 
-// Connections returns how many clients are connected.
-func (s *Server) Connections() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.conns)
-}
-
 // Close disconnects all clients. What they have published is answered before, if that does not take longer than ctx.
 func (s *Server) Close(ctx context.Context) {
 	s.mu.Lock()
@@ -261,19 +293,16 @@ func (s *Server) Close(ctx context.Context) {
 	})
 	defer stop()
 	s.done.Wait()
+	s.closeStreams(func(Log) bool { return true })
 }
 
 // lastWrites is how long a client may take to read its last answers.
 const lastWrites = 3 * time.Second
 
-// awaitAnswers waits until the messages of a client are answered, if the server stops. A client that has gone needs no answers.
-func (s *Server) awaitAnswers(c *conn) {
+func (s *Server) stopping() bool {
 	s.mu.Lock()
-	stopping := s.ended
-	s.mu.Unlock()
-	for end := time.Now().Add(lastWrites); stopping && c.waiting.Load() > 0 && time.Now().Before(end); {
-		time.Sleep(5 * time.Millisecond)
-	}
+	defer s.mu.Unlock()
+	return s.ended
 }
 
 // hangUp closes the connection.

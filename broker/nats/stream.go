@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidewire/tidewire/cluster"
@@ -13,6 +14,8 @@ import (
 type stream struct {
 	server *Server
 	log    Log
+	// followed is set if this node was seen to follow. Then the index may lack purges, so the node makes another one when it leads.
+	followed atomic.Bool
 
 	reading sync.Mutex // held while the index is brought up to date; guards reader
 	reader  Reader     // nil: the index was never needed
@@ -21,7 +24,11 @@ type stream struct {
 	index     *index     // nil: it was never needed
 	consumers map[string]*consumer
 
-	making sync.Mutex // held while a consumer begins to run; taken before the others
+	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
+	making   sync.Mutex // held while a consumer begins to run; taken before reading
+
+	checking sync.Mutex // held while a message is compared with the log and stored; taken before reading
+	room     room
 }
 
 // wakeAll has all consumers look for something to do.
@@ -45,7 +52,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	s.mu.Lock()
 	known := s.streams[st.ID]
 	s.mu.Unlock()
-	if known != nil && !known.log.Gone() {
+	if known != nil && !known.log.Gone() && !(known.followed.Load() && known.log.Leads()) {
 		return known, nil
 	}
 	log, err := s.node.Log(st.ID, 0)
@@ -62,9 +69,10 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 		return other, nil
 	}
 	if known != nil {
-		go known.close()
+		s.done.Go(known.close)
 	}
 	now := &stream{server: s, log: log}
+	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
 	return now, nil
 }
@@ -88,7 +96,7 @@ func (s *stream) visible() (first, end uint64, err error) {
 		first = end - most
 	}
 	if keep.MaxAge > 0 {
-		young, err := s.log.OffsetAt(s.server.now().Add(-keep.MaxAge).UnixMilli())
+		young, err := s.log.OffsetAt(time.Now().Add(-keep.MaxAge).UnixMilli())
 		if err != nil {
 			return 0, 0, err
 		}
@@ -114,12 +122,13 @@ func (s *stream) look(f func(*index)) error {
 	if s.reader == nil {
 		s.reader = s.log.Reader(s.index.next)
 	}
+	rollsUp := sync.OnceValue(func() bool { return configOf(keep).AllowRollup })
 	for next := s.index.next; next < end; {
 		s.mu.Lock()
 		next, err = s.reader.Next(func(r *Record) {
 			s.index.add(r.Offset, r.Subject)
-			if r.HeaderCount() > 0 && keep.KeepLatest > 0 {
-				s.rollUp(r)
+			if r.HeaderCount() > 0 {
+				s.rollUp(r, rollsUp)
 			}
 		})
 		s.index.pass(next)
@@ -141,20 +150,24 @@ func (s *stream) look(f func(*index)) error {
 	return nil
 }
 
-// rollupHeader has a message replace the older ones of its subject.
+// rollupHeader has a message replace the older ones: those of its subject (sub), or all.
 const rollupHeader = "Nats-Rollup"
 
-// rollUp hides the older records of a subject if the record replaces them.
-func (s *stream) rollUp(r *Record) {
+// rollUp hides the records that a record replaces. It is the newest one of the index.
+func (s *stream) rollUp(r *Record, allowed func() bool) {
+	x := s.index
 	for h := range r.Headers {
-		if string(h.Name) != rollupHeader || string(h.Value) != "sub" {
+		if string(h.Name) != rollupHeader || !allowed() {
 			continue
 		}
-		want := newSelection(string(r.Subject))
-		for at, found := s.index.find(s.index.first, want); found && at < r.Offset; at, found = s.index.find(at+1, want) {
-			s.index.hide(at)
-			if s.index.byName[string(r.Subject)] == 0 {
-				break
+		switch id := x.at(r.Offset); {
+		case string(h.Value) == "all":
+			x.trim(r.Offset)
+		case string(h.Value) == "sub" && id != 0:
+			for at := r.Offset; x.names[id].count > 1; {
+				if at--; x.at(at) == id {
+					x.hide(at)
+				}
 			}
 		}
 	}
@@ -222,9 +235,6 @@ func (s *stream) state(filter string) (out streamState, err error) {
 	_, err = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
 	return out, err
 }
-
-// now is the time by which the age of records is measured.
-func (s *Server) now() time.Time { return time.Now() }
 
 // bounded returns a context for what a request asks of the cluster.
 func (s *Server) bounded() (context.Context, context.CancelFunc) {

@@ -73,12 +73,12 @@ func parseStreamConfig(data []byte) (*streamConfig, error) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := lacking[name]
 		switch {
-		case unset(given[name]):
+		case name != "metadata" && unset(given[name]) || name == "persist_mode" && string(given[name]) == `"default"`:
 			delete(given, name) // a number may stand for nothing
 		case lacks:
-			return nil, refuse(500, 10052, "%s", why)
+			return nil, refuse(400, 10052, "%s", why)
 		case !known[name] && name != "pedantic":
-			return nil, refuse(500, 10052, "Tidewire does not know the setting %s of streams: leave it out", name)
+			return nil, refuse(400, 10052, "Tidewire does not know the setting %s of streams: leave it out", name)
 		}
 	}
 	clean, err := json.Marshal(given)
@@ -112,7 +112,16 @@ func unset(value json.RawMessage) bool {
 	case "", "null", "false", "0", "-1", `""`, "[]", "{}", `"0001-01-01T00:00:00Z"`:
 		return true
 	}
-	return false
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(value, &fields) != nil {
+		return false
+	}
+	for _, field := range fields {
+		if bytes.HasPrefix(field, []byte("{")) || !unset(field) {
+			return false
+		}
+	}
+	return true
 }
 
 // longestWindow is for how long the node remembers the ids of messages, at least.
@@ -151,13 +160,13 @@ func (c *streamConfig) complete() error {
 	c.Storage = "file"
 	switch {
 	case strings.Contains(c.Name, "."):
-		return refuse(500, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
+		return refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
 	case c.MaxPer > wire.MaxKeepLatest:
-		return refuse(500, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
+		return refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
 	case c.Duplicates > longestWindow:
-		return refuse(500, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", longestWindow, c.Duplicates)
+		return refuse(400, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", longestWindow, c.Duplicates)
 	case c.MaxAge < 0 || c.Duplicates < 0 || c.Replicas < 0:
-		return refuse(500, 10052, "max_age, duplicate_window and num_replicas cannot be below 0")
+		return refuse(400, 10052, "max_age, duplicate_window and num_replicas cannot be below 0")
 	}
 	for _, s := range c.Subjects {
 		if err := wire.ValidFilter(s); err != nil {
@@ -165,7 +174,7 @@ func (c *streamConfig) complete() error {
 		}
 		for _, own := range ownSubjects {
 			if wire.Overlap(s, own) {
-				return refuse(500, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
+				return refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
 			}
 		}
 	}
@@ -176,11 +185,11 @@ func (c *streamConfig) complete() error {
 func (c *streamConfig) lacks(value string) error {
 	switch value {
 	case "workqueue", "interest":
-		return refuse(500, 10052, "Tidewire has no retention by %s: use limits. A durable consumer gives each message to one worker, and max_age removes old ones", value)
+		return refuse(400, 10052, "Tidewire has no retention by %s: use limits. A durable consumer gives each message to one worker, and max_age removes old ones", value)
 	case "s2":
-		return refuse(500, 10052, "Tidewire does not compress what NATS clients publish: leave out compression")
+		return refuse(400, 10052, "Tidewire does not compress what NATS clients publish: leave out compression")
 	}
-	return refuse(500, 10052, "Tidewire does not know %q", value)
+	return refuse(400, 10052, "Tidewire does not know %q", value)
 }
 
 // ownSubjects are never stored.

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -12,9 +13,9 @@ import (
 
 // streamFunctions make, change and describe streams.
 var streamFunctions = []function{
-	{name: "STREAM.CREATE", args: 1, answer: "stream_create_response", number: 10049, serve: (*call).createStream},
+	{name: "STREAM.CREATE", args: 1, answer: "stream_create_response", number: 10052, serve: (*call).createStream},
 	{name: "STREAM.UPDATE", args: 1, answer: "stream_update_response", number: 10052, serve: (*call).updateStream},
-	{name: "STREAM.DELETE", args: 1, answer: "stream_delete_response", number: 10050, serve: (*call).deleteStream},
+	{name: "STREAM.DELETE", args: 1, answer: "stream_delete_response", number: 10050, anywhere: true, serve: (*call).deleteStream},
 	{name: "STREAM.INFO", args: 1, answer: "stream_info_response", serve: (*call).streamInfo},
 	{name: "STREAM.LIST", answer: "stream_list_response", serve: (*call).listStreams},
 	{name: "STREAM.NAMES", answer: "stream_names_response", serve: (*call).nameStreams},
@@ -96,9 +97,10 @@ func (q *call) createStream() (any, error) {
 	}
 	q.server.StreamsChanged()
 	if made { // this node may have no replica of it
+		q.server.node.Spread(ctx)
 		return created{&streamInfo{configOf(st), timeOf(st.Created), streamState{}, time.Now().UTC()}, true}, nil
 	}
-	info, err := q.server.describe(st, "")
+	info, err := q.overview(ctx, st)
 	return created{info, false}, err
 }
 
@@ -136,7 +138,7 @@ func (q *call) updateStream() (any, error) {
 	}
 	if per := uint32(positive(c.MaxPer)); per != st.KeepLatest {
 		if per == 0 {
-			return nil, refuse(500, 10052, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0")
+			return nil, refuse(400, 10052, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0")
 		}
 		change.KeepLatest = &per
 	}
@@ -149,6 +151,7 @@ func (q *call) updateStream() (any, error) {
 		return nil, err
 	}
 	q.server.StreamsChanged()
+	q.server.node.Spread(ctx)
 	return q.server.describe(st, "")
 }
 
@@ -170,6 +173,7 @@ func (q *call) deleteStream() (any, error) {
 	if err := q.server.node.DeleteStream(ctx, st.Name); err != nil {
 		return nil, err
 	}
+	q.server.node.Spread(ctx)
 	return success{true}, nil
 }
 
@@ -180,6 +184,17 @@ func (q *call) known() (*cluster.Stream, error) {
 		return nil, errNoStream
 	}
 	return st, q.may(auth.Describe, st.Name, st.Subjects...)
+}
+
+// narrowed returns the subjects for which a client needs a right if it gives filters: those, or the stream's if a filter has them all.
+func narrowed(st *cluster.Stream, filters ...string) []string {
+	all := func(f string) bool {
+		return !slices.ContainsFunc(st.Subjects, func(s string) bool { return !wire.Covers(f, s) })
+	}
+	if len(filters) == 0 || slices.ContainsFunc(filters, all) {
+		return st.Subjects
+	}
+	return filters
 }
 
 // subjectsPage is how many subjects one answer lists.
@@ -196,6 +211,11 @@ func (q *call) streamInfo() (any, error) {
 	st, err := q.known()
 	if err != nil {
 		return nil, err
+	}
+	if r.Filter != "" { // subjects tell as much as keys do
+		if err := q.may(auth.Read, "", narrowed(st, r.Filter)...); err != nil {
+			return nil, err
+		}
 	}
 	info, err := q.server.describe(st, r.Filter)
 	if err != nil || r.Filter == "" {
@@ -265,11 +285,10 @@ func (q *call) listStreams() (any, error) {
 	}
 	part, place := paged(q.listed(r.Subject), r.Offset, infosPage)
 	infos, missing := []*streamInfo{}, []string(nil)
+	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTime)
+	defer cancel()
 	for _, st := range part {
-		info, err := q.server.describe(st, "")
-		if err != nil {
-			info, err = q.outline(st)
-		}
+		info, err := q.overview(ctx, st)
 		if err != nil { // it was just deleted, or no node leads it
 			missing = append(missing, st.Name)
 			continue
@@ -283,11 +302,24 @@ func (q *call) listStreams() (any, error) {
 	}{place, infos, missing}, nil
 }
 
+// confirmTime is how long a list waits until the replicas of this node are up to date. After that it shows what they have.
+const confirmTime = time.Second
+
+// overview describes a stream that another node may lead.
+func (q *call) overview(ctx context.Context, st *cluster.Stream) (*streamInfo, error) {
+	s, err := q.server.openStream(st)
+	if err != nil {
+		return q.outline(st)
+	}
+	if !s.log.Leads() {
+		_ = s.log.Confirm(ctx)
+	}
+	return q.server.describe(st, "")
+}
+
 // outline describes a stream of which this node has no replica, as far as any client can see.
 func (q *call) outline(st *cluster.Stream) (*streamInfo, error) {
-	q.naming.Lock()
 	c, err := q.publisher()
-	q.naming.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -327,7 +359,7 @@ func (q *call) purgeStream() (any, error) {
 		if err := wire.ValidFilter(r.Filter); err != nil {
 			return nil, err
 		}
-		subjects = []string{r.Filter}
+		subjects = narrowed(st, r.Filter)
 	}
 	if err := q.may(auth.EraseRecords, st.Name, subjects...); err != nil {
 		return nil, err

@@ -7,18 +7,20 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // tails pass on the new records of streams to the clients that subscribe to their subjects. A record comes from the log, so nobody sees one that may
 // still be lost, and those of native clients come too.
+//
+// Every replica follows its log, but passes on only the records that it has received itself, as the leader. So exactly one node passes on a record,
+// to the subscribers of all nodes, also while the leadership moves. If that node dies before, they miss the record.
 type tails struct {
 	server *Server
 	mu     sync.Mutex                 // guards the fields below
 	subs   map[*subscription]struct{} // those that may match the subjects of streams
 	open   map[partition]*tail
-	known  map[uint64]uint64 // the revisions of all streams, by their ids
+	known  map[partition]replica // those of this node; empty without subs
 	ended  bool
 }
 
@@ -26,6 +28,12 @@ type tails struct {
 type partition struct {
 	stream uint64
 	number uint32
+}
+
+// replica is a partition of this node, and the revision of its stream at the last look.
+type replica struct {
+	log      Log
+	revision uint64
 }
 
 // tail follows one partition, from its end on.
@@ -47,9 +55,10 @@ type begin struct {
 func (t *tails) add(s *subscription) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.lookLocked()
 	t.subs[s] = struct{}{}
-	for _, st := range t.server.node.Catalog().Living() {
-		t.followLocked(st, s)
+	for key, r := range t.known {
+		t.followLocked(key, r.log, s, false)
 	}
 }
 
@@ -60,7 +69,9 @@ func (t *tails) remove(s *subscription) {
 	if _, known := t.subs[s]; !known {
 		return
 	}
-	delete(t.subs, s)
+	if delete(t.subs, s); len(t.subs) == 0 {
+		clear(t.known)
+	}
 	for key, one := range t.open {
 		if delete(one.members, s); len(one.members) == 0 {
 			close(one.stop)
@@ -73,57 +84,70 @@ func (t *tails) remove(s *subscription) {
 func (t *tails) changed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := make(map[uint64]uint64)
-	for _, st := range t.server.node.Catalog().Living() {
-		now[st.ID] = st.Revision
-		if revision, known := t.known[st.ID]; known && revision == st.Revision {
+	if len(t.subs) > 0 {
+		t.lookLocked()
+	}
+}
+
+// lookLocked brings known up to date, and has the subscriptions follow the partitions that are new or have other subjects.
+func (t *tails) lookLocked() {
+	for key, r := range t.known {
+		if !r.log.Gone() {
 			continue
 		}
-		for s := range t.subs {
-			t.followLocked(st, s)
-		}
-	}
-	t.known = now
-	for key, one := range t.open {
-		if one.log.Gone() {
+		delete(t.known, key)
+		if one := t.open[key]; one != nil {
 			close(one.stop)
 			delete(t.open, key)
 		}
 	}
+	for _, st := range t.server.node.Catalog().Living() {
+		for i := range st.Partitions {
+			key := partition{st.ID, uint32(i)}
+			r, known := t.known[key]
+			if !known {
+				var err error
+				if r.log, err = t.server.node.Log(key.stream, key.number); err != nil { // this node has no replica, or not yet
+					continue
+				}
+			}
+			if revision := r.log.Stream().Revision; !known || revision != r.revision {
+				t.known[key] = replica{r.log, revision}
+				for s := range t.subs {
+					t.followLocked(key, r.log, s, !known)
+				}
+			}
+		}
+	}
 }
 
-// followLocked has a subscription get the new records of a stream, if they can match.
-func (t *tails) followLocked(st *cluster.Stream, s *subscription) {
-	if t.ended || !slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
+// followLocked has a subscription get the new records of a partition, if they can match. older says that the subscription is older than the replica.
+func (t *tails) followLocked(key partition, log Log, s *subscription, older bool) {
+	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
 	}
-	for i := range st.Partitions {
-		key := partition{st.ID, uint32(i)}
-		one := t.open[key]
-		if one == nil {
-			log, err := t.server.node.Log(key.stream, key.number)
-			if err != nil {
-				t.server.log.Debug("a subscription gets no records of a stream, as this node has no replica", zap.String("stream", st.Name), zap.Error(err))
-				continue
-			}
-			start, end, _ := log.Bounds()
-			if _, known := t.known[st.ID]; !known { // it was created since
-				end = start
-			}
-			one = &tail{log: log, reader: log.Reader(end), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*subscription]struct{})}
-			t.open[key] = one
-			t.server.done.Go(func() { one.run(t.server) })
-		}
-		if _, member := one.members[s]; !member {
-			one.members[s] = struct{}{}
-			_, end, _ := one.log.Bounds()
-			var all []begin
-			if old := s.begins.Load(); old != nil {
-				all = slices.Clone(*old)
-			}
-			all = append(all, begin{one, end})
-			s.begins.Store(&all)
-		}
+	start, from, _ := log.Bounds()
+	if older && log.Leads() { // it may have taken records already
+		from = start
+	}
+	one := t.open[key]
+	first := one == nil
+	if first {
+		one = &tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*subscription]struct{})}
+		t.open[key] = one
+	}
+	if _, member := one.members[s]; member {
+		return
+	}
+	one.members[s] = struct{}{}
+	all := []begin{{one, from}}
+	if old := s.begins.Load(); old != nil {
+		all = append(all, *old...)
+	}
+	all = slices.DeleteFunc(all, func(b begin) bool { return b.log.Gone() })
+	s.begins.Store(&all)
+	if first {
+		t.server.done.Go(func() { one.run(t.server) })
 	}
 }
 
@@ -148,13 +172,18 @@ func (t *tail) run(s *Server) {
 	})()
 	for {
 		_, end, _ := t.log.Bounds()
+		ahead := false
 		next, err := t.reader.Next(func(r *Record) {
 			m := message{subject: r.Subject, from: t, offset: r.Offset}
-			if s.router.listens(&m) {
+			if r.Own && s.router.listens(&m) {
 				m.head, m.data = recordHead(r.Record), r.Value
-				s.router.deliver(&m, nil)
+				s.router.deliver(&m)
+				ahead = ahead || m.ahead
 			}
 		})
+		if ahead {
+			time.Sleep(pause)
+		}
 		retry := (<-chan time.Time)(nil)
 		switch {
 		case err != nil && t.log.Gone():

@@ -1,0 +1,70 @@
+package nats
+
+import (
+	"encoding/binary"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Routes carry frames. A frame is an operation with seven fields, of which any may be empty. Integers are little-endian:
+//
+//	0      1                        29
+//	+------+------------------------+---------+-------+-------+-------+-----+------+------+
+//	| verb | seven lengths, u32     | subject | shown | reply | queue | sid | head | data |
+//	+------+------------------------+---------+-------+-------+-------+-----+------+------+
+//
+//	2  a message: for one member of the group queue, or without queue for all plain subscribers of the receiving node
+//	3  a client of the sending node subscribes to the filter subject; sid names the subscription
+//	4  the subscription sid has ended
+//	5  ping
+//	6  pong: the node has served all frames before a ping
+//	7  as 2, but the sending node has passed the message on, and the receiving node must not do so again
+//
+// Any other verb ends the route, and so do fields with more than maxFrame bytes together.
+const (
+	frameFields = 7
+	frameHeader = 1 + 4*frameFields
+	// maxFrame has room for the largest record of a native client.
+	maxFrame = wire.MaxFrameLimit
+)
+
+func (o *operation) fields() [frameFields]*[]byte {
+	return [...]*[]byte{&o.subject, &o.shown, &o.reply, &o.queue, &o.sid, &o.head, &o.data}
+}
+
+func appendFrame(b []byte, o *operation) []byte {
+	b = append(b, byte(o.verb))
+	for _, f := range o.fields() {
+		b = binary.LittleEndian.AppendUint32(b, uint32(len(*f)))
+	}
+	for _, f := range o.fields() {
+		b = append(b, *f...)
+	}
+	return b
+}
+
+// parseFrame does what parse does, for a frame.
+func parseFrame(b []byte, o *operation) (n int, err error) {
+	if len(b) < frameHeader {
+		return frameHeader, errShort
+	}
+	if *o = (operation{verb: verb(b[0])}); o.verb < verbPub || o.verb > verbPassed {
+		return 0, errUnknown
+	}
+	length := func(field int) int64 { return int64(binary.LittleEndian.Uint32(b[1+4*field:])) }
+	total := int64(0)
+	for i := range frameFields {
+		total += length(i)
+	}
+	if total > maxFrame {
+		return 0, errPayload
+	}
+	if n = frameHeader + int(total); len(b) < n {
+		return n, errShort
+	}
+	rest := b[frameHeader:n]
+	for i, f := range o.fields() {
+		*f, rest = rest[:length(i)], rest[length(i):]
+	}
+	return n, nil
+}

@@ -1,0 +1,98 @@
+package nats
+
+import (
+	"net"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
+// checks their rights, and counts their messages.
+type route struct {
+	ended chan struct{} // closed when the route has ended
+
+	pinging sync.Mutex      // guards pongs; taken before conn.out
+	pongs   []chan struct{} // one for each ping without an answer, oldest first
+}
+
+const (
+	// routeUnsent is how many bytes may wait for another node, even if clients may have less. Beyond the limit the route ends, and begins anew.
+	routeUnsent = 16 << 20
+	// routeSilence is how long another node may be silent. It sends a ping each second.
+	routeSilence = 10 * time.Second
+)
+
+func newRoute(s *Server, socket net.Conn, node uint64) *conn {
+	c := newConn(s, socket, auth.Identity{})
+	c.route, c.open = &route{ended: make(chan struct{})}, true
+	c.log = s.log.With(zap.Uint64("node", node))
+	c.connected.Store(true)
+	return c
+}
+
+// routed serves a frame from the other node.
+func (c *conn) routed(o *operation) {
+	switch o.verb {
+	case verbSub:
+		c.subscribe(o)
+	case verbUnsub:
+		c.unsub(string(o.sid), 0)
+	case verbPing:
+		c.frame(&operation{verb: verbPong})
+	case verbPong:
+		c.route.pong()
+	case verbPub, verbPassed:
+		m := message{subject: o.subject, reply: o.reply, head: o.head, data: o.data, group: string(o.queue), routed: true}
+		if len(o.shown) > 0 {
+			m.shown = o.shown
+		}
+		if !c.server.router.deliver(&m) && m.group != "" && o.verb == verbPub { // the last member here has just left, and another node may have one
+			m.routed, m.passed = false, true
+			c.server.router.deliver(&m)
+		}
+		c.ahead = c.ahead || m.ahead
+	}
+}
+
+// forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
+func (c *conn) forward(m *message, queue string) bool {
+	o := operation{verb: verbPub, subject: m.subject, shown: m.shown, reply: m.reply, queue: []byte(queue), head: m.head, data: m.data}
+	if m.passed {
+		o.verb = verbPassed
+	}
+	return c.add(&m.ahead, func(b []byte) []byte { return appendFrame(b, &o) })
+}
+
+func (c *conn) frame(o *operation) { c.add(nil, func(b []byte) []byte { return appendFrame(b, o) }) }
+
+// ping returns a channel that is closed when the other node has served all frames so far.
+func (c *conn) ping() <-chan struct{} {
+	pong := make(chan struct{})
+	c.route.pinging.Lock()
+	defer c.route.pinging.Unlock()
+	c.route.pongs = append(c.route.pongs, pong)
+	c.frame(&operation{verb: verbPing})
+	return pong
+}
+
+func (r *route) pong() {
+	r.pinging.Lock()
+	defer r.pinging.Unlock()
+	if len(r.pongs) > 0 {
+		close(r.pongs[0])
+		r.pongs = r.pongs[1:]
+	}
+}
+
+// lookAtRoute ends the route if the other node does not do its part. It is called each second.
+func (c *conn) lookAtRoute(now time.Time) {
+	if now.Sub(time.Unix(0, c.heard.Load())) > routeSilence || c.stuck(now, routeSilence) {
+		c.drop(ClosedIdle, "the other node does not answer")
+		return
+	}
+	c.ping()
+}

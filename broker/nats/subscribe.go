@@ -1,0 +1,117 @@
+package nats
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/tidewire/tidewire/auth"
+)
+
+// mostSubscriptions is how many subscriptions a client may have.
+const mostSubscriptions = 1 << 16
+
+var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", mostSubscriptions)
+
+// subscribe serves SUB. It returns false if the client may not do that.
+func (c *conn) subscribe(o *operation) bool {
+	s := &subscription{conn: c, sid: string(o.sid), filter: string(o.subject), queue: string(o.queue)}
+	c.mu.Lock()
+	repeated, count := c.subs[s.sid] != nil, len(c.subs)
+	c.mu.Unlock()
+	var err error
+	switch {
+	case repeated: // that changes nothing
+		return true
+	case !validFilter(s.filter):
+		err = errFilter
+	case count >= mostSubscriptions && c.route == nil:
+		err = errSubscriptions
+	case !private(s.filter):
+		err = c.may(auth.Read, "", s.filter)
+	}
+	if err != nil {
+		c.violates("Subscription", s.filter, err)
+		return false
+	}
+	c.mu.Lock()
+	c.subs[s.sid] = s
+	c.mu.Unlock()
+	if !c.inside && !private(s.filter) {
+		c.server.tails.add(s)
+		c.unheard = true
+	}
+	if !c.inside && c.route == nil {
+		c.server.mesh.announce(s)
+		c.unsettled = true
+	}
+	c.server.router.add(s)
+	c.server.subscribed(s)
+	c.mu.Lock()
+	ended := c.subs[s.sid] != s // another goroutine has ended it meanwhile
+	c.mu.Unlock()
+	if ended {
+		c.server.drop(s)
+	}
+	return true
+}
+
+// settle waits until the other nodes know the subscriptions of the client.
+func (c *conn) settle() {
+	if c.unsettled {
+		c.server.mesh.settle()
+	}
+	c.unsettled, c.unheard = false, false
+}
+
+var errFilter = errors.New("the subject has an empty token, or > before its end")
+
+// private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these: each has
+// a long random name, which only those know whom the client asks.
+func private[S ~string | ~[]byte](filter S) bool {
+	const prefix, least = "_INBOX.", 20
+	if len(filter) < len(prefix)+least || string(filter[:len(prefix)]) != prefix {
+		return false
+	}
+	for _, c := range []byte(filter[len(prefix) : len(prefix)+least]) {
+		if c == '.' || c == '*' || c == '>' {
+			return false
+		}
+	}
+	return true
+}
+
+// unsub serves UNSUB.
+func (c *conn) unsub(sid string, most int64) {
+	c.mu.Lock()
+	s := c.subs[sid]
+	c.mu.Unlock()
+	if s == nil { // clients say it again after the last message has come
+		return
+	}
+	s.max.Store(most)
+	c.unsettled = c.unsettled || !c.inside
+	if most == 0 || s.got.Load() >= most {
+		c.unsubscribe(s)
+	}
+}
+
+// unsubscribe ends a subscription.
+func (c *conn) unsubscribe(s *subscription) {
+	c.mu.Lock()
+	known := c.subs[s.sid] == s
+	if known {
+		delete(c.subs, s.sid)
+	}
+	c.mu.Unlock()
+	if known {
+		c.server.drop(s)
+		c.eachLink(func(l *link) { l.forget(s) })
+	}
+}
+
+// drop ends a subscription.
+func (s *Server) drop(sub *subscription) {
+	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
+	s.router.remove(sub)
+	s.tails.remove(sub)
+}
