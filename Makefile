@@ -50,10 +50,15 @@ fuzz: ## run each fuzz target for FUZZTIME (30s)
 			echo "$$pkg $$target"; $(GO) test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$pkg; \
 		done; done
 
-nats: build build/nats-server ## run programs written for NATS against a node, a cluster and a NATS server [ALL=1: also the nats command and JavaScript]
-	cd test/nats && $(GO) vet . && $(GO) test -count 1 $(if $(ALL),,-run '^Test(Core|Publish|Consume|KV)') .
-	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -run '^Test(Core|Publish|Consume|KV)' .
-	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -run '^Test(Core|Publish|Consume|KV)' .
+NATS_TESTS := Core|Publish|Consume|KV|JavaScript$(if $(ALL),|CLI)
+
+test/nats/js/node_modules: test/nats/js/package-lock.json
+	cd test/nats/js && npm ci --ignore-scripts --no-audit --no-fund --loglevel error
+
+nats: build build/nats-server test/nats/js/node_modules ## run programs written for NATS against a node, a cluster and a NATS server; needs npm [ALL=1: also the nats command]
+	cd test/nats && $(GO) vet . && $(GO) test -count 1 -run '^Test($(NATS_TESTS))' .
+	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -run '^Test($(NATS_TESTS)|Cluster)' .
+	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -run '^Test($(NATS_TESTS))' .
 
 # bench/peers is a separate module, so that its dependencies are not those of Tidewire.
 build/peers: $(SOURCES) bench/peers/go.mod bench/peers/page.html

@@ -1,20 +1,23 @@
 // Package accept says, as a client would see it, what a server must do for programs written for NATS.
 //
 // The tests share nothing with the server but the protocol. Their names begin with what they are about: Core needs no streams; Publish, Consume and KV
-// need JetStream; CLI runs the `nats` command. Each makes streams of its own and deletes them.
+// need JetStream; CLI runs the `nats` command; Cluster needs nodes of Tidewire. Each makes streams of its own and deletes them.
 //
 //	go test .                                                      against build/tidewire, which the tests start
-//	ACCEPT_NODES=3 go test .                                       against a cluster of three nodes
+//	ACCEPT_NODES=3 go test .                                       against a cluster of three nodes; each connection goes to the next node
 //	ACCEPT_SERVER=../../build/nats-server go test .                against a NATS server
 //	ACCEPT_URL=nats://127.0.0.1:4222 go test -run 'Core|Publish' . against a server that runs
 package accept
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,19 +27,34 @@ import (
 )
 
 // patience is for what should come at once: only a test that fails waits so long.
-const patience = 5 * time.Second
+const patience = 20 * time.Second
 
-var url = os.Getenv("ACCEPT_URL")
+var (
+	urls  []string // of all nodes
+	url   string   // of the last one
+	turns atomic.Uint64
+)
 
 func TestMain(m *testing.M) {
 	stop := func() {}
-	if url == "" {
-		var err error
-		if url, stop, err = startServer(); err != nil {
+	if given := os.Getenv("ACCEPT_URL"); given != "" {
+		urls = strings.Split(given, ",")
+	} else {
+		count, err := strconv.Atoi(cmp.Or(os.Getenv("ACCEPT_NODES"), "1"))
+		var s *servers
+		if err == nil {
+			s, err = startServers(cmp.Or(os.Getenv("ACCEPT_SERVER"), tidewire), max(count, 1))
+		}
+		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(2)
 		}
+		for _, n := range s.nodes {
+			urls = append(urls, n.url())
+		}
+		stop = s.stop
 	}
+	url = urls[len(urls)-1]
 	code := m.Run()
 	removeCLI()
 	stop()
@@ -50,6 +68,7 @@ func connect(t *testing.T, options ...nats.Option) *nats.Conn {
 		nats.Name(t.Name()), nats.Timeout(patience), nats.IgnoreDiscoveredServers(), nats.NoReconnect(),
 		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { t.Errorf("the client was told: %v", err) }),
 	}, options...)
+	url := urls[turns.Add(1)%uint64(len(urls))]
 	nc, err := nats.Connect(url, options...)
 	if err != nil {
 		t.Fatalf("connecting to %s: %v", url, err)
@@ -189,6 +208,23 @@ func none(t *testing.T, c jetstream.Consumer, why string) {
 	if err := batch.Error(); err != nil {
 		t.Errorf("an empty fetch ended with %v", err)
 	}
+}
+
+// whatIsThere takes up to n records without waiting for new ones. Unlike FetchNoWait, it gives the server more than a second.
+func (m *made) whatIsThere(consumer string, n int) (all []*nats.Msg) {
+	m.t.Helper()
+	sub, err := m.nc.SubscribeSync(nats.NewInbox())
+	must(m.t, err)
+	defer func() { must(m.t, sub.Unsubscribe()) }()
+	must(m.t, m.nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+m.name+"."+consumer, sub.Subject, fmt.Appendf(nil, `{"batch":%d,"no_wait":true}`, n)))
+	for len(all) < n {
+		msg, err := sub.NextMsg(patience)
+		if must(m.t, err); msg.Header.Get("Status") != "" {
+			break
+		}
+		all = append(all, msg)
+	}
+	return all
 }
 
 // meta is what stands beside a delivered record.

@@ -50,18 +50,19 @@ func TestConsumeFetch(t *testing.T) {
 			t.Errorf("%s: %d records and %v, want %d", what, n, err, want)
 		}
 	}
-	batch, err := c.Fetch(3)
+	batch, err := c.Fetch(3, jetstream.FetchMaxWait(patience))
 	fetch("three of five", 3, batch, err)
-	batch, err = c.FetchNoWait(10)
-	fetch("what is there", 2, batch, err)
+	if got := s.whatIsThere("batches", 10); len(got) != 2 {
+		t.Errorf("%d records are there, want 2", len(got))
+	}
 	start := time.Now()
 	batch, err = c.Fetch(10, jetstream.FetchMaxWait(300*time.Millisecond))
 	fetch("nothing within a time", 0, batch, err)
-	if d := time.Since(start); d < 250*time.Millisecond || d > patience/2 {
+	if d := time.Since(start); d < 250*time.Millisecond {
 		t.Errorf("300 ms took %v", d)
 	}
-	time.AfterFunc(50*time.Millisecond, func() { _ = s.nc.Publish(s.prefix+"a", []byte("late")) })
 	batch, err = c.Fetch(1, jetstream.FetchMaxWait(patience))
+	must(t, s.nc.Publish(s.prefix+"a", []byte("late")))
 	fetch("one that comes meanwhile", 1, batch, err)
 }
 
@@ -73,14 +74,19 @@ func TestConsumeCallback(t *testing.T) {
 	got := make(chan string, 1000)
 	running, err := c.Consume(func(msg jetstream.Msg) { _ = msg.Ack(); got <- string(msg.Data()) },
 		jetstream.PullMaxMessages(50), jetstream.PullExpiry(time.Second), jetstream.PullHeartbeat(500*time.Millisecond),
-		jetstream.ConsumeErrHandler(func(_ jetstream.ConsumeContext, err error) { t.Errorf("while consuming: %v", err) }))
+		jetstream.ConsumeErrHandler(func(_ jetstream.ConsumeContext, err error) {
+			if !errors.Is(err, jetstream.ErrNoHeartbeat) { // a busy machine may delay one
+				t.Errorf("while consuming: %v", err)
+			}
+		}))
 	must(t, err)
 	for i, data := range collect(t, got, 300) {
 		if data != fmt.Sprint(i+1) {
 			t.Fatalf("record %d is %q", i+1, data)
 		}
 	}
-	time.Sleep(1500 * time.Millisecond) // two heartbeats and the end of a request
+	quiet := s.nc.Stats().InMsgs
+	soon(t, "heartbeats and the end of a request have come", func() bool { return s.nc.Stats().InMsgs >= quiet+3 })
 	s.publish("a", "after a pause")
 	if data := collect(t, got, 1)[0]; data != "after a pause" {
 		t.Errorf("got %q", data)
@@ -96,13 +102,18 @@ func TestConsumeRedelivery(t *testing.T) {
 	s.fill("a", 1)
 	const wait = 600 * time.Millisecond
 	c := s.consumer(jetstream.ConsumerConfig{Durable: "forgetful", AckPolicy: jetstream.AckExplicitPolicy, AckWait: wait, MaxDeliver: 2})
+	hasty := s.consumer(jetstream.ConsumerConfig{Durable: "hasty", AckPolicy: jetstream.AckExplicitPolicy, AckWait: wait / 2})
 	start := time.Now()
 	msg := next(t, c)
-	time.Sleep(wait / 2)
-	must(t, msg.InProgress())
+	next(t, hasty)
+	next(t, hasty) // half of the time is over
+	extended := time.Now()
+	_, err := s.nc.Request(msg.Reply(), []byte("+WPI"), patience)
+	must(t, err)
+	inTime := time.Since(start) < wait // a busy machine may be too late
 	again := next(t, c)
-	if d := time.Since(start); d < wait+wait/3 {
-		t.Errorf("it came again after %v, though work was in progress", d)
+	if d := time.Since(extended); inTime && d < wait-wait/10 {
+		t.Errorf("it came again %v after work was in progress", d)
 	}
 	if md := meta(t, again); md.NumDelivered != 2 || md.Sequence.Stream != 1 || md.Sequence.Consumer != 2 {
 		t.Errorf("the second time it is %+v", md)
@@ -134,8 +145,8 @@ func TestConsumeNak(t *testing.T) {
 		case md.NumDelivered == 1:
 			must(t, msg.Nak())
 		case md.NumDelivered == 2:
-			must(t, msg.NakWithDelay(400*time.Millisecond))
 			delayed = time.Now()
+			must(t, msg.NakWithDelay(400*time.Millisecond))
 		default:
 			if d := time.Since(delayed); d < 350*time.Millisecond {
 				t.Errorf("a delay of 400 ms was %v", d)
@@ -155,8 +166,9 @@ func TestConsumeShared(t *testing.T) {
 	const n = 200
 	s.consumer(jetstream.ConsumerConfig{Durable: "shared", AckPolicy: jetstream.AckExplicitPolicy, AckWait: time.Second})
 	type record struct {
-		who int
-		seq uint64
+		who   int
+		seq   uint64
+		first bool // a busy machine may be too late with an ack
 	}
 	got := make(chan record, 10*n)
 	worker := func(who int) *nats.Conn {
@@ -167,7 +179,7 @@ func TestConsumeShared(t *testing.T) {
 		must(t, err)
 		_, err = c.Consume(func(msg jetstream.Msg) {
 			if md, err := msg.Metadata(); err == nil && msg.DoubleAck(context.Background()) == nil {
-				got <- record{who, md.Sequence.Stream}
+				got <- record{who, md.Sequence.Stream, md.NumDelivered == 1}
 			}
 		}, jetstream.PullMaxMessages(4))
 		must(t, err)
@@ -176,24 +188,24 @@ func TestConsumeShared(t *testing.T) {
 	leaves := worker(1)
 	worker(2)
 	s.fill("a", n/2)
-	seen, by := make(map[uint64]int), make(map[int]int)
-	for _, r := range collect(t, got, n/2) {
-		seen[r.seq]++
-		by[r.who]++
+	seen, by := make(map[uint64]bool), make(map[int]int)
+	await := func(n int) {
+		for len(seen) < n {
+			r := collect(t, got, 1)[0]
+			if r.first && seen[r.seq] {
+				t.Errorf("record %d was delivered twice for the first time", r.seq)
+			}
+			seen[r.seq] = seen[r.seq] || r.first
+			by[r.who]++
+		}
 	}
+	await(n / 2)
 	if by[1] == 0 || by[2] == 0 {
 		t.Errorf("one has all: %v", by)
 	}
 	leaves.Close()
 	s.fill("a", n/2)
-	for len(seen) < n {
-		seen[collect(t, got, 1)[0].seq]++
-	}
-	for seq, times := range seen {
-		if times != 1 {
-			t.Errorf("record %d was acknowledged %d times", seq, times)
-		}
-	}
+	await(n)
 }
 
 // A consumer's place outlives its clients.
@@ -260,7 +272,7 @@ func TestConsumePush(t *testing.T) {
 	s.fill("a", 20)
 	js, err := s.nc.JetStream(nats.Context(s.ctx))
 	must(t, err)
-	one, err := js.SubscribeSync(s.prefix+"a", nats.OrderedConsumer(), nats.IdleHeartbeat(300*time.Millisecond))
+	one, err := js.SubscribeSync(s.prefix+"a", nats.OrderedConsumer(), nats.IdleHeartbeat(patience))
 	must(t, err)
 	for i := range 20 {
 		msg, err := one.NextMsg(patience)

@@ -6,13 +6,11 @@ import (
 	"testing"
 )
 
-// TestJavaScript runs the JavaScript client. It needs npm.
+// TestJavaScript runs the JavaScript client. It needs Node.js, and the packages that `npm ci` installs in js.
 func TestJavaScript(t *testing.T) {
-	for _, args := range [][]string{{"install", "--no-audit", "--no-fund"}, {"test"}} {
-		c := exec.CommandContext(t.Context(), "npm", args...)
-		c.Dir, c.Env = "js", append(os.Environ(), "ACCEPT_URL="+url)
-		if out, err := c.CombinedOutput(); err != nil {
-			t.Fatalf("npm %s: %v\n%s", args[0], err, out)
-		}
+	c := exec.CommandContext(t.Context(), "node", "accept.mjs")
+	c.Dir, c.Env = "js", append(os.Environ(), "ACCEPT_URL="+url)
+	if out, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("%v (`make nats` installs the packages)\n%s", err, out)
 	}
 }

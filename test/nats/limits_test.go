@@ -25,10 +25,13 @@ func TestConsumeMaxAckPending(t *testing.T) {
 	s := stream(t)
 	s.fill("a", 5)
 	c := s.consumer(jetstream.ConsumerConfig{Durable: "few", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: 2})
-	batch, err := c.Fetch(5, jetstream.FetchMaxWait(300*time.Millisecond))
+	batch, err := c.Fetch(2, jetstream.FetchMaxWait(patience))
 	got := drain(t, batch, err)
 	if len(got) != 2 {
 		t.Fatalf("%d records came, want 2", len(got))
+	}
+	if msg, err := c.Next(jetstream.FetchMaxWait(100 * time.Millisecond)); err == nil {
+		t.Fatalf("before an ack comes %+v", meta(t, msg))
 	}
 	must(t, got[0].DoubleAck(s.ctx))
 	if md := meta(t, next(t, c)); md.Sequence.Stream != 3 {
@@ -61,13 +64,12 @@ func TestConsumeBackoff(t *testing.T) {
 	s.fill("a", 1)
 	c := s.consumer(jetstream.ConsumerConfig{Durable: "slow", AckPolicy: jetstream.AckExplicitPolicy, MaxDeliver: 3,
 		BackOff: []time.Duration{200 * time.Millisecond, 500 * time.Millisecond}})
-	var before time.Time
-	for i, least := range []time.Duration{0, 150 * time.Millisecond, 450 * time.Millisecond} {
+	before := time.Now()
+	for i, least := range []time.Duration{0, 150 * time.Millisecond, 650 * time.Millisecond} {
 		md := meta(t, next(t, c))
 		if d := time.Since(before); i > 0 && d < least || md.NumDelivered != uint64(i+1) {
 			t.Errorf("delivery %d came after %v: %+v", i+1, d, md)
 		}
-		before = time.Now()
 	}
 }
 
@@ -77,7 +79,7 @@ func TestConsumeBytesAndHeaders(t *testing.T) {
 		s.publish("a", string(make([]byte, 1000)))
 	}
 	c := s.consumer(jetstream.ConsumerConfig{Durable: "bytes", AckPolicy: jetstream.AckExplicitPolicy})
-	batch, err := c.FetchBytes(2500, jetstream.FetchMaxWait(500*time.Millisecond))
+	batch, err := c.FetchBytes(2500, jetstream.FetchMaxWait(patience))
 	if got := drain(t, batch, err); len(got) != 2 {
 		t.Errorf("of 1,000 bytes each, %d records are in 2,500 bytes", len(got))
 	}
@@ -110,7 +112,7 @@ func TestConsumeUpdateAndEnd(t *testing.T) {
 	if _, err := s.UpdateConsumer(s.ctx, jetstream.ConsumerConfig{Durable: "none"}); !errors.Is(err, jetstream.ErrConsumerDoesNotExist) {
 		t.Errorf("an update of a consumer that is not there: %v", err)
 	}
-	short := s.consumer(jetstream.ConsumerConfig{AckPolicy: jetstream.AckExplicitPolicy, InactiveThreshold: 300 * time.Millisecond})
+	short := s.consumer(jetstream.ConsumerConfig{AckPolicy: jetstream.AckExplicitPolicy, InactiveThreshold: time.Second})
 	name := short.CachedInfo().Name
 	soon(t, "a consumer that nobody uses has ended", func() bool {
 		_, err := s.Consumer(s.ctx, name)
@@ -137,7 +139,7 @@ func TestConsumeStatuses(t *testing.T) {
 		{"c", `{"batch":1,"no_wait":true}`, "404", "No Messages"},
 		{"c", `{"batch":6}`, "409", "Exceeded MaxRequestBatch of 5"},
 		{"c", `{"batch":1,"expires":100000000}`, "408", "Request Timeout"},
-		{"c", `{"batch":1,"expires":900000000,"idle_heartbeat":200000000}`, "100", "Idle Heartbeat"},
+		{"c", `{"batch":1,"expires":60000000000,"idle_heartbeat":200000000}`, "100", "Idle Heartbeat"},
 	} {
 		msg := ask(c.consumer, c.body)
 		if msg.Header.Get("Status") != c.status || msg.Header.Get("Description") != c.text {

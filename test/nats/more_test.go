@@ -99,9 +99,9 @@ func TestConsumeStart(t *testing.T) {
 	} {
 		s := stream(t)
 		s.fill("a", 3)
-		time.Sleep(20 * time.Millisecond)
-		now := time.Now()
-		time.Sleep(20 * time.Millisecond)
+		filled := time.Now().UnixMilli()
+		soon(t, "the clock has moved on", func() bool { return time.Now().UnixMilli() > filled })
+		now := time.UnixMilli(filled + 1)
 		s.publish("b", "4")
 		s.publish("a", "5")
 		if c.config.DeliverPolicy == jetstream.DeliverByStartTimePolicy {
