@@ -77,7 +77,7 @@ profile: build build/peers ## profile node and client during a case of bench, in
 	build/peers $(if $(NODES),-nodes $(NODES)) -profile "$(CASE)"
 
 # These cases use every client of every system, and each way to measure.
-SMOKE := 1024 in flight|batching, 1 connection|end to end at|replay of 1 of|replay, 1 KiB|acknowledges each|get by key|to a quarter|recycled segments|idle streams|GB under
+SMOKE := 1024 in flight|batching, 1 connection|end to end at|replay of 1 of|replay, 1 KiB|acknowledges each|get by key|to a quarter|recycled segments|idle streams|GB under|nats.go, ordered
 
 smoke: build build/peers build/nats-server ## test bench/peers, and run a short round of its cases
 	cd bench/peers && $(GO) test ./...

@@ -1,7 +1,7 @@
 package main
 
 // extraCases are further cases for one node: other questions that users have. They run only with -all or by name.
-var extraCases = []Case{
+var extraCases = append([]Case{
 	{Name: "batching", Spec: publishing(1, inFlight, perBatch, 0), Metric: throughput,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "fast"}, {System: "redis-always"}, {System: "redis-always", Client: "multi"}},
 		Variants: []Variant{
@@ -71,4 +71,4 @@ var extraCases = []Case{
 		}(),
 		Goals: []Goal{{Of: &p99, Flat: true, Reach: 1.5}, {Of: &anonymous, Flat: true, Reach: 1.2}, {Of: &stored, Flat: true, Reach: 1.1},
 			{Of: &kept, Reach: 2000}, {Of: &stored, Reach: 3500}}}, // includes segments that wait to be recycled
-}
+}, natsClientCases...)

@@ -255,8 +255,11 @@ func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64
 	b := fillSpec(spec)
 	b.Records, b.Duration, b.Partitions, b.Subjects, b.Redundant, b.Replicas = records, long, spec.Partitions, spec.Subjects, spec.Redundant, spec.Replicas
 	b.Keyed = spec.Kind == get
-	if _, ok := s.system.(*jetStream); ok {
+	switch s.system.(type) {
+	case *jetStream:
 		b.Client = "fast"
+	case natsListener:
+		b.Client = "raw"
 	}
 	_, err := in.load(ctx, s, b)
 	return err
@@ -390,6 +393,14 @@ func (r *Row) best(system string) (*Column, error) {
 	return best, nil
 }
 
+// mine returns the column of Tidewire's best client: of its own ones, or of those of NATS if the row has only these.
+func (r *Row) mine() (*Column, error) {
+	if c, err := r.best("tidewire"); err == nil {
+		return c, nil
+	}
+	return r.best("tidewire-nats")
+}
+
 // clients returns how many clients of a system the row measures.
 func (r *Row) clients(system string) (n int) {
 	for i := range r.Entries {
@@ -403,7 +414,7 @@ func (r *Row) clients(system string) (n int) {
 // met evaluates a goal. rows are the rows of the same case.
 func (r *Row) met(g Goal, rows []*Row) Met {
 	m := Met{Goal: g}
-	mine, err := r.best("tidewire")
+	mine, err := r.mine()
 	if err != nil {
 		return m
 	}
@@ -430,7 +441,7 @@ func (r *Row) met(g Goal, rows []*Row) Met {
 		if i < 0 {
 			return m
 		}
-		other, err := rows[i].best("tidewire")
+		other, err := rows[i].mine()
 		if err != nil {
 			return m
 		}

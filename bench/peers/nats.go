@@ -25,8 +25,9 @@ import (
 
 // jetStream is nats-server, or a cluster of it, with one stream in its file store.
 type jetStream struct {
-	name string
-	sync string // sync_interval in its configuration; "" keeps the default of two minutes
+	name  string
+	sync  string // sync_interval in its configuration; "" keeps the default of two minutes
+	plain bool   // the server has no fast and no atomic batches
 }
 
 func (j *jetStream) Name() string { return j.name }
@@ -133,7 +134,7 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 	if err != nil {
 		return err
 	}
-	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: true, AllowAtomicPublish: true, MaxBytes: -1, Replicas: max(1, spec.Replicas)}
+	config := jetstream.StreamConfig{Storage: jetstream.FileStorage, AllowBatchPublish: !j.plain, AllowAtomicPublish: !j.plain, MaxBytes: -1, Replicas: max(1, spec.Replicas)}
 	first := config
 	first.Name, first.Subjects = subject, []string{spec.captured()}
 	if spec.Kind == get {

@@ -40,7 +40,7 @@ func TestCases(t *testing.T) {
 					t.Errorf("%s is not of the same systems as %s", row.Name, c.Name)
 				}
 			}
-			if !measures("tidewire") {
+			if !measures("tidewire") && !measures("tidewire-nats") {
 				t.Errorf("%s does not measure tidewire", row.Name)
 			}
 			for _, e := range row.Entries {

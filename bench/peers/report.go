@@ -162,7 +162,7 @@ func (r *Report) table() [][]string {
 	lines := [][]string{append(names, "goals"), append(fsync, "")}
 	for _, row := range r.Rows {
 		line := []string{row.Name, row.Unit}
-		mine, err := row.best("tidewire")
+		mine, err := row.mine()
 		for _, s := range measured {
 			c, none := row.best(s.Name())
 			switch {

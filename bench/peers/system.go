@@ -64,6 +64,7 @@ type node struct {
 
 var systems = []System{
 	tidewire{},
+	natsListener{&jetStream{name: "tidewire-nats", plain: true}},
 	&jetStream{name: "jetstream"},
 	&jetStream{name: "jetstream-always", sync: "always"},
 	&redisStreams{name: "redis-always", sync: "always"},
