@@ -256,6 +256,12 @@ func (q *call) createConsumer() (any, error) {
 	if err := q.mayConsume(st, c); err != nil {
 		return nil, err
 	}
+	if c.Replicas > int(st.Replicas) {
+		return nil, refuse(400, 10126, "consumer config replica count exceeds parent stream")
+	}
+	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && stored([]byte(c.DeliverTo)) {
+		return nil, refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
+	}
 	if c.DeliverTo != "" && !private(c.DeliverTo) { // the node publishes there for the client
 		if err := q.may(auth.Publish, "", c.DeliverTo); err != nil {
 			return nil, err

@@ -57,12 +57,14 @@ func (s *Server) ServeRoute(socket net.Conn, from uint64) {
 	s.mesh.mu.Lock()
 	self := s.mesh.self
 	s.mesh.mu.Unlock()
-	if self != 0 && self < from {
+	defer socket.Close()
+	if self != 0 && self < from || s.stopping() {
 		signal(s.mesh.wake)
-	} else if _, err := socket.Write([]byte{accepted}); err == nil {
+		return
+	}
+	if _, err := socket.Write([]byte{accepted}); err == nil {
 		s.mesh.serve(socket, from)
 	}
-	_ = socket.Close()
 }
 
 // Routes returns to how many other nodes the server has a route.

@@ -61,6 +61,9 @@ const (
 	expectedSubjectOfLast = "Nats-Expected-Last-Subject-Sequence-Subject"
 )
 
+// fastSuffix ends the reply subjects of the messages of a fast batch.
+const fastSuffix = ".$FI"
+
 // refusedHeaders ask for what Tidewire does not have. A message with one of them is not stored, as its publisher counts on it.
 var refusedHeaders = map[string]*apiError{
 	"Nats-TTL":            {400, 10166, "per-message TTL is disabled: Tidewire has none for NATS clients"},
@@ -78,7 +81,7 @@ type publication struct {
 	reply     string
 	publisher *client.Client
 	stream    *stream // nil: the node does not look at the stream for this message
-	admitted  bool    // it counts in stream.room
+	admitted  int64   // with so many bytes it counts in stream.room; 0: it does not
 	repeated  bool    // the native client has once taken it for one of a deleted stream
 	kept      bool    // Message has bytes of its own
 }
@@ -108,8 +111,8 @@ func (c *conn) store(t *target, o *operation) {
 		p.stream, err = c.server.openStream(t.stream)
 	}
 	if err == nil && t.config.refusesNew() {
-		err = p.stream.admit(t.config)
-		p.admitted = err == nil
+		p.admitted = int64(len(o.subject) + len(o.head) + len(o.data))
+		err = p.stream.admit(t.config, p.admitted)
 	}
 	if err != nil {
 		p.refuse(err)
@@ -168,6 +171,9 @@ func (p *publication) read(o *operation) (e expectations, err error) {
 	}
 	if most := t.config.MaxSize; most >= 0 && int64(len(o.head)+len(o.data)) > most {
 		return e, refuse(400, 10054, "message size exceeds maximum allowed")
+	}
+	if bytes.HasSuffix(o.reply, []byte(fastSuffix)) {
+		return e, refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
 	}
 	if len(o.head) == 0 {
 		return e, nil
@@ -265,8 +271,8 @@ func (p *publication) forgotten(offset uint64) (old bool) {
 
 // answer tells the client what has become of the message.
 func (p *publication) answer(ack client.Ack, err error) {
-	if p.admitted {
-		p.stream.room.release()
+	if p.admitted > 0 {
+		p.stream.room.release(p.admitted)
 	}
 	if has, failed := failedCondition(err); failed {
 		err = wrongLast(has)

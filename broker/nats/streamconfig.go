@@ -69,6 +69,12 @@ func parseStreamConfig(data []byte) (*streamConfig, error) {
 	if err := json.Unmarshal(data, &given); err != nil {
 		return nil, refuse(400, 10025, "invalid JSON: %v", err)
 	}
+	// `nats bench` allows both kinds of batches in each stream that it creates, whether it sends any or not. It gets a stream that says it has neither,
+	// and that refuses their messages.
+	if !unset(given["allow_atomic"]) && !unset(given["allow_batched"]) {
+		delete(given, "allow_atomic")
+		delete(given, "allow_batched")
+	}
 	known := fieldsOf(streamConfig{})
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := lacking[name]
@@ -165,6 +171,8 @@ func (c *streamConfig) complete() error {
 		return refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
 	case c.Duplicates > longestWindow:
 		return refuse(400, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", longestWindow, c.Duplicates)
+	case c.MaxAge > 0 && c.MaxAge < time.Millisecond:
+		return refuse(400, 10052, "max_age is %s, and must be at least 1ms: its unit is nanoseconds", c.MaxAge)
 	case c.MaxAge < 0 || c.Duplicates < 0 || c.Replicas < 0:
 		return refuse(400, 10052, "max_age, duplicate_window and num_replicas cannot be below 0")
 	}
