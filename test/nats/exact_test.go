@@ -72,6 +72,19 @@ func TestPublishRefusedWithoutReply(t *testing.T) {
 	}
 }
 
+// `nats bench` creates its streams so. A server without batches stores no message of one.
+func TestPublishBenchStream(t *testing.T) {
+	s := stream(t, func(c *jetstream.StreamConfig) {
+		c.AllowAtomicPublish, c.AllowBatchPublish, c.Discard, c.MaxBytes = true, true, jetstream.DiscardNew, 1<<30
+	})
+	if !s.CachedInfo().Config.AllowBatchPublish {
+		must(t, s.nc.PublishRequest(s.prefix+"a", nats.NewInbox()+".batch.1.ok.1.0.$FI", nil))
+	}
+	if seq := s.publish("a", "x"); seq != 1 {
+		t.Errorf("the first message has sequence %d", seq)
+	}
+}
+
 func TestPublishRollup(t *testing.T) {
 	s := stream(t, func(c *jetstream.StreamConfig) { c.AllowRollup = true })
 	s.fill("a", 3)

@@ -182,3 +182,20 @@ func TestPublishUpdateLimits(t *testing.T) {
 		t.Errorf("the next record has sequence %d", seq)
 	}
 }
+
+// A stream that keeps what it has refuses the message that would take it beyond max_bytes, and takes it after a purge.
+func TestPublishFullOfBytes(t *testing.T) {
+	s := stream(t, func(c *jetstream.StreamConfig) { c.MaxBytes, c.Discard = 100_000, jetstream.DiscardNew })
+	large := make([]byte, 60_000)
+	s.publish("a", string(large))
+	_, err := s.js.Publish(s.ctx, s.prefix+"a", large)
+	refused(t, "a message beyond max_bytes", err, 10077)
+	must(t, s.Purge(s.ctx))
+	s.publish("a", string(large))
+}
+
+func TestConsumeDeliverSubjectOfStream(t *testing.T) {
+	s := stream(t)
+	_, err := s.CreatePushConsumer(s.ctx, jetstream.ConsumerConfig{Durable: "c", DeliverSubject: s.prefix + "again"})
+	refused(t, "a consumer that delivers into its stream", err, 10081)
+}
