@@ -17,6 +17,8 @@ type Case struct {
 	Restart bool   // kill the server, and measure the time until its first answers
 	Loads   int    // number of loads on one server, one after the other, instead of rounds on fresh servers
 
+	WarmsItself bool // warm up with the load of the case, and not with batches
+
 	Extra bool // the case is in extraCases
 
 	Variants []Variant // variants of the load. Each is a row, and all are measured in turn. Without variants the case is one row

@@ -236,6 +236,12 @@ func (in *runner) withServer(ctx context.Context, c *Case, system System, client
 		if spec.Kind != publish && spec.Kind != get {
 			spec.Records = fill
 		}
+	} else if c.WarmsItself {
+		warming := spec
+		warming.Duration = in.length.warming
+		if _, err := in.load(ctx, s, warming); err != nil {
+			return err
+		}
 	} else if spec.Kind == publish || spec.Kind == roundTrip {
 		// Warm the server up: a new process is slower, because it uses memory that it has not touched before.
 		if err := in.fill(ctx, s, spec, 0, in.length.warming); err != nil {

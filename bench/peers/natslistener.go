@@ -28,8 +28,8 @@ func withNATSClient(client string) []Entry {
 
 // natsClientCases have the loads of `nats bench js`: pub sync, pub async with its batch of 500, ordered, and consume with explicit acks.
 var natsClientCases = []Case{
-	{Name: "nats.go, 1 in flight, p50", Spec: publishing(1, 1, 1, 128), Metric: median, Entries: withNATSClient("async")},
-	{Name: "nats.go, 500 in flight", Spec: publishing(1, 500, 1, 128), Metric: throughput, Entries: withNATSClient("async")},
+	{Name: "nats.go, 1 in flight, p50", Spec: publishing(1, 1, 1, 128), Metric: median, Entries: withNATSClient("async"), WarmsItself: true},
+	{Name: "nats.go, 500 in flight", Spec: publishing(1, 500, 1, 128), Metric: throughput, Entries: withNATSClient("async"), WarmsItself: true},
 	{Name: "nats.go, ordered consumer", Spec: Spec{Kind: replay, Size: 128}, Fill: 400_000, Metric: throughput, Entries: withNATSClient("ordered")[:2],
 		Then: []Case{{Name: "nats.go, consumer with acks", Spec: Spec{Kind: replay, Size: 128}, Metric: throughput, Entries: withNATSClient("acks")[:2]}}},
 }
