@@ -22,6 +22,7 @@ type fakeNode struct {
 	Node     // the methods for streams are missing
 	secure   bool
 	most     int64 // bytes that may wait for a client
+	tight    bool  // no operation may be larger than a buffer
 	limits   Limits
 	unsent   atomic.Int64
 	unserved atomic.Int64
@@ -37,7 +38,7 @@ func (n *fakeNode) Unsent(more int64) int64 {
 	n.unsent.Add(more)
 	return n.most
 }
-func (n *fakeNode) Unserved(more int64) bool { return n.unserved.Add(more) < 10<<20 }
+func (n *fakeNode) Unserved(more int64) bool { return n.unserved.Add(more) < 10<<20 && !n.tight }
 func (n *fakeNode) Closed(c Cause)           { n.closed <- c }
 func (n *fakeNode) Secure() bool             { return n.secure }
 func (n *fakeNode) Identify(_ context.Context, id *auth.Identity, token string) error {
@@ -263,14 +264,18 @@ func TestUnsubscribeAfter(t *testing.T) {
 
 // Empty lines need no memory, however many there are, and answers to a client that does not read them have the same limit as messages.
 func TestEndlessInput(t *testing.T) {
-	n := &fakeNode{most: 64 << 10}
-	c := talk(t, serve(t, n))
-	c.say(strings.Repeat("\r\n", 6<<20) + "PING\r\n") // more than the node has for unfinished operations
+	n := &fakeNode{most: 4 << 10, tight: true}
+	s := serve(t, n)
+	client, socket := net.Pipe() // has no buffer that would have to fill first
+	defer client.Close()
+	_ = client.SetDeadline(time.Now().Add(patience))
+	go s.Serve(socket, auth.Identity{}, nil)
+	c := &talker{t, client, bufio.NewReader(client)}
+	c.line()
+	c.say(strings.Repeat("\r\n", largeBuffer) + "PING\r\n")
 	c.expect("PONG")
-	for pings := []byte(strings.Repeat("PING\r\n", 10_000)); len(n.closed) == 0; {
-		if _, err := c.Write(pings); err != nil {
-			break
-		}
+	for err := error(nil); err == nil; {
+		_, err = io.WriteString(c, "PING\r\n")
 	}
 	if len(n.closed) == 0 || <-n.closed != ClosedUnread {
 		t.Error("the client was not disconnected for what it has left unread")
