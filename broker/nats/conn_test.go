@@ -22,12 +22,14 @@ type fakeNode struct {
 	Node     // the methods for streams are missing
 	secure   bool
 	most     int64 // bytes that may wait for a client
+	tight    bool  // no operation may be larger than a buffer
 	limits   Limits
 	unsent   atomic.Int64
 	unserved atomic.Int64
 	closed   chan Cause
 	rules    atomic.Int64 // counts changes
-	looked   atomic.Bool  // somebody has asked for rules
+	cluster  *fakeCluster
+	number   uint64 // in cluster
 	may      func(action auth.Action, subjects []string) error
 }
 
@@ -36,7 +38,7 @@ func (n *fakeNode) Unsent(more int64) int64 {
 	n.unsent.Add(more)
 	return n.most
 }
-func (n *fakeNode) Unserved(more int64) bool { return n.unserved.Add(more) < 10<<20 }
+func (n *fakeNode) Unserved(more int64) bool { return n.unserved.Add(more) < 10<<20 && !n.tight }
 func (n *fakeNode) Closed(c Cause)           { n.closed <- c }
 func (n *fakeNode) Secure() bool             { return n.secure }
 func (n *fakeNode) Identify(_ context.Context, id *auth.Identity, token string) error {
@@ -56,10 +58,12 @@ func (n *fakeNode) Rights(auth.Identity) Rights {
 }
 
 func (n *fakeNode) Valid(id *auth.Identity) (any, error) {
-	defer n.looked.Store(true)
 	return n.rules.Load(), nil
 }
 func (n *fakeNode) Catalog() *cluster.State { return new(cluster.State) }
+
+// patience bounds every wait. A test that reaches it has failed.
+const patience = time.Minute
 
 // serve starts a server for the test.
 func serve(t *testing.T, n *fakeNode) *Server {
@@ -68,7 +72,7 @@ func serve(t *testing.T, n *fakeNode) *Server {
 		n.most = 1 << 20
 	}
 	if n.limits == (Limits{}) {
-		n.limits = Limits{time.Minute, time.Minute, time.Minute, time.Minute}
+		n.limits = Limits{patience, patience, patience, patience, patience}
 	}
 	n.closed = make(chan Cause, 10)
 	s := New(n, "test", zap.NewNop())
@@ -110,7 +114,7 @@ func talk(t *testing.T, s *Server) *talker {
 	}
 	go s.Serve(socket, auth.Identity{}, nil)
 	c := &talker{t, client, bufio.NewReader(client)}
-	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(patience))
 	if line := c.line(); !strings.HasPrefix(line, "INFO {") {
 		t.Fatalf("the server begins with %q", line)
 	}
@@ -178,9 +182,9 @@ func TestDeadlines(t *testing.T) {
 		say    string
 		want   Cause
 	}{
-		{Limits{0, never, never, never}, "", ClosedHandshake},
-		{Limits{never, 0, never, never}, "PING\r\n", ClosedIdle},
-		{Limits{never, never, 0, never}, "PUB a 100\r\nhalf", ClosedFrame},
+		{Limits{0, never, never, never, never}, "", ClosedHandshake},
+		{Limits{never, 0, never, never, never}, "PING\r\n", ClosedIdle},
+		{Limits{never, never, 0, never, never}, "PUB a 100\r\nhalf", ClosedFrame},
 	} {
 		n := &fakeNode{limits: c.limits}
 		client := talk(t, serve(t, n))
@@ -231,10 +235,6 @@ func TestWithdrawnRight(t *testing.T) {
 	c := talk(t, serve(t, n))
 	c.say("CONNECT {\"verbose\":false,\"pass\":\"right\"}\r\nSUB a 1\r\nPING\r\n")
 	c.expect("PONG")
-	for !n.looked.Load() { // the server has seen the rules that hold
-		c.say("PING\r\n")
-		c.expect("PONG")
-	}
 	withdrawn.Store(true)
 	n.rules.Store(2)
 	c.expect(`-ERR 'Permissions Violation for Subscription to "a": not any more'`)
@@ -260,4 +260,24 @@ func TestUnsubscribeAfter(t *testing.T) {
 	c := talk(t, serve(t, new(fakeNode)))
 	c.say("CONNECT {\"verbose\":false}\r\nSUB a 1\r\nUNSUB 1 2\r\nPUB a 1\r\n1\r\nPUB a 1\r\n2\r\nPUB a 1\r\n3\r\nUNSUB 1\r\nPING\r\n")
 	c.expect("MSG a 1 1", "1", "MSG a 1 1", "2", "PONG")
+}
+
+// Empty lines need no memory, however many there are, and answers to a client that does not read them have the same limit as messages.
+func TestEndlessInput(t *testing.T) {
+	n := &fakeNode{most: 4 << 10, tight: true}
+	s := serve(t, n)
+	client, socket := net.Pipe() // has no buffer that would have to fill first
+	defer client.Close()
+	_ = client.SetDeadline(time.Now().Add(patience))
+	go s.Serve(socket, auth.Identity{}, nil)
+	c := &talker{t, client, bufio.NewReader(client)}
+	c.line()
+	c.say(strings.Repeat("\r\n", largeBuffer) + "PING\r\n")
+	c.expect("PONG")
+	for err := error(nil); err == nil; {
+		_, err = io.WriteString(c, "PING\r\n")
+	}
+	if len(n.closed) == 0 || <-n.closed != ClosedUnread {
+		t.Error("the client was not disconnected for what it has left unread")
+	}
 }
