@@ -15,6 +15,11 @@ func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest)
 	if s.cfg.Forecast != nil {
 		latest = s.cfg.Forecast()
 	}
+	return s.ShowForecast(ctx, latest)
+}
+
+// ShowForecast answers as GetForecast does, but with a forecast of any node. latest may be nil, and is not changed.
+func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*adminv1.GetForecastResponse, error) {
 	if latest == nil {
 		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.cfg.Node.Info().ID,
 			Stored: &adminv1.RateForecast{Reason: "the node has just started"}}}, nil
