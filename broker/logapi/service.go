@@ -40,13 +40,14 @@ type Service struct {
 	log      *zap.Logger
 	clients  clients
 	watch    watch
+	searches chan struct{} // holds one item for each search that runs
 	draining chan struct{} // closed when the node stops
 	drain    sync.Once
 }
 
 // New makes a service.
 func New(node Node, log *zap.Logger) *Service {
-	s := &Service{node: node, log: log, draining: make(chan struct{})}
+	s := &Service{node: node, log: log, searches: make(chan struct{}, mostSearches), draining: make(chan struct{})}
 	s.clients.open = make(map[key]*shared)
 	s.clients.connect = s.connect
 	s.watch.node = node

@@ -1,0 +1,308 @@
+package logapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Limits of a search.
+const (
+	mostFound      = 100 // records in one answer
+	mostPartitions = 64  // that one search reads
+	searchParallel = 8   // partitions that one search reads at a time
+	mostSearches   = 4   // that run at a time; the others wait
+	previewBytes   = 256 // of a key or a value, unless the search asks for whole records
+)
+
+// Search asks for a page of the records of one stream.
+type Search struct {
+	Stream    string  `json:"stream"`
+	Partition *uint32 `json:"partition"` // nil: all
+	Filter    string  `json:"filter"`    // for subjects; the caller needs the right to read only these. Empty: all
+	Key       []byte  `json:"key"`       // empty: any
+	// Backward searches from the newest record to the oldest, and otherwise from the oldest to the newest.
+	Backward bool `json:"backward"`
+	// Time is the time of storing at which a forward search begins. Zero: it begins with the oldest record.
+	Time time.Time `json:"time"`
+	// At names the partitions to read, in place of Partition and Time. A forward search reads each from this offset on, and a backward search
+	// below it.
+	At    map[uint32]uint64 `json:"at"`
+	Limit int               `json:"limit"` // records, 1 to mostFound
+	// Whole asks for one record with its headers and all its bytes.
+	Whole bool `json:"whole"`
+	// Patience is how long the search goes on if it finds too few records. It always makes one step in each partition.
+	Patience time.Duration `json:"-"`
+}
+
+// Found is the answer to a Search.
+type Found struct {
+	// Hits has the records of each partition in the order of the search. Those of different partitions are merged by their time of storing.
+	Hits []Hit
+	// Next is Search.At for the next page. It has only the partitions with offsets that the search has not passed.
+	Next map[uint32]uint64
+}
+
+// Hit is a record that a search has found. Unless the search asks for a whole record, it has no headers, and only the first previewBytes of
+// its key and value.
+type Hit struct {
+	*logv1.Record
+	ValueBytes int // size of the whole value
+}
+
+// Search finds records for the caller in ctx (admin.Caller). It reads with the caller's rights, as Consume does.
+func (s *Service) Search(ctx context.Context, q *Search) (*Found, error) {
+	if err := q.check(); err != nil {
+		return nil, err
+	}
+	select {
+	case s.searches <- struct{}{}:
+		defer func() { <-s.searches }()
+	case <-s.draining:
+		return nil, errDraining
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	c, release, err := s.clients.acquire(ctx, admin.Caller(ctx))
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	st, err := c.Stream(ctx, q.Stream)
+	if err != nil {
+		return nil, wireError(err)
+	}
+	scans, err := q.plan(c, st.Partitions)
+	if err != nil {
+		return nil, err
+	}
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(searchParallel)
+	for _, sc := range scans {
+		all.Go(func() error { return sc.run(ctx) })
+	}
+	if err := all.Wait(); err != nil {
+		return nil, wireError(err)
+	}
+	return q.merge(scans), nil
+}
+
+func (q *Search) check() error {
+	if err := wire.ValidStreamName(q.Stream); err != nil {
+		return &requestError{error: err, field: "stream"}
+	}
+	if q.Filter != "" {
+		if err := wire.ValidFilter(q.Filter); err != nil {
+			return &requestError{error: err, field: "filter"}
+		}
+	}
+	switch {
+	case q.Limit < 1 || q.Limit > mostFound:
+		return badField("limit", fmt.Sprintf("%d is not between 1 and %d", q.Limit, mostFound))
+	case q.Whole && (q.Limit != 1 || len(q.At) != 1):
+		return badField("whole", "needs the limit 1, and one partition with an offset")
+	case q.Backward && !q.Time.IsZero():
+		return badField("time", "is only for a forward search")
+	}
+	return nil
+}
+
+// plan returns a scan for each partition that the search reads, ordered by partition.
+func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []*scan, err error) {
+	var numbers []uint32
+	switch {
+	case len(q.At) > 0:
+		for number := range q.At {
+			numbers = append(numbers, number)
+		}
+		slices.Sort(numbers)
+	case q.Partition != nil:
+		numbers = []uint32{*q.Partition}
+	default:
+		for _, p := range partitions {
+			numbers = append(numbers, p.Number)
+		}
+	}
+	if len(numbers) > mostPartitions {
+		return nil, badField("partition", fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", mostPartitions, len(numbers)))
+	}
+	until := time.Now().Add(q.Patience)
+	for _, number := range numbers {
+		if int64(number) >= int64(len(partitions)) {
+			return nil, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", q.Stream, len(partitions), number)}
+		}
+		p := partitions[number]
+		if p.Leader == 0 { // its offsets are not known, so it would seem to be empty
+			return nil, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+				Message: fmt.Sprintf("partition %d of stream %s has no leader at present: choose another partition, or try again later", number, q.Stream)}
+		}
+		sc := &scan{Search: q, client: c, until: until, number: number, start: p.LogStart, end: p.HighWatermark}
+		if at, given := q.At[number]; given && q.Backward {
+			sc.end = min(sc.end, at)
+		} else if given {
+			sc.start = max(sc.start, at)
+		}
+		scans = append(scans, sc)
+	}
+	return scans, nil
+}
+
+// merge makes one page from the hits of all partitions.
+func (q *Search) merge(scans []*scan) *Found {
+	out := &Found{Next: make(map[uint32]uint64)}
+	for len(out.Hits) < q.Limit {
+		var first *scan
+		for _, sc := range scans {
+			if len(sc.hits) > 0 && (first == nil || q.precedes(sc.hits[0], first.hits[0])) {
+				first = sc
+			}
+		}
+		if first == nil {
+			break
+		}
+		out.Hits, first.hits = append(out.Hits, first.hits[0]), first.hits[1:]
+	}
+	for _, sc := range scans {
+		switch {
+		case len(sc.hits) > 0 && q.Backward:
+			out.Next[sc.number] = sc.hits[0].Offset + 1
+		case len(sc.hits) > 0:
+			out.Next[sc.number] = sc.hits[0].Offset
+		case sc.start >= sc.end:
+		case q.Backward:
+			out.Next[sc.number] = sc.end
+		default:
+			out.Next[sc.number] = sc.start
+		}
+	}
+	return out
+}
+
+func (q *Search) precedes(a, b Hit) bool {
+	if q.Backward {
+		a, b = b, a
+	}
+	return a.StoredTime.AsTime().Before(b.StoredTime.AsTime())
+}
+
+// scan searches one partition.
+type scan struct {
+	*Search
+	client     *client.Client
+	until      time.Time // the scan begins no step after this time, except the first
+	number     uint32
+	start, end uint64 // the offsets that the scan has not passed
+	hits       []Hit  // in the order of the search
+}
+
+// Sizes of the steps. The first fetch is small, as most searches have no filter and need few records.
+const (
+	firstFetchBytes = 64 << 10
+	largestWindow   = 1 << 16 // offsets
+)
+
+func (sc *scan) run(ctx context.Context) error {
+	if sc.Backward {
+		return sc.backward(ctx)
+	}
+	return sc.forward(ctx)
+}
+
+func (sc *scan) forward(ctx context.Context) error {
+	if len(sc.At) == 0 && !sc.Time.IsZero() {
+		got, err := sc.fetch(ctx, client.FromTime(sc.Time), 1)
+		if err != nil {
+			return err
+		}
+		sc.start = got.Next
+		if len(got.Records) > 0 {
+			sc.start = got.Records[0].Offset
+		}
+	}
+	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit; size = wire.MaxBatch {
+		records, next, err := sc.read(ctx, sc.start, sc.end, size)
+		if err != nil {
+			return err
+		}
+		if room := sc.Limit - len(sc.hits); len(records) > room {
+			records, next = records[:room], records[room].Offset
+		}
+		sc.hits, sc.start = append(sc.hits, sc.hitsOf(records)...), next
+		if !time.Now().Before(sc.until) {
+			break
+		}
+	}
+	return nil
+}
+
+// backward reads windows of offsets, each before the last one and larger. A log can be read only forward, so it reads each window to its end.
+func (sc *scan) backward(ctx context.Context) error {
+	for window, first := uint64(sc.Limit), true; sc.start < sc.end && len(sc.hits) < sc.Limit; window, first = min(4*window, largestWindow), false {
+		begin, room := sc.end-min(window, sc.end-sc.start), sc.Limit-len(sc.hits)
+		var newest []Hit
+		for at := begin; at < sc.end; {
+			if !first && !time.Now().Before(sc.until) {
+				return nil // the next page reads this window again
+			}
+			records, next, err := sc.read(ctx, at, sc.end, wire.MaxBatch)
+			if err != nil {
+				return err
+			}
+			newest = append(newest, sc.hitsOf(records[max(0, len(records)-room):])...)
+			newest, at = newest[max(0, len(newest)-room):], next
+		}
+		if sc.end = begin; len(newest) == room {
+			sc.end = newest[0].Offset
+		}
+		slices.Reverse(newest)
+		sc.hits = append(sc.hits, newest...)
+	}
+	return nil
+}
+
+// read fetches once, and returns the records in [from, to) that the search wants. next is above from.
+func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []client.Record, next uint64, err error) {
+	got, err := sc.fetch(ctx, client.FromOffset(from), size, client.ReadYourWrites(client.Ack{Offset: to - 1})) // a replica may be behind
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {
+		return nil, e.Value, nil // retention has deleted the records meanwhile
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	if got.Next <= from {
+		return nil, 0, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+			Message: fmt.Sprintf("no replica of partition %d that answers has offset %d: try again later", sc.number, from)}
+	}
+	return slices.DeleteFunc(got.Records, func(r client.Record) bool {
+		return r.Offset >= to || len(sc.Key) > 0 && !bytes.Equal(r.Key, sc.Key)
+	}), got.Next, nil
+}
+
+func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...client.FetchOption) (*client.Fetched, error) {
+	return sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(sc.Filter))...)
+}
+
+// hitsOf converts records. A preview has copies of the bytes, so that it does not keep the memory of the whole fetch.
+func (sc *scan) hitsOf(records []client.Record) []Hit {
+	hits := make([]Hit, len(records))
+	for i := range records {
+		r := recordOf(&records[i])
+		hits[i] = Hit{r, len(r.Value)}
+		if !sc.Whole {
+			r.Key, r.Value, r.Headers = preview(r.Key), preview(r.Value), nil
+		}
+	}
+	return hits
+}
+
+func preview(b []byte) []byte { return bytes.Clone(b[:min(len(b), previewBytes)]) }
