@@ -4,11 +4,11 @@ SHELL      := bash
 GO         ?= go
 BIN        := build/tidewire
 VERSION    := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
-SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum
+SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum $(wildcard broker/console/dist/*)
 GOTEST     := $(GO) tool gotestsum --format pkgname --
 FUZZTIME   ?= 30s
 
-.PHONY: nats help demo build test unit faults race lint smoke fuzz bench summary profile microbench nightly generate release clean deploy-check deploy-test
+.PHONY: nats help demo build test unit faults race lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -96,6 +96,19 @@ deploy-test: build ## test them with the real tools, which takes long: deploy/*/
 generate: ## generate the Go code and the references from the .proto files
 	cd proto/gen && $(GO) run .
 	$(GO) test ./proto/admin/v1 -update
+
+CONSOLE := broker/console/ui
+
+$(CONSOLE)/node_modules: $(CONSOLE)/package-lock.json
+	cd $(CONSOLE) && npm ci --no-audit --no-fund
+	touch $@
+
+console: $(CONSOLE)/node_modules ## build the files of the console from their sources; needs Node.js and npm
+	node $(CONSOLE)/build.js
+
+console-test: console ## test the console in Chromium; screenshots in build/console [CHROMIUM=path]
+	$(MAKE) build
+	cd $(CONSOLE) && node --test --test-concurrency=1 --test-reporter=spec test/*.test.js
 
 release: ## build archives, packages, the image, an SBOM and checksums into build/release/ [PLATFORMS=linux/amd64,…] [ONLY=archive,deb,rpm,image]
 	cd deploy/packages && $(GO) run . -commit "$(VERSION)" $(if $(PLATFORMS),-platforms "$(PLATFORMS)") $(if $(ONLY),-only "$(ONLY)")

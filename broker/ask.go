@@ -35,6 +35,8 @@ const (
 	askRedrive uint8 = 20 // admin.Redrive; redriveAnswer
 
 	askRestore uint8 = 25 // admin.Restore; restoreAnswer
+
+	askPulse uint8 = 30 // nothing; pulseAnswer
 )
 
 // answer answers a question of another node.
@@ -128,6 +130,8 @@ func (p *peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request
 		return json.Marshal(n.redriveHere(ctx, &r))
 	case askRestore:
 		return n.answerRestore(ctx, request)
+	case askPulse:
+		return n.answerPulse()
 	case askClock:
 		return json.Marshal(n.config().Clock().UnixMilli())
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -31,6 +32,12 @@ type Config struct {
 	// NATSAddress is the host:port for programs that speak the protocol of NATS. The same rule about loopback holds. With Dev, the node goes on
 	// without it if the port is taken. Default: none.
 	NATSAddress string
+	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
+	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
+	ConsoleMode string
+	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves the console. It always serves
+	// it under IP addresses, localhost, and the names in Address, AdminAddress and Advertise. Default: none.
+	ConsoleHosts string
 	// DataDir is the directory of this node's data. It must be empty or already hold a node's data. Required.
 	DataDir string
 	// Dev creates a stream when a client publishes to a subject that no stream captures.
@@ -179,6 +186,12 @@ func (c Config) withDefaults() Config {
 	if c.Address == "" {
 		c.Address = net.JoinHostPort("127.0.0.1", strconv.Itoa(DefaultPort))
 	}
+	if c.ConsoleMode == "" {
+		c.ConsoleMode = ConsoleRead
+		if c.Dev {
+			c.ConsoleMode = ConsoleWrite
+		}
+	}
 	if c.Logger == nil {
 		c.Logger = zap.NewNop()
 	}
@@ -268,6 +281,12 @@ func (c *Config) validate() error {
 	}
 	if c.DataDir == "" {
 		bad("DataDir", "data directory is empty: name one")
+	}
+	if m := c.ConsoleMode; m != ConsoleOff && m != ConsoleRead && m != ConsoleWrite {
+		bad("ConsoleMode", "console mode %q is not %s, %s or %s", m, ConsoleOff, ConsoleRead, ConsoleWrite)
+	}
+	if strings.ContainsAny(c.ConsoleHosts, ":/*") {
+		bad("ConsoleHosts", "console hosts %q: give whole host names without a port, such as broker.example.org", c.ConsoleHosts)
 	}
 	if c.TieringStore != "" {
 		if _, err := objects.Open(c.TieringStore); err != nil {

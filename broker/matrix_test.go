@@ -75,7 +75,12 @@ func allow(who role, right auth.Right, subject string) auth.Rule {
 
 func newMatrix(t *testing.T) *matrix {
 	ca := newCA(t)
-	m := &matrix{t: t, node: startSecure(t, ca, func(c *Config) { c.Pprof = true }), certs: make(map[role]*creds.Dir)}
+	return newMatrixOf(t, ca, startSecure(t, ca, func(c *Config) { c.Pprof = true }))
+}
+
+// newMatrixOf gives a node the streams and rules of the matrix.
+func newMatrixOf(t *testing.T, ca *testCA, n *Node) *matrix {
+	m := &matrix{t: t, node: n, certs: make(map[role]*creds.Dir)}
 	for _, r := range roles {
 		as, dir := creds.Client, t.TempDir()
 		switch r {
@@ -632,6 +637,7 @@ func (m *matrix) invoke(conn *grpc.ClientConn, name string, method protoreflect.
 var pages = map[string][]role{
 	"/": clients, "/metrics": clients, "/version": clients, "/livez": everybody, "/readyz": everybody, "/debug/pprof/": admins,
 	"/debug/pprof/cmdline": admins, "/debug/pprof/heap": admins, "/nothing": clients,
+	"/console": everybody, "/console/console.js": everybody, // TestMatrixOfConsole has the calls
 }
 
 func TestMatrixOfPages(t *testing.T) {

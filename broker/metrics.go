@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/console"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -34,7 +35,8 @@ func (n *Node) webConfig() web.Config {
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
 		}{Version, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: n.metrics.Gatherer(), Live: n.liveChecks(), Ready: n.readyChecks(),
-		Pprof: cfg.Pprof, Observe: n.metrics.HTTP, Logger: n.log.Named("web"),
+		Console: console.New(consoleNode{n}, n.admin, n.logAPI),
+		Pprof:   cfg.Pprof, Observe: n.metrics.HTTP, Logger: n.log.Named("web"),
 	}
 	if n.certs != nil {
 		c.Authorize = n.authorizePage

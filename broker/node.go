@@ -98,6 +98,7 @@ type Node struct {
 	web          *web.Server
 	admin        *admin.Server
 	logAPI       *logapi.Service
+	pulses       pulses
 	serving      sync.WaitGroup // the goroutines of web and admin
 
 	accepting  *acceptor
@@ -363,9 +364,10 @@ func (n *Node) needSecret() error {
 
 // serveHTTP starts the servers for HTTP and gRPC. Their connections come from the client port, or from the admin port.
 func (n *Node) serveHTTP() {
-	n.web = web.New(n.webConfig())
 	n.logAPI = logapi.New(logNode{n}, n.log.Named("log-api"))
 	n.admin = admin.New(n.adminConfig())
+	n.web = web.New(n.webConfig())
+	n.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
 		n.serving.Go(func() {
 			if err := serve(l); err != nil && !n.draining.Load() {
@@ -385,8 +387,8 @@ func (n *Node) stopHTTP(ctx context.Context) (err error) {
 	if n.web != nil {
 		n.logAPI.Drain()
 		n.admin.Stop(ctx)
+		err = n.web.Stop(ctx) // the console calls logAPI too
 		n.logAPI.Close()
-		err = n.web.Stop(ctx)
 		n.serving.Wait()
 	}
 	return err

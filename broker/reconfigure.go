@@ -10,6 +10,8 @@ import (
 // hold as long as the connection, unless the new value is larger. All other fields need a restart.
 var reloadable = map[string]bool{
 	"Dev":                 true,
+	"ConsoleMode":         true,
+	"ConsoleHosts":        true,
 	"MaxConnections":      true,
 	"MaxRequests":         true,
 	"MaxConversations":    true,

@@ -162,6 +162,13 @@ var table = finish([]Setting{
 	{Key: "tiering.store", Kind: Text, None: true, field: func(c *Config) any { return &c.TieringStore },
 		Doc: "`URL` or directory of the object store for old records of streams. All nodes need the same. For S3, it is s3://BUCKET/PREFIX?region=REGION"},
 
+	{Key: "console.mode", Kind: Text, OneOf: []string{broker.ConsoleOff, broker.ConsoleRead, broker.ConsoleWrite}, Default: "read; with dev, write", Example: broker.ConsoleRead,
+		field: func(c *Config) any { return &c.ConsoleMode },
+		Doc:   "`MODE` of the console: off, read or write. The console is a page for browsers at /console. With write, it can also publish and move consumers. The rules of the cluster apply in addition"},
+	{Key: "console.hosts", Kind: Text, None: true, field: func(c *Config) any { return &c.ConsoleHosts },
+		Doc: "`LIST` of more host names for the console, separated by commas. A node without certificates refuses other names. " +
+			"IP addresses, localhost and the names in the node's own addresses always work"},
+
 	{Key: "telemetry.streams", Kind: Count, Min: 1, Max: 100_000, None: true, field: func(c *Config) any { return &c.MetricStreams },
 		Doc: "streams that have a label of their own in metrics. The metrics of the others are summed"},
 	{Key: "telemetry.pprof", Kind: Bool, field: func(c *Config) any { return &c.Pprof },

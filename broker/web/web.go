@@ -1,6 +1,6 @@
 // Package web serves a node's HTTP/1: metrics, health, version, and profiles if they are enabled.
 //
-// It serves only GET and HEAD, and never sends back what a client has sent.
+// For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console.
 package web
 
 import (
@@ -31,8 +31,19 @@ type Config struct {
 	// Authorize decides who may see a page: 0, or the status of the refusal and why. c is the connection of r. Default: all clients see all
 	// pages, but profiles only those on this machine.
 	Authorize func(c net.Conn, r *http.Request, page string) (status int, why string)
-	Logger    *zap.Logger
+	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no console.
+	Console Console
+	Logger  *zap.Logger
 }
+
+// Console serves the console.
+type Console interface {
+	// Serve answers a request. c is the connection of r.
+	Serve(c net.Conn, w http.ResponseWriter, r *http.Request)
+}
+
+// ConsolePath is where the console is.
+const ConsolePath = "/console"
 
 const (
 	// scrapes is how many requests for /metrics are answered at a time.
@@ -81,6 +92,9 @@ func New(cfg Config) *Server {
 		"/readyz":  {"200 while the node can serve, 503 when it cannot; add ?verbose, or ?replicas to wait for its replicas after a start", ready.serve},
 		"/version": {"version, as JSON", s.version},
 	}
+	if cfg.Console != nil {
+		s.paths[ConsolePath] = page{"the console, for a browser", func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) }}
+	}
 	if cfg.Pprof {
 		runtime.SetMutexProfileFraction(mutexSample)
 		runtime.SetBlockProfileRate(int(blockSample))
@@ -125,6 +139,9 @@ func (s *Server) Stop(ctx context.Context) error {
 // serve finds the page for a path. It is not a ServeMux, as that would answer odd paths with redirects.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Path
+	if strings.HasPrefix(path, ConsolePath+"/") {
+		path = ConsolePath
+	}
 	p, found := s.paths[path]
 	if profile, ok := strings.CutPrefix(path, "/debug/pprof/"); ok && !found && s.cfg.Pprof && profile != "" {
 		path = "/debug/pprof/"
@@ -140,9 +157,12 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	seen := &watched{ResponseWriter: w, code: http.StatusOK}
 	defer func() { s.cfg.Observe(path, seen.code) }()
+	if path == ConsolePath {
+		p.serve(seen, r)
+		return
+	}
 	if s.cfg.Authorize != nil {
-		c, _ := r.Context().Value(connKey{}).(net.Conn)
-		if status, why := s.cfg.Authorize(c, r, path); status != 0 {
+		if status, why := s.cfg.Authorize(connOf(r), r, path); status != 0 {
 			refuse(seen, status, why)
 			return
 		}
@@ -159,6 +179,12 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 }
 
 type connKey struct{}
+
+// connOf returns the connection on which a request came.
+func connOf(r *http.Request) net.Conn {
+	c, _ := r.Context().Value(connKey{}).(net.Conn)
+	return c
+}
 
 // watched remembers the status of an answer.
 type watched struct {

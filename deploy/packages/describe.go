@@ -203,7 +203,11 @@ func (r *release) licences(libraries []*library) error {
 	for _, l := range libraries {
 		fmt.Fprintf(&b, "%s\n%s %s\nSource: https://pkg.go.dev/%s\n\n%s", strings.Repeat("=", 80), l.Path, l.Version, l.Path, l.licence)
 	}
-	return write(r.shared("copyright"), []byte(b.String()))
+	console, err := os.ReadFile(filepath.Join(r.root, "broker/console/dist/licences.txt"))
+	if err != nil {
+		return err
+	}
+	return write(r.shared("copyright"), append([]byte(b.String()), console...))
 }
 
 // bom writes the list of the libraries in the format CycloneDX, which scanners for known vulnerabilities read.

@@ -1,0 +1,123 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// mostRequestBytes has room for the largest record in base64.
+	mostRequestBytes = 2 * wire.MaxBatch
+	// callTimeout ends a call early enough that package web still sends its answer.
+	callTimeout = 15 * time.Second
+)
+
+// serveCall decodes a call, runs it, and encodes its answer.
+func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Request, name string) {
+	if code, why := refuseCall(r); code != 0 {
+		if code == http.StatusMethodNotAllowed {
+			w.Header().Set("Allow", http.MethodPost)
+		}
+		answer(w, code, failure{Message: why})
+		return
+	}
+	call, known := c.calls[name]
+	if !known {
+		answer(w, http.StatusNotFound, failure{Message: "the console has no such call: if the node has a new version, load the page again"})
+		return
+	}
+	request := call.request()
+	err := decode(http.MaxBytesReader(w, r.Body, mostRequestBytes), request)
+	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: a record has room in 1 MiB"})
+		return
+	} else if err != nil {
+		answer(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), callTimeout)
+	defer cancel()
+	result, err := c.admin.Intercept(ctx, conn, r.Header.Get("Authorization"), call.method, request, call.handle)
+	if err != nil {
+		fail(w, status.Convert(err))
+		return
+	}
+	if m, ok := result.(proto.Message); ok {
+		result = message{m}
+	}
+	answer(w, http.StatusOK, result)
+}
+
+func decode(from io.Reader, request any) error {
+	body, err := io.ReadAll(from)
+	if err != nil {
+		return err
+	}
+	if m, ok := request.(proto.Message); ok {
+		return protojson.Unmarshal(body, m)
+	}
+	return json.Unmarshal(body, request)
+}
+
+// message is a message of protobuf inside other JSON. Fields with their default values are there too, so the page need not know the defaults.
+type message struct{ proto.Message }
+
+// MarshalJSON implements json.Marshaler.
+func (m message) MarshalJSON() ([]byte, error) {
+	return protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(m.Message)
+}
+
+// failure is the answer to a call that has failed.
+type failure struct {
+	Message string `json:"message"`
+	ID      string `json:"id,omitempty"` // for `tidewire explain`
+}
+
+// statuses has the status of HTTP for each code of gRPC. All others are 500.
+var statuses = map[codes.Code]int{
+	codes.InvalidArgument: http.StatusBadRequest, codes.OutOfRange: http.StatusBadRequest, codes.Unauthenticated: http.StatusUnauthorized,
+	codes.PermissionDenied: http.StatusForbidden, codes.NotFound: http.StatusNotFound, codes.AlreadyExists: http.StatusConflict,
+	codes.FailedPrecondition: http.StatusConflict, codes.Aborted: http.StatusConflict, codes.ResourceExhausted: http.StatusTooManyRequests,
+	codes.Canceled: http.StatusRequestTimeout, codes.Unavailable: http.StatusServiceUnavailable, codes.DeadlineExceeded: http.StatusGatewayTimeout,
+}
+
+func fail(w http.ResponseWriter, s *status.Status) {
+	f := failure{Message: s.Message()}
+	for _, detail := range s.Details() {
+		if info, ok := detail.(*errdetails.ErrorInfo); ok {
+			f.ID = info.Metadata["id"]
+		}
+	}
+	code, known := statuses[s.Code()]
+	if !known {
+		code = http.StatusInternalServerError
+	}
+	if code == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	}
+	answer(w, code, f)
+}
+
+func answer(w http.ResponseWriter, code int, v any) {
+	body, err := json.Marshal(v)
+	if err != nil {
+		answer(w, http.StatusInternalServerError, failure{Message: "the answer cannot be encoded: " + err.Error()})
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(code)
+	_, _ = w.Write(body) // the browser may have gone
+}

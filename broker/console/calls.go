@@ -1,0 +1,111 @@
+package console
+
+import (
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/logapi"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// call is something that the page can ask for.
+type call struct {
+	method  string     // of gRPC; the call needs the same permission, and is counted and audited under this name
+	request func() any // returns an empty request
+	handle  func(ctx context.Context, request any) (any, error)
+}
+
+func callOf[Request, Answer any](method string, handle func(context.Context, *Request) (Answer, error)) call {
+	return call{method, func() any { return new(Request) }, func(ctx context.Context, r any) (any, error) { return handle(ctx, r.(*Request)) }}
+}
+
+// allCalls lists the calls by name. No other method of the node can be reached through the console.
+func (c *Console) allCalls() map[string]call {
+	return map[string]call{
+		"Session":       callOf(adminv1.NodeService_GetNode_FullMethodName, c.session),
+		"Pulses":        callOf(adminv1.NodeService_GetForecast_FullMethodName, c.pulses),
+		"GetCluster":    callOf(adminv1.ClusterService_GetCluster_FullMethodName, c.admin.GetCluster),
+		"ListMoves":     callOf(adminv1.ClusterService_ListMoves_FullMethodName, c.admin.ListMoves),
+		"ListStreams":   callOf(adminv1.StreamService_ListStreams_FullMethodName, c.admin.ListStreams),
+		"GetStream":     callOf(adminv1.StreamService_GetStream_FullMethodName, c.admin.GetStream),
+		"ListConsumers": callOf(adminv1.ConsumerService_ListConsumers_FullMethodName, c.admin.ListConsumers),
+		"GetConsumer":   callOf(adminv1.ConsumerService_GetConsumer_FullMethodName, c.admin.GetConsumer),
+		"SeekConsumer":  callOf(adminv1.ConsumerService_SeekConsumer_FullMethodName, c.seek),
+		"Search":        callOf(logv1.LogService_Consume_FullMethodName, c.search),
+		"Produce":       callOf(logv1.LogService_Produce_FullMethodName, c.produce),
+	}
+}
+
+// session tells the page who the user is, and what the console may do.
+type session struct {
+	Who      string `json:"who"`    // empty in a node without certificates
+	Method   string `json:"method"` // none, certificate or token
+	Writable bool   `json:"writable"`
+	Server   string `json:"server"`
+	Node     uint64 `json:"node"`
+	Version  string `json:"version"`
+}
+
+func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*session, error) {
+	got, err := c.admin.GetNode(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	id, settings := admin.Caller(ctx), c.node.Settings()
+	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version}, nil
+}
+
+// mayWrite refuses an action if the console is read-only.
+func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource string) error {
+	if c.node.Settings().Writable {
+		return nil
+	}
+	return &auth.DeniedError{Identity: admin.Caller(ctx).String(), Action: action, Resource: resource,
+		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
+}
+
+// seek also gives a preview in a console that is read-only. The audit log has every seek, also one that fails here.
+func (c *Console) seek(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
+	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer); err != nil && !r.ValidateOnly {
+		return nil, err
+	}
+	return c.admin.SeekConsumer(ctx, r)
+}
+
+func (c *Console) produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.ProduceResponse, error) {
+	if err := c.mayWrite(ctx, auth.Publish, ""); err != nil {
+		c.node.Refused(admin.Caller(ctx), auth.Publish, err)
+		return nil, err
+	}
+	return c.log.Produce(ctx, r)
+}
+
+// searchPatience is how long a search goes on before the page shows what it has found, and asks whether to go on.
+const searchPatience = time.Second
+
+// found is logapi.Found for the page.
+type found struct {
+	Hits []hit             `json:"hits"`
+	Next map[uint32]uint64 `json:"next"`
+}
+
+type hit struct {
+	Record     message `json:"record"`
+	ValueBytes int     `json:"valueBytes"`
+}
+
+func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
+	q.Patience = searchPatience
+	got, err := c.log.Search(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next}
+	for i, h := range got.Hits {
+		out.Hits[i] = hit{message{h.Record}, h.ValueBytes}
+	}
+	return out, nil
+}

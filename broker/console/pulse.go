@@ -1,0 +1,102 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Pulse is some of the metrics of one node, and its forecast. The page computes rates from the differences between pulses.
+type Pulse struct {
+	Node     uint64                  `json:"node"`
+	Time     int64                   `json:"time"` // by the node's clock, Unix ms
+	Values   map[string]float64      `json:"values"`
+	Streams  map[string]StreamCounts `json:"streams"` // those with a label in the metrics
+	Forecast *adminv1.Forecast       `json:"-"`       // nil: there is none yet
+}
+
+// StreamCounts counts the records of one stream on one node.
+type StreamCounts struct {
+	Published float64 `json:"published"`
+	Delivered float64 `json:"delivered"`
+}
+
+// measured lists the metrics in Pulse.Values. A value is the sum of the series with the label, or of all series. A histogram has two values:
+// NAMESum and NAMECount.
+var measured = map[string]struct{ name, label string }{
+	"tidewire_publish_records_total":     {"published", ""},
+	"tidewire_publish_bytes_total":       {"publishedBytes", "OK"},
+	"tidewire_deliver_records_total":     {"delivered", ""},
+	"tidewire_deliver_bytes_total":       {"deliveredBytes", ""},
+	"tidewire_publish_ack_seconds":       {"ack", "total"},
+	"tidewire_fsync_seconds":             {"fsync", ""},
+	"tidewire_connections":               {"connections", ""},
+	"tidewire_log_bytes":                 {"logBytes", ""},
+	"tidewire_disk_free_bytes":           {"diskFree", ""},
+	"tidewire_disk_floor_bytes":          {"diskFloor", ""},
+	"tidewire_disk_full":                 {"diskFull", ""},
+	"tidewire_storage_write_age_seconds": {"writeAge", ""},
+}
+
+// Measure takes a pulse from the metrics of a node. The caller adds Node and Forecast.
+func Measure(metrics prometheus.Gatherer) (Pulse, error) {
+	families, err := metrics.Gather()
+	if err != nil {
+		return Pulse{}, err
+	}
+	p := Pulse{Time: time.Now().UnixMilli(), Values: make(map[string]float64), Streams: make(map[string]StreamCounts)}
+	for _, family := range families {
+		for _, series := range family.Metric {
+			p.add(family.GetName(), series)
+		}
+	}
+	return p, nil
+}
+
+func (p *Pulse) add(metric string, series *dto.Metric) {
+	value := series.GetCounter().GetValue() + series.GetGauge().GetValue() // one of them is 0
+	count := func(add StreamCounts) {
+		stream := series.Label[0].GetValue()
+		had := p.Streams[stream]
+		p.Streams[stream] = StreamCounts{had.Published + add.Published, had.Delivered + add.Delivered}
+	}
+	m, wanted := measured[metric]
+	switch {
+	case metric == "tidewire_stream_published_records_total":
+		count(StreamCounts{Published: value})
+	case metric == "tidewire_stream_delivered_records_total":
+		count(StreamCounts{Delivered: value})
+	case !wanted:
+	case m.label != "" && !slices.ContainsFunc(series.Label, func(l *dto.LabelPair) bool { return l.GetValue() == m.label }):
+	case series.Histogram != nil:
+		p.Values[m.name+"Sum"] += series.Histogram.GetSampleSum()
+		p.Values[m.name+"Count"] += float64(series.Histogram.GetSampleCount())
+	default:
+		p.Values[m.name] += value
+	}
+}
+
+// shownPulse is a Pulse for the page.
+type shownPulse struct {
+	Pulse
+	Forecast message `json:"forecast"`
+}
+
+func (c *Console) pulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]shownPulse, error) {
+	out := []shownPulse{}
+	for _, p := range c.node.Pulses(ctx, admin.Caller(ctx)) {
+		shown, err := c.admin.ShowForecast(ctx, p.Forecast)
+		if err != nil {
+			return nil, err
+		}
+		shown.Forecast.Node = p.Node
+		out = append(out, shownPulse{p, message{shown.Forecast}})
+	}
+	return out, nil
+}

@@ -1,0 +1,49 @@
+// The calls to the node (calls.go). Numbers of 64 bits arrive as strings, bytes in base64, and durations like "1.5s".
+
+const tokenKey = 'tidewire.token'
+
+// The token stays in this tab. It is no cookie, so the browser never sends it by itself.
+export const hasToken = () => sessionStorage.getItem(tokenKey) !== null
+export const setToken = (token) => (token ? sessionStorage.setItem(tokenKey, token) : sessionStorage.removeItem(tokenKey))
+
+// CallError is a refusal by the node. Its status is 0 if the node did not answer. id is for `tidewire explain`.
+export class CallError extends Error {
+  constructor(status, message, id) {
+    super(message)
+    Object.assign(this, { status, id })
+  }
+}
+
+// call makes one call. If the node does not know who the user is, the window also gets the event "unknown-user".
+export async function call(name, request = {}, signal) {
+  const headers = { 'Content-Type': 'application/json' }
+  if (hasToken()) headers.Authorization = `Bearer ${sessionStorage.getItem(tokenKey)}`
+  let response, text
+  try {
+    response = await fetch(`/console/api/${name}`, { method: 'POST', headers, body: JSON.stringify(request), signal })
+    text = await response.text()
+  } catch {
+    throw new CallError(0, 'the node does not answer')
+  }
+  const body = response.headers.get('Content-Type') === 'application/json' ? JSON.parse(text) : { message: text.trim() }
+  if (response.ok) return body
+  const error = new CallError(response.status, body.message, body.id)
+  if (error.status === 401) dispatchEvent(new CustomEvent('unknown-user', { detail: error }))
+  throw error
+}
+
+// pages returns all pages of a list.
+async function pages(name, request, signal) {
+  const all = []
+  do {
+    all.push(await call(name, { ...request, pageSize: 1000, pageToken: all.at(-1)?.nextPageToken }, signal))
+  } while (all.at(-1).nextPageToken)
+  return all
+}
+
+export const listStreams = async (request, signal) => (await pages('ListStreams', request, signal)).flatMap((page) => page.streams)
+
+export async function listConsumers(request, signal) {
+  const all = await pages('ListConsumers', request, signal)
+  return { consumers: all.flatMap((page) => page.consumers), unanswered: all[0].unanswered }
+}

@@ -1,0 +1,98 @@
+// The frame around all pages: who the user is, the navigation, and the data that several pages show.
+import { useEffect, useState } from 'preact/hooks'
+import { call, hasToken, setToken } from './api.js'
+import { Consumer } from './pages/consumer.jsx'
+import { Consumers } from './pages/consumers.jsx'
+import { Nodes } from './pages/nodes.jsx'
+import { Overview } from './pages/overview.jsx'
+import { Publish } from './pages/publish.jsx'
+import { Records } from './pages/records.jsx'
+import { SignIn } from './pages/signin.jsx'
+import { Stream } from './pages/stream.jsx'
+import { Streams } from './pages/streams.jsx'
+import { Keys } from './parts/keys.jsx'
+import { Failure, Page } from './parts/page.jsx'
+import { Paused, usePoll } from './poll.js'
+import { remember } from './rates.js'
+import { href, useRoute } from './route.js'
+import { Session } from './session.js'
+import { useTheme } from './theme.js'
+
+const sections = [
+  { page: 'overview', label: 'Overview', View: Overview },
+  { page: 'nodes', label: 'Nodes', View: Nodes },
+  { page: 'streams', label: 'Streams', View: Streams },
+  { page: 'records', label: 'Records', View: Records },
+  { page: 'consumers', label: 'Consumers', View: Consumers },
+  { page: 'publish', label: 'Publish', View: Publish },
+]
+const pages = [...sections, { page: 'stream', section: 'streams', View: Stream }, { page: 'consumer', section: 'consumers', View: Consumer }]
+
+export function App() {
+  const [attempt, setAttempt] = useState(0) // counts sign-ins and sign-outs
+  const [refusal, setRefusal] = useState()
+  const [paused, setPaused] = useState(false)
+  const [theme, setTheme] = useTheme()
+  const route = useRoute()
+  const session = usePoll((signal) => call('Session', {}, signal), attempt, refusal ? 0 : 5000)
+  useEffect(() => {
+    const unknown = (event) => {
+      const hadToken = hasToken()
+      setToken('')
+      setRefusal((first) => first ?? { error: event.detail, hadToken })
+    }
+    addEventListener('unknown-user', unknown)
+    return () => removeEventListener('unknown-user', unknown)
+  }, [])
+  const become = (token) => {
+    setToken(token)
+    setRefusal()
+    setAttempt(attempt + 1)
+  }
+  const user = !refusal && session.data
+  const shown = pages.find((p) => p.page === route.page)
+  return (
+    <Session.Provider value={user}>
+      <header>
+        <button class="skip" onClick={() => document.querySelector('h1')?.focus()}>Skip to the content</button>
+        <span class="brand"><img src="/console/icon.svg" alt="" width="24" height="24" />Tidewire</span>
+        {user && (
+          <nav aria-label="Sections">
+            {sections.map(({ page, label }) => <a href={href(page)} aria-current={page === (shown?.section ?? route.page) ? 'page' : undefined}>{label}</a>)}
+          </nav>
+        )}
+        <div class="tools">
+          {user && !user.writable && <span class="badge">Read-only</span>}
+          {user && <button onClick={() => setPaused(!paused)} class={paused ? 'primary' : ''}>{paused ? 'Resume' : 'Pause'}</button>}
+          <select aria-label="Colours" value={theme} onChange={(e) => setTheme(e.target.value)}>
+            <option value="system">System</option>
+            <option value="light">Light</option>
+            <option value="dark">Dark</option>
+          </select>
+          {user?.method === 'token' && <button onClick={() => become('')}>Sign out</button>}
+        </div>
+      </header>
+      <main>
+        {refusal && <SignIn error={refusal.hadToken && refusal.error} onToken={become} />}
+        {!refusal && !user && <Page title="Connecting"><Failure error={session.error} /></Page>}
+        {user && <Paused.Provider value={paused}><Live route={route} View={shown?.View ?? Missing} /></Paused.Provider>}
+      </main>
+      <footer>
+        {user && <span>Node {user.node} · version {user.version} · {user.who ? `signed in as ${user.who}, with a ${user.method}` : 'no access control'}</span>}
+        {user && <Keys sections={sections} />}
+        <a href="/console/licences.txt">Licences</a>
+      </footer>
+    </Session.Provider>
+  )
+}
+
+// Live collects the pulses on every page, so that the charts have no gap when the user comes back to them.
+function Live({ route, View }) {
+  const pulses = usePoll(async (signal, samples) => {
+    const all = await call('Pulses', {}, signal)
+    return remember(samples, { time: Date.now(), pulses: all })
+  }, 'pulses', 2000)
+  return <View key={`${route.page} ${route.params.name}`} params={route.params} pulses={pulses} />
+}
+
+const Missing = () => <Page title="No such page"><p><a href={href('overview')}>Go to the overview</a></p></Page>

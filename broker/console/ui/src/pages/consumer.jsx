@@ -1,0 +1,70 @@
+import { call } from '../api.js'
+import { age, compact, count, counted, foretold, span } from '../format.js'
+import { Chart } from '../parts/chart.jsx'
+import { Command } from '../parts/command.jsx'
+import { lagColumns } from '../parts/consumertable.jsx'
+import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
+import { Seek } from '../parts/seek.jsx'
+import { Table, numbers } from '../parts/table.jsx'
+import { usePoll } from '../poll.js'
+import { remember } from '../rates.js'
+import { href } from '../route.js'
+
+const hangs = 10 // seconds without progress after which the page points at a member
+
+const place = {
+  title: 'Partition',
+  cell: (p) => <a href={href('records', { stream: p.stream, partition: p.partition, from: 'offset', offset: p.position })}>{p.stream}/{p.partition}</a>,
+}
+const progress = [place, numbers('Position', (p) => p.position, count), ...lagColumns]
+const owner = {
+  title: 'Member',
+  cell: (p) => <>{p.owner || '–'} {parseFloat(p.stalled) >= hangs && <Badge level="warning">no progress for {span(parseFloat(p.stalled))}</Badge>}</>,
+}
+const positionColumns = [...progress, owner]
+const queueColumns = [...progress, numbers('In flight', (p) => p.inFlight, count), numbers('Waiting', (p) => p.waiting, count)]
+
+// latest returns the last of the times; undefined if one of them is missing.
+const latest = (times) => (times.every(Boolean) ? times.sort().at(-1) : undefined)
+
+export function Consumer({ params: { name = '' }, pulses }) {
+  const got = usePoll(async (signal, previous) => {
+    const { consumer } = await call('GetConsumer', { consumer: name }, signal)
+    return { consumer, looks: remember(previous?.looks, { time: Date.now(), left: Number(consumer.lag?.records ?? 0) }) }
+  }, name, 2000)
+  const forecasts = (pulses.data?.at(-1).pulses ?? []).flatMap((p) => p.forecast.consumers).filter((f) => f.consumer === name)
+  return (
+    <Page kind="Consumer" title={name}>
+      <Loaded from={got}>
+        {({ consumer: c, looks }) => (
+          <>
+            {c.unknownPartitions > 0 && <p class="notice warning">The figures lack {counted(c.unknownPartitions, 'partition')} whose leader does not answer.</p>}
+            <div class="charts">
+              <div class="card">
+                <Facts of={[
+                  ['Kind', c.kind],
+                  ['Subjects', <code>{c.filters.join(' ')}</code>],
+                  ['Members', c.members.join(', ') || 'none'],
+                  ['Records left', `${c.lag?.atMost ? 'up to ' : ''}${count(c.lag?.records ?? 0)}`],
+                  c.lag?.oldest && ['Behind by', age(c.lag.oldest)],
+                  forecasts.length > 0 && ['Caught up', foretold(latest(forecasts.map((f) => f.caughtUpTime)))],
+                  forecasts.length > 0 && ['Loses records', foretold(forecasts.map((f) => f.losesTime).sort()[0])],
+                  c.queue?.ackWait && ['Time for a record', span(parseFloat(c.queue.ackWait))],
+                  c.queue && ['Deliveries', c.queue.maxDeliveries ? `at most ${c.queue.maxDeliveries}` : 'no limit'],
+                  c.queue?.deadLetter && ['Dead letters', <code>{c.queue.deadLetter}</code>],
+                  c.expire && ['Forgotten after', `${span(parseFloat(c.expire))} without members`],
+                ]} />
+              </div>
+              <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records left', values: looks.map((l) => l.left) }]} />
+            </div>
+            <Section title="Partitions">
+              <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty="No partition answers." />
+              <Command verb="consumer show" args={[name]} />
+            </Section>
+            <Section title="Seek"><Seek consumer={c} onMoved={got.refresh} /></Section>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}

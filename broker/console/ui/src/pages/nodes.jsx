@@ -1,0 +1,105 @@
+import { useMemo, useState } from 'preact/hooks'
+import { call, listStreams } from '../api.js'
+import { age, count, counted, rate, size, sizeRate, span } from '../format.js'
+import { Chart } from '../parts/chart.jsx'
+import { Command } from '../parts/command.jsx'
+import { Badge, Field, Loaded, Page, Prose, Section } from '../parts/page.jsx'
+import { Table, numbers } from '../parts/table.jsx'
+import { usePoll } from '../poll.js'
+import { mean, perSecond, steps } from '../rates.js'
+import { href } from '../route.js'
+
+function state(n) {
+  if (!n.reachable) return <Badge level="problem">down{n.heardTime && ` for ${age(n.heardTime)}`}</Badge>
+  if (n.removing) return <Badge level="warning">leaving</Badge>
+  return n.drained ? <Badge level="warning">drained</Badge> : <Badge level="good">up</Badge>
+}
+
+function disk({ id, disk: d }) {
+  if (!(d?.totalBytes > 0)) return '–'
+  return <><meter aria-label={`Used part of the disk of node ${id}`} high={0.85} value={1 - d.freeBytes / d.totalBytes} /> {size(d.freeBytes)} of {size(d.totalBytes)} free</>
+}
+
+const nodeColumns = [
+  { title: 'Node', cell: (n) => n.id },
+  { title: 'State', cell: state },
+  { title: 'Address', cell: (n) => <code>{n.address}</code> },
+  { title: 'In the catalog', class: 'minor', cell: (n) => n.role },
+  numbers('Replicas', (n) => n.partitions, count),
+  numbers('Leads', (n) => n.leads, count),
+  numbers('Records behind', (n) => n.lag, count),
+  { title: 'Disk', cell: disk },
+  { title: 'Version', class: 'minor', cell: (n) => n.version || '–' },
+]
+
+const partitionLink = (p) => <a href={href('stream', { name: p.stream })}>{p.stream}/{p.partition}</a>
+
+const moveColumns = [
+  { title: 'Partition', cell: partitionLink },
+  { title: 'From', cell: (m) => m.from.join(', ') || '–' },
+  { title: 'To', cell: (m) => m.to.join(', ') || '–' },
+  { title: 'Copied', cell: (m) => `${size(m.copiedBytes)} of ${size(m.bytes)}` },
+  numbers('Speed', (m) => m.bytesPerSecond, sizeRate),
+  { title: 'Waits for', cell: (m) => m.waitsFor || '–' },
+]
+
+const partitionColumns = [
+  { title: 'Partition', sort: (p) => p.stream, cell: partitionLink },
+  { title: 'Leader', sort: (p) => Number(p.leader), cell: (p) => (p.leader === '0' ? <Badge level="problem">none</Badge> : `node ${p.leader}`) },
+  numbers('Replicas', (p) => p.copies, count),
+  numbers('Records', (p) => p.highWatermark - p.startOffset, count),
+  numbers('Size', (p) => p.bytes, size),
+]
+
+export function Nodes({ pulses }) {
+  const status = usePoll(async (signal) => {
+    const [{ cluster }, moving] = await Promise.all([call('GetCluster', {}, signal), call('ListMoves', {}, signal)])
+    return { ...cluster, ...moving }
+  }, 'cluster', 3000)
+  const moves = steps(pulses.data ?? [])
+  const times = moves.map((s) => s.time)
+  const lines = (of, name) => (status.data?.nodes ?? []).map((n) =>
+    ({ label: `node ${n.id}`, values: moves.map((s) => of(s.all.filter((c) => String(c.node) === n.id), name)) }))
+  return (
+    <Page title="Nodes">
+      <Loaded from={status}>
+        {(cluster) => (
+          <>
+            {cluster.problems.map((text) => <p class="notice problem"><Prose text={text} /></p>)}
+            <Table label="Nodes" columns={nodeColumns} rows={cluster.nodes} id={(n) => n.id} />
+            <Command verb="cluster status" />
+            {cluster.moves.length > 0 && (
+              <Section title={`Moving: ${counted(cluster.left.partitions, 'partition')} and ${size(cluster.left.bytes)} are left`}>
+                <Table label="Moves" columns={moveColumns} rows={cluster.moves} id={(m) => `${m.stream}/${m.partition}`} />
+              </Section>
+            )}
+            <div class="charts">
+              <Chart title="Records in" times={times} format={rate} lines={lines(perSecond, 'published')} />
+              <Chart title="Mean time of a sync" times={times} format={span} lines={lines(mean, 'fsync')} />
+            </div>
+            <Partitions nodes={cluster.nodes} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}
+
+function Partitions({ nodes }) {
+  const [leader, setLeader] = useState('')
+  const all = usePoll(async (signal) => (await listStreams({ showPartitions: true }, signal))
+    .flatMap((s) => s.partitionStates.map((p) => ({ ...p, stream: s.name, partition: p.number, copies: s.replicas }))), 'partitions', 5000)
+  const rows = useMemo(() => all.data?.filter((p) => !leader || p.leader === leader), [all.data, leader])
+  return (
+    <Section title="Partitions">
+      <div class="fields">
+        <Field as="select" label="Led by" value={leader} onValue={setLeader} hint="Open a partition to see each of its replicas.">
+          <option value="">any node</option>
+          {nodes.map((n) => <option value={n.id}>node {n.id}</option>)}
+          <option value="0">no node</option>
+        </Field>
+      </div>
+      <Loaded from={all}>{() => <Table label="Partitions" columns={partitionColumns} rows={rows} id={(p) => `${p.stream}/${p.partition}`} empty="There are none." />}</Loaded>
+    </Section>
+  )
+}

@@ -1,0 +1,79 @@
+import { useContext, useRef, useState } from 'preact/hooks'
+import { call } from '../api.js'
+import { fromHex, fromText, toBase64 } from '../bytes.js'
+import { Command } from '../parts/command.jsx'
+import { Failure, Field, Page, submit } from '../parts/page.jsx'
+import { useAction } from '../poll.js'
+import { href } from '../route.js'
+import { Session } from '../session.js'
+import { publishCommand } from '../shell.js'
+
+// messageOf reads the form. It returns the message, or the error in the form.
+function messageOf({ subject, key, headers, value, encoding }) {
+  try {
+    const named = headers.split('\n').filter(Boolean).map((line) => {
+      const [, name, text] = /^([^=]+)=(.*)$/s.exec(line) ?? []
+      if (!name) throw new Error(`the header "${line}" is not NAME=VALUE`)
+      return { name, value: text }
+    })
+    if (encoding === 'json') JSON.parse(value)
+    return { message: { subject: subject.trim(), key, headers: named, value: encoding === 'hex' ? fromHex(value) : fromText(value) } }
+  } catch (error) {
+    return { error: error instanceof SyntaxError ? new Error(`the value is not JSON: ${error.message}`) : error }
+  }
+}
+
+const encoded = (text) => toBase64(fromText(text))
+const newID = () => toBase64(crypto.getRandomValues(new Uint8Array(12)))
+
+export function Publish({ params }) {
+  const { server, writable } = useContext(Session)
+  const [form, setForm] = useState({ subject: params.subject ?? '', key: '', headers: '', value: '', encoding: 'text' })
+  // After a failure the record may be stored. So the user's next try with the same form has the same id, and the node stores it once.
+  const id = useRef()
+  const field = (name) => ({
+    value: form[name],
+    onValue: (value) => {
+      id.current = undefined
+      setForm((f) => ({ ...f, [name]: value }))
+    },
+  })
+  const action = useAction()
+  const { message, error } = messageOf(form)
+  const publish = () => action.run(async () => {
+    if (error) throw error
+    const headers = message.headers.map((h) => ({ name: h.name, value: encoded(h.value) }))
+    id.current ??= newID()
+    const { ack } = await call('Produce', { message: { subject: message.subject, key: encoded(message.key), headers, value: toBase64(message.value), id: id.current } })
+    id.current = undefined
+    return { ...ack, subject: message.subject }
+  })
+  const ack = action.result
+  return (
+    <Page title="Publish">
+      {!writable && <p class="notice note">This console is read-only, so the form only writes the command for you. The setting <code>console.mode: write</code> lets it publish.</p>}
+      <form class="fields card" onSubmit={submit(publish)}>
+        <Field label="Subject" placeholder="orders.new" required {...field('subject')} />
+        <Field label="Key" placeholder="none" {...field('key')} />
+        <Field as="select" label="Type of the value" {...field('encoding')}>
+          <option value="text">text</option>
+          <option value="json">JSON</option>
+          <option value="hex">bytes in hex</option>
+        </Field>
+        <Field as="textarea" label="Value" rows={7} wide {...field('value')} />
+        <Field as="textarea" label="Headers" rows={2} wide hint="One NAME=VALUE in each line." {...field('headers')} />
+        <button class="primary" disabled={!writable}>{action.busy ? 'Publishing…' : 'Publish'}</button>
+      </form>
+      <Failure error={action.error ?? (!writable && error)} />
+      <div role="status">
+        {ack && (
+          <p class="notice good">
+            Stored in {ack.stream}, partition {ack.partition}, offset {ack.offset}; fsynced on {ack.quorum} of {ack.voters}.{' '}
+            <a href={href('records', { stream: ack.stream, partition: ack.partition, from: 'offset', offset: ack.offset, subject: ack.subject })}>Show the record</a>
+          </p>
+        )}
+      </div>
+      {message?.subject && <Command line={publishCommand(server, message)} />}
+    </Page>
+  )
+}

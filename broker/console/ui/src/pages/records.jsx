@@ -1,0 +1,129 @@
+import { useContext, useEffect, useRef, useState } from 'preact/hooks'
+import { call } from '../api.js'
+import { brief, fromBase64, fromText, toBase64 } from '../bytes.js'
+import { clock, counted, size } from '../format.js'
+import { Command } from '../parts/command.jsx'
+import { Failure, Field, Loaded, Page, submit } from '../parts/page.jsx'
+import { RecordDialog } from '../parts/record.jsx'
+import { StreamField } from '../parts/streamfield.jsx'
+import { Table } from '../parts/table.jsx'
+import { useAction, usePoll } from '../poll.js'
+import { go } from '../route.js'
+import { Session } from '../session.js'
+import { searchCommand } from '../shell.js'
+
+const pageSize = 50
+
+// The URL has the search, so a link to it finds the same records. Its time is in UTC, and that of the form in the user's zone.
+export function Records({ params }) {
+  const [asked, setAsked] = useState(0) // the same search can be asked again
+  const formOf = () => ({ stream: '', partition: '', from: 'newest', offset: '', subject: '', key: '', ...params, time: Date.parse(params.time) ? clock(params.time).slice(0, 19) : '' })
+  const [form, setForm] = useState(formOf)
+  const link = JSON.stringify(params)
+  useEffect(() => setForm(formOf), [link])
+  const field = (name) => ({ value: form[name], onValue: (value) => setForm((f) => ({ ...f, [name]: value })) })
+  const search = () => {
+    const before = location.hash
+    go('records', { ...form, offset: form.from === 'offset' ? form.offset : '', time: form.from === 'time' ? new Date(form.time).toISOString() : '' })
+    if (location.hash === before) setAsked(asked + 1)
+  }
+  return (
+    <Page title="Records">
+      <form class="fields card" onSubmit={submit(search)}>
+        <StreamField {...field('stream')} />
+        <Field label="Partition" placeholder="all" inputMode="numeric" pattern="[0-9]{1,9}" {...field('partition')} />
+        <Field as="select" label="Begin with" {...field('from')}>
+          <option value="newest">the newest</option>
+          <option value="oldest">the oldest</option>
+          <option value="offset">an offset</option>
+          <option value="time">a time</option>
+        </Field>
+        {form.from === 'offset' && <Field label="Offset" inputMode="numeric" pattern="[0-9]{1,15}" required {...field('offset')} />}
+        {form.from === 'time' && <Field label="Time" type="datetime-local" step="1" required {...field('time')} />}
+        <Field label="Subject" placeholder="any; may have * and >" {...field('subject')} />
+        <Field label="Key" placeholder="any" {...field('key')} />
+        <button class="primary">Search</button>
+      </form>
+      {params.stream ? <Results key={`${asked} ${link}`} params={params} /> : <p class="empty">Name a stream to see its records.</p>}
+    </Page>
+  )
+}
+
+// searchOf checks the parameters, which may come from any link.
+function searchOf({ partition, from = 'newest', offset, time, subject, key }) {
+  if (partition !== undefined && !/^\d{1,9}$/.test(partition)) throw new Error('the partition is not a number')
+  if (from === 'offset' && !/^\d{1,15}$/.test(offset)) throw new Error('the offset is not a number')
+  if (from === 'time' && Number.isNaN(Date.parse(time))) throw new Error('the time cannot be read')
+  return { partition: partition && Number(partition), from, offset: Number(offset), time: from === 'time' ? new Date(time).toISOString() : undefined, subject, key }
+}
+
+async function firstPage(params, signal) {
+  const search = searchOf(params)
+  const { stream } = await call('GetStream', { name: params.stream }, signal)
+  if (search.from === 'offset' && search.partition === undefined && stream.partitions > 1) {
+    throw new Error(`each of the ${stream.partitions} partitions has offsets of its own: name a partition`)
+  }
+  const request = {
+    stream: stream.name,
+    partition: search.partition,
+    filter: search.subject,
+    key: search.key && toBase64(fromText(search.key)),
+    backward: search.from === 'newest',
+    time: search.time,
+    at: search.from === 'offset' ? { [search.partition ?? 0]: search.offset } : undefined,
+    limit: pageSize,
+  }
+  return { stream, search, request, ...(await call('Search', request, signal)) }
+}
+
+function Results({ params }) {
+  const { server } = useContext(Session)
+  const [follow, setFollow] = useState(false)
+  const [later, setLater] = useState({}) // {after, hits, next}: the records up to the last page that came after the first page `after`
+  const [open, setOpen] = useState()
+  const status = useRef()
+  const first = usePoll((signal) => firstPage(params, signal), 'first', follow && !open ? 1000 : 0)
+  const more = useAction()
+  const { hits, next } = (later.after === first.data && later.hits ? later : first.data) ?? {}
+  const goOn = () => more.run(async () => {
+    const page = await call('Search', { ...first.data.request, at: next })
+    setLater({ after: first.data, hits: [...hits, ...page.hits], next: page.next })
+    if (!Object.keys(page.next).length) status.current.focus() // the button goes away
+  })
+  const several = first.data?.stream.partitions > 1
+  const columns = [
+    {
+      title: several ? 'Partition/offset' : 'Offset',
+      class: 'number',
+      cell: ({ record }) => <button class="link" onClick={() => setOpen(record)}>{several && `${record.partition}/`}{record.offset}</button>,
+    },
+    { title: 'Stored', class: 'minor', cell: ({ record }) => clock(record.storedTime) },
+    { title: 'Subject', class: 'cut', cell: ({ record }) => <code>{record.subject}</code> },
+    { title: 'Key', class: 'minor cut', cell: ({ record }) => <code>{brief(record.key)}</code> },
+    { title: 'Value', class: 'grow', cell: ({ record, valueBytes }) => <code>{brief(record.value, fromBase64(record.value).length < valueBytes)}</code> },
+    { title: 'Size', class: 'number minor', cell: (hit) => size(hit.valueBytes) },
+  ]
+  const unfinished = Object.keys(next ?? {}).length > 0
+  return (
+    <Loaded from={first}>
+      {({ stream, search, request }) => (
+        <>
+          <div class="heading">
+            <p class="muted" role={follow ? undefined : 'status'} ref={status} tabIndex={-1}>
+              {counted(hits.length, 'record')}, the {request.backward ? 'newest' : 'oldest'} first. {unfinished ? 'There may be more.' : 'There are no more.'}
+            </p>
+            <div class="actions">
+              {request.backward && <label class="check"><input type="checkbox" checked={follow} onChange={(e) => setFollow(e.target.checked)} />Follow</label>}
+              {unfinished && !follow && <button onClick={goOn}>{more.busy ? 'Searching…' : 'Find more'}</button>}
+            </div>
+          </div>
+          <Failure error={more.error} />
+          <Table label="Records" columns={columns} rows={hits} id={({ record }) => `${record.partition}/${record.offset}`}
+            empty={unfinished ? 'No record fits in the part that was searched so far.' : 'No record fits.'} />
+          <Command line={searchCommand(server, stream, search, pageSize)} />
+          {open && <RecordDialog record={open} onClose={() => setOpen()} />}
+        </>
+      )}
+    </Loaded>
+  )
+}

@@ -1,0 +1,77 @@
+import { call, listConsumers } from '../api.js'
+import { clock, count, counted, rate, size, span } from '../format.js'
+import { Chart } from '../parts/chart.jsx'
+import { Command } from '../parts/command.jsx'
+import { ConsumerTable } from '../parts/consumertable.jsx'
+import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
+import { Table, numbers } from '../parts/table.jsx'
+import { usePoll } from '../poll.js'
+import { growth, remember, totals } from '../rates.js'
+import { href } from '../route.js'
+
+function replica(r) {
+  if (!r.reachable) return <Badge level="problem">node {r.node} does not answer</Badge>
+  return <Badge level={r.role === 'leader' ? 'good' : ''}>node {r.node} {r.role}{r.lag > 0 && `, ${count(r.lag)} behind`}</Badge>
+}
+
+const columns = (stream) => [
+  { title: 'Partition', sort: (p) => p.number, cell: (p) => <a href={href('records', { stream, partition: p.number })}>{stream}/{p.number}</a> },
+  { title: 'Replicas', cell: (p) => <span class="badges">{p.leader === '0' && <Badge level="problem">no leader</Badge>}{p.replicas.map(replica)}</span> },
+  numbers('First offset', (p) => p.startOffset, count),
+  numbers('Next offset', (p) => p.highWatermark, count),
+  numbers('Size', (p) => p.bytes, size),
+  numbers('Epoch', (p) => p.epoch, count, 'minor'),
+]
+
+function keeps({ retention: r, keepLatest }) {
+  const limits = [
+    r?.maxAge && span(parseFloat(r.maxAge)),
+    r?.maxBytes > 0 && `${size(r.maxBytes)} in each partition`,
+    r?.maxRecords > 0 && `${counted(r.maxRecords, 'record')} in each partition`,
+    keepLatest > 0 && `the newest ${counted(keepLatest, 'record')} of each key`,
+  ]
+  return limits.filter(Boolean).join(', ') || 'everything'
+}
+
+export function Stream({ params: { name = '' } }) {
+  const got = usePoll(async (signal, previous) => {
+    const { stream } = await call('GetStream', { name }, signal)
+    const look = { time: Date.now(), ...totals(stream) }
+    return { stream, looks: remember(previous?.looks, { ...look, rate: growth(previous?.looks.at(-1), look) }) }
+  }, name, 2000)
+  const consumers = usePoll((signal) => listConsumers({ stream: name }, signal), name, 5000)
+  const subject = got.data?.stream.subjects[0].replace(/[*>]/g, 'new')
+  const actions = <><a class="button primary" href={href('records', { stream: name })}>Browse records</a><a class="button" href={href('publish', { subject })}>Publish</a></>
+  return (
+    <Page kind="Stream" title={name} actions={got.data && actions}>
+      <Loaded from={got}>
+        {({ stream, looks }) => (
+          <>
+            {stream.restoring && <p class="notice warning">The stream is being restored from a backup, and takes no publishes.</p>}
+            <div class="charts">
+              <div class="card">
+                <Facts of={[
+                  ['Subjects', <code>{stream.subjects.join(' ')}</code>],
+                  ['Records', count(looks.at(-1).records)],
+                  ['Size', size(looks.at(-1).bytes)],
+                  stream.tiering && ['In the object store', size(looks.at(-1).archived)],
+                  ['Acks', `after fsync on ${Math.floor(stream.replicas / 2) + 1} of ${stream.replicas}`],
+                  ['Keeps', keeps(stream)],
+                  ['Created', clock(stream.createTime).slice(0, 16)],
+                ]} />
+              </div>
+              <Chart title="Records" times={looks.map((l) => l.time)} format={rate} lines={[{ label: 'in', values: looks.map((l) => l.rate) }]} />
+            </div>
+            <Section title="Partitions and replicas">
+              <Table label="Partitions" columns={columns(name)} rows={stream.partitionStates} id={(p) => p.number} />
+              <Command verb="stream show" args={[name]} />
+            </Section>
+            <Section title="Consumers">
+              <Loaded from={consumers}>{(list) => <ConsumerTable {...list} empty="No consumer that you may see reads this stream." />}</Loaded>
+            </Section>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}

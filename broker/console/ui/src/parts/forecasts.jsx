@@ -1,0 +1,56 @@
+import { clock, count, foretold, rate, sizeRate } from '../format.js'
+import { href } from '../route.js'
+import { Chart } from './chart.jsx'
+import { Command } from './command.jsx'
+import { Table, numbers } from './table.jsx'
+
+const halfHour = 30 * 60_000
+
+const diskColumns = [
+  { title: 'Node', cell: (f) => f.node },
+  { title: 'Disk full', cell: (f) => foretold(f.disk.fullTime) },
+  { title: 'Early (10%)', class: 'minor', cell: (f) => foretold(f.disk.earlyTime) },
+  { title: 'Late (90%)', class: 'minor', cell: (f) => foretold(f.disk.lateTime) },
+  { title: 'Grows most', cell: (f) => (f.disk.stream ? <a href={href('stream', { name: f.disk.stream })}>{f.disk.stream}</a> : '–') },
+  { title: 'Error so far', cell: ({ stored }) => (stored.compared ? `${Math.round(100 * stored.error)}%` : 'not known yet') + (stored.sure ? '' : ', not sure yet') },
+]
+
+const consumerColumns = [
+  { title: 'Consumer', cell: (c) => <a href={href('consumer', { name: c.consumer })}>{c.consumer}</a> },
+  { title: 'Stream', class: 'minor', cell: (c) => c.stream },
+  { title: 'Node', class: 'minor', cell: (c) => c.node },
+  numbers('Left', (c) => c.leftRecords, count),
+  numbers('Speed', (c) => c.speed, rate, 'minor'),
+  { title: 'Caught up', cell: (c) => foretold(c.caughtUpTime) },
+  { title: 'Loses records', cell: (c) => foretold(c.losesTime) },
+]
+
+// Forecasts shows what each node foretells, or why it cannot.
+export function Forecasts({ all }) {
+  const known = all.filter((f) => f.disk && f.stored.mean.length)
+  const consumers = all.flatMap((f) => f.consumers.map((c) => ({ ...c, node: f.node })))
+  const missing = new Map() // the nodes without a forecast, by the reason
+  for (const { node, stored } of all.filter((f) => !known.includes(f))) {
+    const why = `${stored.reason}.${stored.answerTime ? ` It tries again ${foretold(stored.answerTime)}.` : ''}`
+    missing.set(why, [...(missing.get(why) ?? []), node])
+  }
+  return (
+    <>
+      {[...missing].map(([why, nodes]) => <p class="muted">No forecast for node {nodes.join(', ')}: {why}</p>)}
+      {known.length > 0 && <Table label="Forecasts of disks" columns={diskColumns} rows={known} id={(f) => f.node} />}
+      {consumers.length > 0 && <Table label="Forecasts of consumers" columns={consumerColumns} rows={consumers} id={(c) => `${c.node} ${c.stream} ${c.consumer}`} />}
+      <div class="charts">{known.map((f) => <NextDay key={f.node} node={f.node} stored={f.stored} />)}</div>
+      <Command verb="forecast" />
+    </>
+  )
+}
+
+function NextDay({ node, stored: { startTime, mean, low, high } }) {
+  const times = mean.map((_, i) => Date.parse(startTime) + i * halfHour)
+  const peak = mean.indexOf(Math.max(...mean))
+  return (
+    <Chart title={`Node ${node} will store`} times={times} format={sizeRate} band
+      summary={`peak of ${sizeRate(mean[peak])} at ${clock(times[peak]).slice(11, 16)}`}
+      lines={[{ label: 'expected', values: mean }, { label: 'low', values: low }, { label: 'high', values: high }]} />
+  )
+}

@@ -1,0 +1,81 @@
+import { useContext, useEffect, useRef, useState } from 'preact/hooks'
+import { call } from '../api.js'
+import { count, counted, sum } from '../format.js'
+import { useAction } from '../poll.js'
+import { Session } from '../session.js'
+import { seekCommand } from '../shell.js'
+import { Command } from './command.jsx'
+import { Failure, Field, submit } from './page.jsx'
+import { Table, numbers } from './table.jsx'
+
+const columns = [
+  { title: 'Partition', cell: (s) => `${s.stream}/${s.partition}` },
+  numbers('From', (s) => s.from, count),
+  numbers('To', (s) => s.to, count),
+  numbers('Repeated', (s) => s.repeated, count),
+  numbers('Skipped', (s) => s.skipped, count),
+]
+
+// Seek moves a consumer, but only after the user has seen what that repeats and skips.
+export function Seek({ consumer, onMoved }) {
+  const { server, writable } = useContext(Session)
+  const [form, setForm] = useState({ to: 'first', place: '', offset: '', time: '' })
+  const action = useAction()
+  const outcome = useRef()
+  const field = (name) => ({
+    value: form[name],
+    onValue: (value) => {
+      setForm((f) => ({ ...f, [name]: value }))
+      action.clear()
+    },
+  })
+  const request = requestOf(consumer.name, form)
+  const seek = (r, validateOnly) => action.run(async () => {
+    const { seeks } = await call('SeekConsumer', { ...r, validateOnly })
+    if (!validateOnly) onMoved()
+    return { request: r, seeks, moved: !validateOnly }
+  })
+  // The form may have changed while the node answered.
+  const result = JSON.stringify(action.result?.request) === JSON.stringify(request) && action.result
+  useEffect(() => void (result?.moved && outcome.current.focus()), [result]) // the button that had the focus is gone
+  return (
+    <div class="card">
+      <form class="fields" onSubmit={submit(() => seek(request, true))}>
+        <Field as="select" label="Continue at" {...field('to')}>
+          <option value="first">the oldest record</option>
+          <option value="next">the next new record</option>
+          <option value="time">a time</option>
+          <option value="offset">an offset</option>
+        </Field>
+        {form.to === 'time' && <Field label="Time" type="datetime-local" step="1" required {...field('time')} />}
+        {form.to === 'offset' && <Field label="Offset" inputMode="numeric" pattern="[0-9]+" required {...field('offset')} />}
+        <Field as="select" label="In" {...field('place')}>
+          <option value="">all partitions</option>
+          {consumer.partitionStates.map((p) => <option value={`${p.stream}/${p.partition}`}>{p.stream}/{p.partition}</option>)}
+        </Field>
+        <button>Preview</button>
+      </form>
+      <Failure error={action.error} />
+      <div role="status" ref={outcome} tabIndex={-1}>
+        {result && (
+          <p class={`notice ${result.moved ? 'good' : 'warning'}`}>
+            {result.moved ? 'The consumer has moved. It repeats' : 'Nothing has changed yet. The consumer would repeat'}
+            {` ${counted(sum(result.seeks, (s) => s.repeated), 'record')} and ${result.moved ? 'skips' : 'skip'} ${count(sum(result.seeks, (s) => s.skipped))}.`}
+          </p>
+        )}
+      </div>
+      {result && <Table label="Moves" columns={columns} rows={result.seeks} id={(s) => `${s.stream}/${s.partition}`} />}
+      {result && !result.moved && (writable
+        ? <p><button class="primary" onClick={() => seek(result.request, false)}>Move {consumer.name}</button></p>
+        : <p class="muted">This console is read-only. To move the consumer, run this command:</p>)}
+      {request && <Command line={seekCommand(server, request)} />}
+    </div>
+  )
+}
+
+// requestOf returns the SeekConsumerRequest for the form, or null if a field is missing.
+function requestOf(consumer, { to, place, offset, time }) {
+  const [, stream, partition] = /^(.*)\/(\d+)$/.exec(place) ?? []
+  const value = { first: true, next: true, offset: /^\d+$/.test(offset) && offset, time: Date.parse(time) >= 0 && new Date(time).toISOString() }[to]
+  return value ? { consumer, [to]: value, stream, partition } : null
+}

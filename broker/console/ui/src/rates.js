@@ -1,0 +1,55 @@
+// Rates from the counters in the pulses of the nodes (pulse.go). A sample is {time, pulses}, with the time in ms by the browser's clock.
+import { sum } from './format.js'
+
+const keptMs = 10 * 60_000
+
+// remember returns the list with one more point, and without those that are too old for a chart.
+export const remember = (points = [], point) => [...points.filter((p) => p.time > point.time - keptMs), point]
+
+// changes returns, for each node that is in both samples, by how much its counters have grown. It leaves out a node that has started again.
+export function changes(before, after) {
+  return after.pulses.flatMap((now) => {
+    const then = before.pulses.find((p) => p.node === now.node)
+    const grown = (name) => (now.values[name] ?? 0) - (then.values[name] ?? 0)
+    if (!then || now.time <= then.time || ['published', 'delivered', 'fsyncCount'].some((name) => grown(name) < 0)) return []
+    return [{ node: now.node, seconds: (now.time - then.time) / 1000, grown, then, now }]
+  })
+}
+
+// perSecond returns the rate of a counter over all nodes, or null if it is not known.
+export const perSecond = (all, name) => (all.length ? sum(all, (c) => c.grown(name) / c.seconds) : null)
+
+// mean returns the mean of a histogram over all nodes, or null if it has counted nothing.
+export function mean(all, name) {
+  const n = sum(all, (c) => c.grown(`${name}Count`))
+  return n > 0 ? sum(all, (c) => c.grown(`${name}Sum`)) / n : null
+}
+
+// steps returns the changes from each sample to the next.
+export const steps = (samples) => samples.slice(1).map((sample, i) => ({ time: sample.time, all: changes(samples[i], sample) }))
+
+// lately returns the changes in the last half minute, or since the sample before the last if that is older.
+export function lately(samples) {
+  if (samples.length < 2) return []
+  const last = samples.at(-1)
+  return changes(samples.find((s, i) => s.time >= last.time - 30_000 || i === samples.length - 2), last)
+}
+
+// totals sums the partitions of a stream. end is null if a partition has no leader, as its offsets may then be unknown.
+export function totals(stream) {
+  const parts = stream.partitionStates
+  const leaderless = parts.filter((p) => p.leader === '0').length
+  return {
+    records: sum(parts, (p) => p.highWatermark - p.startOffset),
+    bytes: sum(parts, (p) => p.bytes),
+    archived: sum(parts, (p) => p.archivedBytes),
+    end: leaderless ? null : sum(parts, (p) => p.highWatermark),
+    leaderless,
+  }
+}
+
+// growth returns the records a second between two looks at a stream, each {time, end}, or null if that is not known.
+export function growth(before, after) {
+  if (!before || before.end === null || after.end === null || after.end < before.end || after.time <= before.time) return null
+  return ((after.end - before.end) * 1000) / (after.time - before.time)
+}

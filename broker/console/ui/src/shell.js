@@ -1,0 +1,55 @@
+// The command lines that do what the console does, quoted for a POSIX shell.
+import { asText } from './bytes.js'
+
+const defaultServer = '127.0.0.1:7420'
+
+export const quote = (word) => (/^[\w.,:/+@-][\w.,:/+@=-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)
+
+// command writes a call of tidewire. flags is a list of [name, value]. The value true stands for a flag without a value; flags with false,
+// undefined or '' are left out.
+export function command(server, verb, args = [], flags = []) {
+  const options = [...flags, ['server', server !== defaultServer && server]]
+    .filter(([, value]) => value !== false && value !== undefined && value !== '')
+    .flatMap(([name, value]) => (value === true ? [`--${name}`] : [`--${name}`, quote(String(value))]))
+  const words = args.map(quote)
+  const dashed = args.some((arg) => arg.startsWith('-')) // it would be taken for a flag
+  return ['tidewire', verb, ...(dashed ? [...options, '--', ...words] : [...words, ...options])].join(' ')
+}
+
+// publishCommand passes a value that is not one line of text through printf, as an argument cannot hold every byte.
+export function publishCommand(server, { subject, key, headers, value }) {
+  const flags = [['key', key], ...headers.map((h) => ['header', `${h.name}=${h.value}`])]
+  const text = asText(value)
+  if (text !== null && text !== '-' && !/[\r\n\t]/.test(text)) return command(server, 'pub', [subject, text], flags)
+  const plain = (b) => b >= 32 && b < 127 && !'\\%'.includes(String.fromCharCode(b))
+  const escaped = Array.from(value, (b, i) => {
+    if (b === 10) return '\\n'
+    return plain(b) && (i > 0 || b !== 45) ? String.fromCharCode(b) : `\\${b.toString(8).padStart(3, '0')}`
+  })
+  return `printf ${quote(escaped.join(''))} | ${command(server, 'pub', [subject], [...flags, ['whole', true]])}`
+}
+
+// searchCommand reads what a search finds: with one command for each filter, and with jq for what `tidewire sub` cannot select.
+// search has subject, key, partition and from; and offset or time if from says so.
+export function searchCommand(server, stream, search, limit) {
+  const several = stream.partitions > 1
+  const conditions = [
+    search.subject && !stream.subjects.includes(search.subject) && /[*>]/.test(search.subject) && `.stream == ${JSON.stringify(stream.name)}`,
+    several && search.partition !== undefined && `.partition == ${search.partition}`,
+    search.key && `.key == ${JSON.stringify(search.key)}`,
+  ].filter(Boolean)
+  const flags = []
+  if (search.from === 'offset' && (several || conditions[0]?.startsWith('.stream'))) conditions.push(`.offset >= ${search.offset}`)
+  else if (search.from === 'offset') flags.push(['from', `offset:${search.offset}`])
+  else if (search.from === 'time') flags.push(['from', search.time])
+  else if (search.from === 'newest' && !conditions.length) flags.push(['last', limit])
+  flags.push(['no-follow', true], ['json', true])
+  const select = conditions.length ? ` | jq -c ${quote(`select(${conditions.join(' and ')})`)}` : ''
+  return (search.subject ? [search.subject] : stream.subjects).map((filter) => command(server, 'sub', [filter], flags) + select).join('\n')
+}
+
+// seekCommand takes a SeekConsumerRequest.
+export function seekCommand(server, r) {
+  const where = r.first ? 'first' : r.next ? 'next' : (r.time ?? `offset:${r.offset}`)
+  return command(server, 'consumer seek', [r.consumer, where], [['stream', r.stream], ['partition', r.partition]])
+}
