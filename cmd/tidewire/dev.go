@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/internal/explain"
 )
 
@@ -121,7 +122,7 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	fmt.Fprintf(v.app.out, `Tidewire is ready.
 
   address  %s
-%[6]s  data     %[2]s (%[3]s)
+%[7]s%[6]s  data     %[2]s (%[3]s)
   acks     after fsync on 1 of 1
 
 Try these commands in another terminal:
@@ -132,5 +133,17 @@ Try these commands in another terminal:
   %[4]s bench pub                    measure how fast the node is
 
 Ctrl-C stops the node.
-`, n.Addr(), dir, fate, at, v.certsAdvice(), nats)
+`, n.Addr(), dir, fate, at, v.certsAdvice(), nats, v.consoleLine(n.AdminAddr().String()))
+}
+
+// consoleLine is the line of the welcome that says where the console of the node at address is. It is empty if the console is off.
+func (v *server) consoleLine(address string) string {
+	if !v.console {
+		return ""
+	}
+	scheme := "http"
+	if v.certs != "" {
+		scheme = "https"
+	}
+	return fmt.Sprintf("  console  %s://%s%s\n", scheme, address, web.ConsolePath)
 }

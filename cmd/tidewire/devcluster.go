@@ -164,7 +164,7 @@ func (v *server) welcomeNodes(l *localCluster, temp bool) {
 	fmt.Fprintf(v.app.out, `Tidewire is ready: %d nodes, one cluster.
 
 %s
-  data     %s (%s), logs beside it
+%[11]s  data     %[3]s (%s), logs beside it
   acks     after fsync on %d of %d
 
 Try these commands in another terminal:
@@ -179,5 +179,6 @@ To start that node again, run:
   %[9]s
 
 Ctrl-C stops all nodes that run in this terminal.
-`, len(l.nodes), nodes.String(), l.dir, fate, replicas/2+1, replicas, at, last.pid(), l.command(v.app.self, last), v.certsAdvice())
+`, len(l.nodes), nodes.String(), l.dir, fate, replicas/2+1, replicas, at, last.pid(), l.command(v.app.self, last), v.certsAdvice(),
+		v.consoleLine(l.nodes[0].address))
 }

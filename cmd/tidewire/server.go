@@ -72,6 +72,7 @@ type server struct {
 	listen   string            // from the loaded configuration
 	data     string            // from the loaded configuration
 	nats     string            // from the loaded configuration
+	console  bool              // the loaded configuration has not turned the console off
 	certs    string            // the directory of certificates; empty without TLS; only dev sets it
 }
 
@@ -114,6 +115,7 @@ func (v *server) load(c *cobra.Command) (config.Options, *config.Loaded, error) 
 		return o, nil, wrongConfig(c, err)
 	}
 	v.listen, v.data, v.nats = loaded.Address, loaded.DataDir, loaded.NATSAddress
+	v.console = loaded.ConsoleMode != broker.ConsoleOff
 	return o, loaded, nil
 }
 
