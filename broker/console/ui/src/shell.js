@@ -3,7 +3,13 @@ import { asText } from './bytes.js'
 
 const defaultServer = '127.0.0.1:7420'
 
-export const quote = (word) => (/^[\w.,:/+@-][\w.,:/+@=-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`)
+const octal = (byte) => `\\${byte.toString(8).padStart(3, '0')}`
+
+// quote lets printf make control characters, as a terminal would act on them when the user pastes the command.
+export function quote(word) {
+  if (/^[\w.,:/+@-][\w.,:/+@=-]*$/.test(word)) return word
+  return `'${word.replaceAll("'", "'\\''").replace(/[\0-\x09\x0b-\x1f\x7f]/g, (c) => `'"$(printf '${octal(c.charCodeAt(0))}')"'`)}'`
+}
 
 // command writes a call of tidewire. flags is a list of [name, value]. The value true stands for a flag without a value; flags with false,
 // undefined or '' are left out.
@@ -24,7 +30,7 @@ export function publishCommand(server, { subject, key, headers, value }) {
   const plain = (b) => b >= 32 && b < 127 && !'\\%'.includes(String.fromCharCode(b))
   const escaped = Array.from(value, (b, i) => {
     if (b === 10) return '\\n'
-    return plain(b) && (i > 0 || b !== 45) ? String.fromCharCode(b) : `\\${b.toString(8).padStart(3, '0')}`
+    return plain(b) && (i > 0 || b !== 45) ? String.fromCharCode(b) : octal(b)
   })
   return `printf ${quote(escaped.join(''))} | ${command(server, 'pub', [subject], [...flags, ['whole', true]])}`
 }
