@@ -99,11 +99,11 @@ generate: ## generate the Go code and the references from the .proto files
 
 CONSOLE := broker/console/ui
 
-$(CONSOLE)/node_modules: $(CONSOLE)/package-lock.json
+# npm writes this file last, so an install that has failed runs again.
+$(CONSOLE)/node_modules/.package-lock.json: $(CONSOLE)/package-lock.json
 	cd $(CONSOLE) && npm ci --no-audit --no-fund
-	touch $@
 
-console: $(CONSOLE)/node_modules ## build the files of the console from their sources; needs Node.js and npm
+console: $(CONSOLE)/node_modules/.package-lock.json ## build the files of the console from their sources; needs Node.js and npm
 	node $(CONSOLE)/build.js
 
 console-test: console ## test the console in Chromium; screenshots in build/console [CHROMIUM=path]
