@@ -79,6 +79,7 @@ func TestFindings(t *testing.T) {
 			s.problems = []*adminv1.Problem{{Kind: "other", Text: "A certificate expires. Renew it."}, {Kind: "node-behind", Node: 2, Text: "Node 2 catches up. Stop no other."}}
 		}, "other node-behind"},
 		{"a disk slower than the others", orders, func(s *snapshot) { s.nodes[1].activity.Sync, s.streams[1].activity.Ack = d(60*ms), d(130*ms) }, "stream-slow disk-slow"},
+		{"a slow disk and a lost node", target{}, func(s *snapshot) { s.lose(3); s.nodes[1].activity.Sync = d(60 * ms) }, "node-down disk-slow"},
 		{"a disk that is slower, but fast", target{}, func(s *snapshot) { s.nodes[1].activity.Sync = d(9 * ms) }, ""},
 		{"disks that are alike", target{}, func(s *snapshot) {
 			for _, n := range s.nodes {

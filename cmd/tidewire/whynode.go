@@ -207,7 +207,9 @@ func (s *snapshot) examineSpeed(found *findings, n *nodeState) {
 	if f != nil {
 		f.because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another program.").
 			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
-		if slower && !n.Drained && s.othersCanLead(n) {
+		if lost := slices.IndexFunc(s.nodes, func(other *nodeState) bool { return !other.Reachable }); slower && lost >= 0 {
+			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.nodes[lost].Id))
+		} else if slower && !n.Drained && s.othersCanLead(n) {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 		}
 	}
