@@ -100,7 +100,7 @@ type Decision struct {
 	Rule    *Rule // the rule that decided; nil: no rule allows it
 }
 
-// Decide returns whether who has the right to everything that the filter subject matches.
+// Decide returns whether the named client has the right to everything that the filter subject matches.
 func (p *Policy) Decide(who string, right Right, subject string) Decision {
 	p = p.about(who)
 	ok, why, err := p.enforcer.EnforceEx(who, string(right), subject)
@@ -111,10 +111,10 @@ func (p *Policy) Decide(who string, right Right, subject string) Decision {
 	return d
 }
 
-// Sees reports whether who has any right to a subject that the filter matches.
+// Sees reports whether the named client has any right to a subject that the filter matches.
 func (p *Policy) Sees(who, filter string) bool { return p.Decide(who, rightSee, filter).Allowed }
 
-// Filters returns the subjects of all rules that concern who, each once. Two subjects that match the same of these filters get the same
+// Filters returns the subjects of all rules about the client, each once. Two subjects that match the same of these filters get the same
 // answers.
 func (p *Policy) Filters(who string) (filters []string) {
 	for _, r := range Concerning(p.all, who) {
