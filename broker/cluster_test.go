@@ -308,7 +308,9 @@ func TestHandshakeProves(t *testing.T) {
 			if err == nil {
 				_, err = acceptHandshake(b, testSecret, h.Credentials, claim{Node: 1, Run: "a"}, func(*claim) error { return nil })
 			}
-			b.Close()
+			if err != nil { // otherwise the dialler still clears its deadline, which a closed pipe refuses
+				b.Close()
+			}
 			done <- err
 		}()
 		_, dialled = dialHandshake(a, theirSecret, claim{Node: 2, Run: "b"})
