@@ -159,12 +159,19 @@ func (a *answers) decide(id *auth.Identity, action auth.Action, resource string,
 		subjects = everything
 	}
 	for _, subject := range subjects {
-		if a.ask(need, subject) {
+		d := a.decision(need, subject)
+		if d.Allowed {
 			continue
 		}
+		if action == auth.Publish || action == auth.Read {
+			resource = subject
+		}
 		switch {
+		case d.Rule != nil: // no rule that allows it would help
+			return &auth.DeniedError{Identity: id.String(), Action: action, Resource: resource,
+				Advice: fmt.Sprintf("rule %d denies it; an administrator can remove the rule with `tidewire acl rm %[1]d`", d.Rule.ID)}
 		case action == auth.Publish || action == auth.Read:
-			return denied(id, action, subject, fmt.Sprintf("the right %s", need))
+			return denied(id, action, resource, fmt.Sprintf("the right %s", need))
 		case named || resource == "":
 			return denied(id, action, resource, fmt.Sprintf("the right %s on %s", need, subject))
 		}
@@ -206,9 +213,9 @@ func identified(id *auth.Identity) error {
 type answers struct {
 	by       *access // the rules that gave the answers; nil: there are no answers
 	who      string
-	filters  []string        // the subjects of the rules that concern the client
-	known    map[string]bool // by question
-	question []byte          // for reuse
+	filters  []string                 // the subjects of the rules that concern the client
+	known    map[string]auth.Decision // by question
+	question []byte                   // for reuse
 }
 
 // anyRight stands for any right to a part of the subject.
@@ -225,9 +232,14 @@ func (a *answers) renew(now *access, who string) {
 }
 
 // ask returns whether the client has the right to all that subject, a filter, matches; with anyRight, whether it has a right to a part of
-// it. Rules tell two subjects apart only if one of their filters does. So a question consists of the right, and of how each filter meets
-// the subject. A client that publishes to thousands of subjects asks few different questions.
+// it.
 func (a *answers) ask(right auth.Right, subject string) bool {
+	return a.decision(right, subject).Allowed
+}
+
+// decision answers as ask does, with the rule that decided. Rules tell two subjects apart only if one of their filters does. So a question
+// consists of the right, and of how each filter meets the subject. A client that publishes to thousands of subjects asks few different questions.
+func (a *answers) decision(right auth.Right, subject string) auth.Decision {
 	q := append(a.question[:0], right...)
 	for _, f := range a.filters {
 		switch {
@@ -240,20 +252,20 @@ func (a *answers) ask(right auth.Right, subject string) bool {
 		}
 	}
 	a.question = q
-	if allowed, known := a.known[string(q)]; known {
-		return allowed
+	if d, known := a.known[string(q)]; known {
+		return d
 	}
-	var allowed bool
+	var d auth.Decision
 	if right == anyRight {
-		allowed = a.by.policy.Sees(a.who, subject)
+		d.Allowed = a.by.policy.Sees(a.who, subject)
 	} else {
-		allowed = a.by.policy.Decide(a.who, right, subject).Allowed
+		d = a.by.policy.Decide(a.who, right, subject)
 	}
 	if a.known == nil || len(a.known) >= mostAnswers {
-		a.known = make(map[string]bool)
+		a.known = make(map[string]auth.Decision)
 	}
-	a.known[string(q)] = allowed
-	return allowed
+	a.known[string(q)] = d
+	return d
 }
 
 // sees returns a function that reports whether a client may know of a stream. Only one goroutine at a time may call it. A Config.Authorizer

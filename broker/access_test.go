@@ -44,6 +44,7 @@ func removeRules(t testing.TB, n *Node, rules []auth.Rule) {
 // A client that loses a right in mid-stream loses its subscription and its waiting fetch, keeps what it still may do, and cannot publish
 // its next batch.
 func TestWithdrawnRight(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	given := addRules(t, m.node, allow(nobodyKnown, auth.RightRead, "orders.>"), allow(nobodyKnown, auth.RightPublish, "orders.>"))
 	addRules(t, m.node, allow(nobodyKnown, auth.RightRead, "made.>"))
@@ -90,6 +91,7 @@ func TestWithdrawnRight(t *testing.T) {
 
 // A revoked token ends the connection, calls that go on, and new connections.
 func TestRevokedToken(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	p := m.greeted(reader)
 	conn := m.grpc(reader)
@@ -212,6 +214,23 @@ func TestFetchOfGrowingStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.recvError(wire.CodeDenied)
+}
+
+// A refusal names the rule that denies, because no rule that allows would help.
+func TestRefusalNamesTheRule(t *testing.T) {
+	policy, err := auth.NewPolicy(1, []auth.Rule{
+		{ID: 1, Effect: auth.Allow, Who: "ann", Rights: []auth.Right{auth.RightRead}, Subject: "orders.>"},
+		{ID: 7, Effect: auth.Deny, Who: "*", Rights: []auth.Right{auth.RightRead}, Subject: "orders.secret"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	known := new(answers)
+	known.renew(&access{policy: policy}, "ann")
+	for subject, advice := range map[string]string{"orders.secret": "`tidewire acl rm 7`", "orders.*": "`tidewire acl rm 7`", "users": "`tidewire acl allow`"} {
+		if err := known.decide(&auth.Identity{Name: "ann"}, auth.Read, "", []string{subject}); err == nil || !strings.Contains(err.Error(), advice) {
+			t.Errorf("%s: %v, want %s", subject, err, advice)
+		}
+	}
 }
 
 // The remembered answers are those of the policy, whatever the rules are.
@@ -347,6 +366,7 @@ func TestAuthorizerWithCertificates(t *testing.T) {
 
 // A change of rules reaches all of a connection's subscriptions, however many there are.
 func TestManySubscriptionsWithdrawn(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	given := addRules(t, m.node, allow(nobodyKnown, auth.RightRead, "many.>"))
 	p := m.greeted(nobodyKnown)
