@@ -34,7 +34,7 @@ faults: build ## run the tests that kill nodes and cut the power of disks, and o
 	$(GOTEST) -vet=off -tags faults -timeout 30m ./raft ./storage ./client/go ./test/...
 
 race: ## run the tests under the race detector, some end-to-end tests too
-	$(GOTEST) -vet=off -race -timeout 20m $$($(GO) list ./... | grep -v /test)
+	$(GOTEST) -vet=off -race -p 4 -timeout 20m $$($(GO) list ./... | grep -v /test)
 	$(GOTEST) -vet=off -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
 
 lint: ## run gofmt, go vet and staticcheck

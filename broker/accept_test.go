@@ -16,6 +16,7 @@ import (
 // A client that is refused reads why, and then the end of the connection. That holds also if the client sent first, and while other refused
 // clients go on sending and never read.
 func TestRefusedClientsAreTold(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxConnections = 1 })
 	alive(t, connect(t, n))
 	var stubborn sync.WaitGroup
@@ -76,6 +77,7 @@ func TestAddressesWithoutZone(t *testing.T) {
 
 // A refused connection stays open for a bounded time.
 func TestRefusedClientsAreLetGo(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxConnections = 1 })
 	connect(t, n)
 	p := dial(t, n)

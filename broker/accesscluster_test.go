@@ -35,6 +35,7 @@ func startSecureCluster(t *testing.T, ca *testCA, count int) (nodes []*Node) {
 
 // Rules and tokens hold on every node, whichever has changed them: also for a reader at a follower, and for a token that is a moment old.
 func TestRulesHoldOnAllNodes(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	nodes := startSecureCluster(t, ca, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders"})
@@ -89,6 +90,7 @@ func TestRulesHoldOnAllNodes(t *testing.T) {
 
 // A node that has just started may have old rules. It decides nothing until its catalog is up to date.
 func TestNoOldRules(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	nodes := startSecureCluster(t, ca, 3)
 	addRules(t, nodes[0], allow("ops", auth.RightAdmin, ">"))

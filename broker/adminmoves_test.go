@@ -13,6 +13,7 @@ import (
 
 // The admin API tells what a change of the nodes would move, refuses one that would lose records, and shows when everything has moved.
 func TestClusterReshapedByAdmin(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	a := administer(t, nodes[1])
 	shape := adminv1.NewClusterServiceClient(a.conn)
@@ -72,6 +73,7 @@ func TestClusterReshapedByAdmin(t *testing.T) {
 
 // A node that alone could lead a partition cannot be drained. A rebalance ends when the new replicas vote and the preferred leaders lead.
 func TestDrainAndRebalanceByAdmin(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 4)
 	a := administer(t, nodes[1])
 	shape := adminv1.NewClusterServiceClient(a.conn)

@@ -260,6 +260,7 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 
 // An undeleted stream has the same records as before, also if the node was restarted meanwhile.
 func TestAdminUndelete(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir, func(c *Config) { c.Dev = false })
 	a := administer(t, n)
@@ -498,6 +499,7 @@ func TestAdminReplayStartsTheStream(t *testing.T) {
 }
 
 func TestAdminPages(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	a := administer(t, n)
 	for i := range 250 {

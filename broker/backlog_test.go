@@ -43,6 +43,7 @@ func TestBacklogMetrics(t *testing.T) {
 
 // While a replica is missing, the leader says that one more failure would stop the partition.
 func TestAtRiskMetric(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 3})
 	atRisk := func() (sum int) {

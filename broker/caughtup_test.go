@@ -11,6 +11,7 @@ import (
 
 // A node that has started is ready for a restart of the next one only when its replicas have what the leaders have.
 func TestReadyReplicas(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders"})
 	if err != nil {

@@ -77,6 +77,7 @@ func fetchAll(t *testing.T, n *Node, st *cluster.Stream) (values []string) {
 
 // Records that one node has acknowledged can be read from each, and a follower names the leader.
 func TestClusterPublishesAndReads(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	ctx := t.Context()
 	st, err := nodes[1].createStream(ctx, cluster.StreamSpec{Name: "orders"})
@@ -161,6 +162,7 @@ func TestClusterRefuses(t *testing.T) {
 // A copy of a node's data was made before the last start of the node, or some time ago while the node ran. The copy lacks what the node has
 // acknowledged since, so the cluster refuses it.
 func TestClusterRefusesOldCopy(t *testing.T) {
+	t.Parallel()
 	for name, later := range map[string]func(t *testing.T, n *Node, first *Node){
 		"before a start": func(t *testing.T, n, first *Node) {
 			stopNode(t, n)
@@ -202,6 +204,7 @@ func refusesOldCopy(t *testing.T, later func(t *testing.T, n, first *Node)) {
 
 // A node whose disk was lost is replaced. Its new incarnation gets a replica of everything, and votes.
 func TestClusterReplacesNode(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3})
 	if err != nil {
@@ -223,6 +226,7 @@ func TestClusterReplacesNode(t *testing.T) {
 
 // Only some nodes have a partition. The others say where it is.
 func TestClusterPartitionElsewhere(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "small", Replicas: 1})
 	if err != nil {
@@ -250,6 +254,7 @@ func TestClusterPartitionElsewhere(t *testing.T) {
 
 // A node that stops first hands its leaderships over, so that other nodes take publishes at once.
 func TestClusterHandsOver(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	if _, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}); err != nil {
 		t.Fatal(err)
@@ -274,6 +279,7 @@ func TestClusterHandsOver(t *testing.T) {
 
 // A node is gone for a moment. It leads again if it is back before the turn of another one to replace it.
 func TestClusterKeepsLeaderThatIsBack(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	leader := nodes[0]
 	eventually(t, "the first node leads", leader.catalog.Group().IsLeader)

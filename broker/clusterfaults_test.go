@@ -81,6 +81,7 @@ func publish(t *testing.T, leader *Node, st *cluster.Stream, messages ...message
 
 // A client can read only from one node. When a stream is created of which this node lacks partitions, the client is told.
 func TestClusterEndsSubscriptionThatWouldMiss(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	clients := make([]*peer, len(nodes))
 	for i, n := range nodes {
@@ -99,6 +100,7 @@ func TestClusterEndsSubscriptionThatWouldMiss(t *testing.T) {
 
 // A replica asks the leader about the positions at which a subscription begins, and about no others.
 func TestClusterLagging(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	n := nodes[1]
 	a, b := createOn(t, n, cluster.StreamSpec{Name: "a"}), createOn(t, n, cluster.StreamSpec{Name: "b"})
@@ -131,6 +133,7 @@ func TestClusterLagging(t *testing.T) {
 
 // A stream gets another subject. A follower that does not know it yet must not give its records to a subscriber of the old subject.
 func TestClusterFiltersBeforeCatalog(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Subjects: []string{"old"}})
 	leader := leaderOf(t, nodes, st)
@@ -151,6 +154,7 @@ func TestClusterFiltersBeforeCatalog(t *testing.T) {
 
 // A stream is undeleted while a node is still closing it. The node serves it again.
 func TestClusterUndeletesWhileClosing(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, func(c *Config) { c.KeepInterval = time.Hour })
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
 	other := nodes[1]
@@ -167,7 +171,11 @@ func TestClusterUndeletesWhileClosing(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "it lives there", func() bool { return other.catalog.State().Stream("s") != nil })
-	time.Sleep(50 * time.Millisecond) // time for the node to go wrong, if it does
+	eventually(t, "the node waits to close the stream, and to start it", func() bool {
+		other.partitions.mu.Lock()
+		defer other.partitions.mu.Unlock()
+		return other.partitions.locks[st.ID].users >= 3 // with this test
+	})
 	unlock()
 	eventually(t, "it is served again", func() bool {
 		p := other.partitions.all()[partKey{st.ID, 0}]
@@ -177,6 +185,7 @@ func TestClusterUndeletesWhileClosing(t *testing.T) {
 
 // A node that cannot ask how long a stream keeps its records at present deletes none.
 func TestClusterRetainsByNewCatalog(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, func(c *Config) { c.KeepInterval, c.SegmentBytes = time.Hour, 64<<10 })
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1000}})
 	leader := nodes[2]
@@ -205,6 +214,7 @@ func TestClusterRetainsByNewCatalog(t *testing.T) {
 
 // One node does not answer. The clocks of the others count all the same.
 func TestClusterAsksEveryClock(t *testing.T) {
+	t.Parallel()
 	var hangs atomic.Bool
 	wake := make(chan struct{})
 	nodes := []*Node{startNode(t, t.TempDir(), inCluster(nil))}
@@ -260,6 +270,7 @@ func TestFetchOfDeletedIsAnswered(t *testing.T) {
 
 // A subscription exists from SUBSCRIBE on. What the client sends before the OK counts, although the node asks the leader first.
 func TestClusterSubscriptionBeforeOK(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
 	leader := leaderOf(t, nodes, st)
@@ -304,6 +315,7 @@ func TestClusterDescribesOneAtATime(t *testing.T) {
 
 // Connections from a node that has advertised a host name also count as a node's, so the limit for clients does not refuse them.
 func TestClusterKeepsRoomForNamedNodes(t *testing.T) {
+	t.Parallel()
 	first := startNode(t, t.TempDir(), inCluster(nil))
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -322,6 +334,7 @@ func TestClusterKeepsRoomForNamedNodes(t *testing.T) {
 
 // A producer goes on at a node that has not heard of its id yet.
 func TestClusterKnowsProducersOfOthers(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
 	leader := leaderOf(t, nodes, st)
@@ -340,6 +353,7 @@ func TestClusterKnowsProducersOfOthers(t *testing.T) {
 
 // One node has created a stream. Clients of another node can use it, although that node may not have heard of it yet.
 func TestClusterKnowsStreamsOfOthers(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	other := nodes[2]
 	p := connect(t, other)
@@ -359,6 +373,7 @@ func TestClusterKnowsStreamsOfOthers(t *testing.T) {
 
 // A follower leaves retention to the leader, and logs nothing about it.
 func TestClusterFollowersAreQuiet(t *testing.T) {
+	t.Parallel()
 	core, said := observer.New(zap.WarnLevel)
 	nodes := startCluster(t, 3, func(c *Config) { c.Logger = zap.New(core) })
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1}})
@@ -373,6 +388,7 @@ func TestClusterFollowersAreQuiet(t *testing.T) {
 
 // A stream gets a subject through one node. Records with it can be published at once at another node, which leads.
 func TestClusterTakesNewSubjects(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Subjects: []string{"old"}})
 	leader := leaderOf(t, nodes, st)

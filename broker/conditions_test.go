@@ -42,6 +42,7 @@ func (p *peer) recvDuplicates(sequence uint64, want ...wire.Duplicate) {
 
 // Ids work for each kind of batch, and for whoever publishes. After a restart the node still knows them.
 func TestIDs(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	p := connectConditional(t, n)
@@ -73,6 +74,7 @@ func TestIDs(t *testing.T) {
 
 // Of the producers that expect the same offset, exactly one succeeds.
 func TestExpectedOffset(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	first, second := connectConditional(t, n), connectConditional(t, n)
 	st := first.streamOf("a")
@@ -140,6 +142,7 @@ func (p *peer) publishIfKey(corr uint32, b []byte, sequence uint64, rule wire.Ke
 
 // The key of a record is its key or its subject. A batch that is sent again gets the same answer, whatever has happened to the key since.
 func TestConditionsOnKeys(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	p := connectConditional(t, n)

@@ -115,6 +115,7 @@ func TestConsoleFiles(t *testing.T) {
 
 // An open node refuses what a page of another site can make a browser send, and requests that it cannot read.
 func TestConsoleRefuses(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	b := browse(t, n)
 	for _, c := range []struct {
@@ -149,6 +150,7 @@ func TestConsoleRefuses(t *testing.T) {
 
 // The calls of the console need the same rights as those over gRPC.
 func TestMatrixOfConsole(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	setConsole(t, m.node, ConsoleWrite, "")
 	consumer := m.consumer("orders")
@@ -242,6 +244,7 @@ func TestConsoleIsReadOnly(t *testing.T) {
 
 // One node answers with the counters and forecasts of all.
 func TestConsolePulses(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 2)
 	b := browse(t, nodes[0])
 	got := ""

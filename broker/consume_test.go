@@ -36,6 +36,7 @@ func (p *peer) fetch(q wire.Fetch) (wire.RecordsHeader, []delivered) {
 }
 
 func TestFetch(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.streamOf("a")
@@ -110,6 +111,7 @@ func TestSubscribeFollows(t *testing.T) {
 }
 
 func TestSubscribeFilters(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p, q := connect(t, n), connect(t, n)
 	st := p.create(wire.CreateStream{Name: "s", Subjects: []string{"s.>"}})
@@ -131,6 +133,7 @@ func TestSubscribeFilters(t *testing.T) {
 }
 
 func TestSubscribeNewStreams(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p, q := connect(t, n), connect(t, n)
 	sub := q.subscribe(wire.Subscribe{Filter: ">", Start: wire.Start{From: wire.FromNext}})
@@ -145,6 +148,7 @@ func TestSubscribeNewStreams(t *testing.T) {
 
 // An error about damage names the offsets that are lost, so the last one is not the offset after them. Its value is where reading goes on.
 func TestDamageIsToldExactly(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	part, err := n.find(p.streamOf("a").ID, 0)
@@ -159,6 +163,7 @@ func TestDamageIsToldExactly(t *testing.T) {
 
 // A subscription from NEXT gets what is published after its OK, whatever else happens.
 func TestFromNextIsTheMomentOfOK(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1 })
 	p, q := connect(t, n), connect(t, n)
 	st := p.streamOf("a")
@@ -175,6 +180,7 @@ func TestFromNextIsTheMomentOfOK(t *testing.T) {
 
 // The node stops while a FETCH is still looking for its position. The FETCH then does not wait for records.
 func TestFetchOfATimeBesideGoaway(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.streamOf("a")
@@ -323,6 +329,7 @@ func TestManyWaitForOne(t *testing.T) {
 }
 
 func TestColdReads(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1; c.SegmentBytes = 1 << 20 })
 	p := connect(t, n)
 	st := p.streamOf("a")
@@ -342,6 +349,7 @@ func TestColdReads(t *testing.T) {
 }
 
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Dev = false })
 	p := connect(t, n)
 	refused := func(b []byte, code wire.Code) {
@@ -383,6 +391,7 @@ func TestStreams(t *testing.T) {
 
 // Cutting tiny records out of large batches makes the batches larger. No frame may exceed what the client takes.
 func TestCutBatchesKeepTheFrameLimit(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.create(wire.CreateStream{Name: "s", Subjects: []string{"s.*"}})
@@ -430,6 +439,7 @@ func TestCutBatchesKeepTheFrameLimit(t *testing.T) {
 // Cut batches are sent without compression, so they can be many times as large as they are stored. Whole batches that come after them must
 // also wait for the next frame.
 func TestWholeBatchesBehindCutOnesKeepTheFrameLimit(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.create(wire.CreateStream{Name: "s", Subjects: []string{"s.*"}})
@@ -474,6 +484,7 @@ func TestWholeBatchesBehindCutOnesKeepTheFrameLimit(t *testing.T) {
 
 // A client that keeps asking and does not read is disconnected before it fills the node's memory.
 func TestAnswersNobodyReads(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	flood := make([]byte, 0, 1<<20)

@@ -276,6 +276,7 @@ func offsets(all []delivered) (out []uint64) {
 }
 
 func TestQueueSharesRecords(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	a, b := connectConsumer(t, n), connectConsumer(t, n)
@@ -361,6 +362,7 @@ func TestConsumeRefuses(t *testing.T) {
 
 // The leader changes. The new one knows what was settled, and gives out the rest.
 func TestConsumersSurviveTheLeader(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
 	leader := leaderOf(t, nodes, st)
@@ -385,6 +387,7 @@ func TestConsumersSurviveTheLeader(t *testing.T) {
 
 // An operator sees how far a consumer is, moves it, and removes it. Its members have to consume again.
 func TestConsumersAreMoved(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
 	leader := leaderOf(t, nodes, st)
@@ -468,6 +471,7 @@ func TestConsumersExpire(t *testing.T) {
 
 // A consumer passes over records that are damaged everywhere. If another replica has a good copy, that one leads from then on.
 func TestConsumersMeetDamage(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connectConsumer(t, n)
 	st := p.streamOf("jobs")
@@ -538,6 +542,7 @@ func BenchmarkIdleConsumers(b *testing.B) {
 
 // The subject for dead letters belongs to a stream that another node leads.
 func TestDeadLettersReachOtherLeaders(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	jobs, dead := createOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"}), createOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
 	leader := leaderOf(t, nodes, jobs)
@@ -593,6 +598,7 @@ func TestDeadLettersOfTheLastProgram(t *testing.T) {
 
 // A member that does not answer loses its records, and one that does not read costs the node little memory.
 func TestSlowMembers(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connectConsumer(t, n)
 	st := p.streamOf("jobs")

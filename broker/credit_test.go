@@ -47,6 +47,7 @@ func TestCredit(t *testing.T) {
 
 // However many partitions have records to send, no frame begins without credit.
 func TestCreditOverColdPartitions(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1; c.SegmentBytes = 1 << 20 })
 	p, q := connect(t, n), connect(t, n)
 	st := p.create(wire.CreateStream{Name: "s", Partitions: 6})
@@ -95,6 +96,7 @@ func coldStream(p *peer, name string, partitions uint32) wire.StreamInfo {
 
 // Clients have records read for them and then give no credit. However many they are, other clients can go on reading.
 func TestWithheldCreditStopsNobody(t *testing.T) {
+	t.Parallel()
 	const memory = 8 << 20
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory, c.OutboundMemory = 1, memory })
 	p := connect(t, n)
@@ -127,6 +129,7 @@ func TestWithheldCreditStopsNobody(t *testing.T) {
 
 // The node is full of what other clients have not taken. A client that has nothing unsent is not disconnected, and gets new records.
 func TestFullOfOthers(t *testing.T) {
+	t.Parallel()
 	const memory = 8 << 20
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory, c.OutboundMemory = 1<<20, memory })
 	p, q, r := connect(t, n), connect(t, n), connect(t, n)
@@ -151,6 +154,7 @@ func TestFullOfOthers(t *testing.T) {
 
 // However few bytes a client asks for, it gets whole batches, and the node reads only a few at a time for it.
 func TestManyFetchesOfLittle(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory, c.OutboundMemory = 1, 16<<20 })
 	p, q := connect(t, n), connect(t, n)
 	st := coldStream(p, "cold", 1)
@@ -220,6 +224,7 @@ func TestParkedOnABusyLoop(t *testing.T) {
 
 // One subscription waits for credit. Everything else on the connection goes on.
 func TestStarvedBesideFetch(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1 })
 	p, q := connect(t, n), connect(t, n)
 	coldStream(p, "cold", 4)
@@ -243,6 +248,7 @@ func TestStarvedBesideFetch(t *testing.T) {
 
 // Parked cursors that end are forgotten, although their client reads nothing. When it reads, the others go on.
 func TestParkedCursorsEnd(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.HotMemory = 1 })
 	p := connect(t, n)
 	coldStream(p, "cold", 8)

@@ -85,11 +85,13 @@ func TestSlowConsumer(t *testing.T) {
 	for i := range uint64(32) {
 		producer.send(wire.AppendPublish(nil, corr, batch(t, i, message{"slow", "", strings.Repeat("x", 400<<10)})))
 		producer.acks(corr, i, i+1)
+		if i == 0 {
+			frugal.recv(wire.OpRecords) // the first RECORDS exceeds its credit; unread, it would make this client slow too
+		}
 	}
 	until(t, "the slow one closed", func() bool { return n.closures[closedConsumer].Load() == 1 })
 	until(t, "its bytes given back", func() bool { return n.outbound.Load() < 1<<20 })
 	alive(t, producer)
-	frugal.recv(wire.OpRecords) // the first RECORDS exceeds its credit
 	alive(t, frugal)
 }
 

@@ -57,6 +57,7 @@ func TestDeleteTime(t *testing.T) {
 
 // When the clock jumps forward by a year, nothing is deleted at once. If the clock stays there, old records are deleted in the end.
 func TestClockJumps(t *testing.T) {
+	t.Parallel()
 	for _, settle := range []time.Duration{time.Hour, time.Millisecond} {
 		t.Run(fmt.Sprint(settle), func(t *testing.T) {
 			var now, looks atomic.Int64
@@ -118,6 +119,7 @@ func TestClockJumps(t *testing.T) {
 // A clock that is wrong at a start must not cause a loss. Neither the records of a deleted stream go, nor, after another restart, records
 // that are old by that clock, although it has stamped new records meanwhile.
 func TestClockJumpsAcrossRestarts(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	var now, looks atomic.Int64
 	now.Store(time.Now().UnixMilli())
@@ -165,6 +167,7 @@ func TestClockJumpsAcrossRestarts(t *testing.T) {
 
 // A doubt that has passed is not noted for the next start.
 func TestClockSettles(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	var now, looks atomic.Int64
 	now.Store(time.Now().UnixMilli())
@@ -186,6 +189,7 @@ func TestClockSettles(t *testing.T) {
 // The clock jumps, and the node is killed before it looks at the clock again. Records that this clock has stamped meanwhile do not prove
 // that it is right.
 func TestClockJumpsBeforeAKill(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	var now atomic.Int64
 	now.Store(time.Now().UnixMilli())

@@ -10,6 +10,7 @@ import (
 
 // Two workers ask for records of a queue with several partitions. Each gets at most what it asks for, and the other one gets all the rest.
 func TestWorkersFetch(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	ctx := t.Context()
 	queue := func() (*client.Client, *client.Queue) {

@@ -12,6 +12,7 @@ import (
 
 // After a start of all nodes, partitions elect leaders before Raft's timers make them do so.
 func TestClusterElectsAfterStart(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	if _, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}); err != nil {
 		t.Fatal(err)

@@ -85,6 +85,7 @@ func erased(t *testing.T, stream uint64, nodes ...*Node) {
 // One replica is down when an erasure begins, and the leader stops directly afterwards. In the end, no disk has a byte of the erased records,
 // and all others are there.
 func TestErasure(t *testing.T) {
+	t.Parallel()
 	for _, keep := range []uint32{0, 64} {
 		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
 			small := func(c *Config) { c.SegmentBytes = 64 << 10 }
@@ -119,10 +120,10 @@ func TestErasure(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			if _, err := c.Publish(t.Context(), client.Message{Subject: "users.alice", Value: []byte(secret)}); err != nil {
+			if _, err := c.Publish(t.Context(), client.Message{Subject: "users.alice", Value: []byte("later")}); err != nil {
 				t.Fatal(err)
 			}
-			d.stays = append(d.stays, secret) // it came after the erasure
+			d.stays = append(d.stays, "later") // it came after the erasure
 			erased(t, st.ID, nodes...)
 			for _, n := range nodes {
 				got := fetchAll(t, n, n.catalog.State().Streams[st.ID])
@@ -131,10 +132,8 @@ func TestErasure(t *testing.T) {
 				if !slices.Equal(got, d.stays) {
 					t.Errorf("node %d has %d records, want %d", n.identity.Node, len(got), len(d.stays))
 				}
-				for i := 3; i <= 500; i += 10 {
-					if found := filesWith(t, n.data.dir, fmt.Sprintf("%s %d", secret, i)); len(found) > 0 {
-						t.Fatalf("node %d still has record %d in %v", n.identity.Node, i, found)
-					}
+				if found := filesWith(t, n.data.dir, secret); len(found) > 0 {
+					t.Errorf("node %d still has erased records in %v", n.identity.Node, found)
 				}
 			}
 		})
@@ -143,6 +142,7 @@ func TestErasure(t *testing.T) {
 
 // A refusal is the same at each node, whichever leads the partition.
 func TestRefusedErasureAnywhere(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := connect(t, nodes[0]).create(wire.CreateStream{Name: "users", Replicas: 3})
 	beyond := wire.Start{From: wire.FromOffset, Value: 999}
@@ -156,6 +156,7 @@ func TestRefusedErasureAnywhere(t *testing.T) {
 
 // While one node is too old, nothing is erased, and no record gets a time to live.
 func TestAnOldNodeHoldsBackErasures(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	announce(t, nodes, cluster.FormatErasures-1)
 	created := createOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})

@@ -15,6 +15,7 @@ import (
 
 // Nobody gets a record after its time to live. Later the node removes it.
 func TestRecordsExpire(t *testing.T) {
+	t.Parallel()
 	var ahead atomic.Int64
 	clock := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	dir := t.TempDir()

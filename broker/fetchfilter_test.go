@@ -14,6 +14,7 @@ import (
 // A client that may read one subject of a stream can read the last records of it, the present ones, and those since a time, and never sees
 // the others.
 func TestReadPartOfAStream(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	n := startSecure(t, ca)
 	connect := func(name string) *client.Client {

@@ -49,6 +49,7 @@ func (a *api) forecast() *adminv1.Forecast {
 
 // A new node says when it will answer. One with a history says when its disk is full, and which stream fills it.
 func TestForecast(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1})
@@ -71,6 +72,7 @@ func TestForecast(t *testing.T) {
 
 // Counted rates are those of the records that were stored. The node keeps them when it is stopped, and forgets purged streams.
 func TestForecastSamples(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	p := connect(t, n)
@@ -105,6 +107,7 @@ func TestForecastSamples(t *testing.T) {
 
 // Neither damaged files nor a directory that cannot be made stop a node.
 func TestForecastWithoutFiles(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	stopNode(t, n)
@@ -124,6 +127,7 @@ func TestForecastWithoutFiles(t *testing.T) {
 
 // A consumer that has stopped loses records when they are older than the stream keeps them. One that is fast enough catches up.
 func TestForecastOfConsumers(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1, Retention: wire.Retention{MaxAge: 24 * time.Hour}})
@@ -154,6 +158,7 @@ func TestForecastOfConsumers(t *testing.T) {
 
 // A node with thousands of streams forecasts the largest by themselves, and the others together.
 func TestForecastOfManyStreams(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	f := n.openForecasts(time.Now())
 	free := n.diskState()

@@ -25,6 +25,7 @@ func announce(t *testing.T, nodes []*Node, formats int) {
 
 // While one node is too old, the others write nothing that it cannot read. Clients learn which node to upgrade.
 func TestAnOldNodeHoldsBackNewRecords(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	announce(t, nodes, cluster.FormatConsumers-1)
 	created := createOn(t, nodes[0], cluster.StreamSpec{Name: "a", Replicas: 1})

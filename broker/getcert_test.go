@@ -42,6 +42,7 @@ func joinToken(t testing.TB, n *Node, change ...func(*cluster.Token)) creds.Toke
 
 // TestJoinWithToken has nodes join that have nothing but a token. The first node makes its own certificate from ca.key.
 func TestJoinWithToken(t *testing.T) {
+	t.Parallel()
 	authority := newAuthority(t)
 	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
 	token := joinToken(t, first).String()
@@ -87,6 +88,7 @@ func TestJoinWithToken(t *testing.T) {
 
 // TestJoinWithBadToken has nodes fail to join. The error says why, and does not repeat the secret.
 func TestJoinWithBadToken(t *testing.T) {
+	t.Parallel()
 	authority := newAuthority(t)
 	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
 	good := joinToken(t, first)
@@ -131,6 +133,7 @@ func TestNodeMakesItsCertificate(t *testing.T) {
 
 // TestTokenReplacesExpiredCertificate starts a node whose certificate expired while it was off.
 func TestTokenReplacesExpiredCertificate(t *testing.T) {
+	t.Parallel()
 	authority := newAuthority(t)
 	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
 	join := func(c *Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
@@ -158,6 +161,7 @@ func TestTokenReplacesExpiredCertificate(t *testing.T) {
 
 // TestCertificateFollowsNode starts a node that joined with a token at a new address.
 func TestCertificateFollowsNode(t *testing.T) {
+	t.Parallel()
 	authority := newAuthority(t)
 	first := startNode(t, t.TempDir(), func(c *Config) { c.Certs = authority.Dir() })
 	join := func(c *Config) { c.Join, c.Token = first.Addr().String(), joinToken(t, first).String() }
@@ -172,6 +176,7 @@ func TestCertificateFollowsNode(t *testing.T) {
 
 // TestNodeTokenNeedsKey asks for a token for nodes where no node can make certificates.
 func TestNodeTokenNeedsKey(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	nodes := startSecureCluster(t, ca, 3)
 	create := func() error {

@@ -18,6 +18,7 @@ func gossips(n *Node) bool {
 
 // TestGossipStarts checks that gossip starts with the first other node. A node whose UDP port is in use runs without gossip.
 func TestGossipStarts(t *testing.T) {
+	t.Parallel()
 	first := startNode(t, t.TempDir(), inCluster(nil))
 	if gossips(first) {
 		t.Error("a lone node takes part in gossip")
@@ -38,6 +39,7 @@ func TestGossipStarts(t *testing.T) {
 // TestReported checks that a node takes the address of another one from gossip, unless that is about an older start, or about a node that
 // the catalog does not know.
 func TestReported(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	p, other := nodes[0].peers, nodes[1].peers.self()
 	is := func(want string) {

@@ -85,6 +85,7 @@ func firstValues[R any](t *testing.T, all iter.Seq2[R, error], count int, value 
 // All readers get everything of new partitions, although they began with new records only. That includes consumers which nobody used when the
 // stream got the partitions. It does not matter which nodes have replicas.
 func TestReadersOfMorePartitions(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	for _, replicas := range []int{1, 3} {
 		t.Run(fmt.Sprint("replicas=", replicas), func(t *testing.T) { readersOfMorePartitions(t, nodes, fmt.Sprint("orders", replicas), replicas) })

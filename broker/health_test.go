@@ -33,6 +33,7 @@ func TestReady(t *testing.T) {
 
 // Both probes find a loop that hangs, and do not hang themselves. When the loop goes on, they pass again.
 func TestHungLoop(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	connect(t, n)
 	var hung *loop
@@ -75,6 +76,7 @@ func TestHungLoop(t *testing.T) {
 // A missing partition, a failed write and a node that stops each make the node not ready, and the answer names the reason. The node stays
 // alive.
 func TestNotReady(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	st := p.streamOf("orders")

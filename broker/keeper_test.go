@@ -12,6 +12,7 @@ import (
 // Records beyond the limit are deleted when a segment is sealed. A fast publisher could store gigabytes before the keeper looks at all
 // streams.
 func TestRetentionFollowsSegments(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.KeepInterval = time.Hour })
 	p := connect(t, n)
 	st := p.create(wire.CreateStream{Name: "a", Retention: wire.Retention{MaxBytes: 1 << 20}})

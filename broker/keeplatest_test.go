@@ -55,6 +55,7 @@ func (p *peer) put(st wire.StreamInfo, from, to, keys int) {
 }
 
 func TestKeepLatest(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.SegmentBytes = 64 << 10 })
 	p := connectLatest(t, n)
 	st := p.create(wire.CreateStream{Name: "users", KeepLatest: 2})
@@ -109,6 +110,7 @@ func TestKeepLatestRefuses(t *testing.T) {
 
 // The node that leads is stopped. Another one has the newest records of all keys.
 func TestKeepLatestInCluster(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, func(c *Config) { c.SegmentBytes = 64 << 10 })
 	p := connectLatest(t, nodes[0])
 	st := p.create(wire.CreateStream{Name: "users", Replicas: 3, KeepLatest: 1})

@@ -179,6 +179,7 @@ func TestKVUpdateIsExact(t *testing.T) {
 
 // Programs count in the same key while the leader of its partition stops. No count is lost.
 func TestKVInCluster(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	ctx := t.Context()
 	c, err := client.Connect(ctx, nodes[0].Addr().String()+","+nodes[1].Addr().String()+","+nodes[2].Addr().String())

@@ -107,6 +107,7 @@ func fromFirst() *logv1.Start { return &logv1.Start{From: &logv1.Start_First{Fir
 
 // Records published with one method are read with all others.
 func TestLogService(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	c := logClient(t, n)
 	sent := &logv1.Message{Subject: "orders.new", Key: []byte("ann"), Value: []byte("0"), Headers: []*logv1.Header{{Name: "a", Value: []byte{0xff}}, {Name: "b"}}}
@@ -305,6 +306,7 @@ func TestLogServiceStreamFails(t *testing.T) {
 
 // Any node takes a call, and finds the leader. This is a secure cluster, where each caller has only its own rights on every node.
 func TestLogServiceAnyNode(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	nodes := startSecureCluster(t, ca, 3)
 	if _, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 1, Partitions: 3}); err != nil {
@@ -386,6 +388,7 @@ func TestLogServiceStops(t *testing.T) {
 
 // A stream ends when its caller loses the right to read.
 func TestLogServiceLosesRights(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	n := startSecure(t, ca)
 	if _, err := n.createStream(t.Context(), cluster.StreamSpec{Name: "orders"}); err != nil {

@@ -362,6 +362,7 @@ var wireMatrix = map[wire.Op][]cell{
 }
 
 func TestMatrixOfFrames(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	for _, r := range roles {
 		if _, code := m.greet(r); (code == 0) != slices.Contains(clients, r) || code != 0 && code != wire.CodeAuth {
@@ -605,6 +606,7 @@ func (m *matrix) services() (methods []protoreflect.MethodDescriptor) {
 }
 
 func TestMatrixOfCalls(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	conns := make(map[role]*grpc.ClientConn)
 	for _, r := range roles {
@@ -670,6 +672,7 @@ var pages = map[string][]role{
 }
 
 func TestMatrixOfPages(t *testing.T) {
+	t.Parallel()
 	m := newMatrix(t)
 	get := func(r role, page string) (int, string) {
 		t.Helper()

@@ -14,6 +14,7 @@ import (
 
 // Programs with every kind of handle on a partition go on when its only replica moves to another node.
 func TestClientsFollowReplicas(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 1})
 	first := st.Partitions[0].Nodes[0]
@@ -106,6 +107,7 @@ func TestClientsFollowReplicas(t *testing.T) {
 
 // A node is down while its replicas move to others. When it is back, it removes them, although it knew nothing of the move when it started.
 func TestNodeReturnsAfterItsReplicasMoved(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 4)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
 	publish(t, leaderOf(t, nodes, st), st, values("s", 10, "v%d")...)

@@ -124,6 +124,7 @@ func (l *load) finish(subject string) {
 
 // A stream with one replica gets three, moves, and has one again, while a program publishes and another one reads.
 func TestReplicasMove(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 4)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 1})
 	first := st.Partitions[0].Nodes[0]
@@ -155,6 +156,7 @@ func TestReplicasMove(t *testing.T) {
 
 // The only replica of a stream moves from node to node, and back to one that had it before.
 func TestOnlyReplicaMoves(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 1})
 	l := startLoad(t, nodes, "s")
@@ -168,6 +170,7 @@ func TestOnlyReplicaMoves(t *testing.T) {
 
 // The node that leads a partition, and with it the move, is killed in the middle. The next leader finishes the move.
 func TestMoveSurvivesItsLeader(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 4, func(c *Config) { c.MoveRate = 1 << 20 })
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
 	leader := leaderOf(t, nodes, st)
@@ -223,6 +226,7 @@ func leads(n *Node) (count int) {
 
 // A drained node leads nothing, even after an election that it has won. Afterwards it leads what it should.
 func TestDrainedNodeLeadsNothing(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Partitions: 6})
 	n := nodes[1]
@@ -250,6 +254,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 
 // A node loses a leadership without having handed it over, and takes it back. If an operator has transferred it, it stays.
 func TestLeadershipComesBack(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s"})
 	preferred, other := nodes[st.Partitions[0].Nodes[0]-1], nodes[st.Partitions[0].Nodes[1]-1]
@@ -276,6 +281,7 @@ func TestLeadershipComesBack(t *testing.T) {
 
 // A node is removed while it runs. Its replicas move to the others, and it ends with an error of its own.
 func TestRemovedNodeEnds(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 4)
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Partitions: 4, Replicas: 3})
 	l := startLoad(t, nodes, "s")

@@ -205,6 +205,7 @@ func TestNATSBesideNative(t *testing.T) {
 
 // A node that does not lead a stream passes requests on.
 func TestNATSInCluster(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, serveNATS)
 	c := connectNATS(t, nodes[0], "", nil)
 	c.expect("PONG")

@@ -35,6 +35,7 @@ func (c *natsClient) violation(what string) {
 
 // In a secure cluster, clients prove who they are. The rules hold for messages and for streams, whichever node has the subscriber or the leader.
 func TestNATSSecureCluster(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	var nodes []*Node
 	for i := range 2 {

@@ -9,6 +9,7 @@ import (
 
 // A consumer begins before there is a stream for it. It gets the records of each stream that appears.
 func TestConsumerGetsNewStreams(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	ctx := t.Context()
 	c, err := client.Connect(ctx, nodes[1].Addr().String())

@@ -207,6 +207,7 @@ func TestStopBesideReconnects(t *testing.T) {
 
 // The node never deletes a partition on disk that the catalog does not know.
 func TestUnknownPartitionsStay(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	connect(t, n).streamOf("a")
@@ -232,6 +233,7 @@ func TestUnknownPartitionsStay(t *testing.T) {
 // A catalog that was restored from a copy does not know streams that were created since. They stay on disk, and new streams do not get
 // their numbers.
 func TestOlderCatalog(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	p := connect(t, n)

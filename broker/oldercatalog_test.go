@@ -14,6 +14,7 @@ import (
 
 // After a catalog was restored from a copy, nothing is deleted until an operator has confirmed the streams.
 func TestOlderCatalogDeletesNothing(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	var looks atomic.Int64
 	start := func(grace time.Duration) *Node {

@@ -87,6 +87,7 @@ func (g gate) Sync() error { return nil }
 
 // A stream that is being created already counts for the limit, and is not reported as a fault.
 func TestRoomForWhatIsBeingMade(t *testing.T) {
+	t.Parallel()
 	g := newGate("first")
 	n := startNode(t, t.TempDir(), func(c *Config) {
 		c.Logger = zap.New(g)
@@ -143,6 +144,7 @@ func TestPurgeGoesOnAfterAStop(t *testing.T) {
 // A stream of many partitions starts, and later is stopped and purged. Meanwhile other streams are created, and clients publish to them:
 // the large stream cannot go on until that is done.
 func TestLargeStreamDelaysNoOther(t *testing.T) {
+	t.Parallel()
 	const partitions = 4 * startParallel
 	g := newGate("many")
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Logger = zap.New(g) })
@@ -209,6 +211,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 
 // Many partitions start at once. A node refuses partitions for which it could not open the files, before they exist.
 func TestManyPartitions(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n := startNode(t, dir)
 	p := connect(t, n)

@@ -9,6 +9,7 @@ import (
 
 // A rebalance ends when every replica votes and the preferred leaders lead, and a drained node that has to go on leading is a problem.
 func TestLeadersInPlace(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3})
 	if err != nil {

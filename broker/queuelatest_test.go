@@ -14,6 +14,7 @@ import (
 // The stream of a queue keeps only the newest record of each key. It removes records that workers have, that wait for an earlier record of their key,
 // and that have failed. Then the leader changes. The queue still delivers the newest record of each key, and finishes with everything.
 func TestQueueOfNewestRecords(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, func(c *Config) { c.SegmentBytes = 64 << 10 })
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "users", KeepLatest: 1})
 	createOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})

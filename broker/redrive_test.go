@@ -12,6 +12,7 @@ import (
 
 // Dead letters are published again once each, through any node, also if a node has ended before it noted that.
 func TestRedrive(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	jobs, dead := createOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"}), createOn(t, nodes[0], cluster.StreamSpec{Name: "dead"})
 	leader := leaderOf(t, nodes, jobs)

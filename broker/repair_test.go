@@ -54,6 +54,7 @@ func problems(t *testing.T, n *Node) string {
 
 // Each node finds the damage of its disk by itself, and fetches the records again. What is damaged everywhere is reported by its offsets.
 func TestClusterRepairsDamage(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, func(c *Config) { c.HotMemory = 1 })
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
 	leader := leaderOf(t, nodes, st)
@@ -108,6 +109,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 
 // Old records of a stream that keeps only the newest ones of each key differ between the replicas. Damage goes there too.
 func TestClusterRepairsLatest(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3, func(c *Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
 	client := connectLatest(t, nodes[0])
 	st := client.create(wire.CreateStream{Name: "users", Replicas: 3, KeepLatest: 1})
@@ -137,6 +139,7 @@ func TestClusterRepairsLatest(t *testing.T) {
 
 // After an erasure, no replica has the entries any more. The records are repaired all the same, and the erased ones do not come back.
 func TestClusterRepairsErased(t *testing.T) {
+	t.Parallel()
 	for _, keep := range []uint32{0, 64} {
 		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
 			nodes := startCluster(t, 3, func(c *Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
@@ -165,6 +168,7 @@ func TestClusterRepairsErased(t *testing.T) {
 
 // Each segment is checked once in a period, whenever the node runs.
 func TestScrubTurns(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	p.fill(p.streamOf("orders"), 0, values("orders", 3, "%d"))

@@ -15,6 +15,7 @@ import (
 // A stream gets the records of a backup through a node that does not lead it. Meanwhile nobody can publish to it. All replicas then have the
 // records with their offsets and times.
 func TestRestoreRecords(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3, Restoring: true, Retention: wire.Retention{MaxRecords: 1}})
 	if err != nil {
@@ -76,6 +77,7 @@ func TestRestoreRecords(t *testing.T) {
 
 // A program has saved positions. Then the stream is restored from a backup that is older than some of them, and gets new records.
 func TestPositionsFromBeforeARestore(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	c, err := client.Connect(t.Context(), n.Addr().String())
 	if err != nil {

@@ -33,6 +33,7 @@ func search(t *testing.T, n *Node, q logapi.Search) (*logapi.Found, error) {
 
 // The pages of a search together have each record that fits once and in order, however early each page ends.
 func TestSearch(t *testing.T) {
+	t.Parallel()
 	var ahead atomic.Int64 // of the node's clock
 	n := startNode(t, t.TempDir(), func(c *Config) { c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	if _, err := n.createStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3}); err != nil {

@@ -17,6 +17,7 @@ var logLevel = zapcore.WarnLevel
 
 func TestMain(m *testing.M) {
 	verbose := flag.Bool("node.debug", false, "log all a node says")
+	_ = flag.Set("test.parallel", "4") // most tests wait for elections or disks; the command line may say otherwise
 	flag.Parse()
 	if *verbose {
 		logLevel = zapcore.DebugLevel
@@ -136,6 +137,7 @@ func TestConnectionLimit(t *testing.T) {
 // Unfinished frames are bounded for all connections together. The node refuses connections that have much of them, and not one that has
 // little.
 func TestPartialFramesAreBounded(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.InboundMemory = 2 << 20 })
 	neighbour := connect(t, n)
 	big := wire.AppendPublish(nil, 1, make([]byte, wire.MaxBatch))

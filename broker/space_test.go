@@ -170,6 +170,7 @@ func TestReserveHalfMade(t *testing.T) {
 // When other programs have filled the disk, the node has a reserve, so that it can delete streams. When there is room, it makes the reserve
 // again.
 func TestReserve(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	size := func() int64 {
 		s, _ := n.data.fs.Size(reserveFile)

@@ -112,6 +112,7 @@ func checkAll(t *testing.T, n *Node, st *cluster.Stream, count int) {
 
 // Old records move to the store and can be read there, from each node, after a restart and by a new replica.
 func TestTiering(t *testing.T) {
+	t.Parallel()
 	stores := map[string]string{"directory": filepath.Join(t.TempDir(), "store"), "s3": s3test.New(t).URL}
 	if address := os.Getenv("OBJECTS_TEST_URL"); address != "" { // deploy/objects/test.sh uses a real server
 		stores = map[string]string{"url": address}
@@ -140,6 +141,7 @@ func TestTiering(t *testing.T) {
 
 // A node that is killed between two steps loses nothing, whichever node goes on.
 func TestTieringStops(t *testing.T) {
+	t.Parallel()
 	store := filepath.Join(t.TempDir(), "store")
 	dir := t.TempDir()
 	still := func(c *Config) { c.KeepInterval = time.Hour }
@@ -181,6 +183,7 @@ func TestTieringStops(t *testing.T) {
 
 // While the store fails, nothing leaves the nodes, publishing goes on, and readers of moved records learn why they have to wait.
 func TestTieringStoreFails(t *testing.T) {
+	t.Parallel()
 	server := s3test.New(t)
 	n := startNode(t, t.TempDir(), tiers(server.URL))
 	st := tieredStream(t, n)
@@ -363,6 +366,7 @@ func TestTieringConsumers(t *testing.T) {
 
 // A replica that was away while records moved, and one that is new, have all records: the old ones from the store.
 func TestTieringReplicas(t *testing.T) {
+	t.Parallel()
 	store := filepath.Join(t.TempDir(), "store")
 	nodes := startCluster(t, 4, tiers(store))
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Replicas: 3, Tiering: &cluster.Tiering{Bytes: 1}})

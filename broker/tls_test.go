@@ -167,6 +167,7 @@ func TestTLSPublish(t *testing.T) {
 
 // TestTLSCluster has three nodes form a cluster over TLS, and publishes on it.
 func TestTLSCluster(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	nodes := []*Node{startSecure(t, ca)}
 	for i := range 2 {

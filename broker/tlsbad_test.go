@@ -163,6 +163,7 @@ func TestTLSSilence(t *testing.T) {
 
 // TestTLSHalfOpen begins a thousand handshakes and ends none. An honest client still connects, and the oldest of the others have to go.
 func TestTLSHalfOpen(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	const most = 100
 	n := startSecure(t, ca, func(c *Config) { c.HandshakeTimeout, c.MaxConnections = time.Hour, 4*most })
@@ -265,6 +266,7 @@ func TestForgottenCertificates(t *testing.T) {
 
 // TestCertificateExpiresWhileConnected has a client stay connected until its certificate expires.
 func TestCertificateExpiresWhileConnected(t *testing.T) {
+	t.Parallel()
 	ca := newCA(t)
 	n := startSecure(t, ca)
 	certs := ca.client("admin", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(4 * time.Second) })

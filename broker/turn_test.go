@@ -99,6 +99,7 @@ func TestTooManyAsks(t *testing.T) {
 
 // Clients that wait for answers before they send more are never refused, although so many share a loop that new requests arrive all the time.
 func TestSteadyAsks(t *testing.T) {
+	t.Parallel()
 	const limit, clients = 64, 8
 	n := startNode(t, t.TempDir(), func(c *Config) { c.MaxRequests = limit })
 	connect(t, n).streamOf("orders")
@@ -149,6 +150,7 @@ func TestUnreadAnswers(t *testing.T) {
 // For a client that has not read anything, the node reads little in advance, however much the client asks for. When the client reads, it
 // gets everything.
 func TestLittleIsReadAhead(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	writer := connect(t, n)
 	st := writer.streamOf("a")
@@ -187,6 +189,7 @@ func TestLittleIsReadAhead(t *testing.T) {
 // Clients send compressed publishes as fast as they can. These are more bytes than the node keeps of frames that have not arrived whole.
 // That ends no connection.
 func TestCompressedWindow(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir(), func(c *Config) { c.InboundMemory = 2 << 20; c.InFlightBytes = 16 << 20 })
 	var publishing sync.WaitGroup
 	for range 4 {
@@ -365,6 +368,7 @@ func TestUnfinishedFramesEndNobodyElse(t *testing.T) {
 
 // Many partitions are described off the loops, one list at a time, each in full.
 func TestLongTopology(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connect(t, n)
 	for i := range 3 {

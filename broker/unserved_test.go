@@ -9,6 +9,7 @@ import (
 
 // A partition whose only replica is on a node that is down has no leader. Otherwise readers would take it for an empty one.
 func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	st, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3})
 	if err != nil {

@@ -27,6 +27,7 @@ func vanish(t *testing.T, p *peer) {
 
 // Half-open connections end, whether something waits for the client (the kernel sends it again) or not (keepalive).
 func TestVanishedClients(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	producer := connect(t, n)
 	st := producer.streamOf("gone")

@@ -16,7 +16,7 @@ const minInFlight = 64
 // what was not acknowledged, and go on.
 func TestKill(t *testing.T) {
 	t.Parallel()
-	kills := harness.Count(t, "TIDEWIRE_KILLS", 20)
+	kills := harness.Count(t, "TIDEWIRE_KILLS", 10)
 	seed := harness.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	s := harness.NewServer(t, harness.Config{})

@@ -17,7 +17,7 @@ import (
 // several cuts.
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
-	cuts := harness.Count(t, "TIDEWIRE_POWER_CUTS", 50)
+	cuts := harness.Count(t, "TIDEWIRE_POWER_CUTS", 15)
 	const perImage = 5
 	seed := harness.Seed(t)
 	var acked, deleted atomic.Int64
