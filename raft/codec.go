@@ -2,6 +2,7 @@ package raft
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -34,6 +35,9 @@ import (
 //	      LogStart u64 | Since i64 | as install
 //	10    records: From u64 | To u64                                Next u64 | entries (records.go)
 //	11    entries: From u64 | To u64                                Next u64 | entries, as for records (repair.go)
+//	12    outline of an append (seed.go): From u64 | To u64 |       Resume u64 | as append
+//	      SHA-256, 32 bytes | Count u32 | Count times Cut u32 |
+//	      as append, without Cut bytes after each entry's header
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -56,6 +60,7 @@ const (
 	kindInstallRecords uint8 = 9
 	kindRecords        uint8 = 10
 	kindEntries        uint8 = 11
+	kindOutline        uint8 = 12
 	kindError          uint8 = 255
 )
 
@@ -115,6 +120,17 @@ func encodeRequest(group uint64, request any, snapshot io.Reader) (message, erro
 			m.add(e.Data)
 		}
 		m.head = b
+	case *outlineRequest:
+		var err error
+		if m, err = encodeRequest(group, r.rest, nil); err != nil {
+			return m, err
+		}
+		b := append(appendUint64s(nil, uint64(r.from), uint64(r.to)), r.sum[:]...)
+		b = binary.LittleEndian.AppendUint32(b, uint32(len(r.cuts)))
+		for _, cut := range r.cuts {
+			b = binary.LittleEndian.AppendUint32(b, cut)
+		}
+		m.kind, m.head = kindOutline, append(b, m.head...)
 	case *hraft.RequestVoteRequest:
 		m.kind = kindVote
 		m.head = appendBool(appendUint64s(nil, r.Term, r.LastLogIndex, r.LastLogTerm), r.LeadershipTransfer)
@@ -266,6 +282,8 @@ func decodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = &RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
 	case kindEntries:
 		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
+	case kindOutline:
+		request = d.outline(sender)
 	case kindConfirm:
 		request = &ConfirmRequest{}
 	case kindForward:
@@ -287,6 +305,19 @@ func (d *unpacker) install(sender hraft.RPCHeader) (r *hraft.InstallSnapshotRequ
 	return r, body
 }
 
+func (d *unpacker) outline(sender hraft.RPCHeader) *outlineRequest {
+	o := &outlineRequest{from: storage.Offset(d.u64()), to: storage.Offset(d.u64())}
+	copy(o.sum[:], d.take(uint64(len(o.sum))))
+	for cuts := d.take(4 * uint64(d.u32())); len(cuts) > 0; cuts = cuts[4:] {
+		o.cuts = append(o.cuts, binary.LittleEndian.Uint32(cuts))
+	}
+	b := d.take(uint64(len(d.b)))
+	var err error
+	o.rest, _, err = readAppend(bufio.NewReaderSize(bytes.NewReader(b), len(b)), len(b), sender, 0)
+	d.bad = d.bad || err != nil || !o.valid()
+	return o
+}
+
 // encodeResponse encodes the answer to a request of a group.
 func encodeResponse(response any) []byte {
 	switch r := response.(type) {
@@ -299,6 +330,8 @@ func encodeResponse(response any) []byte {
 			flags |= 2
 		}
 		return append(appendUint64s(make([]byte, 0, 17), r.Term, r.LastLog), flags)
+	case *outlineResponse:
+		return append(appendUint64s(nil, uint64(r.resume)), encodeResponse(&r.appended)...)
 	case *hraft.RequestVoteResponse:
 		return appendBool(appendUint64s(nil, r.Term), r.Granted)
 	case *hraft.RequestPreVoteResponse:
@@ -326,6 +359,9 @@ func decodeResponse(kind uint8, b []byte, response any) error {
 		flags := d.u8()
 		d.bad = d.bad || flags > 3
 		r.Success, r.NoRetryBackoff = flags&1 != 0, flags&2 != 0
+	case *outlineResponse:
+		r.resume = storage.Offset(d.u64())
+		return decodeResponse(kind, d.b, &r.appended) // a message that is too short leaves no bytes, which is an error
 	case *hraft.RequestVoteResponse:
 		r.Term, r.Granted = d.u64(), d.bool()
 	case *hraft.RequestPreVoteResponse:

@@ -79,6 +79,7 @@
 //	repair.go    fetches damaged entries again from other replicas
 //	install.go   replaces the log of a follower that lacks entries which the leader has deleted
 //	records.go   lets a follower fetch records whose entries the leader has settled (settle.go)
+//	seed.go      lets a new replica take the batches of its entries from a backup
 //
 // # Goroutines
 //

@@ -79,5 +79,8 @@ func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.App
 			return nil
 		}
 	}
+	if sent, err := t.sendOutline(ctx, f, req, resp); sent {
+		return err
+	}
 	return t.call(ctx, f.id, req, resp, nil)
 }

@@ -35,6 +35,8 @@ type Group struct {
 	reported atomic.Uint64 // index of the first damaged entry that was needed, in this run or leadership; 0 if there was none
 	slots    chan struct{} // one for each proposal in raft's hands
 
+	seeding atomic.Pointer[seeding] // nil without a Seed, and after the replica has caught up
+
 	grace     atomic.Int64 // see Partition.Settle; 0 until it was called
 	importing sync.Mutex   // held by InstallRecords; taken before restartMu
 	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu

@@ -244,7 +244,7 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 				surplus = append(surplus, m)
 			}
 		case wantsVote(m.Server):
-			if missing++; g.answers(m) && m.Matched+storage.Index(g.cfg.MaxAppendEntries) >= last {
+			if missing++; g.answers(m) && g.nearEnd(m.Matched, last) {
 				ready = append(ready, m)
 			}
 		case !slices.Contains(learners, m.Server):
@@ -277,6 +277,11 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 		}
 	}
 	return nil, len(surplus) == 0
+}
+
+// nearEnd reports whether a learner with the entries up to matched may become a voter. The leader's log ends at last.
+func (g *Group) nearEnd(matched, last storage.Index) bool {
+	return matched+storage.Index(g.cfg.MaxAppendEntries) >= last
 }
 
 func removeServer(r *hraft.Raft, id hraft.ServerID, _ hraft.ServerAddress, after uint64, timeout time.Duration) hraft.IndexFuture {

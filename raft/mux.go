@@ -156,7 +156,7 @@ func (m *Mux) CallContext(ctx context.Context, group uint64, to ServerID, reques
 		return err
 	}
 	heartbeat := heartbeats(request)
-	wait := msg.kind == kindAppend && !heartbeat || msg.kind == kindInstall || msg.kind == kindInstallRecords
+	wait := msg.kind == kindAppend && !heartbeat || msg.kind == kindOutline || msg.kind == kindInstall || msg.kind == kindInstallRecords
 	answer, err := m.exchange(ctx, to, msg, wait, heartbeat)
 	if err != nil {
 		return err

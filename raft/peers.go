@@ -29,6 +29,7 @@ type Peers interface {
 	//	*InstallRecordsRequest         *hraft.InstallSnapshotResponse, with the snapshot in body
 	//	*RecordsRequest                *RecordsResponse
 	//	*EntriesRequest                *EntriesResponse
+	//	*outlineRequest                *outlineResponse; Peers that do not know it return ErrRefused
 	//
 	// The payload of the entries in a request must never be changed, not even
 	// after Call has returned, because the log keeps the same bytes in memory.

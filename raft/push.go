@@ -6,6 +6,8 @@ import (
 	"time"
 
 	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
 // followers holds what a leader knows about the servers to which it sends entries, in the last term in which it led.
@@ -39,6 +41,8 @@ type follower struct {
 	early         *earlyAppend // sent, and raft has not asked for its entries yet
 	contact       time.Time    // when it last answered
 	written       int64        // logStore.written at the last append; only slowDown uses it, without the lock
+
+	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (seed.go)
 }
 
 // get returns the follower, and the context for calls to it. It returns nil if this node no longer leads in that term.
@@ -129,7 +133,7 @@ func lastOf(req *hraft.AppendEntriesRequest) (index, term uint64) {
 }
 
 // Returned tells the group that a server may have restarted. A server does not store the commit index on disk, so the leader sends it
-// again, now and, if that fails, after the next heartbeat.
+// again, now and, if that fails, after the next heartbeat. A learner may have a Seed now, so the leader also tries outlines again.
 func (g *Group) Returned(server ServerID) {
 	r := g.current()
 	if r == nil {
@@ -143,7 +147,7 @@ func (s *followers) forgetCommit(id hraft.ServerID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := s.byServer[id]; f != nil {
-		f.knownCommit = 0
+		f.knownCommit, f.resumeOutlines = 0, 0
 	}
 }
 

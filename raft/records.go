@@ -132,6 +132,9 @@ func (g *Group) InstallRecords(ctx context.Context, req *InstallRecordsRequest, 
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
 	g.logger.Info("fetching records that the leader cannot send as entries", zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
+	if s := g.seeding.Load(); s != nil && !s.settled.Swap(true) {
+		g.logger.Info("the replica copies records from the leader and not from the backup, because the leader may have removed some of them")
+	}
 	if err := g.fetch(ctx, ServerID(req.ID), im, m.end); err != nil {
 		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
 	}
@@ -167,6 +170,9 @@ func (g *Group) fetch(ctx context.Context, from ServerID, im *storage.Import, en
 		}
 		if err := eachEntry(a.Entries, im.Add); err != nil {
 			return err
+		}
+		if s := g.seeding.Load(); s != nil {
+			s.appended.Add(int64(len(a.Entries)))
 		}
 		at, failures = a.Next, 0
 	}

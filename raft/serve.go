@@ -14,6 +14,10 @@ import (
 // the caller must not send any answer.
 func (g *Group) Serve(ctx context.Context, request any, body []byte) (response any, err error) {
 	switch r := request.(type) {
+	case *hraft.AppendEntriesRequest:
+		return g.deliverEntries(r, 0)
+	case *outlineRequest:
+		return g.deliverOutline(ctx, r)
 	case *hraft.InstallSnapshotRequest:
 		return g.Install(r, body)
 	case *InstallRecordsRequest:
