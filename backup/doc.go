@@ -14,6 +14,8 @@
 //
 // Objects never change, and a manifest has the checksum of each. The numbers of clusters and streams are never used again, so a stream that was
 // deleted and created anew begins with objects of its own.
+//
+// Package broker/seed reads the objects with records too, and depends on their names.
 package backup
 
 import (

@@ -138,6 +138,9 @@ type Config struct {
 
 	// TieringStore is the address of the object store for old records of streams with tiering, see objects.Open. Default: none.
 	TieringStore string
+	// BackupStore is the address of a store with backups of this cluster, see objects.Open. New replicas on this node take their records from
+	// there, as far as they are the same as the leader's. The node only reads the store. Default: none.
+	BackupStore string
 
 	// Commit is the commit from which this software was built, for /version and metrics. Default: unknown.
 	Commit string
@@ -291,6 +294,11 @@ func (c *Config) validate() error {
 	if c.TieringStore != "" {
 		if _, err := objects.Open(c.TieringStore); err != nil {
 			bad("TieringStore", "%v", err)
+		}
+	}
+	if c.BackupStore != "" {
+		if _, err := objects.Open(c.BackupStore); err != nil {
+			bad("BackupStore", "%v", err)
 		}
 	}
 	if c.Secret != "" && len(c.Secret) < MinSecret {

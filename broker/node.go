@@ -64,6 +64,7 @@ type Node struct {
 	guard        guard
 
 	tiering        tiering
+	seeding        seeding
 	pool           *storage.Pool
 	hot            *storage.Memory
 	syncs          *storage.SyncLimit
@@ -281,6 +282,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 	n.server = n.identity.server()
 	if err := n.openTiering(); err != nil {
+		return err
+	}
+	if err := n.openSeeding(); err != nil {
 		return err
 	}
 	if n.secret != "" {
@@ -592,6 +596,7 @@ func (n *Node) close() error {
 	_ = closing.Wait()
 	n.partitions.working.Unlock()
 	objects.Release(n.tiering.store)
+	objects.Release(n.seeding.store)
 	n.stopTracing()
 	if n.catalog != nil {
 		n.catalog.Stop()

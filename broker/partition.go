@@ -534,6 +534,9 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 			return nil, errors.Join(err, n.closePartition(p))
 		}
 	}
+	if cfg.Join && n.seeding.backups != nil {
+		p.raft.UseSeed(n.seeding.backups.Partition(st.ID, number, log))
+	}
 	n.partitions.groups.Store(group, p)
 	p.consumers.opened()
 	if !p.alone(n.server) {

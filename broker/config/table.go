@@ -162,6 +162,9 @@ var table = finish([]Setting{
 	{Key: "tiering.store", Kind: Text, None: true, field: func(c *Config) any { return &c.TieringStore },
 		Doc: "`URL` or directory of the object store for old records of streams. All nodes need the same. For S3, it is s3://BUCKET/PREFIX?region=REGION"},
 
+	{Key: "backup.store", Kind: Text, None: true, field: func(c *Config) any { return &c.BackupStore },
+		Doc: "`URL` or directory of backups from which new replicas take their records. The leader sends what the backups lack. The node only reads the store"},
+
 	{Key: "console.mode", Kind: Text, OneOf: []string{broker.ConsoleOff, broker.ConsoleRead, broker.ConsoleWrite}, Default: "read; with dev, write", Example: broker.ConsoleRead,
 		field: func(c *Config) any { return &c.ConsoleMode },
 		Doc:   "`MODE` of the console: off, read or write. The console is a page for browsers at /console. With write, it can also publish and move consumers. The rules of the cluster apply in addition"},
