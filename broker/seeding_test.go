@@ -42,7 +42,7 @@ type seedScene struct {
 }
 
 func newSeedScene(t *testing.T) *seedScene {
-	s := &seedScene{t: t, dir: t.TempDir(), leader: startCluster(t, 1, func(c *Config) { c.SegmentBytes = 64 << 10 })[0]}
+	s := &seedScene{t: t, dir: t.TempDir(), leader: startCluster(t, 1, func(c *Config) { c.SegmentBytes = 256 << 10 })[0]}
 	s.stream = createOn(t, s.leader, cluster.StreamSpec{Name: "orders"})
 	c, err := client.Connect(t.Context(), s.leader.Addr().String())
 	s.must(err)
@@ -148,9 +148,9 @@ func TestSeeding(t *testing.T) {
 		{name: "good", change: func(*seedScene) {}, least: 70, most: 97},
 		{name: "after a snapshot", least: 60, most: 97, change: func(s *seedScene) {
 			p := replicaOn(s.t, s.leader, s.stream).raft
-			s.must(p.DeleteBelow(100))
+			s.must(p.DeleteBelow(150))
 			eventually(s.t, "the log is trimmed", func() bool { return p.Log().Bounds().First > 1 })
-			clear(s.values[:100])
+			clear(s.values[:150])
 		}},
 		{name: "altered part", why: "the checksum of the block", least: 35, most: 67, change: func(s *seedScene) {
 			b, err := os.ReadFile(s.parts[1])
@@ -160,10 +160,6 @@ func TestSeeding(t *testing.T) {
 		}},
 		{name: "missing part", why: "no part has these records", least: 35, most: 67, change: func(s *seedScene) { s.must(os.Remove(s.parts[1])) }},
 		{name: "other records", why: "differ from those of the leader", least: 35, most: 67, change: func(s *seedScene) { s.forge(1) }},
-		{name: "stale", why: "the backup ends", least: 45, most: 67, change: func(s *seedScene) { s.must(os.Remove(s.parts[2])) }},
-		{name: "other cluster", why: "no backup of this partition", change: func(s *seedScene) {
-			s.must(os.Rename(filepath.Join(s.dir, "records", s.leader.identity.ClusterHex), filepath.Join(s.dir, "records", strings.Repeat("0", 32))))
-		}},
 		{name: "store refuses", why: "cannot read the backup store", change: func(s *seedScene) { s.dir = refusing.URL }},
 		{name: "records removed since", why: "may have removed some", change: func(s *seedScene) {
 			p := replicaOn(s.t, s.leader, s.stream).raft

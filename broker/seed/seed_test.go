@@ -79,6 +79,31 @@ func TestReadFromS3(t *testing.T) {
 	}
 }
 
+// A store that is old, or is that of another cluster or stream, ends the seeding. The log says why, once.
+func TestStoreWithoutTheRecords(t *testing.T) {
+	store, err := objects.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	putPart(t, store, 0, 1)
+	for _, c := range []struct {
+		cluster string
+		stream  uint64
+		why     string
+	}{{"c", 1, "the backup ends"}, {"d", 1, "no backup of this partition"}, {"c", 2, "no backup of this partition"}} {
+		core, logs := observer.New(zap.InfoLevel)
+		p := NewStore(store, c.cluster, zap.New(core)).Partition(c.stream, 0, zap.New(core))
+		for range 2 { // a new leader asks again
+			if _, err := p.Read(t.Context(), 0, 2, 1<<20); err == nil || p.Skip(0, err) != raft.SeedEnd {
+				t.Errorf("%+v: the seeding continues (%v)", c, err)
+			}
+		}
+		if logs.Len() != 1 || logs.FilterMessageSnippet(c.why).Len() != 1 {
+			t.Errorf("%+v: the log has %v", c, logs.All())
+		}
+	}
+}
+
 // hungStore has reads that ignore their context, as those of a network file system do.
 type hungStore struct {
 	objects.Store
