@@ -13,8 +13,10 @@ import (
 
 // adminConfig connects the admin API with the node.
 func (n *Node) adminConfig() admin.Config {
-	return admin.Config{Logger: n.log.Named("admin"), Node: &adminNode{n: n, began: time.Now()},
-		Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n}, Access: &accessService{n: n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n}, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI}
+	node := &adminNode{n: n, began: time.Now()}
+	return admin.Config{Logger: n.log.Named("admin"), Node: node, Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n},
+		Access: &accessService{n: n}, Callers: &adminCallers{n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n},
+		ArchivedBytes: node.archivedBytes, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI}
 }
 
 // adminNode is the node as the admin API sees it (admin.Node).
@@ -117,8 +119,8 @@ func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
 	return all
 }
 
-// ArchivedBytes implements admin.Node.
-func (a *adminNode) ArchivedBytes(st *cluster.Stream) []uint64 {
+// archivedBytes returns what each partition of a stream has in the object store.
+func (a *adminNode) archivedBytes(st *cluster.Stream) []uint64 {
 	ctx, cancel := context.WithTimeout(a.n.ctx, statusTime)
 	defer cancel()
 	looked, all := a.n.lookAt(ctx, []*cluster.Stream{st}, false), a.n.partitions.all()
@@ -150,25 +152,8 @@ func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
 func (a *adminNode) DeleteGrace() time.Duration { return a.n.config().DeleteGrace }
 
 // Authorize implements admin.Node.
-func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
-	return a.n.authorize(new(answers), id, action, stream, subjects...)
-}
-
-// Identify implements admin.Node.
-func (a *adminNode) Identify(ctx context.Context, id *auth.Identity, header string) error {
-	err := a.n.bearer(ctx, id, header)
-	if err != nil {
-		a.n.guard.audit.refused(id, actionConnect, "", err)
-	}
-	return err
-}
-
-// Sees implements admin.Node.
-func (a *adminNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return a.n.sees(id) }
-
-// Acted implements admin.Node.
-func (a *adminNode) Acted(id *auth.Identity, action, stream, request string, err error) {
-	a.n.guard.audit.acted(id, action, stream, request, err)
+func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, resource string) error {
+	return a.n.authorize(new(answers), id, action, resource)
 }
 
 // WireError implements admin.Node.

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // access is the permission that each method needs. A method that is missing here is refused; a test finds it before.
@@ -102,6 +103,23 @@ type Access interface {
 	Acted(id *auth.Identity, action, stream, request string, err error)
 }
 
+// byNode is the Access of a server without Config.Callers.
+type byNode struct{ node Node }
+
+func (byNode) Identify(context.Context, *auth.Identity, string) error {
+	return &wire.Error{Code: wire.CodeAuth, Message: "this node knows no tokens: call it without one"}
+}
+
+func (b byNode) Authorize(id *auth.Identity, action auth.Action, stream string, _ ...string) error {
+	return b.node.Authorize(id, action, stream)
+}
+
+func (byNode) Sees(*auth.Identity) func(*cluster.Stream) bool {
+	return func(*cluster.Stream) bool { return true }
+}
+
+func (byNode) Acted(*auth.Identity, string, string, string, error) {}
+
 type identityKey struct{}
 
 // Caller returns who makes a call. ctx is the one that the method gets.
@@ -122,7 +140,7 @@ func (s *Server) identify(ctx context.Context) (context.Context, *auth.Identity,
 		}
 	}
 	for _, header := range metadata.ValueFromIncomingContext(ctx, "authorization") {
-		if err := s.cfg.Node.Identify(ctx, id, header); err != nil {
+		if err := s.cfg.Callers.Identify(ctx, id, header); err != nil {
 			return ctx, id, err
 		}
 	}
@@ -131,7 +149,7 @@ func (s *Server) identify(ctx context.Context) (context.Context, *auth.Identity,
 
 // sees returns a function that reports whether the caller may know of a stream.
 func (s *Server) sees(ctx context.Context) func(*cluster.Stream) bool {
-	return s.cfg.Node.Sees(Caller(ctx))
+	return s.cfg.Callers.Sees(Caller(ctx))
 }
 
 // hides returns a function that reports whether the caller may not know of the stream with a name, or there is none.
@@ -151,11 +169,11 @@ func (s *Server) authorize(id *auth.Identity, method string, request any) error 
 	}
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
 		// The caller learns nothing of a stream that it may not know, not even the name.
-		if st := s.cfg.Node.State().Streams[r.GetId()]; st != nil && !s.cfg.Node.Sees(id)(st) {
-			return s.cfg.Node.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.Subjects...)
+		if st := s.cfg.Node.State().Streams[r.GetId()]; st != nil && !s.cfg.Callers.Sees(id)(st) {
+			return s.cfg.Callers.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.Subjects...)
 		}
 	}
-	return s.cfg.Node.Authorize(id, action, s.resource(request), s.subjects(request)...)
+	return s.cfg.Callers.Authorize(id, action, s.resource(request), s.subjects(request)...)
 }
 
 // resource is the name of the stream that a request is about, or "".
@@ -225,7 +243,7 @@ func (s *Server) acted(id *auth.Identity, method string, request any, err error)
 	if len(details) > mostDetails {
 		details = strings.ToValidUTF8(details[:mostDetails], "") + "…"
 	}
-	s.cfg.Node.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), details, err)
+	s.cfg.Callers.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), details, err)
 }
 
 // recheckInterval is how often a call that goes on is checked again.

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -48,11 +49,11 @@ type Node interface {
 	UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
 	PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error)
 	Partitions(st *cluster.Stream) []wire.PartitionInfo
-	ArchivedBytes(st *cluster.Stream) []uint64 // what each partition of a stream has in the object store
-	DeletedBytes(st *cluster.Stream) uint64    // what the files of a deleted stream take on this node; reads the disk
+	DeletedBytes(st *cluster.Stream) uint64 // what the files of a deleted stream take on this node; reads the disk
 	DeleteGrace() time.Duration
 	Info() Info
-	Access
+	// Authorize returns an error if a client may not do something. The server asks it only if Config.Callers is nil.
+	Authorize(id *auth.Identity, action auth.Action, resource string) error
 	WireError(err error) *wire.Error // logs internal errors in full
 }
 
@@ -96,7 +97,8 @@ type Config struct {
 	Node     Node
 	Settings Settings                    // nil: the node was not started from a configuration
 	Cluster  Cluster                     // nil: ClusterService refuses its calls, and streams come without replicas
-	Access   adminv1.AccessServiceServer // required
+	Access   adminv1.AccessServiceServer // nil: AccessService refuses its calls
+	Callers  Access                      // nil: Node.Authorize decides, tokens are refused, and there is no audit log
 	Metrics  Metrics
 
 	Consumers Consumers // nil: ConsumerService refuses its calls
@@ -104,7 +106,9 @@ type Config struct {
 	Forecast func() *adminv1.Forecast
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterService refuses GetActivity.
 	Activity func(context.Context) *adminv1.GetActivityResponse
-	Erasures Erasures // nil: StreamService erases no records
+	// ArchivedBytes returns what each partition of a stream has in the object store. nil: nothing.
+	ArchivedBytes func(*cluster.Stream) []uint64
+	Erasures      Erasures // nil: StreamService erases no records
 	// Restore adds records from a backup to a partition, and returns where the partition ends then. nil: StreamService restores no records.
 	Restore func(context.Context, Restore) (end uint64, err error)
 
@@ -133,6 +137,12 @@ type Server struct {
 
 // New makes a server, which Serve starts.
 func New(cfg Config) *Server {
+	if cfg.Access == nil {
+		cfg.Access = adminv1.UnimplementedAccessServiceServer{}
+	}
+	if cfg.Callers == nil {
+		cfg.Callers = byNode{cfg.Node}
+	}
 	s := &Server{cfg: cfg, health: health.NewServer(), calls: rate.NewLimiter(callRate, callBurst), checks: rate.NewLimiter(callRate, callBurst),
 		records: rate.NewLimiter(recordRate, recordRate/10)}
 	s.ending, s.end = context.WithCancel(context.Background())

@@ -43,11 +43,7 @@ type broken struct {
 	info func() Info
 }
 
-func (b *broken) Authorize(*auth.Identity, auth.Action, string, ...string) error { return nil }
-func (b *broken) Sees(*auth.Identity) func(*cluster.Stream) bool {
-	return func(*cluster.Stream) bool { return true }
-}
-func (b *broken) Acted(*auth.Identity, string, string, string, error) {}
+func (b *broken) Authorize(*auth.Identity, auth.Action, string) error { return nil }
 func (b *broken) State() *cluster.State                               { return &cluster.State{} }
 func (b *broken) Info() Info                                          { return b.info() }
 func (b *broken) WireError(err error) *wire.Error {

@@ -256,7 +256,7 @@ func (s *Server) find(ctx context.Context, name string) (all Consumers, found []
 	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
 		filters := strings.Join(c.Config.Filters, " ")
 		if _, asked := may[filters]; !asked {
-			may[filters] = s.cfg.Node.Authorize(Caller(ctx), auth.Read, "", c.Config.Filters...) == nil
+			may[filters] = s.cfg.Callers.Authorize(Caller(ctx), auth.Read, "", c.Config.Filters...) == nil
 		}
 		return !may[filters]
 	})

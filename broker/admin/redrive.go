@@ -82,10 +82,10 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 	}
 	var out Redriven
 	for _, one := range from {
-		if err := s.cfg.Node.Authorize(Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
+		if err := s.cfg.Callers.Authorize(Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
 			return nil, err
 		}
-		if err := s.cfg.Node.Authorize(Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
+		if err := s.cfg.Callers.Authorize(Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
 			return nil, err
 		}
 		if one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published; one.Count == 0 {

@@ -57,8 +57,8 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{Number: uint32(i), Leader: info.Leader, Epoch: info.Epoch,
 				StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes})
 		}
-		if st.Tiering != nil {
-			for i, size := range s.cfg.Node.ArchivedBytes(st) {
+		if st.Tiering != nil && s.cfg.ArchivedBytes != nil {
+			for i, size := range s.cfg.ArchivedBytes(st) {
 				p.PartitionStates[i].ArchivedBytes = size
 			}
 		}

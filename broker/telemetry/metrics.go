@@ -72,6 +72,9 @@ type Tiering struct {
 	Stuck            bool
 }
 
+// Dropped is how many connections the node has closed for one reason.
+type Dropped = Tally
+
 // Tally is how many connections had one end: a reason for closing them, or the result of a TLS handshake.
 type Tally struct {
 	Reason string
