@@ -42,7 +42,7 @@ class Block {
             case 'usernamePassword': return [all[0].usernameVariable, all[0].passwordVariable]
             case 'file': return [all[0].variable]
             case 'archiveArtifacts':
-                if (this.@runs && !new FileNameFinder().getFileNames('.', all[0].artifacts as String)) throw new RuntimeException("no file matches ${all[0].artifacts}")
+                if (this.@runs && !matches(all[0].artifacts as String)) throw new RuntimeException("no file matches ${all[0].artifacts}")
                 return
             case 'withCredentials':
                 def missing = all[0].flatten().findAll { !System.getenv(it as String) }
@@ -58,6 +58,11 @@ class Block {
             body.resolveStrategy = Closure.DELEGATE_FIRST
             body()
         }
+    }
+
+    // Reports whether a file matches the pattern. Groovy's FileNameFinder would need Ant.
+    private static boolean matches(String pattern) {
+        new ProcessBuilder('bash', '-c', 'compgen -G "$1" >/dev/null', 'bash', pattern).start().waitFor() == 0
     }
 
     private static void execute(String command) {
