@@ -409,7 +409,7 @@ func TestCrashFindsMissingSyncs(t *testing.T) {
 		for _, from := range []pooling{noPool, recycled} {
 			t.Run(fmt.Sprintf("%s, pool %d", name, from), func(t *testing.T) {
 				violations := 0
-				for stop := 1; !crash(lie, from, stop, 3, func(error) { violations++ }); stop += 5 {
+				for stop := 1; !crash(lie, from, stop, 3, func(error) { violations++ }); stop += max(5, raceStride) {
 				}
 				if violations == 0 {
 					t.Fatal("no violation was found")

@@ -4,4 +4,4 @@ package storage_test
 
 // raceStride makes the long single-threaded tests skip steps. The race
 // detector makes them ten times slower and cannot find anything in them.
-const raceStride = 12
+const raceStride = 31
