@@ -37,6 +37,9 @@ type batchResult struct {
 	mark  chan struct{} // if set, there is no result: run closes it when its turn comes
 }
 
+// mostSpares is how many slices of completions are kept for reuse. A client of hundreds of partitions needs a few for each.
+const mostSpares = 1024
+
 // callbacks calls the functions that were given to PublishAsync. It uses one goroutine, and calls in the order
 // in which the batches were answered. So a slow callback delays other callbacks, but never the connection.
 type callbacks struct {
@@ -114,7 +117,7 @@ func (c *callbacks) run() {
 			}
 			clear(t.calls)
 			c.mu.Lock()
-			if len(c.spare) < 64 {
+			if len(c.spare) < mostSpares {
 				c.spare = append(c.spare, t.calls[:0])
 			}
 			c.mu.Unlock()

@@ -203,7 +203,7 @@ func (p *producer) beginLocked(cost int) {
 	if cost+64 > limit { // a large record gets a batch of its own
 		limit = most
 	}
-	if cap(p.open.buf) < wire.HeaderBytes {
+	if cap(p.open.buf) < max(wire.HeaderBytes, min(p.lastBytes, limit)) { // a reused buffer that is too small would grow several times
 		p.open.buf = make([]byte, wire.HeaderBytes, max(512, p.lastBytes+p.lastBytes/8))
 	}
 	p.builder.Reset(p.open.buf[:wire.HeaderBytes], min(limit, most))
