@@ -17,6 +17,9 @@ const (
 
 	// busyTime is the time in which a quarter of a segment must fill for the log to ask the pool for a spare.
 	busyTime = 15 * time.Second
+	// youngBytes is the capacity below which a segment that is still followed by larger ones asks for no spare. Such a spare is larger than
+	// everything that the log holds. With 256 new partitions, these spares raised the bytes written to the disk from 2.8 to 4.0 for each byte.
+	youngBytes = 8 << 20
 )
 
 // Append writes entries, which must continue the log, and returns when they are durable. It sets Base in
@@ -193,7 +196,7 @@ func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }
 // askForSpare asks the pool to prepare the file of the next segment, if this
 // segment fills quickly and with writes small enough to benefit from a spare.
 func (l *Log) askForSpare(s *segment, position int64) {
-	if l.cfg.Pool == nil || s.spareAsked || position < s.meta.capacity/4 {
+	if l.cfg.Pool == nil || s.spareAsked || position < s.meta.capacity/4 || s.meta.capacity < min(youngBytes, l.cfg.SegmentBytes) {
 		return
 	}
 	s.spareAsked = true
