@@ -8,7 +8,7 @@ SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum 
 GOTEST     := $(GO) tool gotestsum --format pkgname --
 FUZZTIME   ?= 30s
 
-.PHONY: nats help demo build test unit faults race lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: nats help demo build test unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -22,7 +22,8 @@ demo: build ## publish a text, kill the node, read everything back [NODES=3] [FI
 	$(BIN) demo $(if $(NODES),--nodes $(NODES)) $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
 
 test: AHEAD := 1
-test: lint deploy-check faults race smoke nats ## run everything that must pass before a change lands: lint, deploy-check, faults, race, smoke, nats; needs root
+test: lint deploy-check faults race-packages ## run everything that must pass before a change lands: lint, deploy-check, faults, race, smoke, nats; needs root
+	$(MAKE) --no-print-directory --jobs 3 --output-sync race-nodes smoke nats # these mostly wait
 
 unit: build ## run all tests without the race detector; needs root
 	$(GOTEST) -tags faults -timeout 30m ./...
@@ -33,8 +34,12 @@ faults: build ## run the tests that kill nodes and cut the power of disks, and o
 	$(if $(AHEAD),nice -n 19 $(GO) list -race -test -export ./... > build/ahead.txt 2>&1 & trap "kill $$! 2> /dev/null || true" EXIT;) \
 	$(GOTEST) -vet=off -tags faults -timeout 30m ./raft ./storage ./client/go ./test/...
 
-race: ## run the tests under the race detector, some end-to-end tests too
+race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too
+
+race-packages:
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $$($(GO) list ./... | grep -v /test)
+
+race-nodes:
 	$(GOTEST) -vet=off -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test
 
 lint: ## run gofmt, go vet and staticcheck
