@@ -258,8 +258,8 @@ func (s *memberSession) detachLocked(fenced bool) {
 // restartLocked makes the member join again in this partition.
 func (s *memberSession) restartLocked(fenced bool) {
 	if s.live {
+		s.detachLocked(fenced) // first, as in member.endLocked
 		s.cn.sendClose(wire.OpUnsub, s.corr)
-		s.detachLocked(fenced)
 		s.p.openLocked("", s.p.m.c.cfg.backoff(0))
 	}
 }
