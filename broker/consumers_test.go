@@ -598,7 +598,6 @@ func TestDeadLettersOfTheLastProgram(t *testing.T) {
 
 // A member that does not answer loses its records, and one that does not read costs the node little memory.
 func TestSlowMembers(t *testing.T) {
-	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connectConsumer(t, n)
 	st := p.streamOf("jobs")
