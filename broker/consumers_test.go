@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -596,8 +597,50 @@ func TestDeadLettersOfTheLastProgram(t *testing.T) {
 	})
 }
 
+// While the loop of a member is busy, its queue makes few frames for it, however much credit it has.
+func TestQueueWaitsForTheLoop(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	p := connectConsumer(t, n)
+	st := p.streamOf("jobs")
+	const count, size = 60, 100 << 10
+	for range count {
+		p.fill(st, 0, []message{{"jobs", "", string(make([]byte, size))}})
+	}
+	corr := p.next()
+	p.send((&wire.Consume{Stream: st.ID, Consumer: "lazy", Member: "a", Config: queueOf("jobs"), MaxInFlight: 10_000}).AppendTo(nil, corr))
+	p.want(wire.OpOK)
+	a := &n.partitions.all()[partKey{st.ID, 0}].consumers
+	a.mu.Lock()
+	g := a.groups["lazy"]
+	m := g.members[0]
+	a.mu.Unlock()
+	credited, goOn := make(chan error), make(chan struct{})
+	release := sync.OnceFunc(func() { close(goOn) })
+	defer release()
+	m.session.loop.post(func() {
+		credited <- m.more(wire.Credit{Bytes: 60 << 20})
+		<-goOn
+	})
+	if err := <-credited; err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the queue gives out no more", func() bool {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return !g.pumping
+	})
+	if held := a.states("lazy")[0].InFlight; held == 0 || held*size > readAhead+2*chunkBytes {
+		t.Errorf("%d records of %d bytes wait for the loop", held, size)
+	}
+	release()
+	if got, _ := p.delivered(corr, count); len(got) != count {
+		t.Errorf("%d records", len(got))
+	}
+}
+
 // A member that does not answer loses its records, and one that does not read costs the node little memory.
 func TestSlowMembers(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	p := connectConsumer(t, n)
 	st := p.streamOf("jobs")

@@ -40,6 +40,7 @@ type member struct {
 	settling bool // it stands in attendance.settling
 	worker   consumers.Worker
 	budget   int64 // credit of a queue's worker, less the frames that are on their way to the loop
+	posted   int   // bytes of the frames that are on their way to the loop
 	parked   bool  // its client has to read first
 }
 

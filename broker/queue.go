@@ -230,6 +230,7 @@ func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
 			m.evict(err)
 		default:
 			m.budget -= int64(len(frame))
+			m.posted += len(frame)
 			m.pauseLocked()
 		}
 		a.mu.Unlock()
@@ -284,9 +285,10 @@ func (g *group) memberOf(w *consumers.Worker) *member {
 	panic("broker: a queue gave records to a worker that has left")
 }
 
-// pauseLocked has the queue give the member nothing while it has no credit, or does not read.
+// pauseLocked has the queue give the member nothing while it has no credit, or does not read. Only the loop can tell whether it reads, so the
+// queue also waits if it is far ahead of the loop.
 func (m *member) pauseLocked() {
-	paused := m.budget <= 0 || m.parked
+	paused := m.budget <= 0 || m.parked || m.posted >= readAhead
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {
@@ -311,6 +313,12 @@ func (m *member) send(frame []byte, records uint64) {
 		m.part.count.Delivered.Add(1, records, uint64(len(frame)))
 		if !s.mayRead() {
 			m.park()
+		}
+		a := &m.part.consumers
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if m.posted -= len(frame); !m.gone {
+			m.pauseLocked()
 		}
 	})
 }
