@@ -243,8 +243,7 @@ func (m *member) endLocked(err error) {
 	m.err = err
 	for _, p := range m.parts {
 		if s := p.session; s != nil {
-			s.detachLocked(false) // first: the program must get no more records once the node can give the partition to another
-			s.cn.sendClose(wire.OpUnsub, s.corr)
+			s.unsubscribeLocked(false)
 		}
 	}
 	close(m.done)

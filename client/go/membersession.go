@@ -212,6 +212,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 	live := s.live
 	if live {
 		s.detachLocked(e.Code == wire.CodeFenced)
+		s.cn.releaseCredit(s.granted)
 	}
 	s.cn.end(s.corr)
 	why := error(err)
@@ -234,6 +235,7 @@ func (s *memberSession) lost(_ *conn, err error) {
 	live := s.live
 	if live {
 		s.detachLocked(false)
+		s.cn.releaseCredit(s.granted)
 	}
 	if !s.ready {
 		s.result <- err
@@ -246,7 +248,6 @@ func (s *memberSession) lost(_ *conn, err error) {
 func (s *memberSession) detachLocked(fenced bool) {
 	s.live = false
 	s.p.session = nil
-	s.cn.releaseCredit(s.granted)
 	if s.sent > s.answered {
 		s.owes(-1)
 	}
@@ -255,11 +256,17 @@ func (s *memberSession) detachLocked(fenced bool) {
 	s.p.m.changedLocked()
 }
 
+// unsubscribeLocked ends a live session from this side.
+func (s *memberSession) unsubscribeLocked(fenced bool) {
+	s.detachLocked(fenced) // before UNSUBSCRIBE: the program must get no more records once the node can give them to another
+	s.cn.sendClose(wire.OpUnsub, s.corr)
+	s.cn.releaseCredit(s.granted) // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
+}
+
 // restartLocked makes the member join again in this partition.
 func (s *memberSession) restartLocked(fenced bool) {
 	if s.live {
-		s.detachLocked(fenced) // first, as in member.endLocked
-		s.cn.sendClose(wire.OpUnsub, s.corr)
+		s.unsubscribeLocked(fenced)
 		s.p.openLocked("", s.p.m.c.cfg.backoff(0))
 	}
 }
