@@ -17,7 +17,6 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // access is the permission that each method needs. A method that is missing here is refused; a test finds it before.
@@ -106,9 +105,7 @@ type Access interface {
 // byNode is the Access of a server without Config.Callers.
 type byNode struct{ node Node }
 
-func (byNode) Identify(context.Context, *auth.Identity, string) error {
-	return &wire.Error{Code: wire.CodeAuth, Message: "this node knows no tokens: call it without one"}
-}
+func (byNode) Identify(context.Context, *auth.Identity, string) error { return nil }
 
 func (b byNode) Authorize(id *auth.Identity, action auth.Action, stream string, _ ...string) error {
 	return b.node.Authorize(id, action, stream)

@@ -98,7 +98,7 @@ type Config struct {
 	Settings Settings                    // nil: the node was not started from a configuration
 	Cluster  Cluster                     // nil: ClusterService refuses its calls, and streams come without replicas
 	Access   adminv1.AccessServiceServer // nil: AccessService refuses its calls
-	Callers  Access                      // nil: Node.Authorize decides, tokens are refused, and there is no audit log
+	Callers  Access                      // nil: Node.Authorize decides, tokens are ignored, and there is no audit log
 	Metrics  Metrics
 
 	Consumers Consumers // nil: ConsumerService refuses its calls
