@@ -159,6 +159,10 @@ func FuzzMessages(f *testing.F) {
 		must(f, err)
 		f.Add(m.kind, m.bytes())
 	}
+	outline, _, _ := sampleOutline()
+	m, err := encodeRequest(1, outline, nil)
+	must(f, err)
+	f.Add(m.kind, m.bytes())
 	f.Add(kindError, encodeError(&NotLeaderError{Leader: "2.1"}))
 	f.Fuzz(func(t *testing.T, kind uint8, b []byte) {
 		if kind == kindError {
@@ -167,7 +171,7 @@ func FuzzMessages(f *testing.F) {
 			}
 			return
 		}
-		for _, response := range []any{&hraft.AppendEntriesResponse{}, &hraft.RequestVoteResponse{}, &ConfirmResponse{}, &RecordsResponse{}} {
+		for _, response := range []any{&hraft.AppendEntriesResponse{}, &hraft.RequestVoteResponse{}, &ConfirmResponse{}, &RecordsResponse{}, &outlineResponse{}} {
 			if decodeResponse(kind, b, response) == nil && !bytes.Equal(encodeResponse(response), b) {
 				t.Fatalf("%T changes", response)
 			}

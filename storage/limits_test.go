@@ -442,6 +442,27 @@ func ExampleLog_Reader() {
 	// 3 <nil>
 }
 
+// A busy log asks for its first spare when its segment has 8 MiB.
+func TestYoungSegmentsGetNoSpares(t *testing.T) {
+	fsys := crashfs.New()
+	pool, err := storage.NewIdlePool(fsys, "pool", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := storage.Open(storage.Config{FS: fsys, Dir: "p/1", Pool: pool})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for _, step := range []struct{ mib, spares int }{{6, 0}, {4, 1}} { // the segments of 1, 2 and 4 MiB hold the first 7 MiB
+		put(t, l, step.mib*32, 32<<10)
+		pool.Work()
+		if pool.Spares() != step.spares {
+			t.Fatalf("%d spares after %d entries, want %d", pool.Spares(), l.Bounds().Last, step.spares)
+		}
+	}
+}
+
 // A log with large writes uses recycled files as they are and does not ask for spares.
 func TestLargeWritesReuse(t *testing.T) {
 	fsys := crashfs.New()
