@@ -304,7 +304,7 @@ func TestDamaged(t *testing.T) {
 	l.publish(t, 10, 100)
 	m := must[*Result](t)(create(t, store, l)).Manifest
 	chunks := m.Streams[0].Partitions[0].Chunks
-	file := func(n int) string { return filepath.Join(dir, chunks[n].name(PartitionPrefix("c1", 5, 0))) }
+	file := func(n int) string { return filepath.Join(dir, chunks[n].name(partitionPrefix("c1", 5, 0))) }
 	faults := func(quick bool) (all []string) {
 		t.Helper()
 		for _, f := range must[[]Fault](t)(m.Verify(t.Context(), store, quick, nil)) {

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -204,7 +206,7 @@ func (j *job) where() string { return fmt.Sprintf("stream %s, partition %d", j.s
 func (j *job) reuse(ctx context.Context) error {
 	p := j.part
 	j.from = p.Start
-	j.prefix = PartitionPrefix(j.Cluster, j.stream.ID, j.number)
+	j.prefix = partitionPrefix(j.Cluster, j.stream.ID, j.number)
 	if p.Start >= p.End || j.Full {
 		return nil
 	}
@@ -254,9 +256,13 @@ func (j *job) leftOver(ctx context.Context, chunks []Chunk) ([]Chunk, error) {
 		if err != nil {
 			return nil, err
 		}
-		named, ok := ChunkNamed(j.prefix, info.Name)
-		first, last := named.First, named.End
-		if !ok || first != end && !(len(chunks) == 0 && first <= end && last > end) {
+		name := strings.Split(strings.TrimPrefix(info.Name, j.prefix), "-")
+		if len(name) != 3 {
+			continue
+		}
+		first, err1 := strconv.ParseUint(name[0], 10, 64)
+		last, err2 := strconv.ParseUint(name[1], 10, 64)
+		if err1 != nil || err2 != nil || first != end && !(len(chunks) == 0 && first <= end && last > end) {
 			continue
 		}
 		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: info.Name}, info.Size)
@@ -270,7 +276,7 @@ func (j *job) leftOver(ctx context.Context, chunks []Chunk) ([]Chunk, error) {
 		if s.First != first || s.End != last {
 			continue
 		}
-		chunks = append(chunks, chunkOf(&s, named.Sum))
+		chunks = append(chunks, chunkOf(&s, name[2]))
 		end = last
 	}
 	return chunks, nil

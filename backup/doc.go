@@ -14,6 +14,8 @@
 //
 // Objects never change, and a manifest has the checksum of each. The numbers of clusters and streams are never used again, so a stream that was
 // deleted and created anew begins with objects of its own.
+//
+// Package broker/seed reads the objects with records too. It may not import this package, so it has its own code for their names.
 package backup
 
 import (
@@ -24,7 +26,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -138,24 +139,13 @@ func (m *Manifest) Stream(name string) *Stream {
 	return nil
 }
 
-// PartitionPrefix begins the names of the objects with records of a partition.
-func PartitionPrefix(cluster string, stream uint64, partition int) string {
+// partitionPrefix begins the names of the objects with records of a partition.
+func partitionPrefix(cluster string, stream uint64, partition int) string {
 	return fmt.Sprintf("%s%s/%d/%d/", recordsPrefix, cluster, stream, partition)
 }
 
 func (c *Chunk) name(prefix string) string {
 	return fmt.Sprintf("%s%020d-%020d-%s", prefix, c.First, c.End, c.Sum)
-}
-
-// ChunkNamed returns First, End and Sum of the chunk in an object. ok is false if the name is not that of a chunk below the prefix.
-func ChunkNamed(prefix, name string) (c Chunk, ok bool) {
-	fields := strings.Split(strings.TrimPrefix(name, prefix), "-")
-	if len(fields) != 3 {
-		return c, false
-	}
-	first, err1 := strconv.ParseUint(fields[0], 10, 64)
-	end, err2 := strconv.ParseUint(fields[1], 10, 64)
-	return Chunk{First: first, End: end, Sum: fields[2]}, err1 == nil && err2 == nil
 }
 
 // sumOf returns the checksum that is part of an object's name.

@@ -52,7 +52,7 @@ func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records
 	}
 	jobs := make([]*restoring, len(r.Stream.Partitions))
 	for n := range jobs {
-		jobs[n] = &restoring{Restoration: r, store: store, number: n, part: &r.Stream.Partitions[n], prefix: PartitionPrefix(r.Manifest.Cluster, r.Stream.ID, n)}
+		jobs[n] = &restoring{Restoration: r, store: store, number: n, part: &r.Stream.Partitions[n], prefix: partitionPrefix(r.Manifest.Cluster, r.Stream.ID, n)}
 	}
 	err = each(ctx, r.Parallel, jobs, (*restoring).run)
 	for _, j := range jobs {

@@ -45,7 +45,7 @@ func (m *Manifest) parts() (all []part) {
 		st := &m.Streams[i]
 		for n := range st.Partitions {
 			for k := range st.Partitions[n].Chunks {
-				all = append(all, part{st.Name, n, PartitionPrefix(m.Cluster, st.ID, n), &st.Partitions[n].Chunks[k]})
+				all = append(all, part{st.Name, n, partitionPrefix(m.Cluster, st.ID, n), &st.Partitions[n].Chunks[k]})
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 	sizes := map[string]int64{}
 	for i := range m.Streams {
 		for n := range m.Streams[i].Partitions {
-			for info, err := range store.List(ctx, PartitionPrefix(m.Cluster, m.Streams[i].ID, n), "") {
+			for info, err := range store.List(ctx, partitionPrefix(m.Cluster, m.Streams[i].ID, n), "") {
 				if err != nil {
 					return nil, err
 				}

@@ -5,10 +5,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/archive"
-	"github.com/tidewire/tidewire/backup"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -31,8 +32,14 @@ func listParts(ctx context.Context, store objects.Store, prefix string) (parts [
 		if err != nil {
 			return nil, err
 		}
-		if c, ok := backup.ChunkNamed(prefix, info.Name); ok && c.First < c.End {
-			parts = append(parts, part{info.Name, storage.Offset(c.First), storage.Offset(c.End), info.Size, info.Changed})
+		fields := strings.Split(strings.TrimPrefix(info.Name, prefix), "-")
+		if len(fields) != 3 {
+			continue
+		}
+		first, err1 := strconv.ParseUint(fields[0], 10, 64)
+		end, err2 := strconv.ParseUint(fields[1], 10, 64)
+		if err1 == nil && err2 == nil && first < end {
+			parts = append(parts, part{info.Name, storage.Offset(first), storage.Offset(end), info.Size, info.Changed})
 		}
 	}
 	return parts, nil

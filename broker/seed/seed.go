@@ -1,6 +1,8 @@
 // Package seed reads the batches of a partition from a backup store, for a new replica (raft.Seed).
 //
-// It reads the parts that package backup writes (backup.Chunk), and finds them by their names.
+// It reads the parts that package backup writes, which are archives with these names:
+//
+//	records/CLUSTER/STREAM/PARTITION/FIRST-END-SUM
 //
 // It reads no manifest and takes no lock, and it never writes. It does not have to know whether a part is right, because raft compares all batches
 // with the leader's checksum. If a part is missing, damaged or different, the leader sends its records, and the replica continues with the next part.
@@ -17,7 +19,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/archive"
-	"github.com/tidewire/tidewire/backup"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -52,7 +53,7 @@ func NewStore(store objects.Store, cluster string, log *zap.Logger) *Store {
 
 // Partition returns the Seed of one replica. It does no I/O. log names the partition.
 func (s *Store) Partition(stream uint64, number uint32, log *zap.Logger) raft.Seed {
-	return &partition{store: s, prefix: backup.PartitionPrefix(s.cluster, stream, int(number)), log: log}
+	return &partition{store: s, prefix: fmt.Sprintf("records/%s/%d/%d/", s.cluster, stream, number), log: log}
 }
 
 func (s *Store) paused() bool {
