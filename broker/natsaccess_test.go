@@ -2,6 +2,7 @@ package broker
 
 import (
 	"crypto/tls"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"net"
@@ -128,6 +129,54 @@ func TestNATSSecureCluster(t *testing.T) {
 	for _, report := range reports {
 		if rest, err := io.ReadAll(report.in); err != nil || !strings.HasPrefix(string(rest), "-ERR 'User Authentication Expired'") {
 			t.Errorf("after the token was revoked, the server says %q, %v", rest, err)
+		}
+	}
+}
+
+// No request gives a client a message, or a part of one, that a rule denies it.
+func TestNATSGetsObeyDenyRules(t *testing.T) {
+	t.Parallel()
+	ca := newCA(t)
+	n := startSecure(t, ca, serveNATS)
+	deny := allow("app", auth.RightRead, "cfg.password")
+	deny.Effect = auth.Deny
+	addRules(t, n, allow("app", auth.RightRead, "cfg.>"), allow("app", auth.RightPublish, "cfg.color"), deny)
+	as := func(who string) *natsClient {
+		c := connectNATS(t, n, "", natsTLS(t, ca.client(who)))
+		c.expect("PONG")
+		return c
+	}
+	send := func(c *natsClient, subject, header, body string) string {
+		head := "NATS/1.0\r\n" + header + "\r\n\r\n"
+		c.say(fmt.Sprintf("HPUB %s %s %d %d\r\n%s%s\r\n", subject, c.inbox, len(head), len(head)+len(body), head, body))
+		_, text := c.message()
+		return text
+	}
+	root, app := as("admin"), as("app")
+	root.ask("$JS.API.STREAM.CREATE.cfg", `{"name":"cfg","subjects":["cfg.>"],"max_msgs_per_subject":1,"allow_direct":true}`, new(natsInfo))
+	send(root, "cfg.color", "A: b", "blue")
+	send(root, "cfg.password", "Nats-Msg-Id: swordfish", "swordfish")
+
+	if got := send(app, "$JS.API.DIRECT.GET.cfg", "A: b", `{"last_by_subj":"cfg.color"}`); !strings.HasSuffix(got, "blue") {
+		t.Errorf("the client may read the color, and gets %q", got)
+	}
+	for _, function := range []string{"DIRECT.GET", "STREAM.MSG.GET"} {
+		for _, request := range []string{
+			`{"last_by_subj":"cfg.password"}`, `{"last_by_subj":"cfg.*"}`, `{"last_by_subj":">"}`, `{"seq":2}`, `{"seq":2,"next_by_subj":"cfg.>"}`,
+			`{"last_by_subj":"cfg.password","next_by_subj":"x"}`, `{"last_by_subj":"cfg.password","next_by_subj":".x"}`,
+			`{"last_by_subj":"cfg.color","seq":2}`, `{"multi_last":["cfg.password"]}`, `{"multi_last":["cfg.color"],"seq":2}`,
+			`{"seq":1,"next_by_subj":"cfg.color","batch":2}`,
+		} {
+			got := send(app, "$JS.API."+function+".cfg", "A: b", request)
+			if strings.Contains(got, "swordfish") || strings.Contains(got, base64.StdEncoding.EncodeToString([]byte("swordfish"))) {
+				t.Errorf("%s %s gives %q", function, request, got)
+			}
+		}
+	}
+	for c, learns := range map[*natsClient]bool{app: false, root: true} {
+		got := send(c, "cfg.color", "Nats-Expected-Last-Msg-Id: guess", "red")
+		if !strings.Contains(got, "10070") || strings.Contains(got, "swordfish") != learns {
+			t.Errorf("the refusal is %s; it should have the id of the last message: %v", got, learns)
 		}
 	}
 }

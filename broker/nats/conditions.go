@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -91,7 +92,7 @@ func (p *publication) publishChecked(s *stream, e expectations) {
 	s.checking.Lock() // otherwise such messages would keep taking each other's place
 	defer s.checking.Unlock()
 	for began := time.Now(); time.Since(began) < checkTime; {
-		end, refusal := s.check(p.Subject, e)
+		end, refusal := p.check(s, e)
 		if _, wrong := errors.AsType[*apiError](refusal); refusal != nil && (!wrong || p.ID == "" || end == 0) {
 			p.answer(client.Ack{}, refusal)
 			return
@@ -123,8 +124,8 @@ func (p *publication) publishChecked(s *stream, e expectations) {
 }
 
 // check returns the end of the log, and an *apiError if an expectation does not hold there.
-func (s *stream) check(subject string, e expectations) (end uint64, err error) {
-	last, end, err := s.lastOf(subject)
+func (p *publication) check(s *stream, e expectations) (end uint64, err error) {
+	last, end, err := s.lastOf(p.Subject)
 	switch {
 	case err != nil:
 		return 0, err
@@ -135,9 +136,10 @@ func (s *stream) check(subject string, e expectations) (end uint64, err error) {
 	case e.lastID == nil:
 		return end, nil
 	}
-	id := ""
+	id, subject := "", ""
 	if end > 0 {
 		_, err = s.log.At(end-1, func(r *Record) {
+			subject = string(r.Subject)
 			for h := range r.Headers {
 				if string(h.Name) == idHeader {
 					id = string(h.Value)
@@ -145,8 +147,11 @@ func (s *stream) check(subject string, e expectations) (end uint64, err error) {
 			}
 		})
 	}
-	if err == nil && id != *e.lastID {
-		err = refuse(400, 10070, "wrong last msg ID: %s", id)
+	switch {
+	case err != nil || id == *e.lastID:
+		return end, err
+	case id != "" && p.conn.may(auth.Read, "", subject) != nil: // the id is a part of that message
+		return end, refuse(400, 10070, "wrong last msg ID")
 	}
-	return end, err
+	return end, refuse(400, 10070, "wrong last msg ID: %s", id)
 }

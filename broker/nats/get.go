@@ -2,6 +2,7 @@ package nats
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -25,6 +26,12 @@ type getRequest struct {
 	Next  string `json:"next_by_subj"` // the first from Seq on
 	Batch int    `json:"batch"`
 }
+
+// filter returns the subjects among which find looks; "" for all.
+func (r *getRequest) filter() string { return cmp.Or(r.Last, r.Next) }
+
+// ambiguous reports whether the request names its message in two ways.
+func (r *getRequest) ambiguous() bool { return r.Last != "" && (r.Next != "" || r.Seq > 0) }
 
 // record is a copy of a record, as NATS clients get it.
 type record struct {
@@ -69,10 +76,11 @@ func (s *stream) find(r *getRequest) (found *record, err error) {
 	return found, err
 }
 
-// get serves what both kinds of requests have in common.
+// get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it
+// does not learn what exists there, and the subject of the message that is found.
 func (q *call) get(st *cluster.Stream, r *getRequest) (*record, error) {
 	subjects := st.Subjects
-	if filter := r.Last + r.Next; filter != "" {
+	if filter := r.filter(); filter != "" {
 		if err := wire.ValidFilter(filter); err != nil {
 			return nil, err
 		}
@@ -85,7 +93,14 @@ func (q *call) get(st *cluster.Stream, r *getRequest) (*record, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.find(r)
+	found, err := s.find(r)
+	if err != nil || found == nil {
+		return nil, err
+	}
+	if err := q.may(auth.Read, "", string(found.subject)); err != nil {
+		return nil, err
+	}
+	return found, nil
 }
 
 func (q *call) getMessage() (any, error) {
@@ -97,7 +112,7 @@ func (q *call) getMessage() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r == (getRequest{}) || r.Last != "" && (r.Next != "" || r.Seq > 0) {
+	if r == (getRequest{}) || r.ambiguous() {
 		return nil, refuse(400, 10003, "bad request: name a sequence, the last message of a subject, or the next one from a sequence on")
 	}
 	found, err := q.get(st, &r)
@@ -142,6 +157,9 @@ func (q *call) getDirect() (any, error) {
 		return nil, nil
 	case r == (getRequest{}):
 		q.send(q.reply, status("408 Empty Request"), nil)
+		return nil, nil
+	case r.ambiguous():
+		q.send(q.reply, status("408 Bad Request"), nil)
 		return nil, nil
 	default:
 		found, err = q.get(st, &r)
