@@ -116,8 +116,8 @@ func (p *peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request
 			return nil, err
 		}
 		p := n.partitions.group(group)
-		if p == nil {
-			return nil, &raft.NotLeaderError{Group: group}
+		if p == nil { // its files may be here nevertheless
+			return json.Marshal(replicaErasures{Why: "the replica is starting, or has moved and is not removed yet"})
 		}
 		return json.Marshal(n.erasuresHere(p))
 	case askPublish:

@@ -23,7 +23,7 @@ import (
 //
 //  1. The leader commits what has to go (eraseHere).
 //  2. Each replica removes these records from its files (sweepErasures). A replica that is down does it when it is back.
-//  3. When no replica has them any more, the leader commits the end of the erasure (endErasures).
+//  3. When no replica has them any more, not even one that moves away, the leader commits the end of the erasure (endErasures).
 
 // replicated is the state that is replicated together with a partition: its consumers, its erasures, and which of its records are in the object
 // store (raft.Attachment).
@@ -335,6 +335,11 @@ func (n *Node) endIn(p *partition) error {
 	if len(clean) == 0 {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
+	defer cancel()
+	if err := n.catalog.Confirm(ctx); err != nil { // an older catalog may lack a node with a copy
+		return err
+	}
 	second := n.askErased(n.ctx, p)
 	same := func(a, b *replicaErasures) bool { return a != nil && b != nil && a.Run == b.Run }
 	if !maps.EqualFunc(first, second, same) {
@@ -367,29 +372,46 @@ func cleanIn(replicas map[raft.ServerID]*replicaErasures) (ids []string) {
 	return ids
 }
 
-// askErased asks the servers with a replica of the partition. The answer is nil for those that do not answer.
+// copiesOf returns the servers that may have records of a partition on their disks. A replica that moves away leaves the Raft group first, and
+// removes its data later. Until then the catalog names its node.
+func (n *Node) copiesOf(p *partition) (servers []raft.ServerID) {
+	for _, m := range p.raft.Group().Members() {
+		servers = append(servers, m.Server)
+	}
+	state := n.catalog.State()
+	if at := p.placeIn(state); at != nil && n.peers != nil {
+		for _, id := range slices.Concat(at.Nodes, at.Leaving) {
+			if m := state.Nodes[id]; m != nil {
+				servers = append(servers, m.Server())
+			}
+		}
+	}
+	return distinct(servers)
+}
+
+// askErased asks the servers with a copy of the partition. The answer is nil for those that do not answer.
 func (n *Node) askErased(ctx context.Context, p *partition) map[raft.ServerID]*replicaErasures {
 	ctx, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
 	var mu sync.Mutex
 	var asked sync.WaitGroup
 	all := make(map[raft.ServerID]*replicaErasures)
-	for _, m := range p.raft.Group().Members() {
-		if m.Server == n.server {
+	for _, server := range n.copiesOf(p) {
+		if server == n.server {
 			here := n.erasuresHere(p)
 			mu.Lock()
-			all[m.Server] = &here
+			all[server] = &here
 			mu.Unlock()
 			continue
 		}
 		asked.Go(func() {
 			answer := new(replicaErasures)
-			if n.peers.ask(ctx, m.Server, askErased, p.group, answer) != nil {
+			if n.peers.ask(ctx, server, askErased, p.group, answer) != nil {
 				answer = nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			all[m.Server] = answer
+			all[server] = answer
 		})
 	}
 	asked.Wait()

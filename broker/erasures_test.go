@@ -183,3 +183,44 @@ func TestAnOldNodeHoldsBackErasures(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A replica has moved away from a node that is down. That node still has the records, so the erasure is not done before it is back.
+func TestErasureWaitsForReplicaThatLeaves(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 4)
+	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	publish(t, leaderOf(t, nodes, st), st, message{"users", "alice", secret}, message{"users", "bob", "stays"})
+	var away *Node
+	var target []uint64
+	for _, n := range slices.Backward(nodes) {
+		if away == nil && n.holds(&st.Partitions[0]) && n != leaderOf(t, nodes, st) {
+			away = n
+		} else {
+			target = append(target, n.identity.Node)
+		}
+	}
+	eventually(t, "the node has the record", func() bool { return len(filesWith(t, away.data.dir, secret)) > 0 })
+	stopNode(t, away)
+	others := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return n == away })
+	move(t, others[0], st, target...)
+	slices.Sort(target)
+	awaitPlace(t, others, st, target...)
+
+	erasures := &adminErasures{others[0]}
+	eventually(t, "the erasure begins", func() bool {
+		begun, _ := erasures.Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Key: []byte("alice")})
+		return len(begun) == 1
+	})
+	eventually(t, "the erasure waits only for the node that is down", func() bool {
+		left, unknown := erasures.Erasures(t.Context(), st)
+		if len(left)+len(unknown) == 0 {
+			t.Fatal("the erasure is done, and a node still has the records")
+		}
+		return len(left) == 1 && slices.Equal(left[0].Replicas, []admin.ErasingReplica{{Node: away.identity.Node}})
+	})
+	back := startNode(t, away.data.dir, inCluster(others[0]))
+	erased(t, st.ID, append(others, back)...)
+	if found := filesWith(t, back.data.dir, secret); len(found) > 0 {
+		t.Errorf("the erasure is done, and the records are in %v", found)
+	}
+}
