@@ -29,6 +29,7 @@ import (
 //	pool/        recycled and spare segment files
 //	catalog.seen how far the catalog reached; renamed to catalog.older when the catalog ends before that (compareCatalog)
 //	clock        the last time that the clock told, and whether the node trusts it (deleteTime)
+//	grace        how long the node has run since each deleted stream was deleted (graceTime)
 //	reserve      a little of the disk for deletions when it is full (keepReserve)
 //	starts       how often the node was started as one of a cluster (countStart)
 //	forecast/    the rates of eight weeks; the node works without them

@@ -15,10 +15,11 @@ import (
 // keeps.
 //
 // A jump is a change of the wall clock that the monotonic clock has not made. After it the clock is in doubt. The node then deletes no
-// record for its age until the wall clock has been steady for the settling time. A deleted stream also has to wait for the grace time, as a
-// wrong clock may have stamped its deletion. So an operator has time to correct the clock, and the delay costs only disk space.
+// record for its age until the wall clock has been steady for the settling time. A deleted stream has to wait until the node has run for the
+// grace time (graceTime), as a wrong clock may have stamped its deletion. So an operator has time to correct the clock, and the delay
+// costs only disk space.
 //
-// A restart does not end the doubt: the waiting time begins again. Records that were stored meanwhile prove nothing, as the same clock has
+// A restart does not end the doubt: the settling time begins again. Records that were stored meanwhile prove nothing, as the same clock has
 // stamped them.
 //
 // Only the keeper uses it.

@@ -23,13 +23,17 @@ func (n *Node) keep() {
 	}
 	clock.note = n.data.writeClock
 	clock.start(noted, n.config().DeleteGrace)
+	waited := loadGraceTime(n.data, n.log)
+	defer waited.save()
 	var idle idleMemory
 	for {
 		n.startMissing()
 		n.removePurged()
 		n.expireConsumers(time.Now())
 		n.watchProgress(time.Now())
-		now, settle := clock.look(), n.config().ClockSettle
+		before := clock.last
+		now, settle, grace := clock.look(), n.config().ClockSettle, n.config().DeleteGrace
+		waited.count(n.catalog.State().Streams, clock.last-before, grace)
 		agree := n.clocksAgree()
 		trusted := agree && clock.trusted(settle)
 		n.clockDoubt.Store(!trusted)
@@ -38,10 +42,13 @@ func (n *Node) keep() {
 			n.trusted.Store(&now)
 		}
 		n.retain(now, trusted)
-		if agree && clock.trusted(max(settle, n.config().DeleteGrace)) {
+		steady := agree && clock.trusted(max(settle, grace))
+		if steady {
 			clock.settled()
-			n.purgeDeleted(now)
 		}
+		n.purgeDeleted(func(st *cluster.Stream) bool {
+			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || waited.over(st, grace))
+		})
 		idle.look()
 		if !n.untilNext(tick) {
 			return
@@ -179,12 +186,12 @@ func (n *Node) retentionFailed(p *partition, err error) {
 }
 
 // purgeDeleted purges the streams whose grace time is over.
-func (n *Node) purgeDeleted(now time.Time) {
+func (n *Node) purgeDeleted(over func(*cluster.Stream) bool) {
 	if !n.mayDelete() || !n.catalog.Leads() { // one node decides for all
 		return
 	}
 	for id, st := range n.catalog.State().Streams {
-		if st.Deleted == 0 || now.UnixMilli()-st.Deleted < n.config().DeleteGrace.Milliseconds() {
+		if st.Deleted == 0 || !over(st) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
