@@ -8,7 +8,7 @@ SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum 
 GOTEST     := $(GO) tool gotestsum --format pkgname --
 FUZZTIME   ?= 30s
 
-.PHONY: nats help demo build test unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
+.PHONY: nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
 help: ## list these targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
@@ -16,25 +16,35 @@ help: ## list these targets
 build: $(BIN) ## build the binary into build/
 
 $(BIN): $(SOURCES)
-	$(GO) build -trimpath -ldflags "-X main.commit=$(VERSION)" -o $@ ./cmd/tidewire
+	$(GO) build -ldflags "-X main.commit=$(VERSION)" -o $@ ./cmd/tidewire
 
 demo: build ## publish a text, kill the node, read everything back [NODES=3] [FILE=path] [KEEP=1]
 	$(BIN) demo $(if $(NODES),--nodes $(NODES)) $(if $(FILE),--file "$(FILE)") $(if $(KEEP),--keep)
 
-test: AHEAD := 1
-test: lint deploy-check faults race-packages ## run everything that must pass before a change lands: lint, deploy-check, faults, race, smoke, nats; needs root
-	$(MAKE) --no-print-directory --jobs 3 --output-sync race-nodes smoke nats # these mostly wait
+test: lint unit nats ## run the tests that need only Go and make, as any user: lint, unit, nats
 
-unit: build ## run all tests without the race detector; needs root
-	$(GOTEST) -tags faults -timeout 30m ./...
+test-system: tools ## run the tests that need root or other programs: deploy-check, faults, race, smoke, nats-js
+	$(MAKE) --no-print-directory deploy-check faults race-packages
+	$(MAKE) --no-print-directory --jobs 3 --output-sync race-nodes smoke nats-js # these mostly wait
 
-# raft, storage and the client differ under the race detector, so they also run without it. The end-to-end tests mostly wait. Meanwhile, as part of
-# test, the compiler prepares race with the lowest priority. lint runs go vet, so the tests do without it.
-faults: build ## run the tests that kill nodes and cut the power of disks, and others that race leaves out; needs root
-	$(if $(AHEAD),nice -n 19 $(GO) list -race -test -export ./... > build/ahead.txt 2>&1 & trap "kill $$! 2> /dev/null || true" EXIT;) \
-	$(GOTEST) -vet=off -tags faults -timeout 30m ./raft ./storage ./client/go ./test/...
+tools: ## install the programs that test-system needs; needs root
+	@test/install-tools
 
-race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too
+# lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores.
+unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
+	$(GOTEST) -vet=off -p 4 -timeout 20m ./...
+	cd bench/peers && $(GO) test ./...
+
+# The tests in files with one of these tags. unit runs the others.
+SYSTEM_TAGS  := faults,python
+SYSTEM_TESTS  = $(shell grep -rlE --include='*_test.go' '^//go:build .*(faults|python)' test proto | xargs sed -nE 's/^func (Test[A-Za-z0-9]+).*/\1/p' | paste -sd '|' -)
+
+# Meanwhile the compiler prepares race with the lowest priority.
+faults: build ## run the tests that cut networks and the power of disks, and the examples in Python; needs root
+	nice -n 19 $(GO) list -race -test -export ./... > build/ahead.txt 2>&1 & trap "kill $$! 2> /dev/null || true" EXIT; \
+	$(GOTEST) -vet=off -tags $(SYSTEM_TAGS) -timeout 30m -run '^($(SYSTEM_TESTS))$$' ./test ./proto/wire
+
+race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 race-packages:
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $$($(GO) list ./... | grep -v /test)
@@ -44,9 +54,8 @@ race-nodes:
 
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }
-	$(GO) vet ./...
-	$(GO) vet -tags faults ./test/...
-	$(GO) tool staticcheck ./...
+	$(GO) vet -tags $(SYSTEM_TAGS),nightly ./...
+	$(GO) tool staticcheck -tags $(SYSTEM_TAGS),nightly ./...
 	staticcheck=$$($(GO) tool -n staticcheck); cd bench/peers && $(GO) vet ./... && $$staticcheck ./...
 
 fuzz: ## run each fuzz target for FUZZTIME (30s)
@@ -55,22 +64,29 @@ fuzz: ## run each fuzz target for FUZZTIME (30s)
 			echo "$$pkg $$target"; $(GO) test -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$pkg; \
 		done; done
 
-NATS_TESTS := Core|Publish|Consume|KV|JavaScript$(if $(ALL),|CLI)
+# nats-tests runs the tests $(1) of test/nats against a node and a NATS server, and with the tests $(2) against a cluster.
+define nats-tests
+	cd test/nats && $(GO) test -count 1 -run '^Test($(1))' .
+	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -run '^Test($(1)$(2))' .
+	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -run '^Test($(1))' .
+endef
+
+nats: build build/nats-server ## run Go programs written for NATS against a node, a cluster and a NATS server [ALL=1: also the nats command]
+	cd test/nats && $(GO) vet .
+	$(call nats-tests,Core|Publish|Consume|KV$(if $(ALL),|CLI),|Cluster)
+
+nats-js: build build/nats-server test/nats/js/node_modules ## do the same with the JavaScript client; needs npm
+	$(call nats-tests,JavaScript)
 
 test/nats/js/node_modules: test/nats/js/package-lock.json
 	cd test/nats/js && npm ci --ignore-scripts --no-audit --no-fund --loglevel error
 
-nats: build build/nats-server test/nats/js/node_modules ## run programs written for NATS against a node, a cluster and a NATS server; needs npm [ALL=1: also the nats command]
-	cd test/nats && $(GO) vet . && $(GO) test -count 1 -run '^Test($(NATS_TESTS))' .
-	cd test/nats && ACCEPT_NODES=3 $(GO) test -count 1 -run '^Test($(NATS_TESTS)|Cluster)' .
-	cd test/nats && ACCEPT_SERVER=../../build/nats-server $(GO) test -count 1 -run '^Test($(NATS_TESTS))' .
-
 # bench/peers is a separate module, so that its dependencies are not those of Tidewire.
 build/peers: $(SOURCES) bench/peers/go.mod bench/peers/page.html
-	cd bench/peers && $(GO) build -trimpath -o ../../$@ .
+	cd bench/peers && $(GO) build -o ../../$@ .
 
 build/nats-server: bench/peers/go.mod
-	cd bench/peers && $(GO) build -trimpath -o ../../$@ github.com/nats-io/nats-server/v2
+	cd bench/peers && $(GO) build -o ../../$@ github.com/nats-io/nats-server/v2
 
 bench: build build/peers build/nats-server ## compare Tidewire with JetStream and Redis; results in build/bench [NODES=3] [QUICK=1] [ALL=1] [CASES=regexp] [ROUNDS=5] [DIR=disk]
 	build/peers $(if $(NODES),-nodes $(NODES)) $(if $(QUICK),-quick) $(if $(ALL),-all) $(if $(CASES),-cases "$(CASES)") $(if $(ROUNDS),-rounds $(ROUNDS)) $(if $(DIR),-dir "$(DIR)")
@@ -84,8 +100,7 @@ profile: build build/peers ## profile node and client during a case of bench, in
 # These cases use every client of every system, and each way to measure.
 SMOKE := 1024 in flight|batching, 1 connection|end to end at|replay of 1 of|replay, 1 KiB|acknowledges each|get by key|to a quarter|recycled segments|idle streams|GB under|nats.go, ordered
 
-smoke: build build/peers build/nats-server ## test bench/peers, and run a short round of its cases
-	cd bench/peers && $(GO) test ./...
+smoke: build build/peers build/nats-server ## run a short round of the cases of bench; needs redis-server
 	build/peers -quick -cases "$(SMOKE)" -out build/smoke > build/smoke.txt || { cat build/smoke.txt; exit 1; }
 	build/peers -nodes 3 -quick -cases "end to end" -out build/smoke > build/smoke.txt || { cat build/smoke.txt; exit 1; }
 

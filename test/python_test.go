@@ -1,3 +1,5 @@
+//go:build python
+
 package test
 
 import (
@@ -5,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -131,4 +134,24 @@ func TestPythonExamples(t *testing.T) {
 		}
 		fetchLines(t, c, "killed", lines, 0)
 	})
+}
+
+// TestPythonGRPC runs the Python example of docs/guides/grpc.md. It uses gRPC as it comes with Debian, and code made from log.proto.
+func TestPythonGRPC(t *testing.T) {
+	t.Parallel()
+	root, err := harness.Root()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const python = "/usr/bin/python3" // has Debian's packages, whatever else is on the PATH
+	if err := exec.Command(python, "-c", "import grpc_tools").Run(); err != nil {
+		t.Fatal("the example needs gRPC for Python: install the packages python3-grpcio and python3-grpc-tools")
+	}
+	s, dir := harness.NewServer(t, harness.Config{}), t.TempDir()
+	harness.Command{Args: []string{python, "-m", "grpc_tools.protoc", "-I", filepath.Join(root, "proto/log/v1"),
+		"--python_out=" + dir, "--grpc_python_out=" + dir, "log.proto"}}.Run(t)
+	got := harness.Command{Args: []string{"env", "PYTHONPATH=" + dir, python, filepath.Join(root, "docs/examples/grpcorders/orders.py"), s.Address()}}.Run(t)
+	if got != orders {
+		t.Errorf("the example printed %q, want %q", got, orders)
+	}
 }

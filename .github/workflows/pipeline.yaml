@@ -21,7 +21,10 @@ jobs:
       - uses: actions/setup-go@v6.0.0
         with:
           go-version-file: go.mod
-      - run: sudo env "PATH=$PATH" .ci/run
+      - uses: mamba-org/setup-micromamba@v2.0.2 # installs the programs that check deploy/
+        with:
+          init-shell: none
+      - run: .ci/run # make test as this user, then make test-system with sudo
 
   deliver:
     needs: test

@@ -99,7 +99,7 @@ func roomOf(path string) (room string, ok bool) {
 }
 
 func TestImports(t *testing.T) {
-	for _, p := range list(t, "-tags", "faults,nightly", "./...") {
+	for _, p := range list(t, "-tags", "faults,python,nightly", "./...") {
 		room, _ := roomOf(p.ImportPath)
 		if room == "" {
 			t.Errorf("%s belongs to no room: add it to rooms", p.ImportPath)
@@ -157,7 +157,7 @@ func TestClientDependencies(t *testing.T) {
 
 // TestRaftLibrary: only raft/ imports hashicorp/raft, so that another library can replace it.
 func TestRaftLibrary(t *testing.T) {
-	for _, p := range list(t, "-tags", "faults,nightly", "./...") {
+	for _, p := range list(t, "-tags", "faults,python,nightly", "./...") {
 		if room, _ := roomOf(p.ImportPath); room == "raft" {
 			continue
 		}

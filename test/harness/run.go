@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// runsDir has a directory for each test process, below the directory for temporary files. It is locked as long as the process lives.
+// runsDir, followed by the id of the user, has a directory for each test process, below the directory for temporary files. That directory is
+// locked as long as the process lives.
 const runsDir = "tidewire-runs"
 
 // keepDir is where the data directories of tests are if they may have to stay.
@@ -43,7 +44,7 @@ func run(m *testing.M) (code int, err error) {
 		}
 	}
 	keepDir = os.TempDir()
-	base := filepath.Join(keepDir, runsDir)
+	base := filepath.Join(keepDir, runsDir+"-"+strconv.Itoa(os.Geteuid()))
 	if err := os.MkdirAll(base, 0o755); err != nil {
 		return 1, err
 	}

@@ -11,6 +11,6 @@ func TestJavaScript(t *testing.T) {
 	c := exec.CommandContext(t.Context(), "node", "accept.mjs")
 	c.Dir, c.Env = "js", append(os.Environ(), "ACCEPT_URL="+url)
 	if out, err := c.CombinedOutput(); err != nil {
-		t.Fatalf("%v (`make nats` installs the packages)\n%s", err, out)
+		t.Fatalf("%v (`make nats-js` installs the packages)\n%s", err, out)
 	}
 }

@@ -107,7 +107,7 @@ func run(o options) error {
 // tests returns the steps that are tests of ./test.
 func tests(o options) []step {
 	test := func(name, run string, env ...string) step {
-		return step{name: name, env: env, args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,nightly", "-run", run, "./test"}}
+		return step{name: name, env: env, args: []string{"go", "test", "-count=1", "-v", "-timeout", "3h", "-tags", "faults,python,nightly", "-run", run, "./test"}}
 	}
 	return []step{
 		test("200 power cuts in a cluster", "^TestClusterPowerCut", "TIDEWIRE_POWER_CUTS=200"),
