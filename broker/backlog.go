@@ -81,7 +81,7 @@ func (a *attendance) any() bool {
 func (p *partition) countLost(from, to storage.Offset) {
 	budget := int64(backlogBytes)
 	for _, s := range p.consumers.states("") {
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget, now: p.expiredBy()}
+		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget, now: p.gapsBy()}
 		for _, r := range s.left {
 			r.Start, r.End = max(r.Start, uint64(from)), min(r.End, uint64(to))
 			if r.Start >= r.End {

@@ -54,7 +54,7 @@ func (p *partition) countLeft(all []consumerState, everyone bool, budget *int64)
 	}
 	for i := range all {
 		s := &all[i]
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget, now: p.expiredBy()}
+		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget, now: p.gapsBy()}
 		wantsAll := coversAll(p.stream(), c.filters)
 		s.Counted, s.AtMost, s.Left = true, false, 0
 		before := s.Unfinished()

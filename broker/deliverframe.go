@@ -43,6 +43,7 @@ func (f *frameBuilder) append(out []byte, m *member, h *wire.RecordsHeader, take
 		empty = len(out)
 	}
 	begin()
+	now := m.part.deletionsBy()
 	for _, e := range entries {
 		if len(taken) == 0 {
 			break
@@ -67,9 +68,10 @@ func (f *frameBuilder) append(out []byte, m *member, h *wire.RecordsHeader, take
 				n++
 			}
 			size := len(b.Bytes)
-			if n > 0 && n < int(b.Count) {
+			cut := n > 0 && (n < int(b.Count) || now != 0 && (b.Compressed() || wire.MayExpire(b.Bytes)))
+			if cut {
 				endRun()
-				if err := f.cut(&b, base, taken[:n]); err != nil {
+				if err := f.cut(&b, base, taken[:n], e.Time, now); err != nil {
 					return out, err
 				}
 				size = len(f.part)
@@ -82,7 +84,7 @@ func (f *frameBuilder) append(out []byte, m *member, h *wire.RecordsHeader, take
 			switch {
 			case n == 0:
 				endRun()
-			case n < int(b.Count):
+			case cut:
 				run.Base, run.Batches = base, f.part
 				out = run.AppendTo(out)
 			default:
@@ -100,18 +102,18 @@ func (f *frameBuilder) append(out []byte, m *member, h *wire.RecordsHeader, take
 	return wire.EndRecords(out, at), nil
 }
 
-// cut makes a batch of the wanted records of b, in f.part.
-func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
+// cut makes a batch of the wanted records of b, in f.part. For stored and now see wire.AppendDeleting.
+func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery, stored, now int64) error {
 	raw, err := f.open(b)
 	if err != nil {
 		return err
 	}
-	f.part, err = wire.AppendFiltered(f.part[:0], b, raw, func(r *wire.Record) bool {
+	f.part, err = wire.AppendDeleting(f.part[:0], b, raw, func(r *wire.Record) bool {
 		if len(wanted) == 0 || base+uint64(r.OffsetDelta) != wanted[0].Offset {
 			return false
 		}
 		wanted = wanted[1:]
 		return true
-	})
+	}, stored, now)
 	return err
 }

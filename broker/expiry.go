@@ -22,6 +22,37 @@ func (p *partition) expiredBy() int64 {
 	return p.erasures.node.config().Clock().UnixMilli()
 }
 
+// A record that has expired is a gap for readers. But if the stream keeps the newest records of each key, readers get a deletion of the key in
+// its place (wire.Record.Deletion). Otherwise the key's older value would be the last one that they see.
+
+// gapsBy is expiredBy if expired records are gaps, and otherwise 0.
+func (p *partition) gapsBy() int64 {
+	if p.latest != nil {
+		return 0
+	}
+	return p.expiredBy()
+}
+
+// deletionsBy is expiredBy if expired records are deletions, and otherwise 0.
+func (p *partition) deletionsBy() int64 {
+	if p.latest == nil {
+		return 0
+	}
+	return p.expiredBy()
+}
+
+// asRead returns a record as readers get it at the time now, which expiredBy has returned; nil if they get none.
+func (p *partition) asRead(r *wire.Record, stored, now int64) *wire.Record {
+	switch {
+	case now == 0 || !r.Expired(stored, now):
+		return r
+	case p.latest == nil:
+		return nil
+	}
+	deletion := r.Deletion()
+	return &deletion
+}
+
 // expiryNote is how long the client waits until it sends its first batch with records that expire again.
 const expiryNote = 20 * time.Millisecond
 

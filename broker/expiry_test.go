@@ -1,13 +1,19 @@
 package broker
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"iter"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -133,4 +139,171 @@ func TestRecordsExpire(t *testing.T) {
 	if _, err := c.KV("kv").Get(ctx, "a"); !errors.Is(err, client.ErrUnknownKey) {
 		t.Errorf("after a restart: %v", err)
 	}
+}
+
+// After the newest value of a key has expired, each kind of reader ends with a deletion, and not with the value before.
+func TestExpiredValueIsDeletion(t *testing.T) {
+	t.Parallel()
+	var ahead atomic.Int64
+	n := startNode(t, t.TempDir(), serveNATS, func(c *Config) {
+		c.Clock, c.KeepInterval = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }, time.Hour
+	})
+	ctx := t.Context()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c, err := client.Connect(ctx, n.Addr().String())
+	must(err)
+	defer c.Close()
+	_, err = c.CreateStream(ctx, client.StreamConfig{Name: "codes", KeepLatest: 3})
+	must(err)
+	for _, m := range []client.Message{
+		{Subject: "codes", Key: []byte("anna"), Value: []byte("old")},
+		{Subject: "codes", Key: []byte("anna"), Value: []byte("new"), TTL: time.Minute},
+		{Subject: "codes.bob", Value: []byte("old")},
+		{Subject: "codes.bob", Value: []byte("new"), TTL: time.Minute},
+		{Subject: "codes", Key: []byte("zoe"), Value: []byte("stays"), TTL: time.Hour},
+	} {
+		_, err := c.Publish(ctx, m)
+		must(err)
+	}
+	ahead.Add(int64(2 * time.Minute))
+
+	want := []string{"0 anna old false", "1 anna  true", "2  old false", "3   true", "4 zoe stays false"}
+	var got []string
+	add := func(r *client.Record, err error) (more bool) {
+		t.Helper()
+		must(err)
+		_, deleted := r.Header(wire.DeletedHeader)
+		got = append(got, fmt.Sprintf("%d %s %s %v", r.Offset, r.Key, r.Value, deleted))
+		return r.Offset < 4
+	}
+	check := func(reader string) {
+		t.Helper()
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Errorf("%s gets %q", reader, got)
+		}
+		got = nil
+	}
+	fetch := func(stream string) {
+		t.Helper()
+		all, err := c.Fetch(ctx, stream, 0)
+		must(err)
+		for i := range all.Records {
+			add(&all.Records[i], nil)
+		}
+	}
+	fetch("codes")
+	check("a fetch")
+	sub, err := c.Subscribe(ctx, ">", client.FromFirst())
+	must(err)
+	for r, err := range sub.CatchUp(ctx) {
+		add(&r, err)
+	}
+	must(sub.Close())
+	check("a subscription")
+	q, err := c.Queue(ctx, "workers", ">")
+	must(err)
+	for d, err := range q.All(ctx) {
+		must(err)
+		add(&d.Record, nil)
+		if d.Ack(); len(got) == len(want) {
+			break
+		}
+	}
+	must(q.Close())
+	check("a queue")
+	for e, err := range c.KV("codes").Watch(ctx) {
+		if err != nil || e.Key != "zoe" {
+			t.Errorf("a watch begins with %+v, %v", e, err)
+		}
+		break
+	}
+
+	nc := connectNATS(t, n, "", nil)
+	nc.expect("PONG")
+	for range 2 {
+		var answer natsError
+		if nc.ask("$JS.API.STREAM.MSG.GET.codes", `{"last_by_subj":"codes.bob"}`, &answer); answer.Error.Number != 10037 {
+			t.Errorf("a NATS client finds a last message: %+v", answer)
+		}
+	}
+	nc.say("SUB " + nc.inbox + ".watch 2\r\n")
+	body := fmt.Sprintf(`{"config":{"deliver_subject":"%s.watch","deliver_policy":"last_per_subject","filter_subject":"codes.bob","ack_policy":"none"}}`, nc.inbox)
+	nc.say(fmt.Sprintf("PUB $JS.API.CONSUMER.CREATE.codes %s %d\r\n%s\r\n", nc.inbox, len(body), body))
+	_, first := nc.message() // the answer and the message come in either order
+	if _, second := nc.message(); !strings.Contains(first+second, "KV-Operation: DEL") {
+		t.Errorf("a NATS watcher gets %q and %q", first, second)
+	}
+	creator := connectNATS(t, n, "", nil)
+	creator.expect("PONG")
+	head := "NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 0\r\n\r\n"
+	runs, err := c.FetchRuns(ctx, "codes", 0, 0) // as a backup does
+	must(err)
+	creator.say(fmt.Sprintf("HPUB codes.bob %s %d %[2]d\r\n%s\r\n", creator.inbox, len(head), head))
+	if _, answer := creator.message(); !strings.Contains(answer, `"seq":6`) {
+		t.Errorf("a NATS client cannot create the key again: %s", answer)
+	}
+
+	restored := createOn(t, n, cluster.StreamSpec{Name: "copy", KeepLatest: 3, Restoring: true})
+	request := admin.Restore{Stream: restored.ID, End: runs.Next}
+	for _, run := range runs.Runs {
+		request.Runs = run.AppendTo(request.Runs)
+	}
+	eventually(t, "the records are restored", func() bool { _, err := n.restoreRecords(ctx, request); return err == nil })
+	fetch("copy")
+	check("a reader of a restored backup")
+	if e, err := c.KV("copy").Get(ctx, "anna"); !errors.Is(err, client.ErrUnknownKey) {
+		t.Errorf("after a restore the key has %q, %v", e.Value, err)
+	}
+}
+
+// A watch that has yielded a value tells when that expires, by the clock of the node.
+func TestWatchTellsOfExpiry(t *testing.T) {
+	t.Parallel()
+	var now atomic.Int64
+	now.Store(time.Now().Add(-time.Hour).UnixMilli()) // by the clock of the client, all values have expired at once
+	n := startNode(t, t.TempDir(), func(c *Config) {
+		c.Clock, c.KeepInterval = func() time.Time { return time.UnixMilli(now.Load()) }, time.Hour
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	c, err := client.Connect(ctx, n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	createOn(t, n, cluster.StreamSpec{Name: "locks", KeepLatest: 1})
+	kv := c.KV("locks")
+	put := func(key, value string, ttl time.Duration) {
+		t.Helper()
+		if _, err := kv.Put(ctx, key, []byte(value), client.TTL(ttl)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	next, stop := iter.Pull2(kv.Watch(ctx))
+	defer stop()
+	expect := func(want string) {
+		t.Helper()
+		if e, err, _ := next(); err != nil || fmt.Sprintf("%d %s=%s %v", e.Revision, e.Key, e.Value, e.Deleted) != want {
+			t.Fatalf("the watch yields %+v, %v, want %s", e, err, want)
+		}
+	}
+	put("a", "mine", time.Minute)
+	expect("0 a=mine false")
+	put("a", "for ever", 0)
+	expect("1 a=for ever false")
+	put("b", "mine", time.Minute)
+	expect("2 b=mine false")
+	put("c", "mine", 10*time.Minute)
+	expect("3 c=mine false")
+	now.Add(2 * time.Minute.Milliseconds())
+	expect("2 b= true")
+	put("d", "later", 0)
+	expect("4 d=later false")
+	now.Add(10 * time.Minute.Milliseconds())
+	expect("3 c= true")
 }

@@ -101,7 +101,10 @@ func (l natsLog) At(offset uint64, visit func(*nats.Record)) (found bool, err er
 	erased, now := l.erased(storage.Offset(offset)), l.p.expiredBy()
 	err = l.p.raft.Log().EntryAt(storage.Offset(offset), func(e storage.Entry) error {
 		return raft.Records(e, func(o storage.Offset, record *wire.Record) {
-			if uint64(o) == offset && (erased == nil || !erased.Match(o, record)) && (now == 0 || !record.Expired(e.Time, now)) {
+			if uint64(o) != offset || erased != nil && erased.Match(o, record) {
+				return
+			}
+			if record = l.p.asRead(record, e.Time, now); record != nil {
 				found = true
 				visit(&nats.Record{Record: record, Offset: offset, Stored: e.Time})
 			}
@@ -160,7 +163,10 @@ func (r *natsReader) Next(visit func(*nats.Record)) (next uint64, err error) {
 	for _, e := range entries {
 		rec.Stored, rec.Own = e.Time, uint64(e.Term) == p.followers.led.Load()
 		err := raft.Records(e, func(o storage.Offset, record *wire.Record) {
-			if o >= from && o < high && (erased == nil || !erased.Match(o, record)) && (now == 0 || !record.Expired(e.Time, now)) {
+			if o < from || o >= high || erased != nil && erased.Match(o, record) {
+				return
+			}
+			if record = p.asRead(record, e.Time, now); record != nil {
 				rec.Record, rec.Offset = record, uint64(o)
 				visit(rec)
 			}

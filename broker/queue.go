@@ -67,7 +67,7 @@ type pump struct {
 	filters []string // of the consumer
 	records []found
 	stored  int64 // when the node got the records that it looks at, Unix ms
-	now     int64 // records that have expired at this time are left out; 0: none can expire
+	now     int64 // records that have expired at this time are left out; 0: none are
 	taken   []consumers.Delivery
 	frameBuilder
 }
@@ -80,7 +80,7 @@ func (p *pump) run(g *group) (more bool) {
 	a := g.attendance
 	part := a.part.raft
 	p.reader = part.Reader(0)
-	p.now = a.part.expiredBy()
+	p.now = a.part.gapsBy()
 	defer func() { p.reader.Close(); p.reader = nil }()
 	for range pumpRounds {
 		a.mu.Lock()

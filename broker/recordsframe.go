@@ -54,7 +54,8 @@ func (c *cursor) assemble(dst []byte, entries []storage.Entry, high uint64) (out
 		HighWatermark: high, First: c.next, Next: c.frameEnd,
 	})
 	empty := len(dst)
-	wanted := wire.Selector{Filter: c.filter, From: c.next, To: c.frameEnd, Limit: begin + 4 + c.session.frameLimit, Now: c.part.expiredBy()}
+	wanted := wire.Selector{Filter: c.filter, From: c.next, To: c.frameEnd, Limit: begin + 4 + c.session.frameLimit,
+		Now: c.part.expiredBy(), Deleting: c.part.latest != nil}
 	for _, e := range entries {
 		run := wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: raft.Batches(e)}
 		if len(run.Batches) == 0 { // a restored entry for offsets that were free

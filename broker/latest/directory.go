@@ -10,7 +10,7 @@ import (
 )
 
 // DeletedHeader is the header of a record that deletes its key.
-const DeletedHeader = "Tidewire-Deleted"
+const DeletedHeader = wire.DeletedHeader
 
 // digest stands for a key, however long the key is. Nobody can find two keys with the same digest.
 type digest [16]byte

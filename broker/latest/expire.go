@@ -8,6 +8,8 @@ import (
 // Expire notes that a record has expired. If it is the newest one of its key, it counts as a deletion from now on: it goes after the older records
 // of the key. After a restart, the caller has to say it again.
 func (k *Keeper) Expire(r *wire.Record, at storage.Offset) {
+	k.passing.Lock() // a Pass that has counted the older records as staying would remove the deletion before them
+	defer k.passing.Unlock()
 	k.mu.Lock()
 	dir := k.dir
 	k.mu.Unlock()

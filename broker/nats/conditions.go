@@ -48,7 +48,8 @@ func failedCondition(err error) (has uint64, failed bool) {
 	return 0, false
 }
 
-// lastOf returns the sequence of the last message with a subject that clients can see, or 0, and the end of the log.
+// lastOf returns the sequence of the last message with a subject that clients can see, and the end of the log. It is 0 if there is none,
+// or if the last one is a deletion.
 func (s *stream) lastOf(subject string) (last, end uint64, err error) {
 	err = s.look(func(x *index) {
 		end = x.next
@@ -56,6 +57,13 @@ func (s *stream) lastOf(subject string) (last, end uint64, err error) {
 			last = sequence(x.names[id].last)
 		}
 	})
+	if err == nil && last > 0 && s.deleting.Load() {
+		_, err = s.log.At(last-1, func(r *Record) {
+			if deletes(r.Record) {
+				last = 0
+			}
+		})
+	}
 	return last, end, err
 }
 

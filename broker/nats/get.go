@@ -67,8 +67,12 @@ func (s *stream) find(r *getRequest) (found *record, err error) {
 	if err != nil || !exists {
 		return nil, err
 	}
-	_, err = s.log.At(offset, func(r *Record) { found = copyOf(r) })
-	if found == nil && err == nil { // it has expired, or an administrator has erased it
+	exists, err = s.log.At(offset, func(at *Record) {
+		if r.Last != string(at.Subject) || !s.deleting.Load() || !deletes(at.Record) { // as in lastOf
+			found = copyOf(at)
+		}
+	})
+	if !exists && err == nil { // it has expired, or an administrator has erased it
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.index.hide(offset)

@@ -56,11 +56,27 @@ func recordHead(r *wire.Record) (head []byte) {
 		for h := range r.Headers {
 			add(h.Name, h.Value)
 		}
+		if deletes(r) {
+			add([]byte("KV-Operation"), []byte("DEL")) // how clients of key-value stores know a deletion
+		}
 	}
 	if head != nil {
 		head = append(head, "\r\n"...)
 	}
 	return head
+}
+
+// deletes reports whether a record is a deletion, for example in the place of a value that has expired.
+func deletes(r *wire.Record) bool {
+	if len(r.Value) > 0 {
+		return false
+	}
+	for h := range r.Headers {
+		if string(h.Name) == wire.DeletedHeader {
+			return true
+		}
+	}
+	return false
 }
 
 var oneLine = strings.NewReplacer("\r", " ", "\n", " ")

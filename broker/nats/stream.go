@@ -16,6 +16,8 @@ type stream struct {
 	log    Log
 	// followed is set if this node was seen to follow. Then the index may lack purges, so the node makes another one when it leads.
 	followed atomic.Bool
+	// deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
+	deleting atomic.Bool
 
 	reading sync.Mutex // held while the index is brought up to date; guards reader
 	reader  Reader     // nil: the index was never needed
@@ -129,6 +131,9 @@ func (s *stream) look(f func(*index)) error {
 			s.index.add(r.Offset, r.Subject)
 			if r.HeaderCount() > 0 {
 				s.rollUp(r, rollsUp)
+				if keep.KeepLatest > 0 && (r.TTL() > 0 || deletes(r.Record)) {
+					s.deleting.Store(true)
+				}
 			}
 		})
 		s.index.pass(next)

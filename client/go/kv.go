@@ -53,7 +53,7 @@ type KVEntry struct {
 func (c *Client) KV(stream string) *KV { return &KV{c: c, name: stream} }
 
 // deletedHeader is the header of a record that deletes its key.
-const deletedHeader = "Tidewire-Deleted"
+const deletedHeader = wire.DeletedHeader
 
 // Get returns the present value of a key. If there is none, the error is ErrUnknownKey. It sees every change that was acknowledged before the
 // call, to whichever client.
@@ -78,7 +78,7 @@ func (kv *KV) History(ctx context.Context, key string) ([]KVEntry, error) {
 // PutOption changes how a value is stored.
 type PutOption func(*Message)
 
-// TTL has the key lose its value after that time, for example because it is a cache or a lock. Watch does not tell of that.
+// TTL has the key lose its value after that time, for example because it is a cache or a lock.
 func TTL(d time.Duration) PutOption { return func(m *Message) { m.TTL = d } }
 
 func (kv *KV) message(key string, value []byte, options []PutOption) Message {
@@ -308,6 +308,8 @@ func (kv *KV) keysIn(ctx context.Context, st *stream) ([]string, error) {
 // Watch yields the present value of each key, in the order of the keys, and then every change, until ctx ends. If keys are given, it yields only
 // these. It first reads the whole stream, and keeps the values in memory until it has yielded them.
 //
+// If a value expires, Watch yields a deletion with the revision of that value, a moment later.
+//
 // The errors are those of Subscription.All. If one comes before the present values, it is the last.
 func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, error] {
 	wanted := func(r *Record) bool {
@@ -320,7 +322,8 @@ func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, erro
 			return
 		}
 		defer sub.Close()
-		present, err := presentValues(ctx, sub, wanted)
+		expiring := newExpiries()
+		present, err := presentValues(ctx, sub, wanted, expiring)
 		if err != nil {
 			yield(KVEntry{}, err)
 			return
@@ -330,21 +333,38 @@ func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, erro
 				return
 			}
 		}
-		for rec, err := range sub.All(ctx) {
-			switch {
-			case err != nil:
-				if !yield(KVEntry{}, err) {
-					return
-				}
-			case wanted(&rec) && !yield(entryOf(&rec), nil):
+		for changes(ctx, sub, wanted, expiring, yield) {
+			if deletion, ok := expiring.take(ctx, kv); ok && !yield(deletion, nil) {
 				return
 			}
 		}
 	}
 }
 
+// changes yields the wanted records of a subscription, until a value may have expired. It reports whether the watch goes on.
+func changes(ctx context.Context, sub *Subscription, wanted func(*Record) bool, expiring *expiries, yield func(KVEntry, error) bool) (more bool) {
+	waiting, cancel := expiring.untilNext(ctx)
+	defer cancel()
+	for rec, err := range sub.All(waiting) {
+		switch {
+		case errors.Is(err, errExpiryDue):
+			return true
+		case err != nil:
+			if !yield(KVEntry{}, err) {
+				return false
+			}
+		case wanted(&rec):
+			first := expiring.note(&rec)
+			if more := yield(entryOf(&rec), nil); first || !more {
+				return more
+			}
+		}
+	}
+	return false
+}
+
 // presentValues reads what a subscription has now, and returns the value of each wanted key.
-func presentValues(ctx context.Context, sub *Subscription, wanted func(*Record) bool) (map[string]KVEntry, error) {
+func presentValues(ctx context.Context, sub *Subscription, wanted func(*Record) bool, expiring *expiries) (map[string]KVEntry, error) {
 	present := make(map[string]KVEntry)
 	for rec, err := range sub.CatchUp(ctx) {
 		if err != nil {
@@ -353,6 +373,7 @@ func presentValues(ctx context.Context, sub *Subscription, wanted func(*Record) 
 		if !wanted(&rec) {
 			continue
 		}
+		expiring.note(&rec)
 		if e := entryOf(&rec); e.Deleted {
 			delete(present, e.Key)
 		} else {

@@ -8,11 +8,24 @@ import "encoding/binary"
 //
 // keep always gets the same *Record, which is overwritten each time. That is the only allocation.
 func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) ([]byte, error) {
+	return AppendDeleting(dst, h, raw, keep, 0, 0)
+}
+
+// AppendDeleting does what AppendFiltered does, but replaces each record that keep accepts and that has expired by its Deletion. stored and now
+// are as for Record.Expired. If now is 0, no record has expired.
+//
+// A deletion is up to 3 bytes longer than a record with almost no value. If tens of thousands of those would make the batch larger than
+// MaxFilteredBatch, the last ones are left out.
+func AppendDeleting(dst []byte, h *Batch, raw []byte, keep func(*Record) bool, stored, now int64) ([]byte, error) {
 	at := len(dst)
 	dst = append(dst, h.Bytes[:batchFixed]...)
 	dst = append(dst, h.Subject...)
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(h.Span))
-	kept := 0
+	spare := MaxFilteredBatch - (len(dst) - at) - len(raw) // bytes by which the records may grow
+	if !h.Filtered() {
+		spare -= 3 * int(h.Count) // for the offset deltas
+	}
+	kept, unchanged := 0, 0
 	it := h.Iterate(raw)
 	var rec Record
 	for {
@@ -23,16 +36,30 @@ func AppendFiltered(dst []byte, h *Batch, raw []byte, keep func(*Record) bool) (
 		if !keep(&rec) {
 			continue
 		}
+		record := before[:len(before)-len(it.rest)]
+		if now != 0 && rec.Expired(stored, now) {
+			with := rec.appendDeletion(dst, h)
+			longer := len(with) - len(dst) - len(record)
+			if !h.Filtered() {
+				longer -= 3
+			}
+			if longer <= spare {
+				dst, spare = with, spare-longer
+				kept++
+			}
+			continue
+		}
 		kept++
+		unchanged++
 		if !h.Filtered() {
 			dst = binary.AppendUvarint(dst, uint64(rec.OffsetDelta))
 		}
-		dst = append(dst, before[:len(before)-len(it.rest)]...)
+		dst = append(dst, record...)
 	}
 	switch {
 	case it.err != nil || kept == 0:
 		return dst[:at], it.err
-	case kept == int(h.Count):
+	case unchanged == int(h.Count):
 		return append(dst[:at], h.Bytes...), nil
 	}
 	b := dst[at:]

@@ -11,6 +11,7 @@ type Selector struct {
 	From, To uint64 // wanted offsets: [From, To)
 	Limit    int    // largest size of the output, in bytes
 	Now      int64  // leaves out records that have expired at this time, Unix ms; 0: none
+	Deleting bool   // does not leave them out, but replaces each by its Deletion
 
 	Batches, Records uint64 // number of batches and records appended so far
 	Full             bool   // the next batch did not fit
@@ -104,9 +105,10 @@ func (s *Selector) appendPart(offset uint64, b *Batch) error {
 	if b.Compressed() {
 		o.raw = raw[:0]
 	}
-	part, err := AppendFiltered(o.part[:0], b, raw, func(r *Record) bool {
-		return (s.Filter == "" || matchAny(s.Filter, r.Subject)) && (s.Now == 0 || !r.Expired(int64(s.run.Time), s.Now))
-	})
+	stored := int64(s.run.Time)
+	part, err := AppendDeleting(o.part[:0], b, raw, func(r *Record) bool {
+		return (s.Filter == "" || matchAny(s.Filter, r.Subject)) && (s.Now == 0 || s.Deleting || !r.Expired(stored, s.Now))
+	}, stored, s.Now)
 	o.part = part[:0]
 	if err != nil || len(part) == 0 {
 		return err

@@ -1,0 +1,101 @@
+package client
+
+import (
+	"container/heap"
+	"context"
+	"errors"
+	"time"
+)
+
+// expiries has the values that a watch has yielded and that have a time to live. A node sends no record when such a time ends, so the watch
+// looks after it. It is a heap, with the next value to expire on top.
+type expiries struct {
+	all    []*expiry
+	byKey  map[string]*expiry
+	stored map[uint32]time.Time // by partition: the watch has seen all records that were stored before this time
+}
+
+// expiry is a value that will expire.
+type expiry struct {
+	deletion  KVEntry   // what the watch then yields; its Time is when the value expires by the clock of the cluster
+	due       time.Time // when to look, by the clock of this machine
+	partition uint32
+	index     int // in the heap
+}
+
+func newExpiries() *expiries {
+	return &expiries{byKey: make(map[string]*expiry), stored: make(map[uint32]time.Time)}
+}
+
+const (
+	// expiryPause is how long a watch waits before it asks whether a value has expired. In a busy store, later records tell it meanwhile.
+	expiryPause = 100 * time.Millisecond
+	// expiryPatience is how long it waits for the answer. After that it believes the clock of this machine.
+	expiryPatience = 2 * time.Second
+)
+
+func (x *expiries) Len() int           { return len(x.all) }
+func (x *expiries) Less(i, j int) bool { return x.all[i].due.Before(x.all[j].due) }
+func (x *expiries) Swap(i, j int) {
+	x.all[i], x.all[j] = x.all[j], x.all[i]
+	x.all[i].index, x.all[j].index = i, j
+}
+
+func (x *expiries) Push(v any) {
+	e := v.(*expiry)
+	e.index, x.all, x.byKey[e.deletion.Key] = len(x.all), append(x.all, e), e
+}
+
+func (x *expiries) Pop() any {
+	e := x.all[len(x.all)-1]
+	x.all = x.all[:len(x.all)-1]
+	delete(x.byKey, e.deletion.Key)
+	return e
+}
+
+// note takes the next record of a key. It reports whether that expires before all others.
+func (x *expiries) note(r *Record) (first bool) {
+	x.stored[r.Partition] = r.Stored()
+	if e := x.byKey[string(r.Key)]; e != nil {
+		heap.Remove(x, e.index)
+	}
+	if r.raw == nil || r.raw.TTL() == 0 || deletes(r) {
+		return false
+	}
+	ttl := time.Duration(r.raw.TTL()) * time.Millisecond
+	at := r.Stored().Add(ttl)
+	left := min(time.Until(at), ttl) // the clock of this machine may be behind
+	e := &expiry{deletion: KVEntry{Key: string(r.Key), Revision: r.Offset, Time: at, Deleted: true}, partition: r.Partition,
+		due: time.Now().Add(left + expiryPause)}
+	heap.Push(x, e)
+	return e.index == 0
+}
+
+var errExpiryDue = errors.New("tidewire: a value may have expired")
+
+// untilNext returns a context that ends with errExpiryDue when it is time to call take.
+func (x *expiries) untilNext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if len(x.all) == 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithDeadlineCause(ctx, x.all[0].due, errExpiryDue)
+}
+
+// take returns the deletion of the next value, if that has expired.
+func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool) {
+	if len(x.all) == 0 || time.Now().Before(x.all[0].due) {
+		return deletion, false
+	}
+	e := heap.Pop(x).(*expiry)
+	if !e.deletion.Time.After(x.stored[e.partition]) {
+		return e.deletion, true
+	}
+	asking, cancel := context.WithTimeout(ctx, expiryPatience)
+	defer cancel()
+	newest, _, err := kv.newest(asking, e.deletion.Key)
+	if err == nil && newest != nil && newest.Revision == e.deletion.Revision { // the clock of this machine is ahead
+		e.due = time.Now().Add(10 * expiryPause)
+		heap.Push(x, e)
+	}
+	return e.deletion, newest == nil && ctx.Err() == nil // if the key has a newer record, the watch gets that one
+}

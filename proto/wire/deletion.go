@@ -1,0 +1,28 @@
+package wire
+
+import "encoding/binary"
+
+// DeletedHeader is the header of a record that deletes its key. Such a record has no value.
+const DeletedHeader = "Tidewire-Deleted"
+
+// deletedHeaders are the encoded headers of a deletion: DeletedHeader with an empty value.
+var deletedHeaders = appendString(appendString(nil, DeletedHeader), "")
+
+// Deletion returns the record that stands for r after r has expired in a stream that keeps the newest records of each key. It has the offset,
+// time, subject and key of r, no value, and only the header DeletedHeader. Without it, a reader would take an older value for the newest.
+func (r *Record) Deletion() Record {
+	return Record{OffsetDelta: r.OffsetDelta, Time: r.Time, Subject: r.Subject, Key: r.Key, headers: deletedHeaders, headerCount: 1}
+}
+
+// appendDeletion appends r.Deletion as a record of the filtered form of h.
+func (r *Record) appendDeletion(dst []byte, h *Batch) []byte {
+	var room [128]byte
+	b := binary.AppendVarint(room[:0], r.Time-h.BaseTime)
+	if h.Mixed() {
+		b = append(binary.AppendUvarint(b, uint64(len(r.Subject))), r.Subject...)
+	}
+	b = append(binary.AppendUvarint(b, uint64(len(r.Key))), r.Key...)
+	b = append(append(b, 1), deletedHeaders...)
+	dst = binary.AppendUvarint(dst, uint64(r.OffsetDelta))
+	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
+}
