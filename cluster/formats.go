@@ -16,6 +16,10 @@ const (
 	FormatNATS      = 8 // requests of NATS clients that another node passes on
 	FormatRedrive   = 7 // requests that publish dead letters again
 	FormatRestore   = 8 // streams that are being restored, and their records
+
+	FormatLosses      = 9 // what consumers have lost to retention
+	FormatHolders     = 9 // every leader notes which member has a partition
+	FormatLetterParts = 9 // dead letters in two parts
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is
