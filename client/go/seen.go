@@ -52,7 +52,10 @@ func (c *Client) checkPosition(ctx context.Context, filter string, p *Position) 
 	if err != nil {
 		return err
 	}
-	there, known, err := c.seen(ctx, st, filter, p)
+	there, known, err := c.seen(ctx, st, filter, p, wire.ReadCommitted)
+	if err == nil && !there { // the replica may only be behind
+		there, known, err = c.seen(ctx, st, filter, p, wire.ReadLinearizable)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -74,8 +77,9 @@ func (c *Client) checkPosition(ctx context.Context, filter string, p *Position) 
 }
 
 // seen reports whether the stream has the record that the program has had. If that record was deleted, or cannot be read, known is false.
-func (c *Client) seen(ctx context.Context, st *stream, filter string, p *Position) (there, known bool, err error) {
-	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1, Filter: filter})
+func (c *Client) seen(ctx context.Context, st *stream, filter string, p *Position, read wire.Read) (there, known bool, err error) {
+	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.Partition, Start: wire.Start{From: wire.FromOffset, Value: p.Seen}, MaxBytes: 1,
+		Read: read, Filter: filter})
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == wire.CodeOffsetRange {
 		return false, e.Value <= p.Seen, nil // Value is the end of the partition, and not its start
 	}
