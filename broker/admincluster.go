@@ -165,6 +165,7 @@ func (a *adminCluster) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 			info.Problems = append(info.Problems, expiryProblem(id, time.UnixMilli(s.CertEnds), left))
 		}
 	}
+	info.Problems = append(info.Problems, n.gatherProblems()...)
 	info.Problems = append(info.Problems, damageProblems(statuses)...)
 	info.Problems = append(info.Problems, drainProblems(state, statuses)...)
 	if ahead := clockSpread(statuses); ahead > mostClockSpread {

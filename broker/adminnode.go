@@ -47,6 +47,9 @@ func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, c
 		return nil, err
 	}
 	if check {
+		if err := a.n.checkGathered(spec.Replicas); err != nil {
+			return nil, err
+		}
 		known, err := a.n.roomFor(spec)
 		if err != nil {
 			return nil, err

@@ -165,3 +165,34 @@ func TestBeginKnowsMembers(t *testing.T) {
 		t.Errorf("a member: %v, members %q", err, w.members())
 	}
 }
+
+// The first node of a list is not ready, and makes no stream with fewer replicas, until the others have joined.
+func TestFirstNodeWaitsForTheOthers(t *testing.T) {
+	t.Parallel()
+	a := newAlike(t, 3, func(*Config) {})
+	stopNode(t, startNode(t, a.data(0), inCluster(nil), func(c *Config) { c.Address = a.addresses[0] })) // it has begun the cluster
+	first := a.start(0).ready()
+	problems := func() string {
+		info, err := (&adminCluster{first}).Cluster(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Join(info.Problems, " ")
+	}
+	if err := first.checkCatalog(); err == nil || !strings.Contains(problems(), "Only 1 of the 3 nodes") {
+		t.Errorf("the check of readiness returns %v, and the problems are %q", err, problems())
+	}
+	for _, replicas := range []uint8{0, 2, 3} {
+		if _, err := first.createStream(t.Context(), cluster.StreamSpec{Name: "early", Replicas: replicas}); err == nil || !first.wireError(err).Retriable() {
+			t.Errorf("a stream with %d replicas: %v", replicas, err)
+		}
+	}
+	createOn(t, first, cluster.StreamSpec{Name: "single", Replicas: 1})
+
+	a.start(1).ready()
+	a.start(2).ready()
+	eventually(t, "the node is ready", func() bool { return first.checkCatalog() == nil && problems() == "" })
+	if st := createOn(t, first, cluster.StreamSpec{Name: "orders"}); st.Replicas != 3 {
+		t.Errorf("the stream has %d replicas", st.Replicas)
+	}
+}

@@ -28,7 +28,7 @@ func startCluster(t *testing.T, count int, change ...func(*Config)) []*Node {
 	for _, n := range nodes {
 		eventually(t, "all nodes know each other, and the catalog has its voters", func() bool {
 			_, voters := n.catalog.Group().Quorum()
-			return int(voters) == n.catalog.State().Voters() && len(n.catalog.State().Nodes) == count
+			return int(voters) == n.catalog.State().Voters() && len(n.catalog.State().Nodes) == count && (count == 1 || len(n.nodesDown()) == 0)
 		})
 	}
 	return nodes

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/web"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -44,8 +45,11 @@ func (n *Node) checkDraining() error {
 }
 
 func (n *Node) checkCatalog() error {
-	if n.catalog.Group().Leader() == "" {
+	if n.catalog.Group().Leader() == "" || n.cutOff() {
 		return errors.New("the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
+	}
+	if we, waits := errors.AsType[*wire.Error](n.checkGathered(0)); waits {
+		return errors.New(we.Message)
 	}
 	return nil
 }

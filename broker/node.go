@@ -338,7 +338,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		Stable: stable, Logger: log, Fatal: n.fatal, Clock: n.config().Clock, Changed: n.streamChanged, AccessChanged: n.accessChanged}
 	if n.peers != nil {
 		cfg.Peers, cfg.Full = n.peers.mux, n.space.full.Load
-		cfg.NodesChanged = n.nodesChanged
+		cfg.NodesChanged, cfg.Down = n.nodesChanged, n.nodesDown
 		cfg.Join = n.identity.Node != 1 || n.identity.Incarnation != 1 // this node did not begin the cluster
 	}
 	if n.catalog, err = cluster.OpenCatalog(ctx, cfg); err != nil {

@@ -269,6 +269,9 @@ func (n *Node) serves(st *cluster.Stream) bool {
 
 // createStream creates a stream, and returns when its partitions take publishes.
 func (n *Node) createStream(ctx context.Context, spec cluster.StreamSpec, options ...cluster.Option) (*cluster.Stream, error) {
+	if err := n.checkGathered(spec.Replicas); err != nil {
+		return nil, err
+	}
 	known, err := n.roomFor(spec)
 	if err != nil {
 		return nil, err

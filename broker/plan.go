@@ -58,14 +58,7 @@ func (n *Node) plan(even *time.Time) error {
 	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
 	defer cancel()
 	state := n.catalog.State()
-	up := n.peers.detector.connected()
-	var down []uint64
-	for id, m := range state.Nodes {
-		if !slices.Contains(up, m.Server()) {
-			down = append(down, id)
-		}
-	}
-	moves, forget, balanced := state.Plan(movesAtOnce, down...)
+	moves, forget, balanced := state.Plan(movesAtOnce, n.nodesDown()...)
 	if len(moves) > 0 {
 		if err := n.catalog.MoveReplicas(ctx, moves); err != nil {
 			return err
@@ -89,6 +82,17 @@ func (n *Node) plan(even *time.Time) error {
 	}
 	*even = time.Time{}
 	return n.catalog.Rebalance(ctx, false)
+}
+
+// nodesDown returns the nodes to which this one has no link. They get no new replicas.
+func (n *Node) nodesDown() (down []uint64) {
+	up := n.peers.detector.connected()
+	for id, m := range n.catalog.State().Nodes {
+		if !slices.Contains(up, m.Server()) {
+			down = append(down, id)
+		}
+	}
+	return down
 }
 
 // inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or are drained do not count.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -43,6 +44,30 @@ func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
 		down := p.Nodes[0] == holder
 		if client, admin := listed[0].Partitions[i].Leader, told[i].Leader; (client == 0) != down || (admin == 0) != down || info.Leaderless[p.Group] != down {
 			t.Errorf("partition %d on node %d: leader %d, for the admin API %d; leaderless: %v", i, p.Nodes[0], client, admin, info.Leaderless[p.Group])
+		}
+	}
+}
+
+// New partitions get their replicas on nodes that are up, as long as there are enough.
+func TestNewReplicasAvoidNodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+	n, down := nodes[0], nodes[2].identity.Node
+	stopNode(t, nodes[2])
+	eventually(t, "the node knows that the other one is down", func() bool { return len(n.nodesDown()) == 1 })
+	if st := createOn(t, n, cluster.StreamSpec{Name: "all", Partitions: 3}); st.Replicas != 3 || n.catalog.State().Uses(9) {
+		t.Errorf("a stream for all nodes has %d replicas, and the catalog has format %d", st.Replicas, n.catalog.State().Format)
+	}
+	createOn(t, n, cluster.StreamSpec{Name: "grown", Replicas: 2})
+	grown, err := n.updateStream(t.Context(), "grown", cluster.StreamUpdate{Partitions: new(uint32(4))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, st := range []*cluster.Stream{grown, createOn(t, n, cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3})} {
+		for i, p := range st.Partitions {
+			if slices.Contains(p.Nodes, down) {
+				t.Errorf("%s/%d is on the nodes %v, and node %d is down", st.Name, i, p.Nodes, down)
+			}
 		}
 	}
 }

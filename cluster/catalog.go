@@ -48,6 +48,9 @@ type CatalogConfig struct {
 	Join  bool        // with an empty log, wait for the leader of an existing cluster; default: start a new cluster
 	Full  func() bool // see raft.GroupConfig
 
+	// Down returns the nodes that do not answer at present. New partitions get replicas there only if the others are too few. Default: none.
+	Down func() []uint64
+
 	// Changed is called after each applied change, with the new version of the stream. purged says that the stream was purged.
 	// Changed runs on the state machine's goroutine and must not block.
 	Changed func(s *Stream, purged bool)

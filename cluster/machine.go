@@ -21,6 +21,7 @@ import (
 //   - 6: streams that keep the newest records of each key; consumers and ids of records in partitions
 //   - 7: replicas that move, nodes that leave, streams that get more partitions or other numbers of replicas
 //   - 8: streams that are being restored from a backup, notes on streams
+//   - 9: new partitions that avoid nodes which are down; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
@@ -101,6 +102,9 @@ type command struct {
 	Target []uint64 `json:"target,omitempty"` // where the replicas of Group are now
 	Since  uint64   `json:"since,omitempty"`  // Partition.Since of the move that has ended
 
+	// Since format 9.
+	Down []uint64 `json:"down,omitempty"` // nodes that do not answer: new partitions avoid them
+
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
 	uses      int     // the least format that the command gets, see Catalog.Use
@@ -126,6 +130,9 @@ func (c *command) format() int {
 	}
 	if c.Create != nil && c.Create.Tiering != nil || c.Update != nil && c.Update.Tiering != nil {
 		format = max(format, FormatTiering)
+	}
+	if len(c.Down) > 0 {
+		format = max(format, formatDown)
 	}
 	return format
 }

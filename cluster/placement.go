@@ -9,8 +9,11 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// defaultReplicas is the number of replicas of a stream that asks for none, if the cluster has that many nodes.
-const defaultReplicas = 3
+// DefaultReplicas is the number of replicas of a stream that asks for none, if the cluster has that many nodes.
+const DefaultReplicas = 3
+
+// formatDown is the format since which a command can name nodes that are down.
+const formatDown = 9
 
 // Partition says where the replicas of one partition are, and where they shall be.
 type Partition struct {
@@ -67,14 +70,14 @@ func addStream(loads map[uint64]nodeLoad, st *Stream, sign int) {
 // partitions becomes the preferred leader. Among equal nodes the lowest id wins, so that every node computes the same placement.
 //
 // Drained nodes come last. They get replicas only if the other nodes are too few: a cluster of three nodes can create streams with three
-// replicas while one node is drained.
+// replicas while one node is drained. Nodes that are down come after those.
 func (s *State) place(st *Stream, count uint32, cmd *command) error {
 	nodes := s.staying()
 	if len(s.members()) == 0 { // a cluster of one node, which has not announced itself yet
 		nodes = []*Node{{ID: cmd.Node, Incarnation: 1}}
 	}
 	if st.Replicas == 0 {
-		st.Replicas = uint8(min(defaultReplicas, max(len(nodes), 1)))
+		st.Replicas = uint8(min(DefaultReplicas, max(len(nodes), 1)))
 	}
 	if err := enoughNodes(st, len(nodes), ErrUnsupported); err != nil {
 		return err
@@ -84,7 +87,8 @@ func (s *State) place(st *Stream, count uint32, cmd *command) error {
 	for i := range uint64(count) {
 		slices.SortFunc(nodes, func(a, b *Node) int {
 			x, y := loads[a.ID], loads[b.ID]
-			return cmp.Or(compareDrained(a, b), cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a.ID, b.ID))
+			return cmp.Or(cmp.Compare(cmd.down(a), cmd.down(b)), compareDrained(a, b),
+				cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a.ID, b.ID))
 		})
 		chosen := slices.Clone(nodes[:st.Replicas])
 		slices.SortFunc(chosen, func(a, b *Node) int {
@@ -99,6 +103,41 @@ func (s *State) place(st *Stream, count uint32, cmd *command) error {
 		addLoad(loads, p.Nodes, 1)
 	}
 	return nil
+}
+
+// down returns 1 if the command says that the node is down, and otherwise 0.
+func (c *command) down(n *Node) int {
+	if slices.Contains(c.Down, n.ID) {
+		return 1
+	}
+	return 0
+}
+
+// avoid has a command put its new partitions on other nodes than those that are down. It leaves the command as it is if that changes nothing,
+// so that the cluster needs formatDown only when it has to. It also does so while a node does not read that format.
+func (s *State) avoid(cmd *command, down []uint64) {
+	if s.AllRead(formatDown) != nil {
+		return
+	}
+	avoiding := *cmd
+	avoiding.Down = down
+	_, usual := step(s, cmd)
+	_, other := step(s, &avoiding)
+	if usual.err == nil && other.err == nil &&
+		!slices.EqualFunc(usual.stream.Partitions, other.stream.Partitions, func(a, b Partition) bool { return slices.Equal(a.Nodes, b.Nodes) }) {
+		cmd.Down = down
+	}
+}
+
+// Joined returns how many nodes have started as members of the cluster so far, including those that have left it.
+func (s *State) Joined() int {
+	joined := int(s.LastNode)
+	for _, n := range s.Nodes {
+		if !n.announced() && n.Incarnation == 1 {
+			joined--
+		}
+	}
+	return joined
 }
 
 // compareDrained sorts drained nodes after the others.

@@ -86,6 +86,14 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	for _, option := range options {
 		option(&cmd)
 	}
+	if c.cfg.Down != nil && (cmd.Create != nil || cmd.Update != nil && cmd.Update.Partitions != nil) {
+		if down := c.cfg.Down(); len(down) > 0 {
+			if err := c.Confirm(ctx); err != nil { // the placement depends on the newest streams
+				return result{}, err
+			}
+			c.State().avoid(&cmd, down)
+		}
+	}
 	cmd.Format = cmd.format()
 	if err := c.State().readable(cmd.Format); err != nil {
 		return result{}, err
