@@ -490,7 +490,9 @@ func (n *Node) Stop(ctx context.Context) error {
 		if n.peers != nil {
 			n.peers.gossip.leave()
 		}
-		n.stopNATS(ctx)
+		draining, cancel := context.WithTimeout(ctx, n.config().DrainTimeout)
+		defer cancel()
+		n.stopNATS(draining)
 		n.handOver(ctx)
 		n.eachLoop(func(l *loop) {
 			for s := range l.sessions {
@@ -499,9 +501,7 @@ func (n *Node) Stop(ctx context.Context) error {
 				}
 			}
 		})
-		ctx, cancel := context.WithTimeout(ctx, n.config().DrainTimeout)
-		defer cancel()
-		n.drain(ctx)
+		n.drain(draining)
 		n.stopErr = n.close()
 		n.log.Info("stopped")
 	})
@@ -561,11 +561,19 @@ func (l *loop) busy() (count int) {
 	return count
 }
 
+// peersTime is how long a node that closes waits for the other nodes. Raft stops only after each entry is committed or its leader has stepped
+// down. A follower with a full disk keeps the leader from both: it answers heartbeats, and takes no entries. Without its connections, the
+// leader steps down within partitionHeartbeat.
+const peersTime = time.Second
+
 // close ends what open and listen started, in the opposite order. Fields are nil if Start did not get that far.
 func (n *Node) close() error {
 	n.draining.Store(true)
 	n.stopNATS(n.ctx)
 	n.cancel()
+	if n.peers != nil {
+		defer time.AfterFunc(peersTime, n.peers.mux.Close).Stop()
+	}
 	var errs []error
 	stopping, stopped := context.WithTimeout(context.Background(), 2*time.Second)
 	errs = append(errs, n.stopHTTP(stopping))
