@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -37,6 +38,8 @@ const (
 	askRestore uint8 = 25 // admin.Restore; restoreAnswer
 
 	askPulse uint8 = 30 // nothing; pulseAnswer
+
+	askReached uint8 = 35 // nothing; the servers that this node reaches
 )
 
 // answer answers a question of another node.
@@ -136,6 +139,8 @@ func (p *peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request
 		return n.answerRestore(ctx, request)
 	case askPulse:
 		return n.answerPulse()
+	case askReached:
+		return json.Marshal(p.reached())
 	case askClock:
 		return json.Marshal(n.config().Clock().UnixMilli())
 	}
@@ -218,7 +223,7 @@ func (n *Node) confirm(ctx context.Context, parts []*partition) error {
 		all.Go(func() error { return p.raft.Group().Confirm(ctx) })
 	}
 	err := all.Wait()
-	if err != nil && ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) {
 		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
 			Message: "no leader confirms what is committed: is a majority of the replicas running? " + err.Error()}
 	}

@@ -143,8 +143,11 @@ func (f *fetch) ready(*cursor, int) bool {
 	return false
 }
 
-// caughtUp implements sink. It waits for records, or answers that there are none.
+// caughtUp implements sink. It waits for records, or answers that there are none. A replica that is cut off cannot know that.
 func (f *fetch) caughtUp(c *cursor) bool {
+	if c.part.cutOff() {
+		return f.failed(c, errCutOff, false)
+	}
 	if wait := time.Until(f.deadline); wait > 0 && f.session.state != stateDraining {
 		if f.timer == nil {
 			f.timer = time.AfterFunc(wait, func() { f.session.loop.post(func() { f.cursor.contained(func(*cursor) { f.timeout() }) }) })

@@ -135,6 +135,9 @@ func (n *Node) followLead(state *cluster.State, p *partition, at *cluster.Partit
 	if n.draining.Load() {
 		return false // this node has just handed over what it led
 	}
+	if n.bridge(p.raft.Group()) != "" {
+		return true
+	}
 	if now.Before(l.next) || n.space.full.Load() || len(p.damage.kept(p.raft.LocalStart())) > 0 || !l.changes.CompareAndSwap(false, true) {
 		return true
 	}

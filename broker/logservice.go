@@ -22,7 +22,7 @@ func (l logNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return l.n
 func (l logNode) Replicas() logapi.Replicas {
 	n := l.n
 	state := n.catalog.State()
-	out := logapi.Replicas{Node: n.identity.Node, Draining: n.draining.Load() || n.stalled.Load(), Nodes: n.nodes(state), State: state}
+	out := logapi.Replicas{Node: n.identity.Node, Draining: n.draining.Load() || n.stalled.Load() || n.cutOff(), Nodes: n.nodes(state), State: state}
 	slices.SortFunc(out.Nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
 	for _, p := range n.partitions.all() {
 		r := logapi.Replica{Stream: p.stream().ID, Partition: p.number}

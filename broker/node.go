@@ -252,6 +252,10 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.listenNATS(); err != nil {
 		return nil, err
 	}
+	if n.peers != nil {
+		n.keeping.Go(n.watchContact)
+		n.keeping.Go(n.keepBridged)
+	}
 	n.log.Info("ready", zap.Stringer("address", n.addr), zap.String("data", n.data.dir), zap.String("cluster", n.identity.ClusterHex),
 		zap.Uint64("node", n.identity.Node), zap.Int("partitions", len(n.partitions.all())), zap.Bool("dev", cfg.Dev), zap.Duration("took", time.Since(began)))
 	return n, nil

@@ -36,6 +36,7 @@ type peers struct {
 	serving  sync.WaitGroup
 	detector *detector
 	gossip   *gossip
+	bridges  atomic.Pointer[bridges] // see keepBridged; nil before its first look
 
 	mu        sync.Mutex                 // guards the fields below
 	closed    bool                       // no more connections are accepted
@@ -135,6 +136,9 @@ func (p *peers) reachAs(ctx context.Context, address string, mine claim) (net.Co
 func (p *peers) linked(l raft.Link) {
 	p.detector.linked(l)
 	p.gossip.linked(l)
+	if port := p.node.natsReady.Load(); port != nil && !l.Up {
+		port.done.Go(func() { port.server.Lost(p.address(l.To)) })
+	}
 }
 
 // address is the latest address of a server; "" if none is known.

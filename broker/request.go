@@ -347,6 +347,9 @@ func (n *Node) appendTopology(b []byte, version uint8, corr uint32, state *clust
 	for _, st := range streams {
 		t.Streams = append(t.Streams, n.describe(st, looked))
 	}
+	if n.outOfDate(t.Streams) {
+		t.Nodes[0].Bits |= wire.NodeDraining // the first is this node
+	}
 	return t.AppendFrames(b, corr)
 }
 

@@ -116,15 +116,20 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	if err != nil {
 		return result{}, err
 	}
+	var unknown error // of the attempt before, which may have written the command
 	for {
 		r, err := c.outcome(ctx, c.group.Forward(ctx, data), answer)
 		if err == nil {
 			return r, r.err
 		}
+		if unknown != nil && errors.Is(err, raft.ErrNotLeader) {
+			return result{}, unknown
+		}
 		err = fmt.Errorf("catalog: %s: %w", cmd.Op, err)
 		if !errors.Is(err, raft.ErrUnknownOutcome) || !cmd.repeatable() {
 			return result{}, err
 		}
+		unknown = err
 		select {
 		case <-time.After(repeatPause):
 		case <-ctx.Done():
@@ -153,7 +158,7 @@ func (c *Catalog) outcome(ctx context.Context, forwarded error, answer <-chan re
 		case <-c.stopped:
 			return result{}, raft.ErrClosed
 		}
-	case errors.Is(forwarded, raft.ErrNotLeader), errors.Is(forwarded, raft.ErrNoPeer): // Forward found no leader before ctx ended
+	case errors.Is(forwarded, raft.ErrNotLeader), errors.Is(forwarded, raft.ErrNoPeer): // Forward found no leader
 		return result{}, fmt.Errorf("%w; nothing was changed", &raft.NotLeaderError{Group: CatalogGroup})
 	case errors.Is(forwarded, raft.ErrRefused), errors.Is(forwarded, raft.ErrClosed), errors.Is(forwarded, raft.ErrFailed):
 		return result{}, forwarded
@@ -208,7 +213,7 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 // Confirm waits until State includes everything that was acknowledged anywhere in the cluster before the call, such as a stream, a
 // node or a producer id that another node has just created.
 //
-// Errors: ctx's error if no leader was reachable in time; raft.ErrClosed; raft.ErrFailed.
+// Errors: ctx's error if no leader was reachable in time; raft.ErrNotLeader if this node is cut off; raft.ErrClosed; raft.ErrFailed.
 func (c *Catalog) Confirm(ctx context.Context) error {
 	if err := c.group.Confirm(ctx); err != nil {
 		return fmt.Errorf("catalog: %w", err)

@@ -13,13 +13,16 @@ import (
 
 // Confirm returns when this replica has applied everything that was acknowledged before the call. It works on any replica. The leader
 // proves with a barrier that it still leads, and returns up to which index the log must be applied. Concurrent calls share one barrier. The
-// only voter of a group needs none. While no leader can be reached, Confirm waits until ctx ends.
+// only voter of a group needs none. While no leader can be reached, Confirm waits until ctx ends or the replica is cut off.
 //
-// Errors: that of ctx, together with the reason why the leader could not answer; ErrClosed; ErrFailed.
-func (g *Group) Confirm(ctx context.Context) error {
+// Errors: that of ctx, together with the reason why the leader could not answer; ErrNotLeader; ErrClosed; ErrFailed.
+func (g *Group) Confirm(ctx context.Context) error { return g.confirm(ctx, g.CutOff) }
+
+// confirm is Confirm. It stops waiting for a leader when giveUp returns true.
+func (g *Group) confirm(ctx context.Context, giveUp func() bool) error {
 	var applied storage.Index
 	again := func(error) bool { return ctx.Err() == nil && g.ctx.Err() == nil }
-	err := g.atLeader(ctx, again, func(leader ServerID) (err error) {
+	err := g.atLeader(ctx, again, giveUp, func(leader ServerID) (err error) {
 		if leader == g.cfg.Server {
 			applied, err = g.confirmHere(ctx)
 			return err

@@ -121,7 +121,7 @@ func (g *Group) clearMissing(r *run) {
 		return
 	}
 	g.goBackground(func() {
-		if g.Confirm(g.ctx) != nil {
+		if g.confirm(g.ctx, func() bool { return false }) != nil { // however long the replica is cut off
 			return
 		}
 		g.restartMu.Lock()

@@ -8,12 +8,12 @@ import (
 )
 
 // Forward sends request to GroupConfig.Forwarded on the leader, which may be this node, and returns its error. While no leader can be
-// reached, it waits until ctx ends. The caller must not change request until Forward returns.
+// reached, it waits until ctx ends or the replica is cut off. The caller must not change request until Forward returns.
 //
 // Errors: those of Forwarded, as Peers.Call returns them; ErrUnknownOutcome if the connection was lost after the request was sent;
-// ErrNotLeader together with the error of ctx; ErrClosed; ErrFailed.
+// ErrNotLeader, alone or together with the error of ctx; ErrClosed; ErrFailed.
 func (g *Group) Forward(ctx context.Context, request []byte) error {
-	return g.atLeader(ctx, notTaken, func(leader ServerID) error {
+	return g.atLeader(ctx, notTaken, g.CutOff, func(leader ServerID) error {
 		if leader == g.cfg.Server {
 			return g.forwardHere(ctx, request)
 		}
@@ -37,11 +37,19 @@ func notTaken(err error) bool {
 	return errors.Is(err, ErrNotLeader) || errors.Is(err, ErrNoPeer) || errors.Is(err, ErrClosed)
 }
 
+// SetCutOff tells the group whether this replica is cut off: it gets nothing from a leader, and that will not change soon. While it is,
+// Confirm and Forward do not wait for a leader.
+func (g *Group) SetCutOff(is bool) { g.cutOff.Store(is) }
+
+// CutOff returns what SetCutOff has set last.
+func (g *Group) CutOff() bool { return g.cutOff.Load() }
+
 // leaderRetry is how long to wait before looking for a leader again.
 const leaderRetry = 20 * time.Millisecond
 
 // atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which again returns false.
-func (g *Group) atLeader(ctx context.Context, again func(error) bool, ask func(leader ServerID) error) error {
+// If giveUp returns true, atLeader returns a *NotLeaderError instead of repeating.
+func (g *Group) atLeader(ctx context.Context, again func(error) bool, giveUp func() bool, ask func(leader ServerID) error) error {
 	for {
 		err := error(&NotLeaderError{Group: g.cfg.ID})
 		if leader := g.Leader(); leader != "" {
@@ -49,6 +57,9 @@ func (g *Group) atLeader(ctx context.Context, again func(error) bool, ask func(l
 		}
 		if err == nil || !again(err) {
 			return err
+		}
+		if giveUp() {
+			return &NotLeaderError{Group: g.cfg.ID}
 		}
 		select {
 		case <-time.After(leaderRetry):

@@ -31,6 +31,8 @@ type Group struct {
 	learners atomic.Pointer[map[ServerID]bool]
 	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's timers depend on it.
 	single   atomic.Bool
+	refused  atomic.Bool   // the last entries of a leader were refused with ErrFull
+	cutOff   atomic.Bool   // see SetCutOff
 	growing  atomic.Bool   // another server is about to be added
 	reported atomic.Uint64 // index of the first damaged entry that was needed, in this run or leadership; 0 if there was none
 	slots    chan struct{} // one for each proposal in raft's hands

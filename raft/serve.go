@@ -57,7 +57,11 @@ func (g *Group) Deliver(request any) (any, error) {
 	}
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
-		if g.published(r.Entries) && g.cfg.Full() {
+		full := g.published(r.Entries) && g.cfg.Full()
+		if len(r.Entries) > 0 {
+			g.refused.Store(full)
+		}
+		if full {
 			return nil, ErrFull
 		}
 		for _, l := range r.Entries {
@@ -84,6 +88,9 @@ func (g *Group) Deliver(request any) (any, error) {
 	}
 	return response, err
 }
+
+// RefusesRecords reports whether this replica falls behind its leader because its disk has no room.
+func (g *Group) RefusesRecords() bool { return g.refused.Load() && g.cfg.Full() && !g.IsLeader() }
 
 // published reports whether there are entries and all of them hold records of publishers. A replica with
 // a full disk refuses only such requests. It accepts all others completely, because entries such as a

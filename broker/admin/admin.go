@@ -128,6 +128,7 @@ type Server struct {
 	grpc     *grpc.Server
 	health   *health.Server
 	draining atomic.Bool
+	cutOff   cutOff
 	ending   context.Context // ends streams that only watch
 	end      context.CancelFunc
 	calls    *rate.Limiter
@@ -171,9 +172,7 @@ func New(cfg Config) *Server {
 	}
 	healthpb.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
-	for name := range s.grpc.GetServiceInfo() {
-		s.health.SetServingStatus(name, healthpb.HealthCheckResponse_SERVING)
-	}
+	s.setHealth(healthpb.HealthCheckResponse_SERVING)
 	return s
 }
 

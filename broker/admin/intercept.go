@@ -75,6 +75,8 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 		defer cancel()
 	}
 	err = s.contained(info.FullMethod, func() error {
+		ctx, stop := s.untilCutOff(ctx, info.FullMethod)
+		defer stop()
 		ctx, id, err := s.identify(ctx)
 		if err == nil {
 			err = s.authorize(id, info.FullMethod, request)
@@ -103,6 +105,8 @@ func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		ctx, end := context.WithCancelCause(ctx)
 		defer end(nil)
 		defer context.AfterFunc(s.ending, func() { end(errEnding) })()
+		ctx, stop := s.untilCutOff(ctx, info.FullMethod)
+		defer stop()
 		go s.recheck(ctx, info.FullMethod, end)
 		err = handler(srv, &watching{ss, ctx})
 		if why := context.Cause(ctx); why != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {

@@ -55,6 +55,8 @@ type conn struct {
 	partial   atomic.Int64 // since when an operation has been arriving, Unix ns; 0: none is
 	pinged    atomic.Bool  // the client owes a PONG
 
+	usedStreams atomic.Bool // the client has sent something to a stream or to JetStream
+
 	mu   sync.Mutex // guards subs
 	subs map[string]*subscription
 
@@ -225,6 +227,7 @@ func (c *conn) violates(what, subject string, err error) {
 // publish serves PUB and HPUB.
 func (c *conn) publish(o *operation) {
 	if bytes.HasPrefix(o.subject, []byte("$JS.")) {
+		c.usedStreams.Store(true)
 		c.jetstream(o)
 		return
 	}
@@ -233,6 +236,7 @@ func (c *conn) publish(o *operation) {
 		return
 	}
 	if t := c.target(o.subject); t != nil {
+		c.usedStreams.Store(true)
 		c.store(t, o)
 		return
 	}

@@ -61,6 +61,9 @@ func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
 		if here {
 			return false, nil
 		}
+		if c.server.cutOff.Load() {
+			return false, errCutOff
+		}
 		if address != "" && c.options.Hops < mostHops {
 			var l *link
 			if l, err = c.link(address); err == nil {

@@ -93,6 +93,11 @@ func (c *conn) store(t *target, o *operation) {
 	}
 	p := &publication{Message: client.Message{Subject: string(o.subject), Value: o.data}, conn: c, target: t, reply: string(o.reply)}
 	e, err := p.read(o)
+	if err == nil && c.server.cutOff.Load() {
+		if _, here := c.server.node.Leader(t.stream.ID); !here {
+			err = errCutOff
+		}
+	}
 	if err != nil {
 		p.refuse(err)
 		return

@@ -31,6 +31,7 @@ type Server struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	ids    atomic.Uint64
+	cutOff atomic.Bool // see SetCutOff
 	router router
 	done   sync.WaitGroup
 
@@ -269,6 +270,9 @@ func (s *Server) watch() {
 			for _, c := range s.all() {
 				c.look(now, &limits)
 				c.recheck()
+				if s.cutOff.Load() && c.needsStreams() {
+					c.sendAway()
+				}
 			}
 		case <-s.ctx.Done():
 			return

@@ -93,21 +93,30 @@ func (e *notSent) Unwrap() error { return e.error }
 // request makes a call on the main connection. After a lost connection or a retriable error it calls
 // again, until ctx ends. With once, it does not call again if a node may have carried out the request.
 func (c *Client) request(ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte) ([]wire.Frame, error) {
+	frames, _, err := c.requestAt(ctx, once, encode)
+	return frames, err
+}
+
+// requestAt is request, and also returns the connection on which the answer came.
+func (c *Client) requestAt(ctx context.Context, once bool, encode func(dst []byte, corr uint32) []byte) ([]wire.Frame, *conn, error) {
 	var refusal *Error // the last retriable error
 	for attempt := 0; ; attempt++ {
 		cn, err := c.main(ctx)
 		if err != nil {
-			return nil, refusal.explain(ctx, err)
+			return nil, nil, refusal.explain(ctx, err)
 		}
 		frames, err := cn.call(ctx, encode)
 		if err == nil {
-			return frames, nil
+			return frames, cn, nil
 		}
 		if e := (*Error)(nil); errors.As(err, &e) && e.Retriable {
 			refusal = e
 		}
+		if errors.Is(err, ErrNotLeader) {
+			c.leave(ctx, cn)
+		}
 		if err = c.retry(ctx, attempt, once, err); err != nil {
-			return nil, refusal.explain(ctx, err)
+			return nil, nil, refusal.explain(ctx, err)
 		}
 	}
 }

@@ -20,7 +20,8 @@ const DefaultPort = "7420"
 // one for requests about the cluster, others to the leaders of the partitions that it publishes
 // to, and to replicas of the partitions that it reads. All methods are safe for concurrent use.
 //
-// If a connection is lost, the client reconnects by itself. Meanwhile calls wait until their context ends.
+// If a connection is lost, the client reconnects by itself. Meanwhile calls wait until their context ends. The
+// client also leaves a node that is cut off from the other nodes.
 type Client struct {
 	cfg       config
 	proof     proof
@@ -40,10 +41,12 @@ type Client struct {
 	turn      atomic.Uint64 // counts calls of rankNodes, so that subscriptions read from the replicas in turn
 	refusal   atomic.Pointer[refusal]
 	moves     atomic.Uint64 // counts producers that ended because their stream was deleted
+	replaced  chan struct{} // tells supervise that another connection is the main one
 
 	mu            sync.Mutex
 	closing       bool                // Close was called: nothing new begins
 	current       *conn               // the main connection, for requests about the cluster; nil while there is none
+	lastMain      *conn               // the main connection, or the one before
 	currentSet    chan struct{}       // closed when current or lockedOut is set
 	lockedOut     error               // why no node accepts the client any more; nil while there is a connection
 	goawayAddress string              // the address that the node of the main connection named in its GOAWAY, or empty
@@ -101,6 +104,7 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.currentSet = make(chan struct{})
+	c.replaced = make(chan struct{}, 1)
 	c.closed = make(chan struct{})
 	c.seed = maphash.MakeSeed()
 	c.turn.Store(rand.Uint64N(1 << 32))
@@ -135,7 +139,7 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	c.useLocked(cn)
 	c.mu.Unlock()
 	c.wg.Go(c.callbacks.run)
-	c.wg.Go(func() { c.supervise(cn) })
+	c.wg.Go(c.supervise)
 	return c, nil
 }
 

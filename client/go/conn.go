@@ -298,6 +298,7 @@ func (cn *conn) pong(f wire.Frame) error {
 // In a cluster of several nodes, the client leaves a node that is cut off, because other nodes can serve it.
 const (
 	answerTimeout  = 2 * time.Second  // how long a node may be silent that owes an answer
+	readerSilence  = time.Second      // how long a node may send no records before the client pings it, and it owes an answer
 	silenceTimeout = 15 * time.Second // how long any other node may be silent
 	slowestLink    = 128 << 10        // bytes/s; a node is silent while it receives a batch, so a large batch gives it more time
 )
@@ -319,11 +320,15 @@ func (cn *conn) keepAlive() {
 			return
 		case <-ticker.C:
 		}
-		bound := idle
+		bound, limit := idle, idle // limit is lower than bound while the node serves readers
 		if cn.c.topology.hasSeveralNodes() {
+			answer := answerTimeout + time.Duration(cn.largest.Load())*time.Second/slowestLink
 			bound = min(bound, silenceTimeout)
 			if cn.awaitsAnswer() {
-				bound = min(bound, answerTimeout+time.Duration(cn.largest.Load())*time.Second/slowestLink)
+				bound = min(bound, answer)
+			}
+			if limit = bound; cn.hasReaders() {
+				limit = min(bound, readerSilence+answer)
 			}
 		}
 		if cn.unacked.Load() == 0 {
@@ -331,11 +336,11 @@ func (cn *conn) keepAlive() {
 		}
 		if reads := cn.reads.Load(); reads != seen {
 			seen, silent = reads, 0
-		} else if silent += tick; silent > bound {
-			cn.fail(fmt.Errorf("nothing came from the node for %v", bound))
+		} else if silent += tick; silent > limit {
+			cn.fail(fmt.Errorf("nothing came from the node for %v", limit))
 			return
 		}
-		if unasked += tick; unasked+tick > min(bound, cn.sessionTime(bound))/3 {
+		if unasked += tick; unasked+tick > min(bound, cn.sessionTime(bound))/3 || limit < bound && silent >= readerSilence {
 			unasked = 0
 			cn.out.add(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
 			cn.out.writeSoon()
@@ -355,6 +360,13 @@ func (cn *conn) awaitsAnswer() bool {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
 	return cn.calls > 0 || cn.unacked.Load() > 0
+}
+
+// hasReaders reports whether subscriptions or members of consumers get their records on this connection.
+func (cn *conn) hasReaders() bool {
+	cn.mu.Lock()
+	defer cn.mu.Unlock()
+	return cn.credit > 0
 }
 
 // openLocked begins a conversation. It fails if the connection is dead or draining.

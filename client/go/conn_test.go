@@ -303,3 +303,26 @@ func TestConnect(t *testing.T) {
 		}
 	}
 }
+
+// The client also leaves a silent node of several from which it only reads.
+func TestSilentNodeOfReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "a:1", "b:1")
+		c := n.connect("a:1")
+		defer c.Close()
+		a := n.accept("a:1")
+		r := async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "orders.>", FromFirst()) })
+		a.metadata(orders(1))
+		a.wantSubscribe("[]")
+		if got := wait(t, r); got.err != nil {
+			t.Fatal(got.err)
+		}
+		n.setDown("a:1", true) // for new connections
+		a.silent.Store(true)
+		start := time.Now()
+		n.accept("b:1")
+		if took := time.Since(start); took > 2*answerTimeout {
+			t.Errorf("it took the client %v to leave", took)
+		}
+	})
+}

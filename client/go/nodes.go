@@ -19,22 +19,20 @@ import (
 const nodeTimeout = time.Second
 
 type dialing struct {
-	done chan struct{}
-	cn   *conn
-	err  error
+	began time.Time
+	done  chan struct{}
+	cn    *conn
+	err   error
 }
 
-// supervise maintains the main connection, beginning with cn.
-func (c *Client) supervise(cn *conn) {
+// supervise maintains the main connection.
+func (c *Client) supervise() {
 	state := Connected
 	soon := 0 // how many connections in a row ended soon after they began
 	for {
 		c.reportState(state, nil)
 		began := time.Now()
-		select {
-		case <-cn.removed:
-		case <-c.ctx.Done():
-		}
+		cn := c.awaitLoss()
 		if c.ctx.Err() != nil {
 			return
 		}
@@ -90,7 +88,7 @@ func (c *Client) useLocked(cn *conn) {
 	w := &cn.welcome
 	c.lastServer = Server{Address: cn.address, Cluster: w.Cluster, Node: w.Node, Software: w.Server, BatchLimit: batchLimit(w)}
 	c.limit.Store(int64(c.lastServer.BatchLimit))
-	c.goawayAddress = ""
+	c.lastMain, c.goawayAddress = cn, ""
 	if !cn.isRemoved && c.current == nil {
 		c.current, c.lockedOut = cn, nil
 		close(c.currentSet)
@@ -244,7 +242,7 @@ func (c *Client) connTo(ctx context.Context, addr string) (*conn, error) {
 	}
 	d := c.dialing[addr]
 	if d == nil {
-		d = &dialing{done: make(chan struct{})}
+		d = &dialing{began: time.Now(), done: make(chan struct{})}
 		c.dialing[addr] = d
 		c.wg.Go(func() {
 			d.cn, d.err = c.dial(c.ctx, addr)

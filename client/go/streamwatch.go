@@ -68,6 +68,12 @@ func (w *streamWatch) frame(cn *conn, f wire.Frame, _ *buffer) error {
 		if e.Bits&wire.ErrorEndsConnection != 0 {
 			return fromWire(&e)
 		}
+		if e.Code == wire.CodeNotLeader { // the node is cut off
+			w.c.spawn(func() {
+				w.c.leave(w.c.ctx, cn)
+				w.c.watchStreams(w.c.ctx, w.filter)
+			})
+		}
 		return nil
 	}
 	return protocolError("%s to a watch of streams", f.Op)

@@ -357,13 +357,20 @@ func (t *topology) nodeAt(address string) uint64 {
 	return 0
 }
 
-// metadata asks the cluster and stores the answer in the topology.
+// metadata asks the cluster and stores the answer in the topology. It returns the answer of a node that is cut off only if no other node has a
+// better one.
 func (c *Client) metadata(ctx context.Context, m wire.Metadata) (*wire.Topology, error) {
-	frames, err := c.request(ctx, false, m.AppendTo)
-	if err != nil {
-		return nil, err
+	for tried := []uint64(nil); ; {
+		frames, cn, err := c.requestAt(ctx, false, m.AppendTo)
+		if err != nil {
+			return nil, err
+		}
+		top, err := c.learn(frames)
+		if err != nil || !outOfDate(top) || slices.Contains(tried, cn.welcome.Node) || !c.leave(ctx, cn, tried...) {
+			return top, err
+		}
+		tried = append(tried, cn.welcome.Node)
 	}
-	return c.learn(frames)
 }
 
 func (c *Client) learn(frames []wire.Frame) (*wire.Topology, error) {
@@ -498,7 +505,8 @@ func (c *Client) refreshPlaces(st *stream, partition uint32) {
 	m := wire.Metadata{Select: wire.SelectStream, Name: st.name}
 	err := errNoReplica
 	for _, node := range st.readOrder(c, partition) {
-		if _, err = c.metadataOf(ctx, node, m); err == nil || errors.Is(err, ErrUnknownStream) {
+		var top *wire.Topology
+		if top, err = c.metadataOf(ctx, node, m); err == nil && !outOfDate(top) || errors.Is(err, ErrUnknownStream) {
 			break
 		}
 	}

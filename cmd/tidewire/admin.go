@@ -6,16 +6,19 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // admin makes one request about streams.
@@ -36,11 +39,13 @@ func (cn *connection) adminCall(ctx context.Context, id explain.ID, what string,
 	}
 	ctx, cancel := cn.request(ctx)
 	defer cancel()
-	err = cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		if err := cn.sameCluster(ctx, conn); err != nil {
-			return err
-		}
-		return f(ctx, conn)
+	err = untilLed(ctx, func() error {
+		return cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+			if err := cn.sameCluster(ctx, conn); err != nil {
+				return err
+			}
+			return f(ctx, conn)
+		})
 	})
 	if err == nil {
 		return nil
@@ -53,6 +58,33 @@ func (cn *connection) adminCall(ctx context.Context, id explain.ID, what string,
 	return adminProblem(id, what, err)
 }
 
+// leaderPause is the wait before the nodes are asked again, if they have no leader.
+const leaderPause = 250 * time.Millisecond
+
+// untilLed calls ask again while the nodes say that they have no leader. If ctx ends first, it returns what they have said.
+func untilLed(ctx context.Context, ask func() error) error {
+	err := ask()
+	for leaderless(err) {
+		select {
+		case <-time.After(leaderPause):
+		case <-ctx.Done():
+			return err
+		}
+		if next := ask(); status.Code(next) != codes.DeadlineExceeded {
+			err = next
+		}
+	}
+	return err
+}
+
+// leaderless reports whether err is NOT_LEADER from the admin API.
+func leaderless(err error) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool {
+		info, ok := d.(*errdetails.ErrorInfo)
+		return ok && info.Reason == wire.CodeNotLeader.String()
+	})
+}
+
 // askAdmin makes a request at the first address that serves the admin API. It tries the addresses that the user gave, and then those that
 // the nodes there name for it (admin.listen). Behind a port mapping a named address may lead nowhere, or to another node.
 func (cn *connection) askAdmin(ctx context.Context, f func(context.Context, *grpc.ClientConn) error) error {
@@ -60,10 +92,36 @@ func (cn *connection) askAdmin(ctx context.Context, f func(context.Context, *grp
 }
 
 // askAdminAt is askAdmin for other addresses than those that the user gave.
-func (cn *connection) askAdminAt(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) (err error) {
-	for _, address := range addresses {
-		if err = cn.proof.admin(ctx, address, f); status.Code(err) != codes.Unavailable {
+func (cn *connection) askAdminAt(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) error {
+	if len(addresses) > 1 {
+		if err := cn.askFirst(ctx, addresses, ifServing(f)); status.Code(err) != codes.Unavailable {
 			return err
+		}
+	}
+	return cn.askFirst(ctx, addresses, f)
+}
+
+// ifServing returns a request that makes f, unless the node says that it stops or is cut off from the others. Such a node knows less.
+func ifServing(f func(context.Context, *grpc.ClientConn) error) func(context.Context, *grpc.ClientConn) error {
+	return func(ctx context.Context, conn *grpc.ClientConn) error {
+		said, _ := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest)) // after an error, f fails as well
+		if said.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING {
+			return status.Error(codes.Unavailable, "the node stops, or is cut off from the other nodes")
+		}
+		return f(ctx, conn)
+	}
+}
+
+// askFirst makes a request at one address after the other, until a node is available. The error of a node without a leader comes before
+// that of an address at which no node answers.
+func (cn *connection) askFirst(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) (err error) {
+	for _, address := range addresses {
+		next := cn.proof.admin(ctx, address, f)
+		if status.Code(next) != codes.Unavailable {
+			return next
+		}
+		if !leaderless(err) {
+			err = next
 		}
 	}
 	for _, address := range addresses {
@@ -82,7 +140,9 @@ func (cn *connection) askAdminAt(ctx context.Context, addresses []string, f func
 		if err = cn.proof.admin(ctx, other, f); errors.Is(err, errOtherCluster) {
 			err = &namedError{address, other, err.Error()}
 		}
-		return err
+		if status.Code(err) != codes.Unavailable {
+			return err
+		}
 	}
 	return err
 }

@@ -102,6 +102,11 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 func (cn *connection) createStream(ctx context.Context, cl *client.Client, cfg *client.StreamConfig, what string) (j streamJSON, st client.Stream, existed bool, err error) {
 	_, missing := cl.Stream(ctx, cfg.Name)
 	st, err = cl.CreateStream(ctx, *cfg)
+	if errors.Is(err, client.ErrUnknownOutcome) { // for example, the node was cut off meanwhile
+		if _, gone := cl.Stream(ctx, cfg.Name); errors.Is(gone, client.ErrUnknownStream) {
+			st, err = cl.CreateStream(ctx, *cfg)
+		}
+	}
 	j, existed = toJSON(&st), missing == nil
 	j.KeepLatest = uint32(cfg.KeepLatest)
 	if errors.Is(err, client.ErrStreamExists) {

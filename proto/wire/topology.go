@@ -92,7 +92,7 @@ type NodeBits uint8
 // The bits of version 1.
 const (
 	NodeSelf     NodeBits = 1 // the node that sent the frame
-	NodeDraining NodeBits = 2
+	NodeDraining NodeBits = 2 // it stops or is cut off from the other nodes: ask another one
 )
 
 // StreamInfo describes one stream and says where its partitions are.

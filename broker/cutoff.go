@@ -1,0 +1,188 @@
+package broker
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// A replica is cut off if it reaches no leader and cannot expect one, or if its disk has no room for the leader's records. watchContact
+// decides that for the catalog and for each partition, and stores it in the group (raft.Group.CutOff). The node as a whole is cut off if its
+// catalog is. Everything else follows from that:
+//
+//	requests       that need the leader fail with NOT_LEADER, on every door: the group does not wait
+//	readers        get NOT_LEADER when they have read all that the replica has
+//	TOPOLOGY       marks the node as draining, so that the client asks another node
+//	gRPC           the node is not serving, and calls of LogService that wait fail
+//	NATS           clients are disconnected, so that they connect to another node
+//
+// The node still serves what needs no other node. It cannot tell whether the others are down, and then clients have no better one.
+
+const (
+	// minorityFor is how long a replica has no link to a majority of its voters before it is cut off. A link that broke is back sooner.
+	minorityFor = watchEvery / 2
+	// electionFor is how long a replica that has these links waits for a leader before it is cut off.
+	electionFor = 2 * time.Second
+	// endWaitsEvery is how often the node looks for readers that have come to wait at a replica that is cut off.
+	endWaitsEvery = time.Second
+)
+
+// contact is what a replica reaches of its group.
+type contact uint8
+
+const (
+	contactLeader   contact = iota // a leader; or it leads, and reaches a majority
+	contactMajority                // a majority of the voters, but no leader
+	contactMinority                // neither
+)
+
+// contactOf returns what the replica on the server me reaches. up are the servers to which it has a link, and me. A replica that has just
+// been added knows no members.
+func contactOf(me, leader raft.ServerID, members func() []raft.Member, up []raft.ServerID) contact {
+	if leader != me && slices.Contains(up, leader) {
+		return contactLeader
+	}
+	voters, reached := 0, 0
+	for _, m := range members() {
+		if m.Voter {
+			voters++
+			if slices.Contains(up, m.Server) {
+				reached++
+			}
+		}
+	}
+	switch {
+	case voters > 0 && reached <= voters/2:
+		return contactMinority
+	case leader == me:
+		return contactLeader
+	}
+	return contactMajority
+}
+
+// lostContact says since when a replica has had a contact other than contactLeader.
+type lostContact struct {
+	contact
+	since time.Time
+}
+
+func (l lostContact) cutOff(now time.Time) bool {
+	return l.contact == contactMinority && now.Sub(l.since) >= minorityFor || l.contact == contactMajority && now.Sub(l.since) >= electionFor
+}
+
+// watchContact decides which replicas are cut off, until the node stops.
+func (n *Node) watchContact() {
+	tick := time.NewTicker(watchEvery)
+	defer tick.Stop()
+	var lost map[*raft.Group]lostContact
+	var ended time.Time // when endWaits last ran
+	for {
+		select {
+		case <-tick.C:
+		case <-n.ctx.Done():
+			return
+		}
+		now, up, was := time.Now(), n.peers.detector.connected(), n.cutOff()
+		still, end := make(map[*raft.Group]lostContact), false
+		for _, g := range n.groups() {
+			l := lost[g]
+			if c := contactOf(n.server, g.Leader(), g.Members, up); c != l.contact {
+				l = lostContact{c, now}
+			}
+			if l.contact != contactLeader {
+				still[g] = l
+			}
+			is := l.cutOff(now) || g.RefusesRecords()
+			end = end || is && (!g.CutOff() || now.Sub(ended) >= endWaitsEvery)
+			g.SetCutOff(is)
+		}
+		lost = still
+		if n.cutOff() != was {
+			n.tellCutOff(!was)
+		}
+		if end {
+			ended = now
+			n.eachLoop(func(l *loop) {
+				for s := range l.sessions {
+					s.contained((*session).endWaits)
+				}
+			})
+		}
+	}
+}
+
+// cutOff reports whether the node is cut off. It may then know nothing of the newest streams, and cannot change any.
+func (n *Node) cutOff() bool { return n.catalog.Group().CutOff() }
+
+// cutOff reports whether the replica is cut off. It may then lack any number of records.
+func (p *partition) cutOff() bool { return p.raft.Group().CutOff() }
+
+// tellCutOff tells the log and the doors for gRPC and NATS that the node is cut off, or is not any more.
+func (n *Node) tellCutOff(is bool) {
+	if is {
+		n.log.Warn("this node reaches no leader of the cluster: it sends clients to other nodes")
+	} else {
+		n.log.Info("this node is not cut off any more")
+	}
+	n.admin.SetCutOff(is)
+	if p := n.natsReady.Load(); p != nil {
+		p.server.SetCutOff(is)
+	}
+}
+
+// errCutOff is the answer to a client that would wait in vain at this node.
+var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
+	Message: "this node gets nothing from a leader: ask another node; if all say so, check that a majority of the nodes runs"}
+
+// endWaits ends the conversations that wait for news which cannot reach this node.
+func (s *session) endWaits() {
+	if s.state >= stateClosing {
+		return
+	}
+	for corr, conv := range s.conversations {
+		inVain := false
+		switch conv := conv.(type) {
+		case *subscription:
+			inVain = conv.waitsInVain()
+		case *fetch:
+			inVain = conv.cursor.waitsInVain()
+		case *streamWatch:
+			inVain = s.node.cutOff()
+		}
+		if inVain {
+			s.finish(corr)
+			s.refuseRequest(corr, errCutOff)
+		}
+	}
+}
+
+// waitsInVain reports whether the cursor has read all records of a replica that gets no new ones.
+func (c *cursor) waitsInVain() bool { return c.state == cursorWaiting && c.part.cutOff() }
+
+// waitsInVain reports whether the subscription may miss records of a partition. It also does if it has nothing to read and may miss a new
+// stream.
+func (sub *subscription) waitsInVain() bool {
+	idle := true
+	for _, c := range sub.cursors {
+		if c.waitsInVain() {
+			return true
+		}
+		idle = idle && c.state == cursorWaiting
+	}
+	return idle && !sub.fixed && sub.session.node.cutOff()
+}
+
+// outOfDate reports whether the node may have missed any change of the streams or their partitions, because it is cut off.
+func (n *Node) outOfDate(streams []wire.StreamInfo) bool {
+	all := n.partitions.all()
+	for i := range streams {
+		for number := range streams[i].Partitions {
+			if p := all[partKey{streams[i].ID, uint32(number)}]; p != nil && p.cutOff() {
+				return true
+			}
+		}
+	}
+	return n.cutOff()
+}

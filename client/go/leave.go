@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A node that is cut off from the other nodes still answers the client. It refuses what needs a leader with NOT_LEADER, and marks itself as
+// draining in TOPOLOGY. The client then makes its requests at another node. It keeps the connection, because the node may be the only one
+// that has some partitions.
+
+// outOfDate reports whether the node that sent top says that the client should ask another one.
+func outOfDate(top *wire.Topology) bool {
+	return slices.ContainsFunc(top.Nodes, func(n wire.NodeInfo) bool { return n.Bits&wire.NodeSelf != 0 && n.Bits&wire.NodeDraining != 0 })
+}
+
+// leave makes the connection to another node the main one, if that is cn. It leaves out the nodes in tried. It returns false if cn stays the
+// main connection, because no other node answers.
+func (c *Client) leave(ctx context.Context, cn *conn, tried ...uint64) bool {
+	if !c.topology.hasSeveralNodes() { // the node may have refused the first request of this client
+		if frames, err := cn.call(ctx, (&wire.Metadata{Select: wire.SelectAll}).AppendTo); err == nil {
+			_, _ = c.learn(frames) // otherwise the client knows only the addresses given to Connect
+		}
+	}
+	for _, address := range c.candidates(cn.address) {
+		c.mu.Lock()
+		left, d := c.current != cn, c.dialing[address]
+		c.mu.Unlock()
+		if left {
+			return true
+		}
+		if d != nil && time.Since(d.began) > nodeTimeout { // while nodes are down, not every request waits for them
+			continue
+		}
+		other, err := c.connWithTimeout(ctx, address)
+		if err == nil && other.welcome.Node != cn.welcome.Node && !slices.Contains(tried, other.welcome.Node) && c.replaceMain(cn, other) {
+			return true
+		}
+	}
+	return false
+}
+
+// replaceMain makes other the main connection, if that is still cn. It returns false if cn stays.
+func (c *Client) replaceMain(cn, other *conn) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current == cn && !other.isRemoved {
+		c.cfg.logger.Info("the node reaches no leader: using another one", "address", cn.address, "other", other.address)
+		c.avoidLocked(cn.address)
+		c.current, c.currentSet = nil, make(chan struct{})
+		c.useLocked(other)
+		select {
+		case c.replaced <- struct{}{}:
+		default:
+		}
+	}
+	return c.current != cn
+}
+
+// awaitLoss waits until the main connection is out of use, and returns it. It returns nil if the client is closed first.
+func (c *Client) awaitLoss() *conn {
+	for c.ctx.Err() == nil {
+		c.mu.Lock()
+		cn, lost := c.lastMain, c.lastMain.isRemoved
+		c.mu.Unlock()
+		if lost {
+			return cn
+		}
+		select {
+		case <-cn.removed:
+		case <-c.replaced:
+		case <-c.ctx.Done():
+		}
+	}
+	return nil
+}
