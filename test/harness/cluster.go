@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,6 +28,9 @@ type ClusterConfig struct {
 
 	// Place changes the configuration of one node, counted from 0: for example its disk and its network.
 	Place func(node int, cfg *Config)
+
+	// Switch carries the connections between the nodes. Default: they connect directly.
+	Switch *Switch
 }
 
 // clusterSecret is the secret that the nodes of a test share.
@@ -40,6 +44,9 @@ func NewCluster(t testing.TB, cfg ClusterConfig) *Cluster {
 	t.Helper()
 	if cfg.Nodes == 0 {
 		cfg.Nodes = 3
+	}
+	if cfg.Switch != nil && secure() {
+		t.Skip("a switch cannot tell which node has dialled if the nodes use TLS")
 	}
 	c := &Cluster{t: t, cfg: cfg}
 	for range cfg.Nodes {
@@ -57,6 +64,10 @@ func (c *Cluster) Add() *Server {
 	}
 	if c.cfg.Place != nil {
 		c.cfg.Place(c.made, &node)
+	}
+	if c.cfg.Switch != nil {
+		node.Address = cmp.Or(node.Address, FreeAddress(c.t))
+		node.Flags = append(node.Flags, "--advertise", c.cfg.Switch.Port(node.Address))
 	}
 	s := NewServer(c.t, node)
 	c.made++

@@ -14,6 +14,9 @@
 //	subscriber.go  a subscription that lasts through all faults
 //	fetcher.go     reads one node all the time, and compares what all nodes return
 //	network_*.go   hosts on a switch that can lose packets
+//	switch.go      cuts nodes from each other while clients reach all, without rights
+//	progress.go    checks that clients go on while a fault lasts
+//	repeats.go     checks the order in which consumers and queues give records again
 //	volume_*.go    ext4 on a loop device whose power can be cut
 //	figures.go     what a run measured
 //

@@ -1,0 +1,213 @@
+package test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/grpcbalance"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/test/harness"
+)
+
+// stallLimit is when a client counts as stalled. Clients go on within 5 s on a machine that has time for them; the test reports how long they
+// took.
+const stallLimit = 14 * time.Second
+
+// follower is a program that reads the stream jobs. It notes how far it has read in each partition.
+type follower struct {
+	mu    sync.Mutex
+	next  map[uint32]uint64
+	moved chan struct{}
+}
+
+func newFollower() *follower {
+	return &follower{next: make(map[uint32]uint64), moved: make(chan struct{}, 1)}
+}
+
+func (f *follower) came(r client.Record) error {
+	f.mu.Lock()
+	f.next[r.Partition] = max(f.next[r.Partition], r.Offset+1)
+	f.mu.Unlock()
+	select {
+	case f.moved <- struct{}{}:
+	default:
+	}
+	return nil
+}
+
+// await waits until the program has read up to the acknowledged records.
+func (f *follower) await(ctx context.Context, acks []client.Ack) error {
+	for len(acks) > 0 {
+		f.mu.Lock()
+		there := f.next[acks[0].Partition] > acks[0].Offset
+		f.mu.Unlock()
+		if there {
+			acks = acks[1:]
+			continue
+		}
+		select {
+		case <-f.moved:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// jobPartitions is how many partitions the stream jobs has: one for each node to lead.
+const jobPartitions = 3
+
+// publishJobs publishes a record to each partition.
+func publishJobs(ctx context.Context, c *client.Client) (acks []client.Ack, err error) {
+	for key, reached := 0, map[uint32]bool{}; len(reached) < jobPartitions; key++ {
+		ack, err := c.Publish(ctx, client.Message{Subject: "jobs", Key: fmt.Append(nil, key)})
+		if err != nil {
+			return nil, err
+		}
+		acks, reached[ack.Partition] = append(acks, ack), true
+	}
+	return acks, nil
+}
+
+// TestClientsFindTheMajority cuts nodes from each other while clients reach all of them. Every kind of client must go on while the fault
+// lasts, also if it began at the node that is cut off. Consumers and queues must give records again in order.
+func TestClientsFindTheMajority(t *testing.T) {
+	t.Parallel()
+	sw := harness.NewSwitch(t)
+	c := harness.NewCluster(t, harness.ClusterConfig{Switch: sw})
+	c.Tidewire("stream", "create", "jobs", "--partitions", fmt.Sprint(jobPartitions))
+	c.Tidewire("stream", "create", "values", "--keep-latest", "1")
+	inOrder, byKey := harness.NewRepeats(false), harness.NewRepeats(true)
+	var reading sync.WaitGroup
+	t.Cleanup(reading.Wait)
+	must := func(err error) {
+		t.Helper()
+		if err != nil && t.Context().Err() == nil {
+			t.Error(err)
+		}
+	}
+	writer := harness.Connect(t, c.Addresses())
+	progress := harness.NewProgress(t)
+	follow := func(name string, each func(*follower) error) {
+		f := newFollower()
+		reading.Go(func() { must(each(f)) })
+		progress.Repeat(name, func(ctx context.Context) error {
+			acks, err := publishJobs(ctx, writer)
+			if err != nil {
+				return err
+			}
+			return f.await(ctx, acks)
+		})
+	}
+	for i, node := range c.Nodes {
+		name := fmt.Sprintf(" at node %d", i+1)
+		follow("a subscriber"+name, func(f *follower) error {
+			sub, err := harness.Connect(t, node.Address()).Subscribe(t.Context(), "jobs", client.FromFirst())
+			if err != nil {
+				return err
+			}
+			return sub.Each(t.Context(), f.came)
+		})
+		kv := harness.Connect(t, node.Address()).KV("values")
+		progress.Repeat("a key-value store"+name, func(ctx context.Context) error {
+			_, err := kv.Put(ctx, name, nil)
+			if err == nil {
+				_, err = kv.Get(ctx, name)
+			}
+			return err
+		})
+		progress.Repeat("a new client"+name, func(ctx context.Context) error { return beginAt(ctx, node.Address()) })
+	}
+	follow("a consumer", func(f *follower) error {
+		consumer, err := harness.Connect(t, c.Addresses()).Consumer(t.Context(), "copy", "jobs")
+		if err != nil {
+			return err
+		}
+		return consumer.Each(t.Context(), func(r client.Record) error { inOrder.Came(r); return f.came(r) })
+	})
+	follow("a queue", func(f *follower) error {
+		queue, err := harness.Connect(t, c.Addresses()).Queue(t.Context(), "workers", "jobs")
+		if err != nil {
+			return err
+		}
+		return queue.Each(t.Context(), func(d client.Delivery) error { byKey.Came(d.Record); return f.came(d.Record) })
+	})
+	conn, err := grpcbalance.NewClient("tidewire:///"+c.Addresses(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	progress.Repeat("grpcbalance", func(ctx context.Context) (err error) {
+		for key := 0; key < 8 && err == nil; key++ {
+			_, err = logv1.NewLogServiceClient(conn).Produce(ctx, &logv1.ProduceRequest{Message: &logv1.Message{Subject: "jobs", Key: fmt.Append(nil, key)}})
+		}
+		return err
+	})
+
+	goOn := func(when string) time.Duration {
+		t.Helper()
+		took, err := progress.Await(stallLimit)
+		if err != nil {
+			t.Fatalf("%s: %v", when, err)
+		}
+		return took.Round(100 * time.Millisecond)
+	}
+	goOn("before any fault")
+	sw.Isolate(c.Nodes[0].Address())
+	isolated := goOn("while node 1 is cut off")
+	c.Tidewire("stream", "create", "late") // the command line has the address of node 1 first
+	c.Tidewire("stream", "edit", "late", "--max-records", "4711", "--yes")
+	if said := c.Tidewire("stream", "show", "late", "--json"); !strings.Contains(said, "4711") {
+		t.Errorf("stream show says:\n%s", said)
+	}
+	if said := c.Tidewire("cluster", "status", "--json"); strings.Count(said, `"reachable": true`) != 2 {
+		t.Errorf("cluster status says:\n%s", said)
+	}
+	sw.Heal()
+	c.Tidewire("cluster", "status", "--wait", "30s")
+	sw.Cut(c.Nodes[1].Address(), c.Nodes[2].Address())
+	bridged := goOn("while nodes 2 and 3 do not reach each other")
+	progress.Stop()
+	again := 0
+	for _, r := range []*harness.Repeats{inOrder, byKey} {
+		n, err := r.Await(stallLimit)
+		must(err)
+		again += n
+	}
+	sw.Heal()
+	harness.Report(t, "clients while nodes are cut from each other", "all went on after %v (one node cut off) and %v (one link cut); %d records came again, in order",
+		isolated, bridged, again)
+}
+
+// beginAt connects to one node, and reads what it publishes itself.
+func beginAt(ctx context.Context, address string) error {
+	c, err := client.Connect(ctx, address)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	sub, err := c.Subscribe(ctx, "jobs")
+	if err != nil {
+		return err
+	}
+	acks, err := publishJobs(ctx, c)
+	if err != nil {
+		return err
+	}
+	for _, err := range sub.All(ctx) {
+		if err != nil {
+			return err
+		}
+		break
+	}
+	_, err = c.Fetch(ctx, "jobs", acks[0].Partition, client.FromOffset(acks[0].Offset), client.ReadYourWrites(acks[0]))
+	return err
+}
