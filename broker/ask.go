@@ -33,6 +33,9 @@ const (
 
 	askConsumers uint8 = 9 // consumersRequest; []consumerState, for the partitions that this node leads
 
+	askSees   uint8 = 17 // seeRequest; why the store of this node lacks the object, or ""
+	askChunks uint8 = 18 // the number of a group; []tier.Chunk
+
 	askRedrive uint8 = 20 // admin.Redrive; redriveAnswer
 
 	askRestore uint8 = 25 // admin.Restore; restoreAnswer
@@ -123,6 +126,10 @@ func (p *peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request
 			return json.Marshal(replicaErasures{Why: "the replica is starting, or has moved and is not removed yet"})
 		}
 		return json.Marshal(n.erasuresHere(p))
+	case askSees:
+		return n.answerSees(ctx, request)
+	case askChunks:
+		return n.answerChunks(request)
 	case askPublish:
 		var r publishRequest
 		if err := json.Unmarshal(request, &r); err != nil {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,7 @@ type tiering struct {
 	readers *readers      // for cursors that wait for the store, so that those that read the disk do not wait behind them
 	problem atomic.Pointer[string]
 	unread  atomic.Pointer[failedRead] // the last one
+	unseen  atomic.Pointer[failedRead] // the last object that Release did not find
 
 	moved, failures atomic.Uint64 // bytes that were moved; attempts that failed
 }
@@ -123,7 +125,7 @@ func (n *Node) keepTiers() {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.number, err)
 			}
 		}
-		n.noteTierProblem(first)
+		n.noteTierProblem(cmp.Or(first, n.tiering.whyUnseen(time.Now())))
 	}
 }
 
@@ -211,6 +213,10 @@ func (n *Node) moveChunk(p *partition, from, to storage.Offset) error {
 	if err := tier.Store(ctx, n.tiering.store, p.tier.Object(&chunk), data); err != nil {
 		return err
 	}
+	if err := n.seenByReplicas(ctx, p, chunk); err != nil {
+		_ = n.tiering.store.Delete(ctx, p.tier.Object(&chunk)) // the partition will never have it
+		return err
+	}
 	if err := p.raft.Control(tier.Add(chunk)); err != nil {
 		return err // if it was committed nevertheless, the next leader goes on
 	}
@@ -251,7 +257,11 @@ func (n *Node) retainTiered(p *partition, st *cluster.Stream) {
 	if keep == (raft.Retention{}) {
 		return
 	}
-	left := state.Bytes() + p.raft.Log().Bounds().Bytes
+	local := p.raft.Log().Bounds()
+	if len(state.Chunks) > 0 && local.Start < state.End {
+		keep.Bytes = 0 // the log still has records that are in the store, and they would count twice
+	}
+	left := state.Bytes() + local.Bytes
 	to, kept := storage.Offset(0), len(state.Chunks)
 	for _, c := range state.Chunks {
 		left -= c.Bytes

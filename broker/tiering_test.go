@@ -408,3 +408,57 @@ func TestTieringReplicas(t *testing.T) {
 	}
 	checkAll(t, fresh, st, count)
 }
+
+// Each node has a directory of its own, as when a shared file system is not mounted. No record leaves the disks.
+func TestTieringStoreNotShared(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3, func(c *Config) { tiers(filepath.Join(t.TempDir(), "store"))(c) })
+	st := tieredStream(t, nodes[0])
+	count := publishMany(t, leaderOf(t, nodes, st), 0, 1000)
+	eventually(t, "the leader says what is wrong", func() bool {
+		return strings.Contains(leaderOf(t, nodes, st).noteTiering(), "all nodes share the store")
+	})
+	for _, n := range nodes {
+		if p := tierOf(t, n, st); p.raft.LocalStart() != 0 || p.tier.State().Count != 0 {
+			t.Errorf("the log of node %d begins at %d", n.identity.Node, p.raft.LocalStart())
+		}
+		checkAll(t, n, st, count)
+	}
+}
+
+// A replica is away while records move, and comes back without the store. It keeps its copy until it sees the objects.
+func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
+	t.Parallel()
+	for name, missed := range map[string]int{"it gets entries": 0, "it gets a snapshot": 2000} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			shared, own := filepath.Join(t.TempDir(), "store"), filepath.Join(t.TempDir(), "store")
+			nodes := startCluster(t, 3, tiers(shared))
+			st := createOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+			leader := leaderOf(t, nodes, st)
+			count := publishMany(t, leader, 0, 1000)
+			away := nodes[(slices.Index(nodes, leader)+1)%3]
+			checkAll(t, away, st, count)
+			eventually(t, "the replica has all records", func() bool { return int(tierOf(t, away, st).raft.HighWatermark()) == count })
+			stopNode(t, away)
+			count = publishMany(t, leader, count, missed)
+			eventually(t, "the stream has tiering", func() bool {
+				_, err := leader.catalog.UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Tiering: &cluster.Tiering{Bytes: 1}})
+				return err == nil
+			})
+			awaitMoved(t, []*Node{leader}, st)
+
+			back := startNode(t, away.config().DataDir, tiers(own), inCluster(leader))
+			eventually(t, "the node says what is wrong", func() bool { return strings.Contains(back.noteTiering(), "all nodes share the store") })
+			if b := back.partitions.all()[partKey{st.ID, 0}].raft.Log().Bounds(); b.Start != 0 {
+				t.Fatalf("the replica has dropped the records below %d, and does not see them in the store", b.Start)
+			}
+			if err := errors.Join(os.RemoveAll(own), os.Symlink(shared, own)); err != nil { // the file system is mounted
+				t.Fatal(err)
+			}
+			awaitMoved(t, []*Node{back}, st)
+			checkAll(t, back, st, count)
+			eventually(t, "the problem is over", func() bool { return back.noteTiering() == "" })
+		})
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
 // Attachment is a small state machine that is replicated together with a partition, for example the positions of its consumers. Its
@@ -20,6 +22,28 @@ type Attachment interface {
 	Snapshot() []byte
 	// Restore replaces the state by one that Snapshot returned. It must not keep data.
 	Restore(data []byte) error
+}
+
+// Releaser is an Attachment that decides when a replica may give up its copy of records that are stored elsewhere (PartitionConfig.Older).
+type Releaser interface {
+	// Release returns nil if this replica may remove its records of [from, to). It may block, and is safe for concurrent use. After an error
+	// the replica keeps the records, and asks again later.
+	//
+	// leader is empty if the replica has applied the commands about these records. Otherwise that server wants to replace the replica's log by
+	// a snapshot.
+	Release(ctx context.Context, from, to storage.Offset, leader ServerID) error
+}
+
+// releaseRetry is how long a replica waits before it asks a Releaser again.
+const releaseRetry = time.Second
+
+// release asks the Attachment about the records that the log has below an offset.
+func (p *Partition) release(to storage.Offset, leader ServerID) error {
+	r, ok := p.cfg.Attachment.(Releaser)
+	if b := p.cfg.Log.Bounds(); ok && b.Start < min(to, b.End) {
+		return r.Release(p.group.ctx, b.Start, min(to, b.End), leader)
+	}
+	return nil
 }
 
 // noAttachment is the Attachment of a partition without one.

@@ -215,6 +215,9 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		ready: func(g *Group) { p.group, p.to = g, g },
 	})
 	if err != nil {
+		if p.group != nil {
+			p.group.end(err) // trim may wait for that
+		}
 		p.background.Wait()
 		return nil, err
 	}

@@ -148,6 +148,14 @@ func (p *Partition) trim() {
 			return
 		}
 		p.mu.Unlock()
+		if p.release(to, "") != nil {
+			select {
+			case <-time.After(releaseRetry):
+				continue
+			case <-p.group.ctx.Done():
+				return // the next start trims the log
+			}
+		}
 		err := p.rollIfDeleted(to)
 		if err == nil {
 			err = p.cfg.Log.Trim(to)

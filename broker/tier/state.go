@@ -1,8 +1,9 @@
 // Package tier moves old records of a partition to an object store, and reads them there.
 //
 // The leader of the partition copies whole segments that nobody is likely to read again into an object of package archive, reads the object
-// back, and compares it. Then it commits that the partition has this Chunk. Only after that do the replicas drop their own copies, as they do
-// for retention. So the records are always in the log of a majority or in a chunk that was read back, and all replicas know which chunks
+// back, and compares it. The other replicas look for the object too (See). Then the leader commits that the partition has this Chunk. Only
+// after that do the replicas drop their own copies, each after it has seen the object itself.
+// So the records are always in the log of a majority or in a chunk that was read back, and all replicas know which chunks
 // there are. A chunk never changes. When retention deletes one, that is committed first, and the object goes after that.
 package tier
 

@@ -98,3 +98,20 @@ func Store(ctx context.Context, store objects.Store, name string, data []byte) (
 		}
 	}
 }
+
+// See returns nil if the store, as this node reaches it, has an object of this name and size.
+func See(ctx context.Context, store objects.Store, name string, size int64) error {
+	if store == nil {
+		return ErrNoStore
+	}
+	r, err := store.Get(ctx, name, size-1, 2)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	last, err := io.ReadAll(r)
+	if err == nil && len(last) != 1 {
+		err = fmt.Errorf("%w: %s does not have %d bytes", archive.ErrCorrupt, name, size)
+	}
+	return err
+}
