@@ -14,7 +14,8 @@ import (
 type fetch struct {
 	request
 	cursor   *cursor
-	filter   string // that the client gave; empty: it reads all subjects of the stream
+	filter   string     // that the client gave; empty: it reads all subjects of the stream
+	check    *readCheck // only without a filter
 	maxBytes int
 	deadline time.Time
 	timer    *time.Timer
@@ -96,6 +97,9 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *partition) error {
 	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1)}
 	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
 	f.cursor, c.sink = c, f
+	if q.Filter == "" {
+		f.check = s.newReadCheck(p.stream())
+	}
 	if s.node.tracer.Sample() {
 		f.span = s.node.tracer.Fetch(p.stream().Name, p.number)
 	}

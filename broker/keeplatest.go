@@ -144,6 +144,13 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *partition) error {
 
 // sendLatest answers a FETCH for the newest records of a key.
 func (s *session) sendLatest(corr uint32, p *partition, high storage.Offset, runs []*wire.Run) {
+	check := s.newReadCheck(p.stream())
+	for _, run := range runs {
+		if err := check.batches(run.Batches); err != nil {
+			s.refuseRequest(corr, err)
+			return
+		}
+	}
 	h := wire.RecordsHeader{Stream: p.stream().ID, Partition: p.number, LogStart: uint64(p.raft.LogStart()), HighWatermark: uint64(high), Next: uint64(high)}
 	out, at := wire.BeginRecords(s.output(), corr, &h)
 	for _, run := range fitting(runs, s.frameLimit) {

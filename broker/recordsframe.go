@@ -20,7 +20,7 @@ func (c *cursor) cutNeeded(entries []storage.Entry) bool {
 	if c.part.erasures.expire.Load() {
 		return true
 	}
-	if c.filter == "" {
+	if c.filter == "" && c.readCheck() == nil {
 		return false
 	}
 	for _, e := range entries {
@@ -38,6 +38,13 @@ func (c *cursor) cutNeeded(entries []storage.Entry) bool {
 // build appends to dst a RECORDS frame with the wanted records of entries, or nothing if none are wanted. Filtering can make batches
 // larger, so the frame may exceed the client's limit. Then the next frame takes the rest, which begins at c.frameEnd.
 func (c *cursor) build(dst []byte, entries []storage.Entry, high uint64) ([]byte, error) {
+	if check := c.readCheck(); check != nil {
+		for _, e := range entries {
+			if err := check.batches(raft.Batches(e)); err != nil {
+				return dst, err
+			}
+		}
+	}
 	out, end, err := c.assemble(dst, entries, high)
 	if err == nil && end < c.frameEnd {
 		c.frameEnd, c.stale = end, true
