@@ -13,8 +13,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	grpcpeer "google.golang.org/grpc/peer"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/client/go/grpcbalance"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/nodeswitch"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -201,6 +203,30 @@ func TestClientLeavesCutOffNode(t *testing.T) {
 		if err := each(short(t), func(client.Record) error { return arrived }); !errors.Is(err, arrived) {
 			t.Errorf("the %s: %v", what, err)
 		}
+	}
+}
+
+// Reads that grpcbalance has sent to a node that is cut off go on at another one.
+func TestBalancerLeavesCutOffNode(t *testing.T) {
+	t.Parallel()
+	sw, _, _, followers := startSwitched(t)
+	cut := followers[0].Addr().String()
+	conn, err := grpcbalance.NewClient("tidewire:///"+cut, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	read := func() (node string) {
+		var at grpcpeer.Peer
+		if _, err := logv1.NewLogServiceClient(conn).Consume(short(t), &logv1.ConsumeRequest{Stream: "s", Linearizable: true}, grpc.Peer(&at)); err != nil {
+			t.Fatal(err)
+		}
+		return at.Addr.String()
+	}
+	eventually(t, "the balancer reads from the node", func() bool { return read() == followers[0].address })
+	sw.Isolate(cut)
+	for range 3 { // the nodes take turns
+		read()
 	}
 }
 

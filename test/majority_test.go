@@ -162,8 +162,10 @@ func TestClientsFindTheMajority(t *testing.T) {
 	}
 	goOn("before any fault")
 	sw.Isolate(c.Nodes[0].Address())
-	isolated := goOn("while node 1 is cut off")
+	began := time.Now()
 	c.Tidewire("stream", "create", "late") // the command line has the address of node 1 first
+	goOn("while node 1 is cut off")
+	isolated := time.Since(began).Round(100 * time.Millisecond)
 	c.Tidewire("stream", "edit", "late", "--max-records", "4711", "--yes")
 	if said := c.Tidewire("stream", "show", "late", "--json"); !strings.Contains(said, "4711") {
 		t.Errorf("stream show says:\n%s", said)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Scheme begins the targets of this package: tidewire:///host1,host2.
@@ -69,6 +70,9 @@ func (p *publisher) call(ctx context.Context, method string, request, answer any
 	switch r := request.(type) {
 	case *logv1.ConsumeRequest:
 		ctx = context.WithValue(ctx, aboutKey{}, about{stream: r.Stream, partition: r.Partition})
+		return repeat(ctx, cutOff, func() error { return invoke(ctx, method, r, answer, conn, options...) })
+	case *logv1.GetValueRequest:
+		return repeat(ctx, cutOff, func() error { return invoke(ctx, method, r, answer, conn, options...) })
 	case *logv1.ProduceRequest:
 		if r.Message == nil {
 			break // the node says what is wrong
@@ -78,27 +82,42 @@ func (p *publisher) call(ctx context.Context, method string, request, answer any
 			r = proto.CloneOf(r) // the request is the caller's
 			r.Message.Id = fmt.Sprintf("%s-%d", p.prefix, p.last.Add(1))
 		}
-		return repeat(ctx, func() error { return invoke(ctx, method, r, answer, conn, options...) })
+		return repeat(ctx, transient, func() error { return invoke(ctx, method, r, answer, conn, options...) })
 	}
 	return invoke(ctx, method, request, answer, conn, options...)
 }
 
-// repeat calls do until it succeeds, fails for good, or ctx ends.
-func repeat(ctx context.Context, do func() error) error {
+// transient reports whether a call may succeed later.
+func transient(err error) bool {
+	_, retriable := detail[*errdetails.RetryInfo](err)
+	return retriable || status.Code(err) == codes.Unavailable // also without details, from gRPC itself
+}
+
+// cutOff reports whether the node has ended a call because it reaches no leader.
+func cutOff(err error) bool {
+	info, _ := detail[*errdetails.ErrorInfo](err)
+	return info.GetReason() == wire.CodeNotLeader.String()
+}
+
+// detail returns the first detail of an error that has the type T.
+func detail[T any](err error) (found T, ok bool) {
+	for _, d := range status.Convert(err).Details() {
+		if found, ok = d.(T); ok {
+			break
+		}
+	}
+	return found, ok
+}
+
+// repeat calls do until it succeeds, fails with an error for which again returns false, or ctx ends.
+func repeat(ctx context.Context, again func(error) bool, do func() error) error {
 	for most := firstPause; ; most = min(2*most, longestPause) {
 		err := do()
-		again := status.Code(err) == codes.Unavailable // also without details, from gRPC itself
-		pause := mathrand.N(most)
-		for _, d := range status.Convert(err).Details() {
-			if r, ok := d.(*errdetails.RetryInfo); ok {
-				again = true
-				pause += r.RetryDelay.AsDuration()
-			}
-		}
-		if !again {
+		if !again(err) {
 			return err
 		}
-		wait := time.NewTimer(pause)
+		retry, _ := detail[*errdetails.RetryInfo](err)
+		wait := time.NewTimer(mathrand.N(most) + retry.GetRetryDelay().AsDuration())
 		select {
 		case <-wait.C:
 		case <-ctx.Done():

@@ -15,7 +15,8 @@
 // The choice only saves time. Any node takes any call, and forwards what is for another one.
 //
 // Produce survives the loss of a node. NewClient gives each message an id, unless it has one, and repeats calls that may succeed later until the
-// context ends. The cluster stores a message with the same id once. Streams are not repeated: the program begins another one.
+// context ends. The cluster stores a message with the same id once. Consume and GetValue are repeated if their node is cut off from the
+// others. Streams are not repeated: the program begins another one.
 //
 // The nodes must serve gRPC at the address that they tell to clients, so they must not have an admin address.
 package grpcbalance
