@@ -10,6 +10,8 @@
 // done, and the records that failed: how often they were delivered, and when they may be delivered next. A consumer with positions only has
 // a floor. What workers hold at the moment is not replicated, so after a change of the leader it is delivered again.
 //
+// A consumer with positions also has one failure that covers all its unfinished records. Its Reason names the member that last got the partition.
+//
 // # Commands
 //
 // A control entry of the partition holds commands. Integers are uvarints, and strings and lists begin with their length:
@@ -18,8 +20,10 @@
 //	  1 configure | Name string | Offset | Config     makes the consumer with this floor, or changes its settings
 //	  2 done      | ID | Offset | Count               finishes with records
 //	  3 failed    | ID | Failure                      notes failed deliveries
-//	  4 seek      | ID | Offset                       sets the floor and forgets the rest; the consumer gets a new ID
+//	  4 seek      | ID | Offset                       sets the floor and forgets the progress; the consumer gets a new ID
 //	  5 remove    | ID
+//	  6 lost      | ID | Offset | Length | Count      counts records of this range that retention has deleted
+//	  7 told      | ID | Offset                       notes that a member knows of the lost records below this offset
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
@@ -31,4 +35,6 @@
 //
 //	Version u8 = 1 | last ID | consumers, by ID; each:
 //	  ID | Name string | Config | Floor | done ranges: Gap, Count | Failures; their Offset is relative to the end of the one before
+//
+// If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
 package consumers

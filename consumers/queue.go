@@ -14,9 +14,11 @@ const (
 	// DefaultBackoff is the delay after a failed delivery if the queue does not say it.
 	DefaultBackoff = time.Second
 
-	// maxLive is how many unfinished records a queue may have in memory: those that workers have, and those that wait for a retry or for an
-	// earlier record of their key. Until some are done, the queue takes no later ones.
-	maxLive = 1 << 16
+	// MaxOpen is how many records of a partition may be with workers or wait for a retry. Until some are done, the queue takes no later ones.
+	MaxOpen = 1 << 16
+	// MaxRuns is how many runs of records may wait for an earlier record of their key. A run is any number of records with one key and
+	// consecutive offsets. The limit bounds the memory of the queue, and the ranges in the replicated state.
+	MaxRuns = 1 << 19
 	// skipEvery is how many records that the queue does not want are passed before that is noted in the state.
 	skipEvery = 1 << 16
 	// restWaits is for how many ack waits a worker rests that has let records wait for too long.
@@ -30,11 +32,16 @@ const (
 type Queue struct {
 	consumer *Consumer
 	next     uint64            // the first offset that was not offered
-	live     []record          // offered and not done; ascending
+	tail     uint64            // the queue wants no record from here to next
+	refused  bool              // Offer had no room for the record at next
+	live     []record          // offered and not done, and of each key only the first; ascending
 	spare    []record          // the whole slice that live is a part of, for reuse
 	look     int               // no record before live[look] can be given out now
 	wanted   int               // how many more records the workers have room for
-	keys     map[uint64]keyed  // the keys of live
+	keys     map[uint64]ranges // for each key of live: the later records, which wait for it
+	runs     int               // ranges in keys
+	blocked  int               // records in keys
+	gaps     []Range           // unwanted records before those in keys; not in the state yet
 	dead     map[uint64]string // why records became dead letters, by their offset
 	failures []Failure         // not in the state yet
 	wake     int64             // nothing happens by itself before this time; 0: never
@@ -88,24 +95,18 @@ func (w *Worker) room(now int64, all bool) int {
 
 type record struct {
 	offset     uint64
+	from       uint64  // the queue wants no record from here to offset
 	key        uint64  // a hash; 0: none
 	worker     *Worker // has the record; nil: none
 	due        int64   // when the worker loses the record; without a worker: when it may be given out
 	deliveries uint32  // finished ones, and the present one
 	begun      bool    // the worker has said that it processes the record
-	blocked    bool    // an earlier record has the same key
 	dead       bool    // it becomes a dead letter
-}
-
-// keyed describes the live records of one key.
-type keyed struct {
-	first uint64 // offset
-	count int
 }
 
 // NewQueue returns the queue of a consumer. The caller must make a new one when the consumer seeks.
 func NewQueue(c *Consumer) *Queue {
-	return &Queue{consumer: c, next: c.Floor, keys: make(map[uint64]keyed), dead: make(map[uint64]string)}
+	return &Queue{consumer: c, next: c.Floor, tail: c.Floor, keys: make(map[uint64]ranges), dead: make(map[uint64]string)}
 }
 
 // Consumer returns the consumer whose queue this is.
@@ -118,7 +119,10 @@ func (q *Queue) Join(w *Worker) { q.workers = append(q.workers, w) }
 func (q *Queue) Workers() int { return len(q.workers) }
 
 // InFlight returns how many records workers have, and how many wait for a retry or for an earlier record of their key.
-func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held }
+func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held + q.blocked }
+
+// Full reports whether the queue has reached MaxOpen or MaxRuns, and so takes no later records.
+func (q *Queue) Full() bool { return len(q.live) >= MaxOpen || q.runs >= MaxRuns }
 
 // Leave removes a worker. Others get its records at once. If the worker was lost, these deliveries count as failed. A worker that leaves on
 // purpose has returned the records.
@@ -149,11 +153,11 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 		}
 	}
 	q.next = q.consumer.next(q.next)
-	return q.next, len(q.live) < maxLive
+	return q.next, !q.Full()
 }
 
 func (r *record) free(now int64) bool {
-	return r.worker == nil && !r.blocked && !r.dead && r.due <= now
+	return r.worker == nil && !r.dead && r.due <= now
 }
 
 func (q *Queue) room(now int64) (n int) {
@@ -181,77 +185,125 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	if offset < q.next || q.consumer.next(offset) != offset {
 		return true
 	}
-	if len(q.live) >= maxLive {
+	if q.refused = q.Full(); q.refused {
+		q.next = offset
 		return false
 	}
-	q.next = offset + 1
-	r := record{offset: offset, key: key}
-	if f := q.consumer.failure(offset); f != nil { // a leader before this one has tried
-		r.deliveries, r.due = f.Deliveries, f.Due
-		if r.dead = f.Rejected || q.exhausted(f.Deliveries); r.dead {
-			q.dead[offset] = f.Reason
-		} else if r.due > now {
-			q.wakeAt(r.due)
+	from := q.tail
+	q.next, q.tail = offset+1, offset+1
+	if later, taken := q.keys[key]; taken {
+		q.runs -= len(later)
+		later.add(Range{offset, offset + 1})
+		q.runs += len(later)
+		q.keys[key] = later
+		q.blocked++
+		if from < offset {
+			q.gaps = append(q.gaps, Range{from, offset})
 		}
+		return q.wanted > 0
 	}
 	if key != 0 {
-		k := q.keys[key]
-		if r.blocked = k.count > 0; !r.blocked {
-			k.first = offset
-		}
-		k.count++
-		q.keys[key] = k
+		q.keys[key] = nil
 	}
-	if len(q.live) == cap(q.live) {
-		q.live = append(q.live, r)
-		q.spare = q.live
-	} else {
-		q.live = append(q.live, r)
-	}
-	if r.free(now) {
+	if r := q.admit(record{offset: offset, from: from, key: key}); r.free(now) {
 		q.wanted--
 	}
 	return q.wanted > 0
 }
 
-// Pass gives up the records of r that no worker has, because they cannot be read: retention has deleted them, or they are damaged.
-func (q *Queue) Pass(r Range, out *Commands) {
-	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; {
-		if q.live[i].worker != nil {
-			i++
-			continue
+// admit adds a record to live. It must be the first one of its key.
+func (q *Queue) admit(r record) *record {
+	if f := q.consumer.failure(r.offset); f != nil { // a leader before this one has tried
+		r.deliveries, r.due = f.Deliveries, f.Due
+		if r.dead = f.Rejected || q.exhausted(f.Deliveries); r.dead {
+			q.dead[r.offset] = f.Reason
+		} else if r.due != 0 {
+			q.wakeAt(r.due)
 		}
-		delete(q.dead, q.live[i].offset)
-		q.finish(i, i+1, out)
 	}
+	i, grows := len(q.live), len(q.live) == cap(q.live)
+	if i > 0 && r.offset < q.live[i-1].offset {
+		i, _ = q.find(r.offset)
+	}
+	if q.live = slices.Insert(q.live, i, r); grows {
+		q.spare = q.live
+	}
+	q.look = min(q.look, i)
+	return &q.live[i]
+}
+
+// Left returns the records of r that are not finished and that no worker has, in no order. Of those that were not offered yet, the queue may
+// not want all.
+func (q *Queue) Left(r Range) []Range {
+	left := q.consumer.Left(max(r.Start, q.next), r.End)
+	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; i++ {
+		if rec := &q.live[i]; rec.worker == nil {
+			left = append(left, Range{rec.offset, rec.offset + 1})
+		}
+	}
+	for _, later := range q.keys {
+		left = append(left, later.within(r)...)
+	}
+	return left
+}
+
+// Pass gives up the records of r that no worker has: retention has deleted them, they are damaged, or an operator skips them.
+func (q *Queue) Pass(r Range, out *Commands) {
+	q.unblock(r, out)
+	q.Exist(r, func(uint64) bool { return false }, out)
 	if r.End > q.next {
-		r.Start = max(r.Start, q.next)
 		q.next = r.End
-		out.Done(q.consumer.ID, r)
+		q.NoteSkipped(out)
 	}
 }
 
-// Exist tells the queue which records of r there are. It gives up the others that no worker has: the stream keeps only the newest records of a
-// key, or the consumer no longer wants them.
+// HeldBelow reports whether a worker has a record below an offset.
+func (q *Queue) HeldBelow(offset uint64) bool {
+	end, _ := q.find(offset)
+	return slices.ContainsFunc(q.live[:end], func(r record) bool { return r.worker != nil })
+}
+
+// Drop finishes a record that was offered, also if a worker has it.
+func (q *Queue) Drop(offset uint64, out *Commands) {
+	q.unblock(Range{offset, offset + 1}, out)
+	if i, found := q.find(offset); found {
+		q.finish(i, i+1, out)
+	}
+}
+
+// Exist tells the queue which records of r there are. It gives up the others that could be given out: the stream keeps only the newest records of a
+// key, or they have expired. The caller must call it before each Take, because the end of a record lets the next one of its key follow.
 func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; {
 		if q.live[i].worker != nil || exists(q.live[i].offset) {
 			i++
 			continue
 		}
-		delete(q.dead, q.live[i].offset)
 		q.finish(i, i+1, out)
 	}
 }
 
-// Skip tells the queue that it wants no more records below to.
+// Skip tells the queue that it wants no more records below to. The caller must call it after the last Offer of those records.
 func (q *Queue) Skip(to uint64, out *Commands) {
-	if to <= q.next {
+	for _, gap := range q.gaps {
+		out.Done(q.consumer.ID, gap)
+	}
+	refused := q.refused
+	q.gaps, q.refused = nil, false
+	if to <= q.next || refused {
 		return
 	}
 	q.next = to
 	if len(q.live) == 0 && (to > q.consumer.End()+skipEvery || q.consumer.unsettled(to)) {
-		out.Done(q.consumer.ID, Range{0, to})
+		q.NoteSkipped(out)
+	}
+}
+
+// NoteSkipped notes that the records are done which the queue has skipped since the last one that it wants.
+func (q *Queue) NoteSkipped(out *Commands) {
+	if q.tail < q.next {
+		out.Done(q.consumer.ID, Range{q.tail, q.next})
+		q.tail = q.next
 	}
 }
 
@@ -295,6 +347,12 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 	return w, into
 }
 
+// Turn returns the worker that gets the next record; nil if none has room.
+func (q *Queue) Turn(now int64) *Worker {
+	w, _, _ := q.pick(now)
+	return w
+}
+
 // pick returns the worker whose turn it is, how many have room, and who is asked first after this worker has got something.
 func (q *Queue) pick(now int64) (found *Worker, ready, turn int) {
 	all := q.allRest(now)
@@ -325,8 +383,8 @@ func (q *Queue) find(offset uint64) (int, bool) {
 	return slices.BinarySearchFunc(q.live, offset, func(r record, at uint64) int { return cmp.Compare(r.offset, at) })
 }
 
-// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are unfinished and not with
-// this worker. The outcome counts for those that it has.
+// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are with another worker
+// or wait for one. The outcome counts for those that it has.
 func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Commands) (held bool) {
 	if c.Outcome == wire.OutcomeReturn {
 		q.restWorker(w, now)

@@ -33,6 +33,7 @@ func (s *source) serve(q *Queue, now int64, chunk uint64, out *Commands, got fun
 		}
 		q.Skip(at, out)
 		for {
+			q.Exist(Range{from, end}, func(offset uint64) bool { return s.wanted[offset] }, out)
 			w, records := q.Take(Range{from, end}, now, nil)
 			if w == nil {
 				break
@@ -50,6 +51,7 @@ type queueTest struct {
 	workers []*Worker
 	has     map[uint64]*Worker // who has a record, as the test knows it
 	done    map[uint64]bool
+	removed map[uint64]bool
 	given   map[uint64]uint32 // deliveries of a record
 }
 
@@ -101,6 +103,16 @@ func (w *queueTest) bury(t *rapid.T) {
 	w.apply(t, &c)
 }
 
+// blocked reports whether an earlier record with the same key may be unfinished.
+func (w *queueTest) blocked(offset uint64) bool {
+	for before := range offset {
+		if key := w.keys[offset]; key != 0 && w.keys[before] == key && (w.wanted[before] || w.removed[before]) && !w.done[before] {
+			return true
+		}
+	}
+	return false
+}
+
 // lost notes that the worker no longer has its records.
 func (w *queueTest) lost(worker *Worker) {
 	for offset, other := range w.has {
@@ -119,7 +131,7 @@ func (w *queueTest) join(t *rapid.T) {
 // Whatever workers do, each record is with one worker at a time, those of a key are in order, and none is lost, also if the leader changes.
 func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := &queueTest{now: 1_000_000, has: map[uint64]*Worker{}, done: map[uint64]bool{}, given: map[uint64]uint32{}}
+		w := &queueTest{now: 1_000_000, has: map[uint64]*Worker{}, done: map[uint64]bool{}, removed: map[uint64]bool{}, given: map[uint64]uint32{}}
 		n := rapid.IntRange(0, 60).Draw(t, "records")
 		w.keys = rapid.SliceOfN(rapid.Uint64Range(0, 3), n, n).Draw(t, "keys")
 		w.wanted = rapid.SliceOfN(rapid.Bool(), n, n).Draw(t, "wanted")
@@ -152,10 +164,36 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 				if at >= uint64(len(w.wanted)) || !w.wanted[at] || w.done[at] || w.has[at] != nil {
 					t.Skip("nothing to remove")
 				}
-				w.wanted[at] = false
+				w.wanted[at], w.removed[at] = false, true
 				var c Commands
 				w.queue.Exist(Range{at, at + 1}, func(uint64) bool { return false }, &c)
 				w.apply(t, &c)
+			},
+			"retention": func(t *rapid.T) {
+				r := Range{0, rapid.Uint64Range(0, uint64(n)).Draw(t, "start")}
+				left := w.queue.Left(r)
+				for at := range r.End {
+					has := slices.ContainsFunc(left, func(l Range) bool { return l.Start <= at && at < l.End })
+					if lost := !w.done[at] && w.has[at] == nil; w.wanted[at] && has != lost {
+						t.Fatalf("record %d is lost: %t, but left are %v", at, lost, left)
+					}
+					w.done[at] = w.has[at] == nil
+				}
+				var c Commands
+				w.queue.Pass(r, &c)
+				w.apply(t, &c)
+			},
+			"drop": func(t *rapid.T) {
+				at := rapid.Uint64Range(0, 60).Draw(t, "offset")
+				if at >= uint64(n) || !w.wanted[at] {
+					t.Skip("no such record")
+				}
+				var c Commands
+				c.Done(w.queue.consumer.ID, Range{at, at + 1})
+				w.queue.Drop(at, &c)
+				w.apply(t, &c)
+				w.done[at] = true
+				delete(w.has, at)
 			},
 			"settle": func(t *rapid.T) {
 				worker := pick(t)
@@ -165,16 +203,18 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 				if answer.Outcome == wire.OutcomeRetry || answer.Outcome == wire.OutcomeExtend {
 					answer.Delay = time.Duration(rapid.IntRange(0, 2).Draw(t, "delay")) * time.Second
 				}
-				mine, others := 0, 0
+				mine, others, unsure := 0, 0, false
 				for at := r.Start; at < min(r.End, w.queue.next); at++ {
 					if w.has[at] == worker {
 						mine++
+					} else if w.removed[at] || w.has[at] == nil && w.wanted[at] && !w.done[at] && w.blocked(at) {
+						unsure = true // it counts if it is the first one of its key by now
 					} else if w.wanted[at] && !w.done[at] {
 						others++
 					}
 				}
 				var c Commands
-				if held := w.queue.Settle(worker, r, &answer, w.now, &c); held != (mine > 0 && others == 0) {
+				if held := w.queue.Settle(worker, r, &answer, w.now, &c); held != (mine > 0 && others == 0) && (held || !unsure) {
 					t.Fatalf("held %t, but the worker has %d and others %d", held, mine, others)
 				}
 				for at := r.Start; at < r.End; at++ {
@@ -211,6 +251,11 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 				clear(w.given)
 			},
 			"": func(t *rapid.T) {
+				for at, wanted := range w.wanted {
+					if at := uint64(at); wanted && w.done[at] != (w.queue.consumer.next(at) != at) {
+						t.Fatalf("record %d is done: %t, but the state has %+v", at, w.done[at], w.queue.consumer)
+					}
+				}
 				held := 0
 				for _, worker := range w.workers {
 					held += worker.Held()

@@ -188,3 +188,67 @@ func TestRecordsOnDemand(t *testing.T) {
 		t.Fatalf("after the return: %d and %d", got[a], got[b])
 	}
 }
+
+// stuckKeys has a worker put off the keys 1 and 2 for an hour and finish all others. It returns how many records were finished.
+func (r *restTest) stuckKeys(w *Worker) (finished int) {
+	for before := -1; before < finished; {
+		before = finished
+		var c Commands
+		r.source.serve(r.queue, r.now, 1000, &c, func(_ *Worker, records []Delivery) {
+			for _, d := range records {
+				answer := wire.Consumed{Outcome: wire.OutcomeRetry, Delay: time.Hour}
+				if key := r.keys[d.Offset]; key != 1 && key != 2 || d.Deliveries > 1 || r.now > 1000 {
+					answer = wire.Consumed{Outcome: wire.OutcomeDone}
+					finished++
+				}
+				r.queue.Settle(w, Range{d.Offset, d.Offset + 1}, &answer, r.now, &c)
+			}
+		})
+		r.apply(&c)
+	}
+	return finished
+}
+
+// Other keys go on while many records wait for one that fails. At a limit the queue says that it is full, and loses nothing.
+func TestStuckKeyStopsNoOther(t *testing.T) {
+	for name, tc := range map[string]struct {
+		records int
+		key     func(offset int) uint64
+		want    int // records that are finished while the keys are stuck
+		full    bool
+	}{
+		"one run":       {2 * MaxRuns, func(at int) uint64 { return 1 + 2*uint64((at+1)/(2*MaxRuns)) }, 1, false},
+		"between other": {4 * MaxOpen, func(at int) uint64 { return 1 + uint64(at%2*(at+1)) }, 2 * MaxOpen, false},
+		"too many runs": {MaxRuns + 10, func(at int) uint64 { return 1 + uint64(at%2+2*(at/(MaxRuns+9))) }, 0, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := &Worker{Max: 100}
+			r := newRestTest(t, tc.records, w)
+			for i := range r.keys {
+				r.keys[i] = tc.key(i)
+			}
+			if got := r.stuckKeys(w); got != tc.want || r.queue.Full() != tc.full {
+				t.Fatalf("%d records are finished, want %d; full: %t", got, tc.want, r.queue.Full())
+			}
+			if left, _ := Sum(r.queue.consumer.Left(0, uint64(tc.records))); left.Start != 0 || r.queue.consumer.Done() != uint64(tc.want) {
+				t.Fatalf("the state has %d finished records, and left is %v", r.queue.consumer.Done(), left)
+			}
+			if _, count := Sum(r.queue.Left(Range{0, uint64(tc.records)})); count != uint64(tc.records-tc.want) {
+				t.Fatalf("the queue has %d records left, want %d", count, tc.records-tc.want)
+			}
+		})
+	}
+}
+
+// A record for which a full queue has no room comes later.
+func TestFullQueueSkipsNothing(t *testing.T) {
+	w := &Worker{Max: 2 * MaxOpen}
+	r := newRestTest(t, MaxOpen+1, w)
+	if got := r.serve()[w]; got != MaxOpen || !r.queue.Full() {
+		t.Fatalf("%d records; full: %t", got, r.queue.Full())
+	}
+	r.answer(w, 0, MaxOpen, wire.OutcomeDone)
+	if got := r.serve()[w]; got != 1 {
+		t.Errorf("%d more records, want the last one", got)
+	}
+}

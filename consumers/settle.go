@@ -1,48 +1,76 @@
 package consumers
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
-// finish removes live[i:j] and notes that they are done, together with all records around them that are.
+// finish removes live[i:j] and notes that they are done, together with the unwanted records around them. The next records of their keys take their
+// place.
 func (q *Queue) finish(i, j int, out *Commands) {
+	var followers []record
+	done := Range{q.live[i].from, q.live[i].from}
 	for k := i; k < j; k++ {
-		q.leaveHand(&q.live[k])
-	}
-	for k := i; k < j; k++ {
-		if key := q.live[k].key; key != 0 {
-			q.passKey(k, key)
+		r := &q.live[k]
+		q.leaveHand(r)
+		if r.dead {
+			delete(q.dead, r.offset)
+		}
+		if r.from != done.End {
+			out.Done(q.consumer.ID, done)
+			done.Start = r.from
+		}
+		done.End = r.offset + 1
+		if offset, ok := q.nextOfKey(r.key); ok {
+			followers = append(followers, record{offset: offset, from: offset, key: r.key})
 		}
 	}
 	q.remove(i, j)
-	done := Range{0, q.next}
-	if i > 0 {
-		done.Start = q.live[i-1].offset + 1
+	for _, r := range followers {
+		q.admit(r)
 	}
-	if i < len(q.live) {
-		done.End = q.live[i].offset
+	if len(q.live) == 0 {
+		done = Range{0, q.tail}
+	}
+	if done.End == q.tail {
+		done.End, q.tail = q.next, q.next
 	}
 	out.Done(q.consumer.ID, done)
 }
 
-// passKey takes live[i] out of its key. The next record of the key may then be given out.
-func (q *Queue) passKey(i int, key uint64) {
-	k := q.keys[key]
-	if k.count--; k.count == 0 {
+// nextOfKey takes the first record that waits for an earlier one of the key. If there is none, the queue forgets the key.
+func (q *Queue) nextOfKey(key uint64) (offset uint64, ok bool) {
+	if key == 0 {
+		return 0, false
+	}
+	later := q.keys[key]
+	if len(later) == 0 {
 		delete(q.keys, key)
-		return
+		return 0, false
 	}
-	if k.first == q.live[i].offset {
-		for i++; q.live[i].key != key; i++ {
-		}
-		r := &q.live[i]
-		k.first, r.blocked = r.offset, false
-		if !r.dead {
-			q.look = min(q.look, i)
-			if r.due != 0 {
-				q.wakeAt(r.due)
-			}
-		}
+	offset = later[0].Start
+	q.blocked--
+	if later[0].Start++; later[0].Empty() {
+		q.keys[key] = later[1:]
+		q.runs--
 	}
-	q.keys[key] = k
+	return offset, true
+}
+
+// unblock finishes the records of r that wait for an earlier record of their key.
+func (q *Queue) unblock(r Range, out *Commands) {
+	var all []Range
+	for key, later := range q.keys {
+		q.runs -= len(later)
+		all = append(all, later.remove(r)...)
+		q.runs += len(later)
+		q.keys[key] = later
+	}
+	slices.SortFunc(all, func(a, b Range) int { return cmp.Compare(a.Start, b.Start) }) // in this order the state applies them fastest
+	for _, done := range all {
+		q.blocked -= int(done.End - done.Start)
+		out.Done(q.consumer.ID, done)
+	}
 }
 
 // remove removes live[i:j]. It moves the shorter side, as most records are finished in order.
@@ -163,7 +191,7 @@ func (q *Queue) Expire(now int64, out *Commands) {
 			q.restWorker(r.worker, now)
 			q.unanswered(i, now, "no answer within the ack wait")
 		}
-		if r.due > now && !r.blocked && !r.dead {
+		if r.due > now && !r.dead {
 			q.wakeAt(r.due)
 		}
 	}
@@ -196,7 +224,6 @@ func (q *Queue) Dead(limit int) (all []Dead) {
 // Buried notes that the record at offset is a dead letter by now.
 func (q *Queue) Buried(offset uint64, out *Commands) {
 	if i, found := q.find(offset); found && q.live[i].dead {
-		delete(q.dead, offset)
 		q.finish(i, i+1, out)
 	}
 }

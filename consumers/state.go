@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -11,12 +12,16 @@ import (
 
 const (
 	version = 1
+	// lossVersion is the version of a snapshot in which a consumer has lost records.
+	lossVersion = 2
 
 	opConfigure = 1
 	opDone      = 2
 	opFailed    = 3
 	opSeek      = 4
 	opRemove    = 5
+	opLost      = 6
+	opTold      = 7
 )
 
 // State is what a partition remembers of its consumers. Only Apply and Restore change it.
@@ -32,6 +37,8 @@ type Consumer struct {
 	Name   string
 	Config wire.ConsumerConfig
 	Floor  uint64 // the consumer has finished with all records below this offset
+	Lost   uint64 // how many unfinished records retention has deleted
+	Untold Range  // has the lost records of which no member knows yet
 
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
@@ -85,12 +92,36 @@ func (c *Consumer) Left(from, to uint64) (left []Range) {
 	return left
 }
 
+// Finished returns the ranges that are done, from an offset on.
+func (c *Consumer) Finished(from uint64) (finished []Range) {
+	if from < c.Floor {
+		finished = append(finished, Range{from, c.Floor})
+	}
+	return append(finished, c.done.within(Range{from, math.MaxUint64})...)
+}
+
 // End returns the offset after the last record that is done.
 func (c *Consumer) End() uint64 {
 	if n := len(c.done); n > 0 {
 		return c.done[n-1].End
 	}
 	return c.Floor
+}
+
+// Deliveries returns how many deliveries of a record have failed.
+func (c *Consumer) Deliveries(offset uint64) uint32 {
+	if f := c.failure(offset); f != nil {
+		return f.Deliveries
+	}
+	return 0
+}
+
+// Holder returns the member that last got the partition of a consumer with positions; "" if it is not known.
+func (c *Consumer) Holder() string {
+	if f := c.failure(math.MaxUint64 - 1); f != nil {
+		return f.Reason
+	}
+	return ""
 }
 
 // unsettled returns whether the state has more to say of the records below to than that all are done.
@@ -154,6 +185,19 @@ func (c *Commands) Seek(id, offset uint64) { c.numbers(opSeek, id, offset) }
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
+// Grant notes that a member gets the partition of a consumer with positions: all unfinished records count as delivered to it.
+func (c *Commands) Grant(id uint64, member string) {
+	c.Failed(id, &Failure{Count: math.MaxUint64, Reason: member})
+}
+
+// Lost notes that retention has deleted so many unfinished records of r. It does not finish them.
+func (c *Commands) Lost(id uint64, r Range, count uint64) {
+	c.numbers(opLost, id, r.Start, r.End-r.Start, count)
+}
+
+// Told notes that a member knows of the lost records below an offset.
+func (c *Commands) Told(id, below uint64) { c.numbers(opTold, id, below) }
+
 // Apply applies the commands of a control entry. Error: ErrFormat. The state is then useless.
 func (s *State) Apply(data []byte) error {
 	d := decoder{b: data}
@@ -181,7 +225,18 @@ func (s *State) Apply(data []byte) error {
 			c, offset := s.byID[d.number()], d.number()
 			if d.err == nil && c != nil {
 				s.drop(c)
-				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset})
+				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost})
+			}
+		case opLost:
+			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
+			if d.err == nil && c != nil && start+length > start && c.Lost+count > c.Lost {
+				c.Lost += count
+				c.Untold = c.Untold.Cover(Range{start, start + length})
+			}
+		case opTold:
+			c, below := s.byID[d.number()], d.number()
+			if d.err == nil && c != nil {
+				c.Untold = c.Untold.From(below)
 			}
 		case opRemove:
 			c := s.byID[d.number()]
@@ -228,10 +283,12 @@ func (c *Consumer) finish(r Range) {
 	if r.Start >= r.End {
 		return
 	}
-	c.done.add(r)
-	if c.done[0].Start == c.Floor {
-		c.Floor = c.done[0].End
-		c.done = slices.Delete(c.done, 0, 1)
+	if r.Start > c.Floor {
+		c.done.add(r)
+	} else {
+		for c.Floor = r.End; len(c.done) > 0 && c.done[0].Start <= c.Floor; c.done = c.done[1:] {
+			c.Floor = max(c.Floor, c.done[0].End)
+		}
 	}
 	if len(c.done) == 0 {
 		c.done = nil // most consumers have none, and there may be thousands of them
@@ -314,7 +371,8 @@ func (s *State) Snapshot() []byte {
 	if s.last == 0 {
 		return nil
 	}
-	b := binary.AppendUvarint([]byte{version}, s.last)
+	v := s.version()
+	b := binary.AppendUvarint([]byte{v}, s.last)
 	b = binary.AppendUvarint(b, uint64(len(s.byID)))
 	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
 		c := s.byID[id]
@@ -334,8 +392,23 @@ func (s *State) Snapshot() []byte {
 			b = appendFailure(b, &c.failed[i], at)
 			at = c.failed[i].end()
 		}
+		if v == lossVersion {
+			for _, n := range []uint64{c.Lost, c.Untold.Start, c.Untold.End} {
+				b = binary.AppendUvarint(b, n)
+			}
+		}
 	}
 	return b
+}
+
+// version returns the lowest version of a snapshot that can hold the state.
+func (s *State) version() byte {
+	for _, c := range s.byID {
+		if c.Lost > 0 {
+			return lossVersion
+		}
+	}
+	return version
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat. The state is then unchanged.
@@ -345,13 +418,17 @@ func (s *State) Restore(data []byte) error {
 		return nil
 	}
 	d := decoder{b: data}
-	if v := d.byte(); v != version {
-		d.fail("a state of version %d, this program reads %d", v, version)
+	v := d.byte()
+	if v != version && v != lossVersion {
+		d.fail("a state of version %d, this program reads up to %d", v, lossVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
 	for range d.count() {
 		c := d.consumer()
+		if v == lossVersion {
+			c.Lost, c.Untold = d.number(), Range{d.number(), d.number()}
+		}
 		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)
 		}
@@ -363,6 +440,9 @@ func (s *State) Restore(data []byte) error {
 	}
 	if d.err == nil && (next.last == 0 || len(d.b) > 0) {
 		d.fail("bytes after the last consumer")
+	}
+	if d.err == nil && v != next.version() {
+		d.fail("version %d without lost records", v)
 	}
 	if d.err == nil {
 		*s = next

@@ -160,6 +160,32 @@ func TestStateIsThatOfSingleRecords(t *testing.T) {
 	})
 }
 
+// The state remembers losses and the holder. Only a loss needs the newer version of the snapshot.
+func TestLossesAndHolder(t *testing.T) {
+	var s State
+	for i, step := range []struct {
+		add  func(*Commands)
+		want string
+	}{
+		{func(c *Commands) { c.Configure("billing", 0, &queueConfig) }, `1 0 {0 0} ""`},
+		{func(c *Commands) { c.Grant(1, "a"); c.Done(1, Range{0, 5}) }, `1 0 {0 0} "a"`},
+		{func(c *Commands) { c.Done(1, Range{8, 20}); c.Lost(1, Range{8, 20}, 12) }, `2 12 {8 20} "a"`},
+		{func(c *Commands) { c.Grant(1, "b"); c.Lost(1, Range{20, 30}, 10) }, `2 22 {8 30} "b"`},
+		{func(c *Commands) { c.Told(1, 20) }, `2 22 {20 30} "b"`},
+		{func(c *Commands) { c.Seek(1, 40) }, `2 22 {0 0} ""`},
+	} {
+		var c Commands
+		step.add(&c)
+		if err := errors.Join(s.Apply(c.Entries()[0]), s.Restore(s.Snapshot())); err != nil {
+			t.Fatal(err)
+		}
+		one := s.Consumer("billing")
+		if got := fmt.Sprintf("%d %d %v %q", s.Snapshot()[0], one.Lost, one.Untold, one.Holder()); got != step.want {
+			t.Errorf("step %d: %s, want %s", i, got, step.want)
+		}
+	}
+}
+
 func FuzzState(f *testing.F) {
 	var s State
 	var c Commands
@@ -170,6 +196,14 @@ func FuzzState(f *testing.F) {
 	if err := s.Apply(c.Entries()[0]); err != nil {
 		f.Fatal(err)
 	}
+	c.Lost(1, Range{5, 8}, 2)
+	c.Told(1, 6)
+	c.Grant(2, "a")
+	var lossy State
+	if err := lossy.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{1}, lossy.Snapshot())
 	c.Seek(2, 9)
 	c.Remove(1)
 	f.Add(c.Entries()[0], s.Snapshot())
