@@ -2,6 +2,8 @@ package broker
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -32,6 +35,7 @@ type attendance struct {
 	commands consumers.Commands
 	settling []*member      // have sent CONSUMED frames to which the commands belong
 	waiting  []chan<- error // wait until the commands are replicated
+	after    []func()       // are called then, with mu
 	flushing bool
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
 
@@ -78,12 +82,12 @@ func (a *attendance) resetLocked(err error) {
 	for _, w := range a.waiting {
 		w <- err
 	}
-	a.commands, a.settling, a.waiting = consumers.Commands{}, nil, nil
+	a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
 }
 
 // flushLocked has the commands go to Raft. While an entry is under way, the next one gathers.
 func (a *attendance) flushLocked() {
-	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting) > 0 {
+	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after) > 0 {
 		a.flushing = a.node.requests.Go(a.flush)
 	}
 }
@@ -98,14 +102,14 @@ func (a *attendance) flush() {
 	var answers []settlement
 	for {
 		a.mu.Lock()
-		entries, waiting := a.commands.Entries(), a.waiting
+		entries, waiting, after := a.commands.Entries(), a.waiting, a.after
 		answers = answers[:0]
 		for _, m := range a.settling {
 			m.settling = false
 			answers = append(answers, settlement{m, m.received})
 		}
-		a.commands, a.settling, a.waiting = consumers.Commands{}, nil, nil
-		a.flushing = len(entries)+len(answers)+len(waiting) > 0
+		a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
+		a.flushing = len(entries)+len(answers)+len(waiting)+len(after) > 0
 		done := !a.flushing
 		a.mu.Unlock()
 		if done {
@@ -125,6 +129,11 @@ func (a *attendance) flush() {
 		for _, s := range answers {
 			s.member.tellSettled(s.count)
 		}
+		a.mu.Lock()
+		for _, do := range after {
+			do()
+		}
+		a.mu.Unlock()
 	}
 }
 
@@ -189,6 +198,9 @@ func (a *attendance) expire(now time.Time) {
 	}
 	unused := make(map[uint64]time.Time)
 	for _, c := range a.state.Consumers() {
+		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.raft.LogStart()) {
+			g.noteSkippedLocked()
+		}
 		if c.Config.Expire == 0 || a.groups[c.Name] != nil {
 			continue
 		}
@@ -208,12 +220,16 @@ func (a *attendance) expire(now time.Time) {
 type group struct {
 	attendance *attendance
 	consumer   *consumers.Consumer
+	filters    []string // all members have joined with them
 	members    []*member
+	told       *member // has last been told of lost records; nil: nobody
 	ended      bool
 
 	// With positions:
 	owner    *member   // reads the partition; nil: nobody
 	recalled bool      // the owner has to return it
+	granting bool      // the owner does not know yet that it is one
+	grants   uint64    // how often the partition has got an owner
 	position uint64    // the owner has committed it; it may not be replicated yet
 	stalled  time.Time // since then, the owner has had records and finished none; zero: it makes progress
 
@@ -234,9 +250,31 @@ func (a *attendance) groupLocked(c *consumers.Consumer) *group {
 	if a.groups == nil {
 		a.groups = make(map[string]*group)
 	}
-	g := &group{attendance: a, consumer: c, position: c.Floor}
+	g := &group{attendance: a, consumer: c, filters: c.Config.Filters, position: c.Floor}
 	a.groups[c.Name] = g
 	return g
+}
+
+// afterLocked has do called, with attendance.mu, when the state has all commands so far, unless the group has ended by then.
+func (g *group) afterLocked(do func()) {
+	a := g.attendance
+	a.after = append(a.after, func() {
+		if !g.ended {
+			do()
+		}
+	})
+	a.flushLocked()
+}
+
+// checkFiltersLocked ends the group if the consumer has got other filters than its members have the right to. They join again, or are refused.
+func (g *group) checkFiltersLocked() {
+	if !g.ended && !slices.Equal(g.filters, g.consumer.Config.Filters) {
+		g.endLocked(filterChanged(g.consumer.Name))
+	}
+}
+
+func filterChanged(consumer string) error {
+	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q has got another filter: consume again", consumer)}
 }
 
 // endLocked ends all members of the group with err.

@@ -488,6 +488,9 @@ func TestConsumersMeetDamage(t *testing.T) {
 	if !g.unreadable(&storage.CorruptError{Start: 0, End: 4}) {
 		t.Fatal("the queue does not go on")
 	}
+	if e := p.refused(wire.CodeDataLoss); e.Value != 4 || e.Bits != 0 {
+		t.Errorf("%+v", e)
+	}
 	p.send(wire.Credit{Bytes: 1 << 20}.AppendTo(nil, corr))
 	if got, _ := p.delivered(corr, 6); got[0].offset != 4 {
 		t.Fatalf("got %v", got)

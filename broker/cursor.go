@@ -62,6 +62,7 @@ type cursor struct {
 	located    bool   // start has been resolved, so next is known
 	next       uint64 // first offset not yet sent or filtered out
 	announced  uint64 // the next offset that the last RECORDS told the client
+	failedAt   uint64 // what next was before the last error
 	frameEnd   uint64 // what next will be when the frame that is being built is sent
 	gaveWay    bool   // the loop will call feed
 	watchIndex int    // in watch.cursors, while the cursor waits there
@@ -284,6 +285,7 @@ func (c *cursor) fail(err error) {
 		return
 	}
 	before := c.next
+	c.failedAt = before
 	var corrupt *storage.CorruptError
 	switch {
 	case errors.As(err, &corrupt):

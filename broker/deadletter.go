@@ -3,7 +3,9 @@ package broker
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -24,7 +26,16 @@ const (
 
 // letterHeaders are the headers that a dead letter gets.
 var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true}
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true}
+
+// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
+// If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
+const (
+	partHeader  = "Tidewire-Part"
+	firstPart   = "1/2"
+	firstPacked = "1/2 batch"
+	secondPart  = "2/2"
+)
 
 // buryLocked has a goroutine publish the dead letters of the queue, if there are any.
 func (g *group) buryLocked() {
@@ -37,6 +48,7 @@ func (g *group) bury() {
 	a := g.attendance
 	for {
 		a.mu.Lock()
+		g.checkFiltersLocked() // the subject for dead letters may come from a client with other rights
 		dead, subject := g.queue.Dead(deadAtOnce), g.consumer.Config.DeadLetter
 		if len(dead) == 0 || g.ended {
 			g.burying = false
@@ -46,7 +58,14 @@ func (g *group) bury() {
 		}
 		a.mu.Unlock()
 		for _, d := range dead {
-			if err := a.publishDead(g.consumer.Name, subject, d); err != nil {
+			err := a.publishDead(g.consumer.Name, subject, d)
+			if errors.Is(err, storage.ErrOutOfRange) {
+				if g.loseDead() {
+					break
+				}
+				return
+			}
+			if err != nil {
 				a.node.log.Error("a dead letter cannot be published; the queue keeps the record and tries again", zap.String("consumer", g.consumer.Name),
 					zap.String("stream", a.part.stream().Name), zap.Uint64("offset", d.Offset), zap.String("subject", subject), zap.Error(err))
 				time.AfterFunc(deadRetry, func() {
@@ -69,54 +88,124 @@ func (g *group) bury() {
 	}
 }
 
-// publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If retention has removed
-// the record, there is nothing to copy.
+// loseDead handles a record that retention has deleted before it became a dead letter. It returns false if no member can be told of that.
+func (g *group) loseDead() (more bool) {
+	a := g.attendance
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(g.members) == 0 { // the next one comes to the record again
+		g.burying = false
+		g.closeUnusedLocked()
+		return false
+	}
+	g.loseDeletedLocked()
+	a.flushLocked()
+	g.pumpLocked()
+	return true
+}
+
+// publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If the stream has not kept
+// the record, there is nothing to copy. Error: storage.ErrOutOfRange if retention has deleted it.
 func (a *attendance) publishDead(consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
 		a.node.log.Warn("a record was given up: its queue has no subject for dead letters", zap.String("consumer", consumer),
 			zap.String("stream", a.part.stream().Name), zap.Uint32("partition", a.part.number), zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}
-	reader := a.part.raft.Reader(storage.Offset(d.Offset))
-	defer reader.Close()
-	entries, err := reader.Next(a.part.raft.HighWatermark(), 1)
-	if errors.Is(err, storage.ErrOutOfRange) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	rec, err := recordAt(entries, d.Offset)
+	rec, err := a.part.record(d.Offset)
 	if err != nil || rec == nil {
 		return err
 	}
-	var all []wire.Header
-	for h := range rec.Headers {
-		if !letterHeaders[string(h.Name)] && string(h.Name) != wire.TTLHeader { // it was a dead letter before, and was published again
-			all = append(all, h)
-		}
-	}
-	whole := len(all)
-	add := func(name, value string) { all = append(all, wire.Header{Name: []byte(name), Value: []byte(value)}) }
-	add("Tidewire-Subject", string(rec.Subject))
-	add("Tidewire-Stream", a.part.stream().Name)
-	add("Tidewire-Partition", strconv.FormatUint(uint64(a.part.number), 10))
-	add("Tidewire-Offset", strconv.FormatUint(d.Offset, 10))
-	add("Tidewire-Consumer", consumer)
-	add("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10))
-	add("Tidewire-Reason", d.Reason)
-	var b wire.Builder
-	b.Reset(nil, wire.MaxBatch)
-	if err = b.Append(subject, rec.Key, rec.Value, all, rec.Time); err != nil { // perhaps it is only just small enough without them
-		b.Reset(nil, wire.MaxBatch)
-		err = b.Append(subject, rec.Key, rec.Value, all[:whole], rec.Time)
-	}
-	if err != nil {
-		return err
+	stream, partition, offset := a.part.stream().Name, strconv.FormatUint(uint64(a.part.number), 10), strconv.FormatUint(d.Offset, 10)
+	origin := []wire.Header{header("Tidewire-Subject", string(rec.Subject)), header("Tidewire-Stream", stream), header("Tidewire-Partition", partition),
+		header("Tidewire-Offset", offset), header("Tidewire-Consumer", consumer), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
+		header("Tidewire-Reason", d.Reason)}
+	batches, err := letterBatches(subject, rec, origin)
+	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
+		err = a.node.allRead(cluster.FormatLetterParts)
 	}
 	ctx, cancel := context.WithTimeout(a.node.ctx, requestTimeout)
 	defer cancel()
-	return a.node.publishOne(ctx, subject, rec.Key, b.Finish(0, false), nil)
+	for i := 0; i < len(batches) && err == nil; i++ {
+		err = a.node.publishOne(ctx, subject, rec.Key, batches[i], nil) // the key chooses one partition for both
+	}
+	return err
+}
+
+func header(name, value string) wire.Header {
+	return wire.Header{Name: []byte(name), Value: []byte(value)}
+}
+
+// letterBatches returns the dead letter of a record: one batch, or two for its parts.
+func letterBatches(subject string, rec *wire.Record, origin []wire.Header) ([][]byte, error) {
+	var own []wire.Header
+	for h := range rec.Headers {
+		if !letterHeaders[string(h.Name)] && string(h.Name) != wire.TTLHeader { // it was a dead letter before, and was published again
+			own = append(own, h)
+		}
+	}
+	whole, err := batchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
+	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
+		return [][]byte{whole}, err
+	}
+	part := func(which string, key, value []byte, own []wire.Header) ([]byte, error) {
+		if key == nil { // a stream that keeps only the newest record of each key must keep both parts
+			key = []byte(placeOfLetter(origin) + " " + which)
+		}
+		return batchOf(subject, key, value, slices.Concat(own, origin, []wire.Header{header(partHeader, which)}), rec.Time)
+	}
+	value := rec.Value
+	first, err := part(firstPart, append([]byte{}, rec.Key...), value[:len(value)/2], own)
+	if err != nil {
+		if value, err = batchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
+			first, err = part(firstPacked, nil, value[:len(value)/2], nil)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	second, err := part(secondPart, nil, value[len(value)/2:], nil)
+	return [][]byte{first, second}, err
+}
+
+// placeOfLetter returns a text that says where a dead letter with these headers comes from.
+func placeOfLetter(headers []wire.Header) string {
+	var place []string
+	for _, h := range headers {
+		switch string(h.Name) {
+		case "Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Consumer":
+			place = append(place, string(h.Value))
+		}
+	}
+	return strings.Join(place, "/")
+}
+
+// batchOf returns a batch of one record.
+func batchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(subject, key, value, headers, time); err != nil {
+		return nil, err
+	}
+	return b.Finish(0, false), nil
+}
+
+// record returns a copy of the record at an offset, or nil if the stream has not kept it. Error: storage.ErrOutOfRange below the start of the log.
+func (p *partition) record(offset uint64) (*wire.Record, error) {
+	if offset < uint64(p.raft.LogStart()) {
+		return nil, storage.ErrOutOfRange
+	}
+	reader := p.raft.Reader(storage.Offset(offset))
+	defer reader.Close()
+	entries, err := reader.Next(p.raft.HighWatermark(), 1)
+	if err != nil {
+		return nil, err
+	}
+	entries = slices.Clone(entries)
+	for i := range entries {
+		entries[i].Payload = slices.Clone(entries[i].Payload) // it belongs to the reader
+	}
+	return recordAt(entries, offset)
 }
 
 // recordAt returns the record with this offset, or nil if the stream has not kept it.

@@ -28,6 +28,7 @@ type member struct {
 	part     *partition
 	filters  []string
 	patience time.Duration  // how long its connection may be silent
+	notices  bool           // the client has FeatureNotices
 	leaving  bool           // the client has sent UNSUBSCRIBE
 	credit   int64          // bytes that may still be sent; the last frame may exceed them
 	catalog  *cluster.State // the streams when the members' shares were last looked at
@@ -37,7 +38,8 @@ type member struct {
 	group    *group
 	gone     bool // the group has ended the member
 	received uint64
-	settling bool // it stands in attendance.settling
+	had      uint64 // with positions: before it joined again, it may have got the records below this offset
+	settling bool   // it stands in attendance.settling
 	worker   consumers.Worker
 	budget   int64 // credit of a queue's worker, less the frames that are on their way to the loop
 	posted   int   // bytes of the frames that are on their way to the loop
@@ -96,6 +98,9 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	case c == nil && inheriting: // the consumer may exist in other partitions, and then begins here with the first record
 		return &raft.NotLeaderError{Group: p.group}
 	}
+	if err := s.mayConsume(q); err != nil { // with the settings that the consumer keeps
+		return err
+	}
 	return s.later(corr, func(context.Context) error { return a.configure(q) }, func() {
 		err := s.mayConsume(q) // the rules may have changed
 		if err == nil {
@@ -107,11 +112,11 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	})
 }
 
-// otherFilterLocked returns a member of the consumer that reads with another filter than q asks for. Both would commit one position, and so
-// pass over records that only the other one wants.
+// otherFilterLocked returns a member of the consumer that reads with another filter than q asks for. Each would pass over records that only the
+// other one wants, and a queue would give it records that only the other one may read.
 func (a *attendance) otherFilterLocked(q *wire.Consume) *member {
 	g := a.groups[q.Consumer]
-	if g == nil || g.queue != nil {
+	if g == nil {
 		return nil
 	}
 	i := slices.IndexFunc(g.members, func(m *member) bool { return m.name != q.Member && !slices.Equal(m.filters, q.Config.Filters) })
@@ -223,7 +228,7 @@ func (s *session) join(corr uint32, p *partition, q *wire.Consume) error {
 		return err
 	}
 	m := &member{session: s, corr: corr, name: q.Member, part: p, filters: q.Config.Filters, credit: int64(q.Credit), budget: int64(q.Credit),
-		patience: max(cmp.Or(q.Session, defaultSession), sweepInterval)}
+		patience: max(cmp.Or(q.Session, defaultSession), sweepInterval), notices: s.features&wire.FeatureNotices != 0}
 	a := &p.consumers
 	s.loop.shared = true
 	defer func() { s.loop.shared = false }()
@@ -236,6 +241,8 @@ func (s *session) join(corr uint32, p *partition, q *wire.Consume) error {
 		err = &raft.NotLeaderError{Group: p.group}
 	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
 		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
+	case !slices.Equal(c.Config.Filters, m.filters):
+		err = filterChanged(c.Name)
 	default:
 		err = s.converse(corr, m)
 	}
@@ -246,24 +253,24 @@ func (s *session) join(corr uint32, p *partition, q *wire.Consume) error {
 	s.members++
 	s.loop.count.Subscriptions.Add(1)
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
+	if g := a.groups[c.Name]; g != nil {
+		g.checkFiltersLocked()
+	}
 	g := a.groupLocked(c)
 	m.group = g
-	if i := slices.IndexFunc(g.members, func(other *member) bool { return other.name == m.name }); i >= 0 {
+	i := slices.IndexFunc(g.members, func(other *member) bool { return other.name == m.name })
+	g.members = append(g.members, m)
+	if i >= 0 {
 		other := g.members[i]
 		g.leaveLocked(other, true)
 		other.gone = true
 		other.evict(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another program has joined consumer %q as %q", c.Name, m.name)})
-		if g.ended { // it was the only one
-			g = a.groupLocked(c)
-			m.group = g
-		}
 	}
-	g.members = append(g.members, m)
 	if c.Config.Kind == wire.KindQueue {
 		m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), m.budget <= 0
 		g.joinQueueLocked(m)
 	} else {
-		g.balanceLocked()
+		g.joinPositionsLocked(m)
 	}
 	return nil
 }
@@ -273,8 +280,9 @@ func (g *group) leaveLocked(m *member, lost bool) {
 	g.members = slices.DeleteFunc(g.members, func(other *member) bool { return other == m })
 	if g.queue != nil {
 		g.queue.Leave(&m.worker, lost, nowMs(), &g.attendance.commands)
-		g.attendance.flushLocked()
 	}
+	g.noteSkippedLocked()
+	g.attendance.flushLocked()
 	if g.owner == m {
 		g.owner = nil
 	}
@@ -283,6 +291,9 @@ func (g *group) leaveLocked(m *member, lost bool) {
 		g.closeUnusedLocked()
 	case g.queue != nil:
 		g.pumpLocked()
+		if g.told == m {
+			g.afterLocked(g.retellLocked)
+		}
 	default:
 		g.balanceLocked()
 	}
@@ -333,12 +344,19 @@ func (s *session) consumed(f wire.Frame) error {
 		return nil
 	}
 	a := &m.part.consumers
-	s.loop.shared = true
 	a.mu.Lock()
+	if m.gone { // the error that ends the member is on its way
+		a.mu.Unlock()
+		return nil
+	}
+	s.loop.shared = true
 	m.received++
 	number, held := m.received, false
-	if !m.gone && c.Stream == m.part.stream().ID && c.Partition == m.part.number {
-		if g := m.group; g.queue != nil {
+	if c.Stream == m.part.stream().ID && c.Partition == m.part.number {
+		if g := m.group; c.Outcome == wire.OutcomeNoted {
+			held = true
+			g.notedLocked(m, c.Offset+c.Count)
+		} else if g.queue != nil {
 			held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, &c, nowMs(), &a.commands)
 			g.pumpLocked()
 			g.buryLocked()

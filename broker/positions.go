@@ -20,8 +20,55 @@ type positionsReader struct {
 	reserved   int64         // bytes that a read under way may return
 	starving   bool          // the cursor waits for credit
 	sent       atomic.Uint64 // the member has got all records below this offset
+	skipped    atomic.Uint64 // from sent to this offset, the member wants no record
 	recalledAt time.Time
 }
+
+// joinPositionsLocked adds a member to a consumer with positions. It runs on the member's loop.
+//
+// A member that joins again may continue after the last record that its program got, but only if no other member has had the partition since.
+// That one may have repeated older records, and then the later ones have to follow once more.
+func (g *group) joinPositionsLocked(m *member) {
+	g.balanceLocked()
+	a := g.attendance
+	if !m.notices {
+		return
+	}
+	if g.owner == m && a.notesHolders() && g.consumer.Holder() == m.name {
+		m.had = uint64(a.part.raft.HighWatermark())
+		return
+	}
+	m.session.out = wire.Ownership{Change: wire.OwnershipLost}.AppendTo(m.session.output(), m.corr)
+}
+
+// notesHolders reports whether every leader of the partition notes who gets it. All versions can read these notes.
+func (a *attendance) notesHolders() bool {
+	return a.node.catalog.State().AllRead(cluster.FormatHolders) == nil
+}
+
+// grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when the commits of the
+// earlier owner have arrived.
+func (g *group) grantLocked(m *member) {
+	g.owner, g.recalled, g.granting, g.stalled = m, false, true, time.Time{}
+	g.grants++
+	grant := g.grants
+	if a := g.attendance; a.notesHolders() {
+		a.commands.Grant(g.consumer.ID, m.name)
+	}
+	g.afterLocked(func() {
+		if g.grants != grant || g.owner != m {
+			return
+		}
+		at := g.finishedLocked()
+		g.position, g.granting, g.told = at, false, nil
+		g.retellLocked()
+		m.tell(func() { m.begin(at) })
+		g.balanceLocked()
+	})
+}
+
+// finishedLocked returns the offset below which the consumer needs no record.
+func (g *group) finishedLocked() uint64 { return max(g.position, g.consumer.Floor) }
 
 // balanceLocked gives the partition to the member that should have it. If another one has it, that one has to return it first.
 func (g *group) balanceLocked() {
@@ -31,10 +78,8 @@ func (g *group) balanceLocked() {
 	best := g.attendance.node.owners.of(g)
 	switch {
 	case g.owner == nil:
-		g.owner, g.recalled, g.stalled = best, false, time.Time{}
-		at := max(g.position, uint64(g.attendance.part.raft.LogStart()))
-		best.tell(func() { best.begin(at) })
-	case g.owner != best && !g.recalled:
+		g.grantLocked(best)
+	case g.owner != best && !g.recalled && !g.granting:
 		g.recalled = true
 		owner := g.owner
 		owner.tell(owner.recall)
@@ -53,7 +98,7 @@ func (m *member) balance() {
 
 // commitLocked notes that the member has finished with all records below to.
 func (g *group) commitLocked(m *member, to uint64) bool {
-	if g.owner != m || to < g.position || to > m.sent.Load() {
+	if g.owner != m || to < g.position || to > max(m.sent.Load(), m.had) {
 		return false
 	}
 	if to > g.position {
@@ -79,6 +124,11 @@ func (m *member) begin(at uint64) {
 	s := m.session
 	s.out = wire.Ownership{Change: wire.OwnershipGranted, Offset: at}.AppendTo(s.output(), m.corr)
 	m.recalledAt, m.starving = time.Time{}, false
+	if start := uint64(m.part.raft.LogStart()); at < start {
+		m.lose(consumers.Range{Start: at, End: start})
+		at = start
+	}
+	m.skipped.Store(at)
 	m.sent.Store(at)
 	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.filters), start: wire.Start{From: wire.FromOffset, Value: at}}
 	c.located, c.next, c.announced = true, at, at
@@ -121,7 +171,7 @@ func (s *session) ownership(f wire.Frame) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if g := m.group; !m.gone && g.owner == m {
-		g.owner = nil
+		g.owner, m.had = nil, 0
 		g.balanceLocked()
 	}
 	return nil
@@ -167,7 +217,10 @@ func (m *member) spend(size int) {
 }
 
 // caughtUp implements sink.
-func (m *member) caughtUp(*cursor) bool { return true }
+func (m *member) caughtUp(c *cursor) bool {
+	m.skipped.Store(c.next)
+	return true
+}
 
 // failed implements sink. The client is told of records that cannot be read, and the cursor goes on after them.
 func (m *member) failed(c *cursor, err error, passed bool) bool {
@@ -184,7 +237,11 @@ func (m *member) failed(c *cursor, err error, passed bool) bool {
 		return false
 	}
 	m.sent.Store(max(m.sent.Load(), c.next))
-	s.out = we.AppendTo(s.output(), m.corr)
+	if errors.Is(err, storage.ErrOutOfRange) {
+		m.lose(consumers.Range{Start: c.failedAt, End: c.next})
+	} else {
+		s.out = we.AppendTo(s.output(), m.corr)
+	}
 	return true
 }
 

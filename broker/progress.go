@@ -20,7 +20,7 @@ func (a *attendance) watchProgress(now time.Time) (first time.Time) {
 	defer a.mu.Unlock()
 	for _, g := range a.groups {
 		switch {
-		case g.owner == nil || g.owner.sent.Load() <= g.position:
+		case g.owner == nil || g.granting || g.owner.sent.Load() <= g.finishedLocked():
 			g.stalled = time.Time{}
 		case g.stalled.IsZero():
 			g.stalled = now

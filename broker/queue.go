@@ -31,7 +31,13 @@ var keySeed = maphash.MakeSeed()
 // joinQueueLocked adds a worker to a queue.
 func (g *group) joinQueueLocked(m *member) {
 	if g.queue == nil {
-		g.queue = consumers.NewQueue(g.consumer)
+		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the older one would come again.
+		g.queue, g.pumping = consumers.NewQueue(g.consumer), true
+		g.afterLocked(func() {
+			g.pumping = false
+			g.retellLocked()
+			g.pumpLocked()
+		})
 	}
 	g.queue.Join(&m.worker)
 	g.pumpLocked()
@@ -115,15 +121,19 @@ var errNothing = errors.New("there are no records below the high watermark")
 // nextLocked returns where to read next. If there is nothing to give out, it notes what will wake the queue, and ends the pump.
 func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	a := g.attendance
-	for !g.ended {
+	for g.checkFiltersLocked(); !g.ended; {
 		g.again = false
 		now := nowMs()
 		g.queue.Expire(now, &a.commands)
 		g.buryLocked()
 		a.flushLocked()
 		from, ok := g.queue.Next(now)
+		if ok && from < uint64(a.part.raft.LogStart()) {
+			g.loseDeletedLocked()
+			continue
+		}
 		if ok && from < uint64(a.part.raft.HighWatermark()) {
-			p.filters = g.consumer.Config.Filters
+			p.filters = g.filters
 			return from, true
 		}
 		// advanced looks at hungry after the high watermark has risen, so the watermark is read again after hungry is set.
@@ -210,7 +220,7 @@ func matches(filters []string, subject []byte) bool {
 // giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
 func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
 	a := g.attendance
-	p.offer(g, from, end)
+	p.offer(g, end)
 	header := wire.RecordsHeader{Stream: a.part.stream().ID, Partition: a.part.number,
 		LogStart: uint64(a.part.raft.LogStart()), HighWatermark: uint64(a.part.raft.HighWatermark())}
 	for {
@@ -241,7 +251,7 @@ func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
 }
 
 // offer tells the queue of the records that look has found.
-func (p *pump) offer(g *group, from, end uint64) {
+func (p *pump) offer(g *group, end uint64) {
 	a := g.attendance
 	now := nowMs()
 	a.mu.Lock()
@@ -249,10 +259,6 @@ func (p *pump) offer(g *group, from, end uint64) {
 	if g.ended {
 		return
 	}
-	g.queue.Exist(consumers.Range{Start: from, End: end}, func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
-		return found
-	}, &a.commands)
 	for _, r := range p.records {
 		if !g.queue.Offer(r.offset, r.key, now) {
 			end = r.offset + 1
@@ -269,6 +275,10 @@ func (p *pump) take(g *group, r consumers.Range) *member {
 	if g.ended {
 		return nil
 	}
+	g.queue.Exist(r, func(offset uint64) bool {
+		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
+		return found
+	}, &g.attendance.commands)
 	var w *consumers.Worker
 	if w, p.taken = g.queue.Take(r, nowMs(), p.taken[:0]); w == nil {
 		return nil
@@ -355,21 +365,19 @@ func (m *member) unparkLater() {
 // unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
 func (g *group) unreadable(err error) (more bool) {
 	a := g.attendance
-	part := a.part.raft
 	err = a.node.findGoodCopy(a.part, err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var corrupt *storage.CorruptError
-	if g.ended {
+	if g.ended || len(g.members) == 0 { // the next member learns of the error
 		g.pumping = false
 		return false
 	}
 	switch {
-	case errors.Is(err, storage.ErrOutOfRange): // retention has deleted records that the queue had not finished
-		g.queue.Pass(consumers.Range{Start: 0, End: uint64(part.LogStart())}, &a.commands)
+	case errors.Is(err, storage.ErrOutOfRange):
+		g.loseDeletedLocked()
 	case errors.As(err, &corrupt):
-		a.node.metrics.DamagedForReader()
-		a.node.foundDamage(a.part, corrupt)
+		g.listenerLocked().warn(a.node.readError(&cursor{part: a.part}, corrupt))
 		a.node.log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.stream().Name),
 			zap.Uint32("partition", a.part.number), zap.Error(err))
 		g.queue.Pass(consumers.Range{Start: uint64(corrupt.Start), End: uint64(corrupt.End)}, &a.commands)

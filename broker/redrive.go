@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -181,9 +182,9 @@ type letter struct {
 	wanted          bool
 }
 
-// letterOf returns the letter in a record; nil if it is not one of this queue.
-func letterOf(rec *wire.Record, r *admin.Redrive) *letter {
-	l, consumer := &letter{}, ""
+// letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
+func (p *partition) letterOf(offset uint64, rec *wire.Record, r *admin.Redrive) (*letter, error) {
+	l, consumer, part := &letter{offset: offset}, "", ""
 	var headers []wire.Header
 	for h := range rec.Headers {
 		switch name := string(h.Name); {
@@ -193,26 +194,75 @@ func letterOf(rec *wire.Record, r *admin.Redrive) *letter {
 			l.reason = string(h.Value)
 		case name == "Tidewire-Consumer":
 			consumer = string(h.Value)
+		case name == partHeader:
+			part = string(h.Value)
 		case !letterHeaders[name]:
 			headers = append(headers, h)
 		}
 	}
-	if consumer != r.Consumer {
-		return nil
+	if consumer != r.Consumer || part == secondPart {
+		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
 	l.wanted = wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) }) &&
 		strings.Contains(l.reason, r.Reason) && (r.Subject == "" || wire.Match(r.Subject, l.subject))
-	if !l.wanted || r.Check {
-		return l
+	if !l.wanted || r.Check && part == "" {
+		return l, nil
 	}
-	var b wire.Builder
-	b.Reset(nil, wire.MaxBatch)
-	if err := b.Append(l.subject, rec.Key, rec.Value, headers, rec.Time); err != nil {
-		panic(fmt.Sprintf("broker: a dead letter does not fit into a batch without its headers: %v", err))
+	key, value := rec.Key, rec.Value
+	if part != "" {
+		rest, err := p.secondPart(offset, rec)
+		if l.wanted = rest != nil; !l.wanted {
+			return l, err
+		}
+		value = slices.Concat(value, rest)
 	}
-	l.key, l.batch = slices.Clone(rec.Key), b.Finish(0, false)
-	return l
+	if part == firstPacked {
+		packed := unpack(value)
+		if l.wanted = packed != nil; !l.wanted {
+			return l, nil
+		}
+		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
+	}
+	batch, err := batchOf(l.subject, key, value, headers, rec.Time)
+	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
+	return l, nil
+}
+
+// secondPart returns the value of the second part of the dead letter at an offset; nil if it has none yet.
+func (p *partition) secondPart(offset uint64, first *wire.Record) (value []byte, err error) {
+	place := placeOfLetter(slices.Collect(first.Headers))
+	reader := p.raft.Reader(storage.Offset(offset))
+	defer reader.Close()
+	for high := p.raft.HighWatermark(); value == nil && err == nil && reader.Position() < high; {
+		var entries []storage.Entry
+		if entries, err = reader.Next(high, redriveBytes); len(entries) == 0 {
+			break
+		}
+		for _, e := range entries {
+			err = errors.Join(err, raft.Records(e, func(at storage.Offset, rec *wire.Record) {
+				headers := slices.Collect(rec.Headers)
+				second := slices.ContainsFunc(headers, func(h wire.Header) bool { return string(h.Name) == partHeader && string(h.Value) == secondPart })
+				if value == nil && second && uint64(at) > offset && bytes.Equal(rec.Subject, first.Subject) && placeOfLetter(headers) == place {
+					value = append([]byte{}, rec.Value...)
+				}
+			}))
+		}
+	}
+	return value, err
+}
+
+// unpack returns the first record of a batch; nil if there is none.
+func unpack(batch []byte) *wire.Record {
+	b, err := wire.ParseBatch(batch)
+	if err != nil || b.Verify() != nil {
+		return nil
+	}
+	raw, err := b.Raw(nil)
+	if it, rec := b.Iterate(raw), new(wire.Record); err == nil && it.Next(rec) {
+		return rec
+	}
+	return nil
 }
 
 // publishAgain publishes a letter, unless that was done before.
@@ -253,15 +303,16 @@ func (n *redriveNote) begin(subject string) error {
 
 // letters returns the letters of an entry that were not published again.
 func (n *redriveNote) letters(e storage.Entry, r *admin.Redrive) (all []letter, err error) {
+	var failed error
 	err = raft.Records(e, func(at storage.Offset, rec *wire.Record) {
-		if offset := uint64(at); offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
-			if l := letterOf(rec, r); l != nil {
-				l.offset = offset
+		if offset := uint64(at); failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
+			var l *letter
+			if l, failed = n.part.letterOf(offset, rec, r); l != nil {
 				all = append(all, *l)
 			}
 		}
 	})
-	return all, err
+	return all, errors.Join(err, failed)
 }
 
 func (n *redriveNote) published(offset uint64) bool {

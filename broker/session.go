@@ -205,7 +205,7 @@ func (s *session) welcome(h *wire.Hello) {
 	s.checked = n.rules()
 	s.frameLimit = int(h.FrameLimit)
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
-		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureWatch)
+		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureWatch | wire.FeatureNotices)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: n.identity.Cluster, Node: n.identity.Node,

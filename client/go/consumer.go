@@ -18,7 +18,7 @@ const commitInterval = 200 * time.Millisecond
 // Consumer reads records, and the cluster remembers how far it has come. All programs that use the same name share the partitions: each
 // partition belongs to one of them at a time. When a program stops, others continue where it was.
 //
-// The records of one partition come in order. After a failure some records may come again.
+// The records of one partition come in order. After a failure some records may come again, and then all later ones of their partition do too.
 type Consumer struct {
 	m        *member
 	manual   bool
@@ -45,11 +45,13 @@ type consumerPart struct {
 	known     bool     // the fields below are set
 	owned     bool     // the partition belongs to this member
 	recalled  bool     // the node wants it back
-	fenced    bool     // the member has lost it without returning it
+	fenced    bool     // another member may have had it since this one did, so this one begins where the node says
 	turn      uint64   // counts how often the member lost its place, so that it does not continue where it was
 	next      uint64   // offset after the last record that the program got
 	finished  uint64   // offset after the last record that the program has finished
-	received  uint64   // the node has sent everything below this offset
+	yielded   uint64   // as next, but without the records that the filter left out after the last one
+	dropped   uint64   // what yielded was when the member lost its place, until Commit has reported it
+	received  uint64   // the node accepts positions up to this offset
 	asked     uint64   // the last position in a CONSUMED of this session
 	commits   []uint64 // the positions in CONSUMED frames that are not settled
 	answered  uint64   // how many CONSUMED of this session are settled
@@ -205,7 +207,7 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 
 func (c *Consumer) beginFrameLocked(d delivered) {
 	p := d.session.p.kind.(*consumerPart)
-	c.part, c.turn = p, p.turn
+	c.part, c.turn, p.dropped = p, p.turn, 0
 	c.next.Store(p.next)
 	c.finished.Store(p.finished)
 	c.void.Store(false)
@@ -221,6 +223,7 @@ func (c *Consumer) endFrameLocked() {
 	}
 	d := &c.records.d
 	if c.turn == p.turn {
+		p.yielded = p.yieldedLocked()
 		next := c.next.Load()
 		if !c.void.Load() {
 			next = max(next, d.header.Next) // the filter may have left out the last records
@@ -231,6 +234,9 @@ func (c *Consumer) endFrameLocked() {
 	}
 	c.part = nil
 	d.session.creditLocked(d.size)
+	if c.manual {
+		p.commitLocked() // of records that the filter left out
+	}
 	p.releaseLocked()
 	c.commitSoonLocked()
 }
@@ -259,14 +265,17 @@ func (c *Consumer) commitLocked() {
 // Commit stores that the program has finished all records that the iteration has yielded, including the present one. With records, it has only
 // finished those, and the ones before them in their partitions. When Commit returns without an error, these records do not come again.
 //
-// ErrNotHeld means that a partition belongs to another member by now, for example because this program was cut off for too long. The other
-// member repeats the records that were not committed.
+// If the connection is lost or the leader changes, Commit waits until the member has joined again, for up to twice the SessionTime.
+//
+// ErrNotHeld means that the member has lost its place in a partition, for example because another member has had it meanwhile. The records that were not
+// committed come again, to this program or to another one. The program can continue the loop. The positions in other partitions are stored.
 func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 	type goal struct {
 		p          *consumerPart
 		turn, next uint64
 	}
 	var goals []goal
+	var failed error
 	m := c.m
 	m.mu.Lock()
 	if len(records) == 0 {
@@ -274,19 +283,23 @@ func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 			if p := of.kind.(*consumerPart); p.known {
 				next, _ := p.progressLocked()
 				goals = append(goals, goal{p, p.turn, next})
+				if p.dropped > p.committed {
+					failed = p.lostError()
+				}
+				p.dropped = 0
 			}
 		}
 	}
 	for _, r := range records {
 		of := m.parts[partitionKey{r.streamID, r.Partition}]
 		if of == nil {
-			m.mu.Unlock()
-			return notHeld("%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
+			failed = notHeld("%s/%d was not read by this consumer, or its stream was deleted", r.Stream, r.Partition)
+			continue
 		}
 		p := of.kind.(*consumerPart)
 		if next, _ := p.progressLocked(); r.Offset >= next {
-			m.mu.Unlock()
-			return notHeld("this consumer has not yielded offset %d of %s", r.Offset, of)
+			failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record comes again", r.Offset, of)
+			continue
 		}
 		goals = append(goals, goal{p, p.turn, r.Offset + 1})
 	}
@@ -308,11 +321,11 @@ func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 			switch {
 			case done:
 			case lost:
-				return notHeld("%s belongs to another member by now", g.p)
+				failed = g.p.lostError()
 			case err != nil:
 				return err
 			}
-			if done {
+			if done || lost {
 				break
 			}
 			select {
@@ -324,7 +337,11 @@ func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 			}
 		}
 	}
-	return nil
+	return failed
+}
+
+func (p *consumerPart) lostError() error {
+	return notHeld("this member has lost its place in %s: the records that were not committed come again", p)
 }
 
 func notHeld(format string, args ...any) error {
@@ -352,10 +369,31 @@ func (p *consumerPart) progressLocked() (next, finished uint64) {
 	if p.c.part == p && p.c.turn == p.turn {
 		next, finished = max(next, p.c.next.Load()), max(finished, p.c.finished.Load())
 	}
+	if finished >= p.yieldedLocked() { // the filter has left out the rest
+		finished = max(finished, p.next)
+	}
 	return next, finished
 }
 
-// commitLocked sends the position if there is a new one. The node accepts only positions up to which it has sent records on this session.
+// yieldedLocked returns the offset after the last record that the program got.
+func (p *consumerPart) yieldedLocked() uint64 {
+	if next := p.c.next.Load(); p.c.part == p && p.c.turn == p.turn && next > p.next {
+		return next
+	}
+	return p.yielded
+}
+
+// fenceLocked notes that the member has lost its place. The records that are not committed come again.
+func (p *consumerPart) fenceLocked() {
+	if yielded := p.yieldedLocked(); yielded > p.committed {
+		p.dropped = yielded
+	}
+	p.next, p.finished, p.yielded = p.committed, p.committed, p.committed
+	p.fenced = true
+	p.turn++
+}
+
+// commitLocked sends the position if there is a new one.
 func (p *consumerPart) commitLocked() {
 	_, finished := p.progressLocked()
 	to := min(finished, p.received)
@@ -373,27 +411,43 @@ func (p *consumerPart) releaseLocked() {
 		return
 	}
 	p.commitLocked()
-	p.owned, p.recalled = false, false
+	p.owned, p.recalled, p.fenced = false, false, true
 	p.session.cn.out.add(wire.Ownership{Change: wire.OwnershipReturned}.AppendTo(nil, p.session.corr))
 	p.session.cn.out.writeSoon()
 }
 
 func (p *consumerPart) ask(*wire.Consume) {}
 
-func (p *consumerPart) joined(*memberSession) { p.answered = 0 }
+func (p *consumerPart) joined(s *memberSession) {
+	if p.answered = 0; !s.hasNotices() { // the node does not say whether another member has had the partition
+		p.fenceLocked()
+	}
+}
+
+func (p *consumerPart) noted(s *memberSession, c wire.Consumed) {
+	s.consumedLocked(c)
+	p.commits = append(p.commits, p.asked)
+}
 
 func (p *consumerPart) owner(s *memberSession, o wire.Ownership) error {
 	switch {
 	case o.Change == wire.OwnershipGranted && !p.owned:
 		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the program continues where it was
-			p.next, p.finished = o.Offset, o.Offset
+			p.next, p.finished, p.yielded = o.Offset, o.Offset, o.Offset
 			if p.known {
 				p.turn++
 			}
 		}
 		p.next, p.finished = max(p.next, o.Offset), max(p.finished, o.Offset)
 		p.known, p.owned, p.fenced = true, true, false
-		p.received, p.asked, p.committed = o.Offset, o.Offset, o.Offset
+		p.received, _ = p.progressLocked()
+		p.asked, p.committed = o.Offset, o.Offset
+		p.commitLocked()
+		p.m.changedLocked()
+		return nil
+	case o.Change == wire.OwnershipLost && !p.owned:
+		p.fenceLocked()
+		p.m.changedLocked()
 		return nil
 	case o.Change == wire.OwnershipRecalled && p.owned:
 		p.recalled = true
@@ -423,7 +477,6 @@ func (p *consumerPart) records(_ *memberSession, f wire.Frame) (*delivered, erro
 	}
 	p.received = max(p.received, d.header.Next)
 	if next, _ := p.progressLocked(); d.header.Next <= next { // the program got them on an earlier session
-		p.commitLocked()
 		return nil, nil
 	}
 	return d, nil
@@ -438,11 +491,10 @@ func (p *consumerPart) settled(_ *memberSession, count uint64) {
 // refused handles a position that the node did not accept. The member may have lost its place, so it begins again where the node says.
 func (p *consumerPart) refused(s *memberSession, _ uint64) { s.restartLocked(true) }
 
-func (p *consumerPart) left(_ *memberSession, fenced bool) {
+func (p *consumerPart) left(s *memberSession, fenced bool) {
 	p.stopLocked()
-	p.owned, p.recalled, p.commits = false, false, nil
-	if fenced {
-		p.fenced = true
-		p.turn++
+	if fenced || s.ready && !p.owned { // the node may have granted the partition, and would then take the member for its last holder
+		p.fenceLocked()
 	}
+	p.owned, p.recalled, p.commits = false, false, nil
 }

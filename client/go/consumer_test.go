@@ -14,7 +14,7 @@ import (
 func consumersNetwork(t *testing.T, addresses ...string) *network {
 	n := newNetwork(t, addresses...)
 	for _, node := range n.nodes {
-		node.welcome.Features = wire.FeatureReplicas | wire.FeatureConsumers
+		node.welcome.Features = wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureNotices
 	}
 	return n
 }
@@ -210,7 +210,7 @@ func TestConsumerLeavesLoop(t *testing.T) {
 	}
 }
 
-// After a lost connection, the program gets no record twice. The client commits when the node has sent the records again.
+// After a lost connection, the program gets no record twice if no other member has had the partition.
 func TestConsumerResumes(t *testing.T) {
 	n, c, p, corr := consumer(t)
 	p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
@@ -222,15 +222,92 @@ func TestConsumerResumes(t *testing.T) {
 	p = n.accept("a:1")
 	corr, _ = p.consume()
 	p.grant(corr, 0)
-	goOn <- true
-	p.send(recordsFrame(corr, 0, 0, 1, newBatch("a")))
 	p.wantConsumed("0/0+1")
 	p.settle(corr, 1)
+	goOn <- true
+	p.send(recordsFrame(corr, 0, 0, 1, newBatch("a")))
 	p.send(recordsFrame(corr, 0, 1, 4, newBatch("b", "c", "d")))
 	want(t, records, "0/2=c")
 	p.wantConsumed("0/1+1")
 	goOn <- true
 	want(t, records, "0/3=d")
+}
+
+// readValues returns the values of the next n records.
+func readValues(t *testing.T, c *Consumer, n int) (values string, last Record) {
+	t.Helper()
+	for r, err := range c.All(t.Context()) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if values, last = values+string(r.Value), r; len(values) == n {
+			break
+		}
+	}
+	return values, last
+}
+
+// Commit stores the position after a lost connection, although the program reads nothing meanwhile.
+func TestCommitAfterReconnect(t *testing.T) {
+	n, c, p, corr := consumer(t, ManualCommit())
+	p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
+	_, last := readValues(t, c, 2)
+	p.hangUp()
+	committed := async(func() (bool, error) { return true, c.Commit(t.Context(), last) })
+	p = n.accept("a:1")
+	corr, _ = p.consume()
+	p.grant(corr, 0)
+	p.wantConsumed("0/0+2")
+	p.settle(corr, 1)
+	if err := wait(t, committed).err; err != nil {
+		t.Error(err)
+	}
+}
+
+// If another member may have repeated older records, the program gets the later ones again, and Commit says so at once.
+func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
+	for _, why := range []string{"the node says so", "the answer is lost", "the node is older"} {
+		t.Run(why, func(t *testing.T) {
+			n, c, p, corr := consumer(t, ManualCommit())
+			p.send(recordsFrame(corr, 0, 0, 3, newBatch("a", "b", "c")))
+			_, last := readValues(t, c, 3)
+			if why == "the node is older" {
+				n.nodes["a:1"].welcome.Features &^= wire.FeatureNotices
+			}
+			p.hangUp()
+			p = n.accept("a:1")
+			if why == "the answer is lost" {
+				p.await(wire.OpConsume)
+				p.hangUp()
+				p = n.accept("a:1")
+			}
+			if corr, _ = p.consume(); why == "the node says so" {
+				p.send(wire.Ownership{Change: wire.OwnershipLost}.AppendTo(nil, corr))
+			}
+			if err := c.Commit(t.Context(), last); !errors.Is(err, ErrNotHeld) {
+				t.Errorf("Commit: %v", err)
+			}
+			p.grant(corr, 1)
+			p.send(recordsFrame(corr, 0, 1, 4, newBatch("b", "c", "d")))
+			if got, _ := readValues(t, c, 3); got != "bcd" {
+				t.Errorf("got %s", got)
+			}
+		})
+	}
+}
+
+// With ManualCommit, the position also passes the records that the filter has left out after the last committed one.
+func TestManualCommitPassesFilteredRecords(t *testing.T) {
+	_, c, p, corr := consumer(t, ManualCommit())
+	p.send(recordsFrame(corr, 0, 0, 9, newBatch("a")))
+	records, goOn := follow(t, c)
+	want(t, records, "0/0=a")
+	committed := async(func() (bool, error) { return true, c.Commit(t.Context()) })
+	p.wantConsumed("0/0+1")
+	p.settle(corr, 1)
+	wait(t, committed)
+	goOn <- true
+	p.wantConsumed("0/1+8")
 }
 
 // A partition goes to another member when the program has finished the record that it works on.

@@ -273,11 +273,14 @@ func (m *member) signalLocked() {
 	}
 }
 
-// takeLocked removes the first frame or error from the queue.
+// takeLocked removes the first frame or error from the queue. The program must get the error.
 func (m *member) takeLocked() delivered {
 	d := m.queue[0]
 	m.queue[0] = delivered{}
 	m.queue = m.queue[1:]
+	if s := d.session; d.lostBelow > 0 && s.live {
+		s.p.kind.noted(s, wire.Consumed{Offset: d.lostBelow - 1, Count: 1, Outcome: wire.OutcomeNoted})
+	}
 	return d
 }
 

@@ -31,6 +31,7 @@ type partKind interface {
 	owner(s *memberSession, o wire.Ownership) error             // the partition comes or goes
 	settled(s *memberSession, count uint64)                     // the first count answers of the session are on stable storage
 	refused(s *memberSession, number uint64)                    // the node refused an answer
+	noted(s *memberSession, c wire.Consumed)                    // sends c, which says that the program knows of lost records
 	left(s *memberSession, fenced bool)                         // the session has ended
 	ask(q *wire.Consume)                                        // sets what CONSUME needs besides member.ask
 }

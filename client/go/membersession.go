@@ -77,6 +77,8 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 }
 
+func (s *memberSession) hasNotices() bool { return s.cn.welcome.Features&wire.FeatureNotices != 0 }
+
 func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	m := s.p.m
 	m.mu.Lock()
@@ -202,7 +204,11 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 		if s.live && e.Code == wire.CodeNotHeld {
 			s.p.kind.refused(s, e.Value)
 		} else if s.live {
-			s.p.m.addLocked(delivered{session: s, err: err})
+			d := delivered{session: s, err: err}
+			if e.Code == wire.CodeOffsetRange && s.hasNotices() {
+				d.lostBelow = e.Value
+			}
+			s.p.m.addLocked(d)
 		}
 		return nil
 	}
@@ -234,7 +240,7 @@ func (s *memberSession) lost(_ *conn, err error) {
 	defer s.p.m.mu.Unlock()
 	live := s.live
 	if live {
-		s.detachLocked(false)
+		s.detachLocked(!s.ready) // the node may have accepted the member, and told it that it has lost its place
 		s.cn.releaseCredit(s.granted)
 	}
 	if !s.ready {
@@ -295,4 +301,5 @@ type delivered struct {
 	size       int64
 	arrived    time.Time
 	err        error
+	lostBelow  uint64 // err tells of deleted records below this offset, and the node waits for a confirmation
 }

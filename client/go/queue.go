@@ -23,7 +23,8 @@ const (
 // Queue shares the records of a work queue with all other programs that use the same name: each record goes to one of them, which answers it.
 // A record that is not answered in time, or whose worker is lost, goes to another worker.
 //
-// Records with the same key are processed one after the other, in order. Others may overtake each other.
+// Records with the same key are processed one after the other, in order. If one of them comes again, the later ones do too. Other records may
+// overtake each other.
 type Queue struct {
 	m       *member
 	most    int
@@ -59,6 +60,7 @@ type queuePart struct {
 	unsettled []span // of the CONSUMED frames that are not settled; without an end for outcomes other than done
 	answered  uint64 // how many CONSUMED of this session are settled
 	again     spans  // acknowledged by the program, but not settled when a session ended: the queue may deliver them again
+	keyed     bool   // the program has got a record with a key
 	asked     int    // with onDemand: records that the node may still send
 	owed      uint64 // with onDemand: bytes of credit that the node has not got yet
 	repeated  uint64 // so many CONSUMED at the beginning of this session repeat earlier ones
@@ -66,14 +68,14 @@ type queuePart struct {
 
 // Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
 // begins with the oldest record that is still stored, or at the given Start. The options belong to the queue, so all programs should give the
-// same ones: the last program decides. A program that gives none uses the queue as it is.
+// same ones: the last program decides. A program that gives none uses the queue as it is. The filter can only change while no other program uses the queue.
 //
 //	q, err := c.Queue(ctx, "workers", "jobs.>")
 //	defer q.Close()
 //	err = q.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
 //
-// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue, ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too
-// old, ErrClosed, and the error of ctx.
+// Errors: ErrBadName, ErrConsumerExists if the name belongs to a consumer that is no queue or if a program uses the queue with another filter,
+// ErrNoDeadLetters, ErrDenied, ErrUnsupported if the nodes are too old, ErrClosed, and the error of ctx.
 func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOption) (*Queue, error) {
 	cfg := consumeConfig{window: defaultWindow, session: defaultSession, maxInFlight: defaultMaxInFlight}
 	for _, o := range opts {
@@ -189,11 +191,12 @@ func (q *Queue) take(d *Delivery) (ok bool, err error) {
 			case !got || !s.live: // what is left of a lost session comes again
 				q.open, q.left = false, 0
 				s.creditLocked(q.records.d.size)
-			case p.again.contains(d.Offset):
+			case len(d.Key) == 0 && p.again.contains(d.Offset): // with a key, an older record may have come again, so this one has to follow
 				p.held++
 				p.doneLocked(d.Offset)
 			default:
 				p.held++
+				p.keyed = p.keyed || len(d.Key) > 0
 				q.taken++
 				if q.onDemand {
 					q.wanted--
@@ -385,9 +388,9 @@ func (p *queuePart) beginLocked(offset uint64) {
 }
 
 // sendAgainLocked repeats the acknowledgements of an earlier session. The node takes them if no other worker has the records. If it has sent them to
-// this program meanwhile, take acknowledges them once more.
+// this program meanwhile, take acknowledges them once more. Records with a key must reach the program again, and again does not say which those are.
 func (p *queuePart) sendAgainLocked() {
-	if s := p.session; s != nil && s.ready && s.sent == p.repeated {
+	if s := p.session; s != nil && s.ready && s.sent == p.repeated && !p.keyed {
 		for _, r := range p.again {
 			p.sendLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
 		}
@@ -423,6 +426,8 @@ func (p *queuePart) records(s *memberSession, f wire.Frame) (*delivered, error) 
 	p.q.returnSoonLocked()
 	return d, nil
 }
+
+func (p *queuePart) noted(_ *memberSession, c wire.Consumed) { p.sendLocked(c) }
 
 func (p *queuePart) owner(*memberSession, wire.Ownership) error {
 	return protocolError("OWNERSHIP of a queue")

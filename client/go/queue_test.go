@@ -142,6 +142,34 @@ func TestQueueRepeatsAnswers(t *testing.T) {
 	}
 }
 
+// A record with a key reaches the program again, because an older one of the key may have come again to another program.
+func TestQueueRepeatsRecordsWithKeys(t *testing.T) {
+	n, q, p, corr := queue(t)
+	deliver := func() {
+		var b wire.Builder
+		b.Reset(nil, wire.MaxBatch)
+		if err := b.Append("orders.new", []byte("anna"), []byte("new"), nil, 0); err != nil {
+			t.Fatal(err)
+		}
+		dst, at := wire.BeginDeliver(nil, corr, &wire.DeliverHeader{Deliveries: 1, Records: wire.RecordsHeader{Stream: 7, HighWatermark: 2, First: 1, Next: 2}})
+		run := wire.Run{Base: 1, Epoch: 3, Batches: b.Finish(0, false)}
+		p.send(wire.EndRecords(run.AppendTo(dst), at))
+	}
+	deliver()
+	take(t, q, 1)[0].Ack()
+	p.wantConsumed("0/1+1")
+	p.hangUp()
+	p = n.accept("a:1")
+	corr, _ = p.consume()
+	deliver()
+	p.send(deliverFrame(corr, 1, 2, "other"))
+	d := take(t, q, 1)[0]
+	d.Nak(0)
+	if p.wantConsumed("0/1+1 outcome 2"); string(d.Value) != "new" {
+		t.Errorf("got %s", d.Value)
+	}
+}
+
 // The client asks for more records as long as the program takes them quickly, and returns those that wait for too long.
 func TestQueueLimit(t *testing.T) {
 	_, q, p, corr := queue(t, MaxInFlight(4), AckWait(400*time.Millisecond))

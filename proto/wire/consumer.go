@@ -130,6 +130,7 @@ const (
 	OwnershipGranted  OwnershipChange = 1 // to client: the partition is the member's, from Offset on; RECORDS follow
 	OwnershipRecalled OwnershipChange = 2 // to client: commit what is finished, and send OwnershipReturned; no RECORDS follow
 	OwnershipReturned OwnershipChange = 3 // to node: the member has sent its last CONSUMED, and another one may go on
+	OwnershipLost     OwnershipChange = 4 // to client: the member does not continue where it was before this CONSUME (FeatureNotices)
 )
 
 // Ownership is the body of OWNERSHIP.
@@ -153,7 +154,7 @@ func (o *Ownership) Decode(body []byte) error {
 	o.Offset = d.uvarint("offset")
 	switch {
 	case d.err != nil:
-	case o.Change < OwnershipGranted || o.Change > OwnershipReturned:
+	case o.Change < OwnershipGranted || o.Change > OwnershipLost:
 		d.fail("change %d is undefined", o.Change)
 	case o.Change != OwnershipGranted && o.Offset != 0:
 		d.fail("offset %d, but change %d takes none", o.Offset, o.Change)
@@ -187,7 +188,7 @@ func (h *DeliverHeader) Decode(body []byte) (runs []byte, err error) {
 // Outcome says how a member processed records.
 type Outcome uint8
 
-// These are the outcomes of version 1. A consumer with positions uses only OutcomeDone.
+// These are the outcomes of version 1. A consumer with positions uses only OutcomeDone and OutcomeNoted.
 const (
 	OutcomeDone   Outcome = 1
 	OutcomeRetry  Outcome = 2 // deliver the records again after Delay; 0: as the consumer's Backoff says
@@ -197,6 +198,8 @@ const (
 	// OutcomeBegun says that the member begins with records that were delivered before. Without it, a delivery that gets no answer does not count,
 	// except for the first one.
 	OutcomeBegun Outcome = 6
+	// OutcomeNoted says that the program knows of the records below Offset+Count that retention has deleted (FeatureNotices).
+	OutcomeNoted Outcome = 7
 )
 
 // MaxBackoff is the largest number of delays in a consumer's Backoff.
@@ -261,7 +264,7 @@ func (c *Consumed) DecodeVersion(body []byte, version uint8) error {
 	failed := c.Outcome == OutcomeRetry || c.Outcome == OutcomeReject
 	switch {
 	case d.err != nil:
-	case c.Outcome < OutcomeDone || c.Outcome > OutcomeBegun:
+	case c.Outcome < OutcomeDone || c.Outcome > OutcomeNoted:
 		d.fail("outcome %d is undefined", c.Outcome)
 	case c.Delay != 0 && c.Outcome != OutcomeRetry && c.Outcome != OutcomeExtend:
 		d.fail("a delay with outcome %d", c.Outcome)

@@ -112,7 +112,7 @@ func TestBodiesRefuse(t *testing.T) {
 		"consumed outcome 0":         {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1}}},
 		"consumed done with a delay": {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: OutcomeDone, Delay: time.Second}}},
 		"consumed nothing":           {OpConsumed, &consumedBody{Consumed: Consumed{Outcome: OutcomeDone}}},
-		"consumed outcome 7":         {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: 7}}},
+		"consumed outcome 8":         {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: 8}}},
 		"consumed done with reason":  {OpConsumed, &consumedBody{Consumed: Consumed{Count: 1, Outcome: OutcomeDone, Reason: "x"}}},
 		"consume without a member":   {OpConsume, consumeWith(func(c *Consume) { c.Member = "" })},
 		"consume kind 3":             {OpConsume, consumeWith(func(c *Consume) { c.Config.Kind = 3 })},
@@ -123,7 +123,7 @@ func TestBodiesRefuse(t *testing.T) {
 		"consume long backoff":       {OpConsume, consumeWith(func(c *Consume) { c.Config.Backoff = make([]time.Duration, MaxBackoff+1) })},
 		"deliver never":              {OpDeliver, &deliverBody{}},
 		"settled nothing":            {OpSettled, &settledBody{}},
-		"ownership change 4":         {OpOwner, &ownershipBody{Ownership{Change: 4}}},
+		"ownership change 5":         {OpOwner, &ownershipBody{Ownership{Change: 5}}},
 		"ownership back at":          {OpOwner, &ownershipBody{Ownership{Change: OwnershipReturned, Offset: 1}}},
 	} {
 		f := mustDecode(t, c.body.frame(nil, c.op, 1))

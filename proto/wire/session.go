@@ -38,6 +38,9 @@ const (
 	FeatureNewest Features = 128
 	// FeatureWatch lets a client learn at once of new streams and partitions, with version 1 of METADATA.
 	FeatureWatch Features = 256
+	// FeatureNotices tells a member of a consumer whether it continues where it was (OwnershipLost), and lets it confirm that its program knows
+	// of deleted records (OutcomeNoted).
+	FeatureNotices Features = 512
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -1,0 +1,132 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// goClient connects the Go client to nodes. Its context ends if the test takes too long.
+func goClient(t *testing.T, nodes ...*Node) (context.Context, *client.Client) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	var addresses []string
+	for _, n := range nodes {
+		addresses = append(addresses, n.Addr().String())
+	}
+	c, err := client.Connect(ctx, strings.Join(addresses, ","))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return ctx, c
+}
+
+// stateOf describes a consumer in partition 0 of a stream that n leads.
+func stateOf(n *Node, stream uint64, name string) consumerState {
+	return n.partitions.all()[partKey{stream, 0}].consumers.states(name)[0]
+}
+
+// The leader changes while a program works on a record. Commit stores the position, and no record comes twice.
+func TestCommitAfterNewLeader(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	publish(t, leaderOf(t, nodes, st), st, values("orders", 3, "%d")...)
+	ctx, c := goClient(t, nodes...)
+	orders, err := c.Consumer(ctx, "billing", "orders", client.ManualCommit())
+	if err != nil {
+		t.Fatal(err)
+	}
+	next := uint64(0)
+	for rec, err := range orders.All(ctx) {
+		if err != nil || rec.Offset != next {
+			t.Fatalf("offset %d, %v; want %d", rec.Offset, err, next)
+		}
+		old := leaderOf(t, nodes, st)
+		other := nodes[(slices.Index(nodes, old)+1)%3]
+		if err := old.transferHere(ctx, transferRequest{Group: st.Partitions[0].Group, To: other.server}); err != nil {
+			t.Fatal(err)
+		}
+		if err := orders.Commit(ctx, rec); err != nil {
+			t.Fatal(err)
+		}
+		next++
+		eventually(t, "the position is stored", func() bool { return stateOf(other, st.ID, "billing").Floor == next })
+		if next == 3 {
+			break
+		}
+	}
+}
+
+// A member that joins again learns whether another one has had the partition meanwhile, also after a restart of the node.
+func TestMemberLearnsOfOtherHolder(t *testing.T) {
+	dir := t.TempDir()
+	n := startNode(t, dir)
+	st := connect(t, n).streamOf("prices")
+	connect(t, n).fill(st, 0, values("prices", 5, "%d"))
+	for i, step := range []struct {
+		member string
+		lost   bool
+	}{{"a", true}, {"a", false}, {"b", true}, {"a", true}, {"a", false}} {
+		p := &consumerPeer{peer: dial(t, n)}
+		h := hello()
+		h.Features = wire.FeatureConsumers | wire.FeatureNotices
+		p.send(h.AppendTo([]byte(wire.Magic), 0))
+		p.recv(wire.OpWelcome)
+		corr := p.consume(st, 0, "copy", step.member, positions("prices"))
+		if t.Logf("step %d", i); step.lost {
+			p.owns(corr, wire.OwnershipLost, 0)
+		}
+		p.owns(corr, wire.OwnershipGranted, 0)
+		p.send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
+		p.want(wire.OpOK)
+		p.conn.Close()
+		if i >= 2 {
+			stopNode(t, n)
+			n = startNode(t, dir)
+		}
+	}
+}
+
+// Workers with different filters cannot share a queue: each could get what only the other may read. A later worker with a narrower filter gets
+// nothing else, neither directly nor as a dead letter.
+func TestQueueKeepsToTheFilterOfItsMembers(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	team, guest := connectConsumer(t, n), connectConsumer(t, n)
+	st := team.streamOf("jobs")
+	team.streamOf("dead")
+	team.fill(st, 0, []message{{"jobs.secret", "", "secret"}, {"jobs.public", "", "public"}})
+	corr := team.consume(st, 0, "workers", "team", queueOf("jobs.>"))
+	team.delivered(corr, 2)
+	narrow := queueOf("jobs.public")
+	narrow.MaxDeliveries, narrow.DeadLetter = 2, "dead.guest"
+	q := &wire.Consume{Stream: st.ID, Consumer: "workers", Member: "guest", Config: narrow, MaxInFlight: 10}
+	guest.send(q.AppendTo(nil, guest.next()))
+	guest.refused(wire.CodeConsumerExists)
+
+	// Two programs may pass that check at the same time. Then the filter changes under a member.
+	if err := n.partitions.all()[partKey{st.ID, 0}].consumers.configure(q); err != nil {
+		t.Fatal(err)
+	}
+	team.answer(corr, st, 0, 0, 1, wire.OutcomeReject)
+	if e := team.refused(wire.CodeFenced); !e.Retriable() {
+		t.Errorf("%+v", e)
+	}
+	corr = guest.consume(st, 0, "workers", "guest", narrow)
+	if got, _ := guest.delivered(corr, 1); fmt.Sprint(offsets(got)) != "[1]" {
+		t.Errorf("the guest gets %v", got)
+	}
+	guest.answer(corr, st, 0, 1, 2, wire.OutcomeReject)
+	reader := connect(t, n)
+	if got := reader.receive(reader.subscribe(wire.Subscribe{Filter: "dead.>"}), 1); got[0].value != "public" {
+		t.Errorf("the first dead letter is %v", got)
+	}
+}

@@ -1,0 +1,80 @@
+package broker
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// deleteBelow does what retention does in partition 0 of a stream.
+func deleteBelow(t *testing.T, n *Node, stream, offset uint64) {
+	t.Helper()
+	if err := n.partitions.all()[partKey{stream, 0}].raft.DeleteBelow(storage.Offset(offset)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The dead letter of a record near the size limit has its origin, and the record can be published again when its own stream no longer has it.
+func TestDeadLetterOfLargeRecord(t *testing.T) {
+	large := []byte(strings.Repeat("0123456789", (wire.MaxBatch-100)/10))
+	for name, m := range map[string]client.Message{
+		"value":  {Subject: "jobs", Key: []byte("k"), Value: large, Headers: []client.Header{{Name: "own", Value: []byte("x")}}},
+		"header": {Subject: "jobs", Key: []byte("k"), Value: []byte("v"), Headers: []client.Header{{Name: "own", Value: large}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := startNode(t, t.TempDir())
+			jobs := createOn(t, n, cluster.StreamSpec{Name: "jobs"})
+			createOn(t, n, cluster.StreamSpec{Name: "dead", Partitions: 4})
+			ctx, c := goClient(t, n)
+			if _, err := c.Publish(ctx, m); err != nil {
+				t.Fatal(err)
+			}
+			q, err := c.Queue(ctx, "workers", "jobs", client.DeadLetter("dead.jobs"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			letters, err := c.Subscribe(ctx, "dead.>", client.FromFirst())
+			if err != nil {
+				t.Fatal(err)
+			}
+			next := func() client.Delivery {
+				t.Helper()
+				got, err := q.Fetch(ctx, 1, patience)
+				if len(got) != 1 {
+					t.Fatal(err)
+				}
+				return got[0]
+			}
+			next().Reject("cannot be read")
+			for rec, err := range letters.All(ctx) {
+				h := maps.Collect(rec.Headers())
+				if origin := fmt.Sprintf("%s/%s %s", h["Tidewire-Stream"], h["Tidewire-Offset"], h["Tidewire-Reason"]); err != nil || origin != "jobs/0 cannot be read" {
+					t.Fatalf("the origin is %q, %v", origin, err)
+				}
+				if string(h[partHeader]) == secondPart {
+					break
+				}
+			}
+			deleteBelow(t, n, jobs.ID, 1)
+			for _, want := range []int{1, 0} {
+				did, err := (&adminConsumers{n}).Redrive(ctx, admin.Redrive{Consumer: "workers", Filters: []string{"jobs"}, DeadLetter: "dead.jobs", Count: 10})
+				if err != nil || did.Published != want {
+					t.Fatalf("%+v, %v; want %d published", did, err, want)
+				}
+			}
+			d := next()
+			if h := maps.Collect(d.Headers()); !bytes.Equal(d.Key, m.Key) || !bytes.Equal(d.Value, m.Value) || len(h) != 1 || !bytes.Equal(h["own"], m.Headers[0].Value) {
+				t.Errorf("the record comes with key %q, %d bytes and %d headers", d.Key, len(d.Value), len(h))
+			}
+		})
+	}
+}
