@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -383,45 +382,6 @@ func TestDeletedMeanwhile(t *testing.T) {
 	l.fail = func(uint64) error { return client.ErrUnknownStream }
 	if got := must[*Result](t)(create(t, store, l)); len(got.Streams) != 0 {
 		t.Errorf("the backup has %d streams", len(got.Streams))
-	}
-}
-
-// busy is a store whose lock another command writes anew all the time.
-type busy struct {
-	objects.Store
-	writes int
-}
-
-func (b *busy) Get(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
-	b.writes++
-	if err := objects.PutBytes(ctx, b.Store, lockName, fmt.Appendf(nil, "process 1 on another machine, %d", b.writes)); err != nil {
-		return nil, err
-	}
-	return b.Store.Get(ctx, name, offset, length)
-}
-
-// TestLock lets only one command at a time change a store, and takes over the lock of one that has died.
-func TestLock(t *testing.T) {
-	before := lockTimes
-	lockTimes.interval, lockTimes.abandoned = 10*time.Millisecond, 50*time.Millisecond
-	defer func() { lockTimes = before }()
-	store, _ := directory(t)
-	if err := objects.PutBytes(t.Context(), store, lockName, []byte("process 1 on another machine, long ago")); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := Lock(t.Context(), &busy{Store: store}, func(string) {}); !errors.Is(err, ErrLocked) {
-		t.Fatal(err)
-	}
-	waited := 0
-	for range 2 { // the second time, the lock is free
-		_, release, err := Lock(t.Context(), store, func(string) { waited++ })
-		if err != nil {
-			t.Fatal(err)
-		}
-		release()
-	}
-	if waited != 1 {
-		t.Errorf("the lock was in use %d times", waited)
 	}
 }
 

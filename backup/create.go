@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,6 +36,8 @@ const (
 	thinsAfter = 12 * time.Hour
 	// readPatience is how long a partition may give no records before the backup fails.
 	readPatience = 2 * time.Minute
+	// lagPause is the time between two reads from a replica that does not have the records yet.
+	lagPause = 50 * time.Millisecond
 )
 
 // Source is the cluster that is backed up.
@@ -112,6 +115,13 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
 			m.Streams = append(m.Streams, c.Streams[i])
 		}
+	}
+	faults, err := m.Verify(ctx, store, true, nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(faults) > 0 {
+		return nil, fmt.Errorf("the store has lost a part while the backup ran: %w", &faults[0])
 	}
 	if err := m.write(ctx, store); err != nil {
 		return nil, err
@@ -219,14 +229,21 @@ func (j *job) reuse(ctx context.Context) error {
 		chunks = before.stream.Partitions[j.number].Chunks
 		p.Lost = slices.Clone(before.stream.Partitions[j.number].Lost)
 	}
-	chunks = slices.Clone(chunks)
-	if j.stream.KeepLatest == 0 {
-		var err error
-		if chunks, err = j.leftOver(ctx, chunks); err != nil {
+	chunks = slices.DeleteFunc(slices.Clone(chunks), func(c Chunk) bool { return c.End <= p.Start })
+	sizes, err := sizesOf(ctx, j.store, j.prefix)
+	if err != nil {
+		return err
+	}
+	if n := slices.IndexFunc(chunks, func(c Chunk) bool { return sizes[c.name(j.prefix)] != c.Bytes }); n >= 0 {
+		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again", j.where(), chunks[n].name(j.prefix)))
+		p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return n == 0 || r.First >= chunks[n-1].End })
+		chunks = chunks[:n]
+	} else if j.stream.KeepLatest == 0 {
+		if chunks, err = j.leftOver(ctx, chunks, sizes); err != nil {
 			return err
 		}
 	}
-	chunks = slices.DeleteFunc(chunks, func(c Chunk) bool { return c.End <= p.Start || c.End > p.End })
+	chunks = slices.DeleteFunc(chunks, func(c Chunk) bool { return c.End > p.End })
 	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End <= p.Start })
 	if same, err := j.same(ctx, chunks); err != nil || !same {
 		p.Lost = nil
@@ -247,16 +264,13 @@ func (j *job) reuse(ctx context.Context) error {
 }
 
 // leftOver adds chunks that follow, and that a backup has left which did not end.
-func (j *job) leftOver(ctx context.Context, chunks []Chunk) ([]Chunk, error) {
-	end, after := j.part.Start, ""
+func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int64) ([]Chunk, error) {
+	end := j.part.Start
 	if n := len(chunks); n > 0 {
-		end, after = chunks[n-1].End, chunks[n-1].name(j.prefix)
+		end = chunks[n-1].End
 	}
-	for info, err := range j.store.List(ctx, j.prefix, after) {
-		if err != nil {
-			return nil, err
-		}
-		name := strings.Split(strings.TrimPrefix(info.Name, j.prefix), "-")
+	for _, object := range slices.Sorted(maps.Keys(sizes)) {
+		name := strings.Split(strings.TrimPrefix(object, j.prefix), "-")
 		if len(name) != 3 {
 			continue
 		}
@@ -265,7 +279,7 @@ func (j *job) leftOver(ctx context.Context, chunks []Chunk) ([]Chunk, error) {
 		if err1 != nil || err2 != nil || first != end && !(len(chunks) == 0 && first <= end && last > end) {
 			continue
 		}
-		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: info.Name}, info.Size)
+		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: object}, sizes[object])
 		if errors.Is(err, archive.ErrCorrupt) || errors.Is(err, archive.ErrVersion) || errors.Is(err, objects.ErrNotFound) {
 			continue
 		}
@@ -337,6 +351,14 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 	reading, cancel := context.WithTimeoutCause(ctx, readPatience, fmt.Errorf("no node has given the records from offset %d on for %s", from, readPatience))
 	defer cancel()
 	got, err := j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
+	for err == nil && got.Stream == j.stream.ID && got.Next <= from && from < j.part.End { // the replica lags
+		select {
+		case <-time.After(lagPause):
+			got, err = j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
+		case <-reading.Done():
+			err = reading.Err()
+		}
+	}
 	if errors.Is(err, client.ErrUnknownStream) || err == nil && got.Stream != j.stream.ID {
 		if _, before := j.gone.Swap(j.stream.ID, true); !before {
 			j.Note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", j.stream.Name))
@@ -357,23 +379,28 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 }
 
 // read reads the records from j.from up to the mark, and stores them.
+//
+// A stream that keeps the newest records of each key may remove a record below the mark meanwhile, because one above it has replaced it. The
+// backup would then lack the key. So if records are missing from an answer, the mark moves to where the partition ended at that time.
 func (j *job) read(ctx context.Context) error {
 	p, at := j.part, j.from
-	if at >= p.End {
-		return nil
-	}
 	o := output{job: j}
-	for at < p.End {
+	for skipped := false; at < p.End || skipped; {
 		got, err := j.fetch(ctx, at)
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
+			missing := Range{at, min(e.Value, p.End)}
 			switch e.Code {
-			case wire.CodeOffsetRange: // retention was faster
+			case wire.CodeOffsetRange:
+				if skipped = j.stream.KeepLatest > 0; !skipped {
+					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: the backup lacks them", j.where(), missing.First, missing.End-1))
+				}
 				at = e.Value
 				continue
 			case wire.CodeDataLoss:
-				lost := Range{at, min(e.Value, p.End)}
-				p.Lost = append(p.Lost, lost)
-				j.Note(fmt.Sprintf("%s: offsets %d to %d are damaged, and no good copy exists: the backup lacks them", j.where(), lost.First, lost.End-1))
+				if at < p.End {
+					p.Lost = append(p.Lost, missing)
+					j.Note(fmt.Sprintf("%s: offsets %d to %d are damaged, and no good copy exists: the backup lacks them", j.where(), at, missing.End-1))
+				}
 				at = e.Value
 				continue
 			}
@@ -381,18 +408,37 @@ func (j *job) read(ctx context.Context) error {
 		if err != nil || got == nil {
 			return err
 		}
-		if got.Next <= at {
-			return fmt.Errorf("%s ends at offset %d, and had records up to %d before", j.where(), at, p.End)
+		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (skipped || !gapless(got, at)) {
+			j.Progress.Total.Add(int64(got.HighWatermark - p.End))
+			p.End = got.HighWatermark
 		}
 		for i := range got.Runs {
 			if err := o.add(ctx, &got.Runs[i], at); err != nil {
 				return err
 			}
 		}
-		j.Progress.Done.Add(int64(min(got.Next, p.End) - at))
-		at = got.Next
+		j.Progress.Done.Add(int64(max(min(got.Next, p.End), at) - at))
+		at, skipped = max(at, got.Next), false
 	}
 	return o.flush(ctx, p.End)
+}
+
+// gapless reports whether an answer has a record at each offset from the one that was asked for.
+func gapless(got *client.Runs, from uint64) bool {
+	for _, run := range got.Runs {
+		if run.Base > from {
+			return false
+		}
+		from = run.Base
+		for rest := run.Batches; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil || b.Count != b.Span {
+				return false
+			}
+			from, rest = from+uint64(b.Span), rest[len(b.Bytes):]
+		}
+	}
+	return from >= got.Next
 }
 
 // output collects the records of one chunk.

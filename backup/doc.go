@@ -6,11 +6,12 @@
 //	records/CLUSTER/STREAM/PARTITION/FIRST-END-SUM     records of one partition (package archive): the offsets [FIRST, END), with 20 digits,
 //	                                                   and the first 32 digits of the SHA-256 of the object
 //	lock                                               exists while a command changes the store
+//	lock-SUM-ROUND                                     exists while the command runs that has taken over an abandoned lock
 //
 // A backup first notes where each partition ends. Everything below these marks was acknowledged before, and nothing above them gets into the
-// backup. Then it reads what the store does not have yet, in objects of up to ChunkBytes. The manifest comes last. So a backup exists as a whole
-// or not at all, and the next one uses the objects that a broken one has left. Backups share objects. Remove deletes those that no manifest
-// names.
+// backup, except records that replace older ones of their keys meanwhile. Then it reads what the store does not have yet, in objects of up to
+// ChunkBytes. It checks that the store has each object with the right size, and writes the manifest last. So a backup exists as a whole or not
+// at all, and the next one uses the objects that a broken one has left. Backups share objects. Remove deletes those that no manifest names.
 //
 // Objects never change, and a manifest has the checksum of each. The numbers of clusters and streams are never used again, so a stream that was
 // deleted and created anew begins with objects of its own.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"sync"
 
 	"github.com/tidewire/tidewire/objects"
@@ -72,12 +73,14 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 	sizes := map[string]int64{}
 	for i := range m.Streams {
 		for n := range m.Streams[i].Partitions {
-			for info, err := range store.List(ctx, partitionPrefix(m.Cluster, m.Streams[i].ID, n), "") {
-				if err != nil {
-					return nil, err
-				}
-				sizes[info.Name] = info.Size
+			if len(m.Streams[i].Partitions[n].Chunks) == 0 {
+				continue
 			}
+			of, err := sizesOf(ctx, store, partitionPrefix(m.Cluster, m.Streams[i].ID, n))
+			if err != nil {
+				return nil, err
+			}
+			maps.Copy(sizes, of)
 		}
 	}
 	var there []*part
@@ -116,6 +119,18 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 		}
 		return nil
 	})
+}
+
+// sizesOf returns the sizes of the objects whose names begin with prefix, by name.
+func sizesOf(ctx context.Context, store objects.Store, prefix string) (map[string]int64, error) {
+	sizes := map[string]int64{}
+	for info, err := range store.List(ctx, prefix, "") {
+		if err != nil {
+			return nil, err
+		}
+		sizes[info.Name] = info.Size
+	}
+	return sizes, nil
 }
 
 // counter counts the bytes that are written to it.

@@ -16,7 +16,18 @@ func (n *Node) adminConfig() admin.Config {
 	node := &adminNode{n: n, began: time.Now()}
 	return admin.Config{Logger: n.log.Named("admin"), Node: node, Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n},
 		Access: &accessService{n: n}, Callers: &adminCallers{n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n},
-		ArchivedBytes: node.archivedBytes, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI}
+		ArchivedBytes: node.archivedBytes, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI, Confirm: n.confirmCatalog}
+}
+
+// confirmCatalog waits until this node knows every change of the catalog that was acknowledged before the call.
+func (n *Node) confirmCatalog(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, confirmTime)
+	defer cancel()
+	if err := n.catalog.Confirm(ctx); err != nil {
+		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+			Message: "no leader confirms the list of streams: is a majority of the nodes running? `tidewire cluster status` tells"}
+	}
+	return nil
 }
 
 // adminNode is the node as the admin API sees it (admin.Node).

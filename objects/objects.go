@@ -42,6 +42,7 @@ type Store interface {
 	Get(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error)
 
 	// List returns the objects whose names begin with prefix and are greater than after, in the byte order of their names. After an error it ends.
+	// A list that ends without an error is whole.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Info, error]
 
 	// Delete removes an object. It returns nil also if there is none.
@@ -104,7 +105,7 @@ func Open(address string) (Store, error) {
 
 // Check returns an error if the store does not answer, or does not let the program list objects.
 func Check(ctx context.Context, s Store) error {
-	for _, err := range s.List(ctx, "", "") {
+	for _, err := range s.List(ctx, "check/", "") { // a short list
 		return err
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -370,32 +371,31 @@ func (r *s3Reader) Close() error {
 	return body.Close()
 }
 
+// List reads all pages before it yields the first object, because some services do not sort the names.
 func (s *s3) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
-		stopped := false
+		var all []Info
 		err := s.call(ctx, "list", "", func() error {
-			options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
-			if after != "" {
-				options.StartAfter = s.prefix + after
-			}
-			for o := range s.client.ListObjectsIter(ctx, s.bucket, options) {
+			all = all[:0]
+			for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}) {
 				if o.Err != nil {
 					return o.Err
 				}
-				name, ok := strings.CutPrefix(o.Key, s.prefix)
-				if !ok || name <= after || checkName(name) != nil {
-					continue
-				}
-				after = name // where the next attempt continues
-				if !yield(Info{Name: name, Size: o.Size, Changed: o.LastModified}, nil) {
-					stopped = true
-					return nil
+				if name, ok := strings.CutPrefix(o.Key, s.prefix); ok && name > after && checkName(name) == nil {
+					all = append(all, Info{Name: name, Size: o.Size, Changed: o.LastModified})
 				}
 			}
-			return nil
+			return ctx.Err() // if ctx ends between two pages, the library ends the list without an error
 		})
-		if err != nil && !stopped {
+		if err != nil {
 			yield(Info{}, err)
+			return
+		}
+		slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) })
+		for _, info := range all {
+			if !yield(info, nil) {
+				return
+			}
 		}
 	}
 }

@@ -3,6 +3,7 @@ package test
 import (
 	"encoding/json"
 	"math/rand/v2"
+	"os/exec"
 	"testing"
 
 	"github.com/tidewire/tidewire/test/harness"
@@ -60,4 +61,32 @@ func TestBackupUnderLoad(t *testing.T) {
 	c.Tidewire("stream", "rm", c.journal.Stream, "--yes")
 	c.Tidewire("backup", "restore", store, "--replicas", "3")
 	c.journal.MustCheckMark(t, c.Nodes[1].Address(), mark)
+}
+
+// TestBackupAtLaggingNode asks for a backup at a node that has missed a new stream. There is no backup, or it has that stream.
+func TestBackupAtLaggingNode(t *testing.T) {
+	t.Parallel()
+	sw := harness.NewSwitch(t)
+	c := harness.NewCluster(t, harness.ClusterConfig{Switch: sw})
+	c.Tidewire("pub", "early", "1")
+	c.Tidewire("cluster", "status", "--wait", "60s")
+	behind := c.Nodes[2]
+	sw.Isolate(behind.Address())
+	c.Tidewire("stream", "create", "late", "--replicas", "1")
+	backup := func() (streams int, err error) {
+		out, err := exec.CommandContext(harness.Context(t), harness.Binary(t, harness.Plain), "backup", "create", t.TempDir(), "--json", "--server", behind.Address()).Output()
+		var made struct{ Streams []any }
+		if err == nil {
+			err = json.Unmarshal(out, &made)
+		}
+		return len(made.Streams), err
+	}
+	if streams, err := backup(); err == nil && streams != 2 {
+		t.Errorf("the backup has %d of 2 streams", streams)
+	}
+	sw.Heal()
+	c.Tidewire("cluster", "status", "--wait", "60s")
+	if streams, err := backup(); err != nil || streams != 2 {
+		t.Errorf("the backup has %d of 2 streams: %v", streams, err)
+	}
 }

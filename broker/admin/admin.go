@@ -102,6 +102,8 @@ type Config struct {
 	Metrics  Metrics
 
 	Consumers Consumers // nil: ConsumerService refuses its calls
+	// Confirm waits until Node.State has all that was acknowledged anywhere before the call. nil: it always has.
+	Confirm func(context.Context) error
 	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
 	Forecast func() *adminv1.Forecast
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterService refuses GetActivity.

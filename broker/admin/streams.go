@@ -433,6 +433,11 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	if err != nil {
 		return nil, err
 	}
+	if r.Confirmed && s.cfg.Confirm != nil {
+		if err := s.cfg.Confirm(ctx); err != nil {
+			return nil, err
+		}
+	}
 	var found []*cluster.Stream
 	state, sees := s.cfg.Node.State(), s.sees(ctx)
 	for _, st := range state.Streams {

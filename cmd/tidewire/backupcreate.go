@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/tidewire/tidewire/backup"
@@ -46,7 +49,7 @@ func (a *app) backupCreateCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "create STORE",
 		Short: "Back up the streams of a running cluster",
-		Long: `Back up the streams of a running cluster. The backup has exactly the records that were
+		Long: `Back up the streams of a running cluster. The backup has every record that was
 acknowledged before it began. Only records that the store does not have yet are read.
 
 If it is interrupted, there is no new backup. Run the command again: it continues.
@@ -112,6 +115,10 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		if err != nil {
 			return err
 		}
+		rules, err := cn.rules(ctx)
+		if err != nil {
+			return err
+		}
 		var done backup.Progress
 		bar := a.progress("backing up", 0, func() (int64, string) {
 			text := plural(done.Done.Load(), "record")
@@ -120,7 +127,7 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 			}
 			return done.Done.Load(), text
 		})
-		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: cn.rules(ctx),
+		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: rules,
 			Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done}
 		got, err := work.Create(ctx, store)
 		bar.stop()
@@ -168,18 +175,18 @@ func backupsOf(ctx context.Context, store objects.Store, names []string) ([]stri
 	return ids, nil
 }
 
-// marked returns the streams with the offsets up to which everything was acknowledged, as the leaders of the partitions say.
+// marked returns the streams with the offsets up to which everything was acknowledged. A majority confirms the list of streams and each offset:
+// a node that lags, or a leader that has just been elected, knows too little by itself.
 func (cn *connection) marked(ctx context.Context, cl *client.Client, names []string, note func(string)) (out []backup.Stream, err error) {
-	settings := map[uint64]*adminv1.Stream{}
+	var all []*adminv1.Stream
 	err = cn.admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		all = nil
 		for token := ""; ; {
-			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
+			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, Confirmed: true})
 			if err != nil {
 				return err
 			}
-			for _, st := range page.Streams {
-				settings[st.Id] = st
-			}
+			all = append(all, page.Streams...)
 			if token = page.NextPageToken; token == "" {
 				return nil
 			}
@@ -188,67 +195,79 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, names []str
 	if err != nil {
 		return nil, err
 	}
-	var all []client.Stream
-	for began := time.Now(); ; { // a partition may be electing its leader
-		asking, cancel := cn.request(ctx)
-		all, err = cl.Streams(asking)
-		cancel()
-		leaderless := ""
-		for _, st := range all {
-			for _, p := range st.Partitions {
-				if p.Leader == 0 && (len(names) == 0 || slices.Contains(names, st.Name)) {
-					leaderless = fmt.Sprintf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, p.Number)
+	for _, name := range names {
+		if !slices.ContainsFunc(all, func(st *adminv1.Stream) bool { return st.Name == name }) {
+			return nil, cn.noStream(ctx, "there is no new backup", name, client.ErrUnknownStream)
+		}
+	}
+	out = make([]backup.Stream, len(all))
+	marking, ctx := errgroup.WithContext(ctx)
+	marking.SetLimit(8)
+	for i, st := range all {
+		switch {
+		case len(names) > 0 && !slices.Contains(names, st.Name):
+		case st.Restoring:
+			note(fmt.Sprintf("stream %s is left out: it is being restored", st.Name))
+		default:
+			marking.Go(func() (err error) {
+				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, KeepLatest: st.KeepLatest}
+				if out[i].Settings, err = protojson.Marshal(st); err != nil {
+					return err
 				}
-			}
+				if out[i].Partitions, err = cn.marks(ctx, cl, st); errors.Is(err, client.ErrUnknownStream) {
+					note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", st.Name))
+					return nil
+				}
+				return err
+			})
 		}
-		if err == nil && leaderless == "" {
-			break
-		}
-		if time.Since(began) > max(cn.timeout, 10*time.Second) || ctx.Err() != nil {
-			if err == nil {
-				err = errors.New(leaderless)
+	}
+	err = marking.Wait()
+	return slices.DeleteFunc(out, func(st backup.Stream) bool { return st.Partitions == nil }), err
+}
+
+// marks asks the leaders of a stream where its partitions end. It waits for elections.
+func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv1.Stream) (marks []backup.Partition, err error) {
+	for began := time.Now(); ; {
+		asking, cancel := cn.request(ctx)
+		st, err := cl.Stream(asking, want.Name)
+		cancel()
+		switch leaderless := slices.IndexFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 }); {
+		case errors.Is(err, client.ErrUnknownStream), st.ID > want.Id:
+			return nil, client.ErrUnknownStream
+		case leaderless >= 0:
+			err = fmt.Errorf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, leaderless)
+		case err != nil:
+		case st.ID != want.Id || len(st.Partitions) < int(want.Partitions):
+			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)
+		default:
+			for _, p := range st.Partitions[:want.Partitions] { // a newer partition has no record from before the backup began
+				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark})
 			}
+			return marks, nil
+		}
+		if time.Since(began) > max(cn.timeout, 10*time.Second) {
 			return nil, err
 		}
 		select {
 		case <-time.After(200 * time.Millisecond):
 		case <-ctx.Done():
+			return nil, ctx.Err()
 		}
 	}
-	for _, name := range names {
-		if !slices.ContainsFunc(all, func(st client.Stream) bool { return st.Name == name }) {
-			return nil, cn.noStream(ctx, "there is no new backup", name, client.ErrUnknownStream)
-		}
-	}
-	for _, st := range all {
-		if len(names) > 0 && !slices.Contains(names, st.Name) || st.Deleted {
-			continue
-		}
-		set := settings[st.ID]
-		if set == nil || set.Restoring {
-			note(fmt.Sprintf("stream %s is left out: it is being created or restored", st.Name))
-			continue
-		}
-		s := backup.Stream{ID: st.ID, Name: st.Name, Subjects: st.Subjects, KeepLatest: set.KeepLatest}
-		if s.Settings, err = protojson.Marshal(set); err != nil {
-			return nil, err
-		}
-		for _, p := range st.Partitions {
-			s.Partitions = append(s.Partitions, backup.Partition{Start: p.LogStart, End: p.HighWatermark})
-		}
-		out = append(out, s)
-	}
-	return out, nil
 }
 
-// rules returns the access rules, or nothing if the user may not see them.
-func (cn *connection) rules(ctx context.Context) (out []backup.Rule) {
-	_ = cn.access(ctx, "", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+// rules returns the access rules, or nothing if the user may not see them or the node has none.
+func (cn *connection) rules(ctx context.Context) (out []backup.Rule, err error) {
+	err = cn.access(ctx, "the access rules cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
+		if code := status.Code(err); code == codes.PermissionDenied || code == codes.Unimplemented {
+			return nil
+		}
 		for _, r := range got.GetRules() {
 			out = append(out, backup.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role})
 		}
 		return err
 	})
-	return out
+	return out, err
 }

@@ -736,8 +736,11 @@ type ListStreamsRequest struct {
 	// Also return the state of each partition; otherwise partition_states is empty. A page then has at most 10,000 partitions, but
 	// at least one stream.
 	ShowPartitions bool `protobuf:"varint,5,opt,name=show_partitions,json=showPartitions,proto3" json:"show_partitions,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Have a majority confirm the list: it then has every change from before the call. Without a majority, the call fails with UNAVAILABLE.
+	// Default: the list is what this node knows, which may be a moment old.
+	Confirmed     bool `protobuf:"varint,6,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListStreamsRequest) Reset() {
@@ -801,6 +804,13 @@ func (x *ListStreamsRequest) GetShowDeleted() bool {
 func (x *ListStreamsRequest) GetShowPartitions() bool {
 	if x != nil {
 		return x.ShowPartitions
+	}
+	return false
+}
+
+func (x *ListStreamsRequest) GetConfirmed() bool {
+	if x != nil {
+		return x.Confirmed
 	}
 	return false
 }
@@ -2040,7 +2050,7 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\"F\n" +
 	"\x11GetStreamResponse\x121\n" +
-	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\"\xbd\x01\n" +
+	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\"\xdb\x01\n" +
 	"\x12ListStreamsRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -2048,7 +2058,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\vname_prefix\x18\x03 \x01(\tR\n" +
 	"namePrefix\x12!\n" +
 	"\fshow_deleted\x18\x04 \x01(\bR\vshowDeleted\x12'\n" +
-	"\x0fshow_partitions\x18\x05 \x01(\bR\x0eshowPartitions\"r\n" +
+	"\x0fshow_partitions\x18\x05 \x01(\bR\x0eshowPartitions\x12\x1c\n" +
+	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\"r\n" +
 	"\x13ListStreamsResponse\x123\n" +
 	"\astreams\x18\x01 \x03(\v2\x19.tidewire.admin.v1.StreamR\astreams\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc9\x01\n" +
