@@ -32,6 +32,7 @@ import (
 //	grace        how long the node has run since each deleted stream was deleted (graceTime)
 //	reserve      a little of the disk for deletions when it is full (keepReserve)
 //	starts       how often the node was started as one of a cluster (countStart)
+//	recovering   exists while `tidewire cluster recover` changes the directory (Recover)
 //	forecast/    the rates of eight weeks; the node works without them
 //	certs/       the node's certificates, unless Config.Certs names another directory; may be there before the others
 //	certs.expired/ what a token has replaced

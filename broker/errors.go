@@ -138,8 +138,11 @@ func toWire(err error) *wire.Error {
 
 	case errors.Is(err, cluster.ErrUnknownNode):
 		return make(wire.CodeDenied, true) // the node may have joined a moment ago
-	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrNodeReplaced), errors.Is(err, cluster.ErrNodeRemoved),
-		errors.Is(err, cluster.ErrAddressTaken):
+	case errors.Is(err, cluster.ErrNodeReplaced):
+		e := make(wire.CodeDenied, false)
+		e.Value = deniedReplaced
+		return e
+	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrNodeRemoved), errors.Is(err, cluster.ErrAddressTaken):
 		return make(wire.CodeDenied, false)
 
 	case errors.Is(err, cluster.ErrUnknownStream):

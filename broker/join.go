@@ -314,10 +314,11 @@ func (n *Node) settle(ctx context.Context) error {
 			err = n.catalog.Confirm(try)
 		}
 		cancel()
-		if err == nil {
+		refused := n.peers.refused()
+		if err == nil && !isReplaced(refused) {
 			break
 		}
-		if refused := n.peers.refused(); refused != nil {
+		if refused != nil {
 			if n.isRemoved(refused) {
 				return errRemoved
 			}

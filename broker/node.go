@@ -278,6 +278,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.data, n.identity, err = openDataDir(n.config().DataDir, join); err != nil {
 		return err
 	}
+	if err := n.data.refuseHalfRecovered(); err != nil {
+		return err
+	}
 	if err := n.getCerts(ctx); err != nil { // a node that was open before, or whose certificates are lost
 		return err
 	}

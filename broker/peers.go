@@ -205,9 +205,23 @@ func (p *peers) refusedBy(address string, err error) {
 	if first {
 		p.node.log.Error("another node refuses this one", zap.String("address", address), zap.Error(err))
 	}
-	if n := p.node; n.caughtUp.Load() && n.isRemoved(err) {
+	switch n := p.node; {
+	case !n.caughtUp.Load(): // settle ends the start
+	case n.isRemoved(err):
 		n.requests.Go(func() { n.fatal(errRemoved) })
+	case isReplaced(err):
+		n.requests.Go(func() { n.fatal(refusedByCluster(p.refused())) })
 	}
+}
+
+// deniedReplaced is the Value of the DENIED with which a node refuses one that was replaced.
+const deniedReplaced = 1
+
+// isReplaced reports whether another node refuses this one because it was replaced. This node must then end, even if it has a majority: after a
+// recovery, the old nodes could form a second cluster.
+func isReplaced(refusal error) bool {
+	we, ok := errors.AsType[*wire.Error](refusal)
+	return ok && we.Code == wire.CodeDenied && we.Value == deniedReplaced
 }
 
 func (p *peers) refused() error {

@@ -21,7 +21,7 @@ import (
 //   - 6: streams that keep the newest records of each key; consumers and ids of records in partitions
 //   - 7: replicas that move, nodes that leave, streams that get more partitions or other numbers of replicas
 //   - 8: streams that are being restored from a backup, notes on streams
-//   - 9: new partitions that avoid nodes which are down; what formats.go lists
+//   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
@@ -57,12 +57,14 @@ const (
 	opMoveReplicas   op = "move-replicas"
 	opMoved          op = "moved-replicas"
 	opReplicaRemoved op = "removed-replica"
+
+	opRecover op = "recover"
 )
 
 // opFormat is the format that introduced each operation.
 var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUpdate: 2, opUndelete: 2, opRemoved: 3, opSkip: 3,
 	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
-	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7}
+	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -104,6 +106,7 @@ type command struct {
 
 	// Since format 9.
 	Down []uint64 `json:"down,omitempty"` // nodes that do not answer: new partitions avoid them
+	Held []uint64 `json:"held,omitempty"` // groups of which the survivor of a recovery has a log
 
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
@@ -289,7 +292,7 @@ func step(s *State, cmd *command) (*State, result) {
 // nodeChanges are the operations that change a node. moveChanges are those that change where replicas are.
 var (
 	nodeChanges = map[op]func(*State, *command) (*State, *Node, error){
-		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opRemoveNode: removeNode, opForgetNode: forgetNode}
+		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
 	moveChanges = map[op]func(*State, *command) (*State, error){
 		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved}
 )

@@ -102,6 +102,9 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 			"To add the machine as a new node, start with an empty data directory and --join")
 	case n == nil || incarnation > n.Incarnation:
 		return refuse(ErrUnknownNode, "this cluster does not know the node: start the node with an empty data directory and --join")
+	case incarnation < n.Incarnation && incarnation < s.LeastIncarnation && n.Incarnation >= s.LeastIncarnation:
+		return refuse(ErrNodeReplaced, "the cluster was recovered without it, so this data directory can never be used again. "+
+			"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place", n.ID)
 	case incarnation < n.Incarnation:
 		return refuse(ErrNodeReplaced, "node %d.%d has replaced it, so this data directory can never be used again. "+
 			"To add the machine as a new node, start with an empty data directory and --join", n.ID, n.Incarnation)
@@ -118,7 +121,7 @@ func addNode(s *State, cmd *command) (*State, *Node, error) {
 	if len(s.Nodes) == 0 {
 		return nil, nil, &NodeError{Detail: "the cluster's first node has not announced itself yet: try again", reason: ErrUnknownNode}
 	}
-	node := Node{ID: cmd.Member.ID, Incarnation: 1, Address: cmd.Member.Address, Joined: cmd.Now}
+	node := Node{ID: cmd.Member.ID, Incarnation: s.LeastIncarnation + 1, Address: cmd.Member.Address, Joined: cmd.Now}
 	at := s.nodeAt(node.Address)
 	if node.ID == 0 && at != nil && !at.announced() && !at.Removing {
 		node.ID = at.ID // the node joined before, but stopped before it learned its id

@@ -77,7 +77,7 @@ func (s *State) place(st *Stream, count uint32, cmd *command) error {
 		nodes = []*Node{{ID: cmd.Node, Incarnation: 1}}
 	}
 	if st.Replicas == 0 {
-		st.Replicas = uint8(min(DefaultReplicas, max(len(nodes), 1)))
+		st.Replicas = uint8(min(DefaultReplicas, max(len(nodes)+s.awaited(), 1)))
 	}
 	if err := enoughNodes(st, len(nodes), ErrUnsupported); err != nil {
 		return err

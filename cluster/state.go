@@ -24,6 +24,9 @@ type State struct {
 	LastNode     uint64             `json:"last_node,omitempty"` // the highest id of a node so far; ids are never used again
 	Rebalance    bool               `json:"rebalance,omitempty"` // replicas and leaders are being spread evenly
 
+	// LeastIncarnation is the lowest incarnation that a new data directory gets; 0 until the first recovery (Recover). Since format 9.
+	LeastIncarnation uint64 `json:"least_incarnation,omitempty"`
+
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams

@@ -27,14 +27,29 @@ func SnapshotState(data []byte) ([]byte, error) {
 // Entries that only the lost servers had acknowledged are lost. No other old member may ever start with its old data again, because a
 // majority of them would elect a leader of their own.
 func Recover(log *storage.Log, stable *Stable, server ServerID) error {
+	return RecoverWith(log, stable, server, nil)
+}
+
+// RecoverWith is Recover for a group that is no partition. Unless command is nil, the state machine applies it when the group is started next,
+// before StartGroup returns.
+func RecoverWith(log *storage.Log, stable *Stable, server ServerID, command []byte) error {
 	b := log.Bounds()
 	term := max(storage.Term(stable.Term()), b.LastTerm) + 1
 	if err := stable.advanceTerm(uint64(term)); err != nil {
 		return err
 	}
+	if err := stable.clearMissing(); err != nil { // nobody is left who could send what the log has lost
+		return err
+	}
+	if command != nil {
+		b.Last++
+		if err := log.Append([]storage.Entry{{Index: b.Last, Term: term, Type: uint8(hraft.LogCommand), Records: 1, Payload: command}}, b.CommitHint); err != nil {
+			return err
+		}
+	}
 	return log.Append([]storage.Entry{{
 		Index: b.Last + 1, Term: term, Type: uint8(hraft.LogConfiguration), Payload: configurationOf([]ServerID{server}),
-	}}, b.CommitHint)
+	}}, b.Last)
 }
 
 // boltStoreBucket is the bucket in which raft-boltdb stores everything except the log.

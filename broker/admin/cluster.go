@@ -161,7 +161,8 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 	}
 	all, up := voters(info.Nodes)
 	if need := all/2 + 1; up < need {
-		add("no-quorum", 0, "Streams cannot be created, changed or deleted: %d of %d nodes that vote answer, and %d must. Start the nodes that do not answer.", up, all, need)
+		add("no-quorum", 0, "Streams cannot be created, changed or deleted: %d of %d nodes that vote answer, and %d must. Start the nodes that do not answer. "+
+			"If their disks are lost for good, `tidewire cluster recover` lets the cluster go on from one node.", up, all, need)
 	}
 	down := map[uint64]bool{}
 	for i := range info.Nodes {
@@ -193,6 +194,8 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 		}
 		todo := fmt.Sprintf("Start it again; if its disk is lost, start a new one with --replace %d.", n.ID)
 		switch {
+		case up < all/2+1: // without a majority, no node can be replaced or removed
+			todo = "Start it again."
 		case n.Removing:
 			todo = "It is leaving the cluster, so its replicas are copied from other nodes."
 		case n.Drained:

@@ -25,7 +25,7 @@ for good, and spread the work over new ones. The commands work with any node of 
 			"  tidewire cluster rebalance             # after nodes have joined",
 	}
 	c.AddCommand(a.clusterStatusCommand(), a.clusterTransferCommand(), a.clusterDrainCommand(), a.clusterUndrainCommand(), a.clusterRemoveCommand(),
-		a.clusterReplaceCommand(), a.clusterRebalanceCommand())
+		a.clusterReplaceCommand(), a.clusterRebalanceCommand(), a.clusterRecoverCommand())
 	return c
 }
 

@@ -20,6 +20,8 @@ const (
 	CertsForgotten ID = 3023
 	NodeRemoved    ID = 3024
 
+	RecoveryRefused ID = 3030
+
 	NodeFailed        ID = 4000
 	WriteFailed       ID = 4001
 	DiskFull          ID = 4002
@@ -99,6 +101,10 @@ var nodeEntries = []Entry{
 		"An operator has removed the node with `tidewire cluster remove` or `tidewire cluster replace`. Its replicas are on other nodes. " +
 			"The cluster never accepts its data again.",
 		"Stop the service and delete the data directory. To add the machine again, start a node on an empty directory with --join."},
+	{RecoveryRefused, "no recovery from this node",
+		"`tidewire cluster recover` gives up all other nodes for good. So it refuses while one of them runs, and for a directory whose node is no member of a cluster. " +
+			"Nothing was changed.",
+		"If most nodes still have their data, start them: the cluster then needs no recovery. Otherwise stop all nodes, and name the data directory of one that is left."},
 	{NodeFailed, "the node failed",
 		"An unexpected error happened. The log line has the details.",
 		"Start the node again, and report the error together with the log."},
