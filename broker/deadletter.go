@@ -205,7 +205,11 @@ func (p *partition) record(offset uint64) (*wire.Record, error) {
 	for i := range entries {
 		entries[i].Payload = slices.Clone(entries[i].Payload) // it belongs to the reader
 	}
-	return recordAt(entries, offset)
+	rec, err := recordAt(entries, offset)
+	if rec != nil { // it is in the first entry
+		rec = p.asRead(rec, entries[0].Time, p.deletionsBy())
+	}
+	return rec, err
 }
 
 // recordAt returns the record with this offset, or nil if the stream has not kept it.

@@ -216,6 +216,9 @@ func TestExpiredValueIsDeletion(t *testing.T) {
 	}
 	must(q.Close())
 	check("a queue")
+	if r, err := replicaOn(t, n, n.catalog.State().Stream("codes")).record(1); err != nil || len(r.Value) > 0 {
+		t.Errorf("a dead letter would be a copy of %+v, %v", r, err)
+	}
 	for e, err := range c.KV("codes").Watch(ctx) {
 		if err != nil || e.Key != "zoe" {
 			t.Errorf("a watch begins with %+v, %v", e, err)
