@@ -104,20 +104,20 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *partition) error {
 	if waits := int64(s.backlog()) + s.held; waits > s.node.config().backlog() {
 		return s.unreadAnswers(waits)
 	}
-	count := int(min(q.Latest, wire.MaxKeepLatest))
+	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), storage.Offset(q.Below), s.frameLimit-frameHead
 	behind := func() bool {
 		return wanted == wire.ReadLinearizable && p.replicated() || wanted == wire.ReadMinOffset && uint64(p.raft.HighWatermark()) <= least
 	}
-	if s.conversations[corr] == nil && !behind() {
+	if s.conversations[corr] == nil && !behind() && below == 0 {
 		high := p.raft.HighWatermark() // read first, so the answer has all records of the key below it
-		if runs, ok := p.latest.GetCached([]byte(q.Key), q.Subject, count); ok {
-			s.sendLatest(corr, p, high, runs)
+		if runs, ok := p.latest.GetCached([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {
+			s.sendLatest(corr, p, high, 0, runs)
 			return nil
 		}
 	}
 	key, subject := []byte(q.Key), q.Subject
 	var runs []*wire.Run
-	var high storage.Offset
+	var high, next storage.Offset
 	return s.later(corr, func(ctx context.Context) (err error) {
 		if behind() && p.replicated() {
 			if err := s.node.confirm(ctx, []*partition{p}); err != nil {
@@ -129,7 +129,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *partition) error {
 			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: uint64(high),
 				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", least, high)}
 		}
-		if runs, err = p.latest.Get(key, subject, count); err != nil {
+		if runs, next, err = p.latest.GetPage(key, subject, count, below, room); err != nil {
 			return s.node.findGoodCopy(p, err)
 		}
 		return nil
@@ -138,12 +138,12 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *partition) error {
 			s.refuseRequest(corr, err)
 			return
 		}
-		s.sendLatest(corr, p, high, runs)
+		s.sendLatest(corr, p, high, next, runs)
 	})
 }
 
-// sendLatest answers a FETCH for the newest records of a key.
-func (s *session) sendLatest(corr uint32, p *partition, high storage.Offset, runs []*wire.Run) {
+// sendLatest answers a FETCH for the newest records of a key. next is that of latest.Keeper.GetPage.
+func (s *session) sendLatest(corr uint32, p *partition, high, next storage.Offset, runs []*wire.Run) {
 	check := s.newReadCheck(p.stream())
 	for _, run := range runs {
 		if err := check.batches(run.Batches); err != nil {
@@ -152,22 +152,14 @@ func (s *session) sendLatest(corr uint32, p *partition, high storage.Offset, run
 		}
 	}
 	h := wire.RecordsHeader{Stream: p.stream().ID, Partition: p.number, LogStart: uint64(p.raft.LogStart()), HighWatermark: uint64(high), Next: uint64(high)}
+	if s.features&wire.FeatureHistory != 0 {
+		h.First = uint64(next)
+	}
 	out, at := wire.BeginRecords(s.output(), corr, &h)
-	for _, run := range fitting(runs, s.frameLimit) {
+	for _, run := range runs {
 		out = run.AppendTo(out)
 	}
 	s.out = wire.EndRecords(out, at)
-}
-
-// fitting returns the newest of runs that fit into a frame, but at least one.
-func fitting(runs []*wire.Run, limit int) []*wire.Run {
-	size := frameHead
-	for i := len(runs) - 1; i >= 0; i-- {
-		if size += len(runs[i].Batches) + 40; size > limit && i < len(runs)-1 {
-			return runs[i+1:]
-		}
-	}
-	return runs
 }
 
 // fetchNewest serves a FETCH for the newest record of each key.

@@ -286,3 +286,28 @@ func BenchmarkKVUpdate(b *testing.B) {
 	close(done)
 	others.Wait()
 }
+
+// The history of a key is whole, also if its values do not fit into one frame.
+func TestKVHistoryOfLargeValues(t *testing.T) {
+	t.Parallel()
+	c, _ := kvStore(t)
+	if _, err := c.CreateStream(t.Context(), client.StreamConfig{Name: "docs", KeepLatest: 6}); err != nil {
+		t.Fatal(err)
+	}
+	docs, sizes := c.KV("docs"), []int{5, 1_000_000, 7, 900_000, 800_000, 600_000, 9}
+	for _, size := range sizes {
+		if _, err := docs.Put(t.Context(), "a", make([]byte, size)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for range 2 { // the second time, the node has the records in its cache
+		all, err := docs.History(t.Context(), "a")
+		var got []int
+		for _, e := range all {
+			got = append(got, len(e.Value))
+		}
+		if err != nil || !slices.Equal(got, sizes[1:]) {
+			t.Errorf("the values have the sizes %v, %v", got, err)
+		}
+	}
+}

@@ -205,7 +205,7 @@ func (s *session) welcome(h *wire.Hello) {
 	s.checked = n.rules()
 	s.frameLimit = int(h.FrameLimit)
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
-		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureWatch | wire.FeatureNotices)
+		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: n.identity.Cluster, Node: n.identity.Node,
@@ -235,7 +235,10 @@ func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas 
 func (s *session) knowsVersion(f wire.Frame) bool {
 	if f.Version != 1 {
 		needs := map[wire.Op]wire.Features{wire.OpFetch: wire.FeatureLatest, wire.OpPublish: wire.FeatureKeys, wire.OpCredit: wire.FeatureDemand}[f.Op]
-		return f.Version == 2 && s.features&needs != 0 || f.Version == 3 && f.Op == wire.OpFetch && s.features&wire.FeatureNewest != 0
+		if f.Op == wire.OpFetch && f.Version > 2 {
+			return s.features&map[uint8]wire.Features{3: wire.FeatureNewest, 4: wire.FeatureHistory}[f.Version] != 0
+		}
+		return f.Version == 2 && s.features&needs != 0
 	}
 	switch f.Op {
 	case wire.OpMetadata:

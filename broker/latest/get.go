@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -14,30 +15,52 @@ import (
 // Get returns up to n of the newest committed records of a key, each in a run of its own, in the order of their offsets. The last one may be
 // a deletion. If key is empty, it looks for records without a key on subject. It may read the disk.
 func (k *Keeper) Get(key []byte, subject string, n int) ([]*wire.Run, error) {
+	runs, _, err := k.GetPage(key, subject, n, 0, math.MaxInt)
+	return runs, err
+}
+
+// GetPage returns the newest of the records that Get returns, as many as have a Size of at most maxBytes, but at least one. If it leaves older
+// ones out, next is above 0: a call with that as below returns them. below is 0 for the first page.
+func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset, maxBytes int) (runs []*wire.Run, next storage.Offset, err error) {
 	dir, err := k.advance()
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	places, now := dir.get(digestOf(key, []byte(subject))), k.cfg.Now()
-	var runs []*wire.Run
+	var oldest storage.Offset
 	for i, p := range places[:min(n, len(places))] {
+		if below > 0 && p.offset() >= below {
+			continue
+		}
 		run, err := k.fetch(key, subject, p.offset())
 		if err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 		if run == nil { // retention has removed it, or it went with a deletion
 			break
 		}
 		if expired(run, now) {
 			if i == 0 { // the key has no value any more
-				return nil, nil
+				return nil, 0, nil
 			}
 			continue
 		}
-		runs = append(runs, run)
+		if maxBytes -= Size(run); maxBytes < 0 && len(runs) > 0 {
+			next = oldest
+			break
+		}
+		runs, oldest = append(runs, run), p.offset()
 	}
 	slices.Reverse(runs)
-	return runs, nil
+	return runs, next, nil
+}
+
+// Size returns how many bytes runs take in a frame, at most.
+func Size(runs ...*wire.Run) (bytes int) {
+	for _, run := range runs {
+		bytes += len(run.Batches) + 40
+	}
+	return bytes
 }
 
 // GetCached does the same as Get, but only if the directory is up to date and the records are in the cache. It never waits and reads no disk,

@@ -184,7 +184,7 @@ func (c *Client) fetchFrom(ctx context.Context, cn *conn, m *wire.Fetch) (*part,
 		if cn.welcome.Features&wire.FeatureNewest == 0 {
 			ask.Newest = false // an older node sends all records, and the callers use the newest ones
 		}
-		if m.Latest > 0 && cn.welcome.Features&wire.FeatureLatest == 0 {
+		if m.Latest > 0 && cn.welcome.Features&wire.FeatureLatest == 0 || m.Below > 0 && cn.welcome.Features&wire.FeatureHistory == 0 {
 			return nil, errNoLatest
 		}
 		frames, err := cn.call(ctx, ask.AppendTo)

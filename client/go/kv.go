@@ -221,11 +221,19 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, en
 		if err != nil {
 			return nil, 0, err
 		}
-		got, err := kv.c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: p.partition, Read: wire.ReadLinearizable, Latest: n, Key: key})
+		all, end, err := kv.pages(ctx, st, wire.Fetch{Stream: st.id, Partition: p.partition, Read: wire.ReadLinearizable, Latest: n, Key: key})
 		if errors.Is(err, ErrUnknownStream) && !again { // another stream may have the name now
 			kv.c.topology.forget(st.id)
 			continue
 		}
+		return all, end, err
+	}
+}
+
+// pages reads the entries that m asks for. If they do not fit into a frame, the node sends the newest first.
+func (kv *KV) pages(ctx context.Context, st *stream, m wire.Fetch) (all []KVEntry, end uint64, err error) {
+	for {
+		got, err := kv.c.read(ctx, st, &m)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -234,10 +242,20 @@ func (kv *KV) last(ctx context.Context, key string, n uint32) (all []KVEntry, en
 		if err != nil {
 			return nil, 0, err
 		}
+		var page []KVEntry
 		for i := range records.Records {
-			all = append(all, entryOf(&records.Records[i]))
+			page = append(page, entryOf(&records.Records[i]))
 		}
-		return all, got.HighWatermark, nil
+		if all = append(page, all...); m.Below == 0 {
+			end = got.HighWatermark
+		}
+		if got.First == 0 || len(page) == 0 || len(all) >= int(m.Latest) {
+			return all, end, nil
+		}
+		if m.Below > 0 && got.First >= m.Below {
+			return nil, 0, protocolError("the records of a key below offset %d begin at %d", m.Below, got.First)
+		}
+		m.Below = got.First
 	}
 }
 

@@ -67,6 +67,10 @@ const (
 // MaxWait is 0.
 //
 //	Filter string | Bits u8
+//
+// If Below is set too with Latest, the body has version 4 (FeatureHistory). It has the fields of version 2, and then this one.
+//
+//	Below uvarint
 type Fetch struct {
 	Stream    uint64
 	Partition uint32
@@ -80,6 +84,7 @@ type Fetch struct {
 	Latest  uint32 // how many records of the key; 0 for versions 0 and 1
 	Key     string // any bytes
 	Subject string // if Key is empty: the newest records without a key on this subject
+	Below   uint64 // of these records, only those below this offset (version 4); 0: all
 
 	Newest   bool // only the newest record of each key whose subject matches Filter (version 3)
 	KeysOnly bool // with Newest, bit 1: without the values
@@ -91,6 +96,8 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 	switch {
 	case f.Newest:
 		version = 3
+	case f.Latest > 0 && f.Below > 0:
+		version = 4
 	case f.Latest > 0:
 		version = 2
 	case f.Filter != "":
@@ -107,10 +114,13 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 	switch version {
 	case 1:
 		dst = appendString(dst, f.Filter)
-	case 2:
+	case 2, 4:
 		dst = binary.AppendUvarint(dst, uint64(f.Latest))
 		dst = appendString(dst, f.Key)
 		dst = appendString(dst, f.Subject)
+		if version == 4 {
+			dst = binary.AppendUvarint(dst, f.Below)
+		}
 	case 3:
 		dst = append(appendString(dst, f.Filter), 0)
 		if f.KeysOnly {
@@ -123,7 +133,7 @@ func (f *Fetch) AppendTo(dst []byte, corr uint32) []byte {
 // Decode decodes the body of a FETCH of version 0.
 func (f *Fetch) Decode(body []byte) error { return f.DecodeVersion(body, 0) }
 
-// DecodeVersion decodes the body of a FETCH of the given version, 0 to 3. Key refers to body.
+// DecodeVersion decodes the body of a FETCH of the given version, 0 to 4. Key refers to body.
 func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	d := decoder{what: "FETCH", b: body}
 	f.Stream = d.uvarint("stream")
@@ -133,13 +143,18 @@ func (f *Fetch) DecodeVersion(body []byte, version uint8) error {
 	f.MaxWait = d.ms("max wait")
 	f.Read = Read(d.u8("read"))
 	f.MinOffset = d.uvarint("min offset")
-	f.Filter, f.Latest, f.Key, f.Subject = "", 0, "", ""
+	f.Filter, f.Latest, f.Key, f.Subject, f.Below = "", 0, "", "", 0
 	f.Newest, f.KeysOnly = version == 3, false
 	switch version {
 	case 1:
 		f.Filter = d.string("filter")
-	case 2:
+	case 2, 4:
 		f.Latest, f.Key, f.Subject = d.uvarint32("latest"), string(d.bytes("key")), d.string("subject")
+		if version == 4 {
+			if f.Below = d.uvarint("below"); d.err == nil && f.Below == 0 {
+				d.fail("no records are below offset 0")
+			}
+		}
 		if d.err == nil && (f.Latest == 0 || (f.Key == "") == (f.Subject == "")) {
 			d.fail("latest %d of a key of %d bytes and subject %q", f.Latest, len(f.Key), f.Subject)
 		}

@@ -41,6 +41,8 @@ const (
 	// FeatureNotices tells a member of a consumer whether it continues where it was (OwnershipLost), and lets it confirm that its program knows
 	// of deleted records (OutcomeNoted).
 	FeatureNotices Features = 512
+	// FeatureHistory lets a client read the records of a key that do not fit into one frame, with version 4 of FETCH.
+	FeatureHistory Features = 1024
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.
