@@ -41,7 +41,7 @@ type Queue struct {
 	keys     map[uint64]ranges // for each key of live: the later records, which wait for it
 	runs     int               // ranges in keys
 	blocked  int               // records in keys
-	gaps     []Range           // unwanted records before those in keys; not in the state yet
+	gaps     []Range           // unwanted records before those that wait; not in the state yet
 	dead     map[uint64]string // why records became dead letters, by their offset
 	failures []Failure         // not in the state yet
 	wake     int64             // nothing happens by itself before this time; 0: never
@@ -285,11 +285,9 @@ func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
 
 // Skip tells the queue that it wants no more records below to. The caller must call it after the last Offer of those records.
 func (q *Queue) Skip(to uint64, out *Commands) {
-	for _, gap := range q.gaps {
-		out.Done(q.consumer.ID, gap)
-	}
+	q.noteGaps(out)
 	refused := q.refused
-	q.gaps, q.refused = nil, false
+	q.refused = false
 	if to <= q.next || refused {
 		return
 	}

@@ -252,3 +252,15 @@ func TestFullQueueSkipsNothing(t *testing.T) {
 		t.Errorf("%d more records, want the last one", got)
 	}
 }
+
+// The floor passes unwanted records before one that fails, so an operator finds that record there.
+func TestFloorNamesFailingRecord(t *testing.T) {
+	w := &Worker{Max: 1}
+	r := newRestTest(t, 4, w)
+	r.wanted = []bool{false, false, false, true}
+	r.serve()
+	r.answer(w, 3, 4, wire.OutcomeRetry)
+	if floor := r.queue.consumer.Floor; floor != 3 {
+		t.Errorf("the floor is %d", floor)
+	}
+}

@@ -145,6 +145,9 @@ func (q *Queue) bury(i int, reason string) {
 }
 
 func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
+	if r.from < r.offset { // so the floor names the record that fails
+		q.gaps, r.from = append(q.gaps, Range{r.from, r.offset}), r.offset
+	}
 	f := Failure{Offset: r.offset, Count: 1, Deliveries: r.deliveries, Due: r.due, Rejected: rejected, Reason: reason}
 	if n := len(q.failures); n > 0 {
 		last := q.failures[n-1]
@@ -159,10 +162,19 @@ func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
 
 // noteFailures appends the failures to out.
 func (q *Queue) noteFailures(out *Commands) {
+	q.noteGaps(out)
 	for i := range q.failures {
 		out.Failed(q.consumer.ID, &q.failures[i])
 	}
 	q.failures = nil
+}
+
+// noteGaps appends the gaps to out.
+func (q *Queue) noteGaps(out *Commands) {
+	for _, gap := range q.gaps {
+		out.Done(q.consumer.ID, gap)
+	}
+	q.gaps = nil
 }
 
 func (q *Queue) wakeAt(t int64) {
