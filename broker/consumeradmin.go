@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -52,6 +52,9 @@ func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error
 		return p.consumers.states(""), nil
 	}
 	budget := int64(countBytes)
+	if r.Change != nil {
+		budget = previewBytes
+	}
 	for _, p := range n.partitions.all() {
 		if p.gone.Load() || !p.raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
 			continue
@@ -63,7 +66,7 @@ func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error
 		}
 		for i := range states {
 			if r.Change != nil {
-				if err := p.consumers.change(&states[i], r.Change); err != nil {
+				if err := p.consumers.change(&states[i], r.Change, &budget); err != nil {
 					return all, fmt.Errorf("stream %q partition %d: %w", p.stream().Name, p.number, err)
 				}
 			}
@@ -117,6 +120,8 @@ func (a *attendance) states(name string) (all []consumerState) {
 	for _, c := range found {
 		s := consumerState{StreamID: p.stream().ID, id: c.ID, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.number, Floor: c.Floor, Above: c.Done(),
 			Start: start, High: high}}
+		_, passed := consumers.Sum(c.Left(0, start)) // nobody has come to these yet
+		s.Lost = c.Lost + passed
 		if records, first := uint64(bounds.End-bounds.Start), max(c.Floor, start); records > 0 && high > first {
 			left := high - first - min(s.Above, high-first)
 			s.Bytes = uint64(float64(bounds.Bytes) * float64(left) / float64(records))
@@ -134,45 +139,12 @@ func (a *attendance) states(name string) (all []consumerState) {
 			if g.queue != nil {
 				held, waiting := g.queue.InFlight()
 				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
+				s.Full = g.queue.Full()
 			}
 		}
 		all = append(all, s)
 	}
 	return all
-}
-
-// change has a consumer go on elsewhere, or removes it. Members of a moved consumer have to consume again. With c.Check it only finds out where a move would lead.
-func (a *attendance) change(s *consumerState, c *admin.ConsumerChange) (err error) {
-	if !c.Remove {
-		if s.To, err = a.part.resolve(c.Start); err != nil {
-			return err
-		}
-	}
-	if c.Check {
-		return nil
-	}
-	err = a.command(func(commands *consumers.Commands) {
-		switch now := a.state.Consumer(s.Name); { // command holds mu
-		case now == nil: // another request has removed it
-		case c.Remove:
-			commands.Remove(now.ID)
-		default:
-			commands.Seek(now.ID, s.To)
-		}
-	})
-	if err != nil {
-		return err
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if g := a.groups[s.Name]; g != nil && g.consumer != a.state.Consumer(s.Name) {
-		why := &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was moved: consume again", s.Name)}
-		if c.Remove { // otherwise its members would make it again
-			why = &wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", s.Name)}
-		}
-		g.endLocked(why)
-	}
-	return nil
 }
 
 // everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
@@ -242,6 +214,11 @@ func (a *adminConsumers) Consumers(ctx context.Context, name string) (found []ad
 
 // ChangeConsumer implements admin.Consumers.
 func (a *adminConsumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
+	if change.Reject != nil { // an older version would move the consumer
+		if err := a.n.catalog.State().AllRead(cluster.FormatReject); err != nil {
+			return nil, err
+		}
+	}
 	changed, _, err := a.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change})
 	return changed, err
 }

@@ -92,7 +92,7 @@ func (g *group) noticeLocked(m *member, lost consumers.Range) *wire.Error {
 	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had finished them", a.part.stream().Name, a.part.number,
 		lost.Start, lost.End-1, g.consumer.Name)
 	if !coversAll(a.part.stream(), g.filters) {
-		message += ", but perhaps not all matched its filter"
+		message += " (some may not match its filter)"
 	}
 	return &wire.Error{Code: wire.CodeOffsetRange, Value: lost.End, Message: message}
 }

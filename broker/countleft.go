@@ -48,10 +48,7 @@ func (p *partition) countLeft(all []consumerState, everyone bool, budget *int64)
 	if everyone || known == nil {
 		p.counts.known = make(map[uint64]counted) // without those that were removed
 	}
-	settled := uint64(0) // below it, records may be missing
-	if b := p.raft.Log().Bounds(); b.Settled > b.Start {
-		settled = uint64(b.Settled)
-	}
+	settled := p.gapsBelow()
 	for i := range all {
 		s := &all[i]
 		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget, now: p.gapsBy()}
@@ -85,6 +82,31 @@ func (p *partition) countLeft(all []consumerState, everyone bool, budget *int64)
 			s.Oldest = c.oldest(s.left)
 		}
 	}
+}
+
+// gapsBelow returns the offset below which records may have been removed from the middle of the log.
+func (p *partition) gapsBelow() uint64 {
+	if b := p.raft.Log().Bounds(); b.Settled > b.Start {
+		return uint64(b.Settled)
+	}
+	return 0
+}
+
+// countMatching returns how many records of the ranges a consumer with these filters would get. If the budget is used up, or if it would have to
+// read from the object store, the number is an upper limit.
+func (p *partition) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
+	c := leftCounter{part: p, filters: filters, budget: budget, now: p.gapsBy()}
+	wantsAll, settled := coversAll(p.stream(), filters) && c.now == 0, p.gapsBelow()
+	for _, r := range ranges {
+		if wantsAll && r.Start >= settled {
+			records += r.End - r.Start
+			continue
+		}
+		n, until := c.count(r)
+		records += n + r.End - until
+		atMost = atMost || until < r.End
+	}
+	return records, atMost
 }
 
 // coversAll reports whether the filters match every subject that the stream captures.
@@ -146,6 +168,9 @@ func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int
 	if r.Start >= r.End {
 		return r.End
 	}
+	if *c.budget <= 0 {
+		return r.Start
+	}
 	reader := c.part.raft.Log().Reader(storage.Offset(r.Start)) // not from the object store, for which others would wait
 	defer reader.Close()
 	for *c.budget > 0 {
@@ -163,7 +188,7 @@ func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int
 		for _, e := range entries {
 			n, err := c.inEntry(e, r)
 			if err != nil || !visit(e.Time, n) {
-				return min(uint64(e.Base), r.End)
+				return min(max(uint64(e.Base), r.Start), r.End)
 			}
 			if *c.budget -= int64(len(e.Payload)) + 1; *c.budget <= 0 {
 				return min(uint64(e.Base)+uint64(e.Records), r.End)

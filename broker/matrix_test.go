@@ -453,6 +453,9 @@ var grpcMatrix = map[string][]call{
 	"tidewire.admin.v1.ConsumerService/RedriveConsumer": consumerCalls(func(name string) proto.Message {
 		return &adminv1.RedriveConsumerRequest{Consumer: name, ValidateOnly: true}
 	}),
+	"tidewire.admin.v1.QueueService/RejectRecord": consumerCalls(func(name string) proto.Message {
+		return &adminv1.RejectRecordRequest{Consumer: name, ValidateOnly: true}
+	}),
 	"tidewire.admin.v1.ConsumerService/DeleteConsumer": consumerCalls(func(name string) proto.Message { return &adminv1.DeleteConsumerRequest{Consumer: name} }),
 	"tidewire.admin.v1.NodeService/GetNode":            {{"", clients, static(&adminv1.GetNodeRequest{})}},
 	"tidewire.admin.v1.NodeService/GetForecast":        {{"", clients, static(&adminv1.GetForecastRequest{})}},

@@ -16,7 +16,7 @@ func (l natsLog) Consumer(name string) (s nats.ConsumerState, ok bool) {
 	if c == nil {
 		return s, false
 	}
-	s = nats.ConsumerState{ID: c.ID, From: c.Floor, To: c.End()}
+	s = nats.ConsumerState{ID: c.ID, From: c.Floor, To: c.End(), Untold: nats.Loss{Start: c.Untold.Start, End: c.Untold.End}}
 	for _, r := range c.Left(c.Floor, s.To) {
 		for offset := r.Start; offset < r.End; offset++ {
 			s.Open = append(s.Open, offset)
@@ -51,6 +51,22 @@ func (l natsLog) Finish(name string, id, floor uint64, offsets []uint64) error {
 			if offset >= floor {
 				c.Done(id, consumers.Range{Start: offset, End: offset + 1})
 			}
+		}
+	})
+}
+
+// Lose implements nats.LossLog.
+func (l natsLog) Lose(name string, id uint64, lost nats.Loss, told uint64) error {
+	a := &l.p.consumers
+	return a.command(func(out *consumers.Commands) {
+		c := a.state.Consumer(name)
+		if c == nil || c.ID != id { // Finish says so
+			return
+		}
+		out.Done(id, consumers.Range{End: lost.End})
+		a.noteLostLocked(c, consumers.Range{Start: lost.Start, End: lost.End}, lost.Count)
+		if told > 0 {
+			a.noteToldLocked(id, told)
 		}
 	})
 }

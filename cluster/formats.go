@@ -20,6 +20,7 @@ const (
 	FormatLosses      = 9 // what consumers have lost to retention
 	FormatHolders     = 9 // every leader notes which member has a partition
 	FormatLetterParts = 9 // dead letters in two parts
+	FormatReject      = 9 // requests that make a record of a queue a dead letter
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

@@ -125,6 +125,7 @@ type Server struct {
 	adminv1.UnsafeConfigServiceServer
 	adminv1.UnsafeClusterServiceServer
 	adminv1.UnsafeConsumerServiceServer
+	adminv1.UnsafeQueueServiceServer
 
 	cfg      Config
 	grpc     *grpc.Server
@@ -165,7 +166,7 @@ func New(cfg Config) *Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionIdle: 15 * time.Minute}),
 	)
 	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
-		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc} {
+		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)

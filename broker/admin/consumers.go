@@ -33,10 +33,11 @@ type Consumers interface {
 	Redrive(ctx context.Context, r Redrive) (Redriven, error)
 }
 
-// ConsumerChange says where a consumer goes on, or removes it.
+// ConsumerChange says where a consumer goes on, removes it, or rejects one of its records.
 type ConsumerChange struct {
 	Name      string
 	Remove    bool
+	Reject    *Reject `json:",omitempty"`
 	Start     wire.Start
 	Check     bool     // change nothing
 	Streams   []uint64 // only in these streams
@@ -70,6 +71,16 @@ type ConsumerState struct {
 	Speed             float64       // records a second that it finishes, with those that its filters leave out
 	Idle              time.Duration // it has had unfinished records for so long and finished none
 	To                uint64        // after a move: the new position
+	Moved             *Moved        `json:",omitempty"` // after a move; nil if an older node has sent this
+	Rejected          *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
+	Lost              uint64        // unfinished records that retention has deleted
+	Full              bool          // a queue takes no later records until some are finished
+}
+
+// Moved counts the records that a move repeats and skips.
+type Moved struct {
+	Repeated, Skipped uint64
+	AtMost            bool // the numbers are upper limits
 }
 
 // Unfinished returns the number of records that the consumer has left, with those that its filters leave out.
@@ -129,12 +140,14 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 			c.Lag.Oldest = lag.Oldest
 		}
 		c.Speed += st.Speed
+		c.Lost += st.Lost
+		c.Full = c.Full || st.Full
 		if i == 0 || st.Stream.Name != states[i-1].Stream.Name { // the states are ordered by stream
 			c.Streams = append(c.Streams, st.Stream.Name)
 		}
 		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
 			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
-			StartOffset: st.Start, HighWatermark: st.High, Lag: lag}
+			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full}
 		if st.Stalled > 0 {
 			one.Stalled = durationpb.New(st.Stalled)
 		}
@@ -383,11 +396,13 @@ func startOf(r *adminv1.SeekConsumerRequest) (wire.Start, error) {
 func seekOf(c *ConsumerState) *adminv1.Seek {
 	from := max(c.Floor, c.Start) // retention may have removed the records at the position
 	out := &adminv1.Seek{Stream: c.Stream.Name, Partition: c.Partition, From: c.Floor, To: c.To}
-	if c.To < from {
-		out.Repeated = from - c.To + c.Above
-	} else {
-		out.Skipped = c.To - from - min(c.Above, c.To-from)
+	if m := c.Moved; m != nil {
+		out.Repeated, out.Skipped, out.AtMost = m.Repeated, m.Skipped, m.AtMost
+		return out
 	}
+	// An older node does not count, and forgets what is finished above the position.
+	out.Repeated, out.Skipped = from-min(from, c.To)+c.Above, c.To-min(from, c.To)
+	out.AtMost = out.Repeated+out.Skipped > 0
 	return out
 }
 

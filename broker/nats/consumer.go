@@ -43,6 +43,7 @@ type consumer struct {
 	push     push
 	used     time.Time // when somebody last used it
 	progress progress
+	untold   Loss // no client knows of it yet
 	over     bool
 	resumed  uint64 // an earlier leader may have delivered the records below this offset
 }
@@ -202,6 +203,7 @@ func (k *consumer) serve() (next time.Time) {
 		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
 		return now.Add(time.Second)
 	}
+	k.followRetention(now)
 	if k.full() {
 		k.dropDeleted()
 	}
@@ -433,8 +435,9 @@ func (k *consumer) fill(offset uint64) error {
 func (k *consumer) offer(r *record, left uint64) message {
 	m := message{shown: r.subject, head: r.head, data: r.data}
 	if k.config.HeadersOnly {
-		m.head, m.data = withSize(r.head, len(r.data)), nil
+		m.head, m.data = withHeader(r.head, "Nats-Msg-Size", strconv.Itoa(len(r.data))), nil
 	}
+	m.head = k.withMissed(m.head)
 	count := 1
 	if d := k.pending[r.offset]; d != nil {
 		count += d.count
@@ -452,6 +455,7 @@ func (k *consumer) offer(r *record, left uint64) message {
 // hand notes that a record is delivered.
 func (k *consumer) hand(r *record, now time.Time) {
 	k.sent++
+	k.toldMissed(now)
 	d := k.pending[r.offset]
 	if d == nil {
 		d = &delivery{number: k.sent}

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -124,6 +125,26 @@ func (s *Server) resume(st *cluster.Stream) {
 	}
 }
 
+// ConsumerChanged tells the server that an operator has changed what the cluster remembers of a consumer with this name. If it runs, it ends,
+// and the next request finds it at its new place.
+func (s *Server) ConsumerChanged(stream uint64, name string) {
+	s.mu.Lock()
+	opened := s.streams[stream]
+	s.mu.Unlock()
+	if opened == nil {
+		return
+	}
+	opened.mu.Lock()
+	all := slices.Collect(maps.Values(opened.consumers))
+	opened.mu.Unlock()
+	for _, k := range all {
+		if k.shown.Load().Durable != "" && keptName(opened.log.Stream().Name, k.name) == name {
+			k.do(func() { k.over = true })
+			<-k.stopped
+		}
+	}
+}
+
 // keptName is the name of a NATS consumer among those of the cluster, where `tidewire consumer ls` shows it.
 func keptName(stream, name string) string {
 	name = stream + "." + name
@@ -146,7 +167,8 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 		k.cursor.want = newSelection(c.filters()...)
 		switch {
 		case state != nil:
-			k.progress.id = state.ID
+			k.progress.id, k.progress.floor = state.ID, state.From
+			k.untold, k.cursor.missed = state.Untold, x.missedSince(state)
 			k.cursor.next = max(state.To, x.first)
 			for _, offset := range state.Open {
 				if id := x.at(offset); id != 0 && k.cursor.want.wants(x, id) {

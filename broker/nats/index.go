@@ -18,6 +18,8 @@ type index struct {
 	seen   uint64   // records that clients can see
 	per    int      // how many records of each subject they can see; 0: all
 
+	deleted uint64 // retention has deleted or hidden all records below this offset
+
 	cursors map[*cursor]struct{}
 }
 
@@ -309,6 +311,8 @@ type cursor struct {
 	only []uint64 // first it wants just these records; ascending
 	next uint64   // then all from this offset on
 	left uint64
+
+	missed Loss // records that retention has deleted before the cursor came to them
 }
 
 // open begins to count for c.
@@ -324,10 +328,19 @@ func (c *cursor) lost(x *index, offset uint64, id uint32) {
 	if offset >= c.next {
 		if c.want.wants(x, id) {
 			c.left--
+			c.miss(x, offset)
 		}
 	} else if at, found := slices.BinarySearch(c.only, offset); found {
 		c.only = slices.Delete(c.only, at, at+1)
 		c.left--
+		c.miss(x, offset)
+	}
+}
+
+// miss notes a hidden record that the cursor wanted, unless a newer one has replaced it.
+func (c *cursor) miss(x *index, offset uint64) {
+	if offset < x.deleted {
+		c.missed.add(Loss{offset, offset + 1, 1})
 	}
 }
 

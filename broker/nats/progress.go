@@ -13,6 +13,8 @@ type ConsumerState struct {
 	From uint64   // it has finished with all records below this offset
 	Open []uint64 // offsets that it has not finished with, between From and To
 	To   uint64   // no later record was finished
+
+	Untold Loss // records that retention has deleted, and of which no client knows; without Count
 }
 
 // ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
@@ -23,11 +25,45 @@ const keepInterval = 200 * time.Millisecond
 
 // progress keeps how far a durable consumer is. Other consumers have one that keeps nothing.
 type progress struct {
-	id       uint64 // of the consumer in the cluster; 0: it is not kept
+	id uint64 // of the consumer in the cluster; 0: it is not kept
+	update
+	answers []func() // to be called when finished is kept
+	due     time.Time
+	keeping bool
+}
+
+// update is what the cluster does not know yet.
+type update struct {
+	floor    uint64 // all records below it are finished or lost; it stays when the rest was stored
 	finished []uint64
-	answers  []func() // to be called when finished is kept
-	due      time.Time
-	keeping  bool
+	lost     Loss
+	told     uint64 // a client knows of the losses below this offset; 0: nothing new
+}
+
+// store has the cluster remember u.
+func (u *update) store(log Log, name string, id uint64) error {
+	if losses, ok := log.(LossLog); ok && (u.lost.Count > 0 || u.told > 0) {
+		if err := losses.Lose(name, id, u.lost, u.told); err != nil {
+			return err
+		}
+		u.lost, u.told = Loss{}, 0
+	}
+	return log.Finish(name, id, u.floor, u.finished)
+}
+
+// changed has the progress be kept soon.
+func (p *progress) changed(now time.Time) {
+	if p.id != 0 && p.due.IsZero() {
+		p.due = now.Add(keepInterval)
+	}
+}
+
+// take returns what has to be stored.
+func (p *progress) take(k *consumer) update {
+	p.floor = max(p.floor, k.floor().Stream)
+	u := p.update
+	p.update = update{floor: u.floor}
+	return u
 }
 
 // done notes that the consumer has finished with a record.
@@ -36,9 +72,7 @@ func (p *progress) done(offset uint64) {
 		return
 	}
 	p.finished = append(p.finished, offset)
-	if p.due.IsZero() {
-		p.due = time.Now().Add(keepInterval)
-	}
+	p.changed(time.Now())
 }
 
 // whenKept calls f when everything that was done before is kept.
@@ -53,10 +87,11 @@ func (p *progress) whenKept(f func()) {
 
 // keepRest keeps what was done, when the consumer ends. That succeeds if the node stops, and fails if it has lost the leadership.
 func (p *progress) keepRest(k *consumer) {
-	if len(p.finished) == 0 || !k.stream.log.Leads() {
+	if p.due.IsZero() || !k.stream.log.Leads() {
 		return
 	}
-	if err := k.stream.log.Finish(keptName(k.stream.log.Stream().Name, k.name), p.id, k.floor().Stream, p.finished); err != nil {
+	u := p.take(k)
+	if err := u.store(k.stream.log, keptName(k.stream.log.Stream().Name, k.name), p.id); err != nil {
 		k.log.Debug("the last acks of a consumer could not be kept", zap.Error(err))
 		return
 	}
@@ -70,11 +105,11 @@ func (p *progress) flush(k *consumer, now time.Time) {
 	if p.due.IsZero() || p.due.After(now) || p.keeping {
 		return
 	}
-	finished, answers, id := p.finished, p.answers, p.id
-	p.finished, p.answers, p.due, p.keeping = nil, nil, time.Time{}, true
-	floor, name := k.floor().Stream, keptName(k.stream.log.Stream().Name, k.name)
+	u, answers, id := p.take(k), p.answers, p.id
+	p.answers, p.due, p.keeping = nil, time.Time{}, true
+	name := keptName(k.stream.log.Stream().Name, k.name)
 	k.stream.server.done.Go(func() {
-		err := k.stream.log.Finish(name, id, floor, finished)
+		err := u.store(k.stream.log, name, id)
 		k.do(func() {
 			p.keeping = false
 			if errors.Is(err, ErrMoved) { // the next request finds it at its new place
@@ -83,7 +118,9 @@ func (p *progress) flush(k *consumer, now time.Time) {
 			}
 			if err != nil { // it is tried again, so a later answer does not claim too much
 				k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
-				p.finished, p.due = append(finished, p.finished...), time.Now().Add(keepInterval)
+				p.finished, p.due = append(u.finished, p.finished...), time.Now().Add(keepInterval)
+				p.lost.add(u.lost)
+				p.told = max(p.told, u.told)
 				return
 			}
 			for _, f := range answers {

@@ -237,10 +237,10 @@ func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
 // size is what a message counts against max_bytes. Clients count the same, and ask for more when they have got it all.
 func (m *message) size() int { return len(m.shown) + len(m.reply) + len(m.head) + len(m.data) }
 
-// withSize adds the header that tells how large a message is.
-func withSize(head []byte, size int) []byte {
+// withHeader returns a copy of head with one more header.
+func withHeader(head []byte, name, value string) []byte {
 	if head == nil {
 		head = []byte(headLine + "\r\n\r\n")
 	}
-	return fmt.Appendf(head[:len(head)-2:len(head)-2], "Nats-Msg-Size: %d\r\n\r\n", size)
+	return fmt.Appendf(head[:len(head)-2:len(head)-2], "%s: %s\r\n\r\n", name, value)
 }

@@ -116,10 +116,12 @@ func (s *stream) look(f func(*index)) error {
 		return err
 	}
 	keep := s.log.Stream()
+	start, _, _ := s.log.Bounds()
 	s.mu.Lock()
 	if s.index == nil {
 		s.index = newIndex(first, int(keep.KeepLatest))
 	}
+	s.index.noteDeleted(start, first)
 	s.mu.Unlock()
 	if s.reader == nil {
 		s.reader = s.log.Reader(s.index.next)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -30,7 +31,7 @@ func (a *app) consumerCommand() *cobra.Command {
 		Long:    consumerLong,
 		Example: "  tidewire consumer ls\n  tidewire consumer show billing\n  tidewire consumer seek billing 10m",
 	}
-	c.AddCommand(a.consumerLsCommand(), a.consumerShowCommand(), a.consumerSeekCommand(), a.consumerRedriveCommand(), a.consumerRmCommand())
+	c.AddCommand(a.consumerLsCommand(), a.consumerShowCommand(), a.consumerSeekCommand(), a.consumerRejectCommand(), a.consumerRedriveCommand(), a.consumerRmCommand())
 	return c
 }
 
@@ -48,6 +49,7 @@ type consumerJSON struct {
 	Filters       []string                `json:"filters" doc:"the subjects that the consumer gets"`
 	Members       []string                `json:"members" doc:"the programs that use the consumer now"`
 	Lag           lagJSON                 `json:"lag" doc:"how far the consumer is behind"`
+	Lost          uint64                  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
 	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
 	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a dead letter"`
 	DeadLetter    string                  `json:"dead_letter,omitempty" doc:"a queue: the subject of dead letters"`
@@ -70,6 +72,8 @@ type consumerPartitionJSON struct {
 	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: finished records above the position"`
 	InFlight  uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
 	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that wait for another delivery, or for an earlier record with the same key"`
+	Full      bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
+	Lost      uint64  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
 	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
 	Stalled   float64 `json:"stalled_s,omitempty" doc:"the owner has had records for so many seconds and finished none of them: perhaps it hangs"`
 	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
@@ -103,10 +107,10 @@ func (l *lagJSON) text() []string {
 func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
 		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
-		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions}
+		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost}
 	for _, p := range c.PartitionStates {
 		out.Partitions = append(out.Partitions, consumerPartitionJSON{Stream: p.Stream, Partition: p.Partition, Position: p.Position, Above: p.FinishedAbove,
-			InFlight: p.InFlight, Waiting: p.Waiting, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now)})
+			InFlight: p.InFlight, Waiting: p.Waiting, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now)})
 	}
 	return out
 }
@@ -272,7 +276,17 @@ func (a *app) showConsumer(one *consumerJSON) {
 	if one.Unknown > 0 {
 		behind += fmt.Sprintf("; %s not known", plural(one.Unknown, "partition"))
 	}
-	a.details(append(rows, []string{"behind", behind}))
+	rows = append(rows, []string{"behind", behind})
+	if one.Lost > 0 {
+		rows = append(rows, []string{"lost", plural(one.Lost, "record") + " that retention deleted first"})
+	}
+	for i := range one.Partitions {
+		if p := &one.Partitions[i]; p.Full {
+			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d gives out no later records until the one at offset %d or others are finished (%s)",
+				p.Stream, p.Partition, p.Position, queueLimits())})
+		}
+	}
+	a.details(rows)
 	table := [][]string{{"STREAM", "PARTITION", "POSITION", "NEXT OFFSET", "BEHIND", "BYTES", "AGE", "READ BY"}}
 	if one.Kind == "queue" {
 		table[0] = append(table[0][:7], "IN FLIGHT", "WAITING")
@@ -293,6 +307,11 @@ func (a *app) showConsumer(one *consumerJSON) {
 	}
 	fmt.Fprintln(a.out)
 	a.headed(table)
+}
+
+// queueLimits says when a queue is full.
+func queueLimits() string {
+	return fmt.Sprintf("limits: %s records with workers or waiting for a retry, %s runs of records waiting for their key", count(uint64(consumers.MaxOpen)), count(uint64(consumers.MaxRuns)))
 }
 
 // completeConsumers completes the first argument of c with the names of the consumers.

@@ -6,7 +6,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -75,6 +77,41 @@ func TestConsumers(t *testing.T) {
 	step("consumer rm billing --yes")
 	step("consumer ls --names")
 	golden(t, "consumers.txt", story.String())
+}
+
+// An operator gives up one job of a queue. Then retention passes the queue, and the next reader is told.
+func TestRejectAndLoss(t *testing.T) {
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, KeepInterval: 50 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stopNode(t, n)
+	c := newCLI(t, n)
+	var story strings.Builder
+	step := func(args string) {
+		r := c.run(strings.Fields(args)...)
+		fmt.Fprintf(&story, "$ tidewire %s\n%s%s", args, scrub(r.out), scrub(r.err))
+		if r.code != 0 {
+			fmt.Fprintf(&story, "exit code %d\n", r.code)
+		}
+	}
+	for i := range 5 {
+		c.ok("pub", "jobs.mail", fmt.Sprint("job ", i))
+	}
+	step("sub jobs.> --queue workers --count 1 --quiet")
+	step("consumer reject workers 1 --dry-run")
+	step("consumer reject workers 1")
+	step("consumer reject workers 1 --yes")
+	step("consumer reject workers 1 --yes")
+	step("consumer reject workers one")
+	step("sub jobs.> --queue workers --count 1 --quiet")
+	c.ok("stream", "edit", "jobs", "--max-age", "1s", "--yes")
+	waitFor(t, "retention", func() bool { return strings.Contains(c.ok("stream", "show", "jobs", "--json"), `"first_offset": 5`) })
+	c.ok("stream", "edit", "jobs", "--max-age", "1h", "--yes")
+	c.ok("pub", "jobs.mail", "job 5")
+	step("sub jobs.> --queue workers --count 1 --quiet")
+	step("consumer show workers")
+	golden(t, "reject.txt", story.String())
 }
 
 // brokenAfter is an output that fails after some writes.

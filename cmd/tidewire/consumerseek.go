@@ -25,6 +25,7 @@ type seekJSON struct {
 	To        uint64 `json:"to" doc:"the new position"`
 	Repeated  uint64 `json:"repeated" doc:"finished records that the consumer gets again"`
 	Skipped   uint64 `json:"skipped" doc:"unfinished records that the consumer does not get"`
+	AtMost    bool   `json:"at_most,omitempty" doc:"repeated and skipped are upper limits: the nodes have not counted which records match the filters"`
 }
 
 func (a *app) consumerSeekCommand() *cobra.Command {
@@ -39,6 +40,9 @@ func (a *app) consumerSeekCommand() *cobra.Command {
 		Short: "Make a consumer or queue go on at another place",
 		Long: `Make a consumer or queue go on at another place. The command first shows how many records
 this repeats or skips, and asks. Programs that use the consumer go on from there at once.
+
+If a queue moves forward, its finished records stay finished. After any other move, all
+records from the new place on come again.
 
 WHERE is one of these, as in sub --from:
   first       the oldest record kept
@@ -94,7 +98,7 @@ WHERE is one of these, as in sub --from:
 			}
 			out := []seekJSON{}
 			for _, m := range moves {
-				out = append(out, seekJSON{m.Stream, m.Partition, m.From, m.To, m.Repeated, m.Skipped})
+				out = append(out, seekJSON{m.Stream, m.Partition, m.From, m.To, m.Repeated, m.Skipped, m.AtMost})
 			}
 			return v.print(out, func() {
 				if dryRun {
@@ -142,9 +146,13 @@ func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
 func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
 	var repeated, skipped uint64
 	var parts []string
+	about := ""
 	for _, m := range moves {
 		repeated += m.Repeated
 		skipped += m.Skipped
+		if m.AtMost {
+			about = "at most "
+		}
 		if m.Repeated+m.Skipped > 0 {
 			parts = append(parts, fmt.Sprintf("  %s, partition %d: from offset %s to %s\n", m.Stream, m.Partition, count(m.From), count(m.To)))
 		}
@@ -154,10 +162,10 @@ func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
 	}
 	var what []string
 	if repeated > 0 {
-		what = append(what, "repeats "+plural(repeated, "record"))
+		what = append(what, "repeats "+about+plural(repeated, "record"))
 	}
 	if skipped > 0 {
-		what = append(what, "skips "+plural(skipped, "record"))
+		what = append(what, "skips "+about+plural(skipped, "record"))
 	}
 	text = fmt.Sprintf("consumer %s %s\n", name, strings.Join(what, " and "))
 	if more := len(parts) - mostParts; more > 0 {

@@ -127,6 +127,7 @@ func TestFindings(t *testing.T) {
 		{"a NATS client at work", target{}, func(s *snapshot) { s.consumers[0].Members, s.streams[1].activity.Subscriptions = nil, 1 }, ""},
 		{"a program that hangs", target{}, func(s *snapshot) { s.behind(50*time.Second, 45*time.Second) }, "consumer-stuck"},
 		{"a record that always fails", billing, func(s *snapshot) { queue(s.behind(time.Hour, time.Minute), 30*time.Second) }, "consumer-stuck"},
+		{"a queue at its limits", billing, func(s *snapshot) { s.behind(time.Second, 0).Full = true }, "consumer-full"},
 		{"long jobs", billing, func(s *snapshot) { queue(s.behind(5*time.Minute, 5*time.Minute), 10*time.Minute) }, ""},
 		{"a consumer that catches up", billing, func(s *snapshot) { s.behind(5*time.Minute, 0).Speed = 410 }, "consumer-behind"},
 		{"a consumer that is too slow", billing, func(s *snapshot) {

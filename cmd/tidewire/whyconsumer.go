@@ -46,6 +46,10 @@ func (s *snapshot) examineConsumer(found *findings, c *adminv1.Consumer) {
 		found.add(levelProblem, "consumer-absent", aboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
 			because("It has %s.", s.left(c)).do("Start its program, or look in the program's log why it cannot connect.").
 			do("If the consumer is not needed any more:", "consumer", "rm", c.Name)
+	case c.Full:
+		found.add(levelProblem, "consumer-full", aboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
+			because("Each partition has %s.", queueLimits()).do("See where it is full, and the oldest record that is not finished:", "consumer", "show", c.Name).
+			do("If that record always fails, make it a dead letter:", "consumer", "reject", c.Name, "OFFSET")
 	case idle >= patience:
 		s.explainStuck(found, c)
 	case s.lag(c) >= 2*patience:
@@ -73,6 +77,8 @@ func (s *snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
 	f.do("Look at the log of the program, and restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil {
 		f.do("To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, max(p.Position, p.StartOffset)+1, "--stream", p.Stream, "--partition", p.Partition)
+	} else if p.Waiting > 0 {
+		f.do("If the oldest record always fails, make it a dead letter:", "consumer", "reject", c.Name, max(p.Position, p.StartOffset), "--stream", p.Stream, "--partition", p.Partition)
 	}
 }
 

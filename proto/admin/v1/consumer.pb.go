@@ -51,7 +51,11 @@ type Consumer struct {
 	// The partition with the longest idle time. Absent if the consumer has finished all records.
 	MostIdle *ConsumerPartition `protobuf:"bytes,12,opt,name=most_idle,json=mostIdle,proto3" json:"most_idle,omitempty"`
 	// Names of the streams that the consumer reads.
-	Streams       []string `protobuf:"bytes,13,rep,name=streams,proto3" json:"streams,omitempty"`
+	Streams []string `protobuf:"bytes,13,rep,name=streams,proto3" json:"streams,omitempty"`
+	// Number of records that retention has deleted before the consumer had finished them, in all partitions together.
+	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
+	// The queue is full in at least one partition.
+	Full          bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -175,6 +179,20 @@ func (x *Consumer) GetStreams() []string {
 		return x.Streams
 	}
 	return nil
+}
+
+func (x *Consumer) GetLost() uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *Consumer) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
 }
 
 // QueueSettings are the settings that a program gave a queue.
@@ -352,7 +370,12 @@ type ConsumerPartition struct {
 	Stalled *durationpb.Duration `protobuf:"bytes,12,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	// The consumer has had unfinished records here for at least this long and finished none, with or without members. Absent if it has finished
 	// all records.
-	Idle          *durationpb.Duration `protobuf:"bytes,13,opt,name=idle,proto3" json:"idle,omitempty"`
+	Idle *durationpb.Duration `protobuf:"bytes,13,opt,name=idle,proto3" json:"idle,omitempty"`
+	// Number of records that retention has deleted before the consumer had finished them. It can include records that do not match the filters.
+	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
+	// The queue takes no later records until some are finished: 65,536 are with workers or wait for another delivery, or 524,288 runs of records wait
+	// for an earlier record with the same key.
+	Full          bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -476,6 +499,20 @@ func (x *ConsumerPartition) GetIdle() *durationpb.Duration {
 		return x.Idle
 	}
 	return nil
+}
+
+func (x *ConsumerPartition) GetLost() uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *ConsumerPartition) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
 }
 
 type ListConsumersRequest struct {
@@ -964,7 +1001,9 @@ type Seek struct {
 	// Number of finished records that the consumer gets again.
 	Repeated uint64 `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`
 	// Number of unfinished records that the consumer does not get.
-	Skipped       uint64 `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped uint64 `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The two numbers are upper limits: the node would have to read too much, or from the object store, to count the records that match the filters.
+	AtMost        bool `protobuf:"varint,7,opt,name=at_most,json=atMost,proto3" json:"at_most,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1039,6 +1078,13 @@ func (x *Seek) GetSkipped() uint64 {
 		return x.Skipped
 	}
 	return 0
+}
+
+func (x *Seek) GetAtMost() bool {
+	if x != nil {
+		return x.AtMost
+	}
+	return false
 }
 
 type DeleteConsumerRequest struct {
@@ -1322,11 +1368,182 @@ func (x *DeadLetters) GetCount() uint64 {
 	return 0
 }
 
+type RejectRecordRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the queue.
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// Offset of the record.
+	Offset uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The stream of the record. Empty: the queue must read only one.
+	Stream string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
+	// The partition of the record. Absent: the stream must have only one.
+	Partition *uint32 `protobuf:"varint,4,opt,name=partition,proto3,oneof" json:"partition,omitempty"`
+	// The reason in the dead letter, at most 255 bytes. Default: "rejected by an operator".
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Say what would happen, but change nothing.
+	ValidateOnly  bool `protobuf:"varint,6,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RejectRecordRequest) Reset() {
+	*x = RejectRecordRequest{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejectRecordRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejectRecordRequest) ProtoMessage() {}
+
+func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejectRecordRequest.ProtoReflect.Descriptor instead.
+func (*RejectRecordRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *RejectRecordRequest) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
+	}
+	return ""
+}
+
+func (x *RejectRecordRequest) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *RejectRecordRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *RejectRecordRequest) GetPartition() uint32 {
+	if x != nil && x.Partition != nil {
+		return *x.Partition
+	}
+	return 0
+}
+
+func (x *RejectRecordRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *RejectRecordRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+type RejectRecordResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the stream.
+	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Number of the partition in the stream, from 0.
+	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	// The subject of the record.
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Number of deliveries of the record that have failed.
+	Deliveries uint32 `protobuf:"varint,4,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// The subject of the dead letter. Empty: the queue has none, and drops the record.
+	DeadLetter    string `protobuf:"bytes,5,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RejectRecordResponse) Reset() {
+	*x = RejectRecordResponse{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejectRecordResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejectRecordResponse) ProtoMessage() {}
+
+func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejectRecordResponse.ProtoReflect.Descriptor instead.
+func (*RejectRecordResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RejectRecordResponse) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *RejectRecordResponse) GetPartition() uint32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *RejectRecordResponse) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *RejectRecordResponse) GetDeliveries() uint32 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
+func (x *RejectRecordResponse) GetDeadLetter() string {
+	if x != nil {
+		return x.DeadLetter
+	}
+	return ""
+}
+
 var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\x04\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb6\x04\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -1343,7 +1560,9 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	" \x01(\rR\x11unknownPartitions\x12\x14\n" +
 	"\x05speed\x18\v \x01(\x01R\x05speed\x12A\n" +
 	"\tmost_idle\x18\f \x01(\v2$.tidewire.admin.v1.ConsumerPartitionR\bmostIdle\x12\x18\n" +
-	"\astreams\x18\r \x03(\tR\astreams\"\xc2\x01\n" +
+	"\astreams\x18\r \x03(\tR\astreams\x12\x12\n" +
+	"\x04lost\x18\x0e \x01(\x04R\x04lost\x12\x12\n" +
+	"\x04full\x18\x0f \x01(\bR\x04full\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -1354,7 +1573,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xce\x03\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xf6\x03\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1369,7 +1588,9 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	" \x01(\x04R\rhighWatermark\x12(\n" +
 	"\x03lag\x18\v \x01(\v2\x16.tidewire.admin.v1.LagR\x03lag\x123\n" +
 	"\astalled\x18\f \x01(\v2\x19.google.protobuf.DurationR\astalled\x12-\n" +
-	"\x04idle\x18\r \x01(\v2\x19.google.protobuf.DurationR\x04idle\"j\n" +
+	"\x04idle\x18\r \x01(\v2\x19.google.protobuf.DurationR\x04idle\x12\x12\n" +
+	"\x04lost\x18\x0e \x01(\x04R\x04lost\x12\x12\n" +
+	"\x04full\x18\x0f \x01(\bR\x04full\"j\n" +
 	"\x14ListConsumersRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -1403,14 +1624,15 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
 	"_partition\"E\n" +
 	"\x14SeekConsumerResponse\x12-\n" +
-	"\x05seeks\x18\x01 \x03(\v2\x17.tidewire.admin.v1.SeekR\x05seeks\"\x96\x01\n" +
+	"\x05seeks\x18\x01 \x03(\v2\x17.tidewire.admin.v1.SeekR\x05seeks\"\xaf\x01\n" +
 	"\x04Seek\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x04R\x02to\x12\x1a\n" +
 	"\brepeated\x18\x05 \x01(\x04R\brepeated\x12\x18\n" +
-	"\askipped\x18\x06 \x01(\x04R\askipped\"3\n" +
+	"\askipped\x18\x06 \x01(\x04R\askipped\x12\x17\n" +
+	"\aat_most\x18\a \x01(\bR\x06atMost\"3\n" +
 	"\x15DeleteConsumerRequest\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\tR\bconsumer\"\x18\n" +
 	"\x16DeleteConsumerResponse\"\xa1\x01\n" +
@@ -1426,13 +1648,33 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\vDeadLetters\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
-	"\x05count\x18\x03 \x01(\x04R\x05count2\x85\x04\n" +
+	"\x05count\x18\x03 \x01(\x04R\x05count\"\xcf\x01\n" +
+	"\x13RejectRecordRequest\x12\x1a\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x16\n" +
+	"\x06stream\x18\x03 \x01(\tR\x06stream\x12!\n" +
+	"\tpartition\x18\x04 \x01(\rH\x00R\tpartition\x88\x01\x01\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12#\n" +
+	"\rvalidate_only\x18\x06 \x01(\bR\fvalidateOnlyB\f\n" +
+	"\n" +
+	"_partition\"\xa7\x01\n" +
+	"\x14RejectRecordResponse\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x04 \x01(\rR\n" +
+	"deliveries\x12\x1f\n" +
+	"\vdead_letter\x18\x05 \x01(\tR\n" +
+	"deadLetter2\x85\x04\n" +
 	"\x0fConsumerService\x12b\n" +
 	"\rListConsumers\x12'.tidewire.admin.v1.ListConsumersRequest\x1a(.tidewire.admin.v1.ListConsumersResponse\x12\\\n" +
 	"\vGetConsumer\x12%.tidewire.admin.v1.GetConsumerRequest\x1a&.tidewire.admin.v1.GetConsumerResponse\x12_\n" +
 	"\fSeekConsumer\x12&.tidewire.admin.v1.SeekConsumerRequest\x1a'.tidewire.admin.v1.SeekConsumerResponse\x12e\n" +
 	"\x0eDeleteConsumer\x12(.tidewire.admin.v1.DeleteConsumerRequest\x1a).tidewire.admin.v1.DeleteConsumerResponse\x12h\n" +
-	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
+	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponse2o\n" +
+	"\fQueueService\x12_\n" +
+	"\fRejectRecord\x12&.tidewire.admin.v1.RejectRecordRequest\x1a'.tidewire.admin.v1.RejectRecordResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
 var (
 	file_admin_v1_consumer_proto_rawDescOnce sync.Once
@@ -1446,7 +1688,7 @@ func file_admin_v1_consumer_proto_rawDescGZIP() []byte {
 	return file_admin_v1_consumer_proto_rawDescData
 }
 
-var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_admin_v1_consumer_proto_goTypes = []any{
 	(*Consumer)(nil),                // 0: tidewire.admin.v1.Consumer
 	(*QueueSettings)(nil),           // 1: tidewire.admin.v1.QueueSettings
@@ -1465,25 +1707,27 @@ var file_admin_v1_consumer_proto_goTypes = []any{
 	(*RedriveConsumerRequest)(nil),  // 14: tidewire.admin.v1.RedriveConsumerRequest
 	(*RedriveConsumerResponse)(nil), // 15: tidewire.admin.v1.RedriveConsumerResponse
 	(*DeadLetters)(nil),             // 16: tidewire.admin.v1.DeadLetters
-	(*durationpb.Duration)(nil),     // 17: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 18: google.protobuf.Timestamp
+	(*RejectRecordRequest)(nil),     // 17: tidewire.admin.v1.RejectRecordRequest
+	(*RejectRecordResponse)(nil),    // 18: tidewire.admin.v1.RejectRecordResponse
+	(*durationpb.Duration)(nil),     // 19: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
 }
 var file_admin_v1_consumer_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.Consumer.lag:type_name -> tidewire.admin.v1.Lag
 	3,  // 1: tidewire.admin.v1.Consumer.partition_states:type_name -> tidewire.admin.v1.ConsumerPartition
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
-	17, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
+	19, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
-	17, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	17, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	18, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	19, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	19, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	20, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
 	2,  // 8: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	17, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	17, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	19, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	19, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
 	0,  // 11: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
 	6,  // 12: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
 	0,  // 13: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	18, // 14: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	20, // 14: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
 	11, // 15: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
 	16, // 16: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
 	4,  // 17: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
@@ -1491,13 +1735,15 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	9,  // 19: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
 	12, // 20: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
 	14, // 21: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	5,  // 22: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	8,  // 23: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	10, // 24: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	13, // 25: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	15, // 26: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	22, // [22:27] is the sub-list for method output_type
-	17, // [17:22] is the sub-list for method input_type
+	17, // 22: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	5,  // 23: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	8,  // 24: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	10, // 25: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	13, // 26: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	15, // 27: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	18, // 28: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	23, // [23:29] is the sub-list for method output_type
+	17, // [17:23] is the sub-list for method input_type
 	17, // [17:17] is the sub-list for extension type_name
 	17, // [17:17] is the sub-list for extension extendee
 	0,  // [0:17] is the sub-list for field type_name
@@ -1514,15 +1760,16 @@ func file_admin_v1_consumer_proto_init() {
 		(*SeekConsumerRequest_Offset)(nil),
 		(*SeekConsumerRequest_Time)(nil),
 	}
+	file_admin_v1_consumer_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_consumer_proto_rawDesc), len(file_admin_v1_consumer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_admin_v1_consumer_proto_goTypes,
 		DependencyIndexes: file_admin_v1_consumer_proto_depIdxs,

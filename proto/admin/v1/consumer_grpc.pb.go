@@ -39,7 +39,8 @@ type ConsumerServiceClient interface {
 	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
 	// GetConsumer returns one consumer with its partitions.
 	GetConsumer(ctx context.Context, in *GetConsumerRequest, opts ...grpc.CallOption) (*GetConsumerResponse, error)
-	// SeekConsumer makes a consumer continue at another place. Its members go on from there at once.
+	// SeekConsumer makes a consumer continue at another place. Its members go on from there at once. If a queue moves forward, its
+	// finished records stay finished. After any other move, all records from the new place on come again.
 	SeekConsumer(ctx context.Context, in *SeekConsumerRequest, opts ...grpc.CallOption) (*SeekConsumerResponse, error)
 	// DeleteConsumer removes a consumer and its positions. Programs that use it at the moment get an error.
 	DeleteConsumer(ctx context.Context, in *DeleteConsumerRequest, opts ...grpc.CallOption) (*DeleteConsumerResponse, error)
@@ -119,7 +120,8 @@ type ConsumerServiceServer interface {
 	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)
 	// GetConsumer returns one consumer with its partitions.
 	GetConsumer(context.Context, *GetConsumerRequest) (*GetConsumerResponse, error)
-	// SeekConsumer makes a consumer continue at another place. Its members go on from there at once.
+	// SeekConsumer makes a consumer continue at another place. Its members go on from there at once. If a queue moves forward, its
+	// finished records stay finished. After any other move, all records from the new place on come again.
 	SeekConsumer(context.Context, *SeekConsumerRequest) (*SeekConsumerResponse, error)
 	// DeleteConsumer removes a consumer and its positions. Programs that use it at the moment get an error.
 	DeleteConsumer(context.Context, *DeleteConsumerRequest) (*DeleteConsumerResponse, error)
@@ -288,6 +290,116 @@ var ConsumerService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RedriveConsumer",
 			Handler:    _ConsumerService_RedriveConsumer_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "admin/v1/consumer.proto",
+}
+
+const (
+	QueueService_RejectRecord_FullMethodName = "/tidewire.admin.v1.QueueService/RejectRecord"
+)
+
+// QueueServiceClient is the client API for QueueService service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// QueueService changes single records of work queues.
+type QueueServiceClient interface {
+	// RejectRecord makes an unfinished record of a queue a dead letter, as if a worker had rejected it. The next record of its key then follows. A
+	// worker that has the record is not stopped.
+	RejectRecord(ctx context.Context, in *RejectRecordRequest, opts ...grpc.CallOption) (*RejectRecordResponse, error)
+}
+
+type queueServiceClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewQueueServiceClient(cc grpc.ClientConnInterface) QueueServiceClient {
+	return &queueServiceClient{cc}
+}
+
+func (c *queueServiceClient) RejectRecord(ctx context.Context, in *RejectRecordRequest, opts ...grpc.CallOption) (*RejectRecordResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RejectRecordResponse)
+	err := c.cc.Invoke(ctx, QueueService_RejectRecord_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// QueueServiceServer is the server API for QueueService service.
+// All implementations must embed UnimplementedQueueServiceServer
+// for forward compatibility.
+//
+// QueueService changes single records of work queues.
+type QueueServiceServer interface {
+	// RejectRecord makes an unfinished record of a queue a dead letter, as if a worker had rejected it. The next record of its key then follows. A
+	// worker that has the record is not stopped.
+	RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error)
+	mustEmbedUnimplementedQueueServiceServer()
+}
+
+// UnimplementedQueueServiceServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedQueueServiceServer struct{}
+
+func (UnimplementedQueueServiceServer) RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RejectRecord not implemented")
+}
+func (UnimplementedQueueServiceServer) mustEmbedUnimplementedQueueServiceServer() {}
+func (UnimplementedQueueServiceServer) testEmbeddedByValue()                      {}
+
+// UnsafeQueueServiceServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to QueueServiceServer will
+// result in compilation errors.
+type UnsafeQueueServiceServer interface {
+	mustEmbedUnimplementedQueueServiceServer()
+}
+
+func RegisterQueueServiceServer(s grpc.ServiceRegistrar, srv QueueServiceServer) {
+	// If the following call panics, it indicates UnimplementedQueueServiceServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&QueueService_ServiceDesc, srv)
+}
+
+func _QueueService_RejectRecord_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RejectRecordRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).RejectRecord(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_RejectRecord_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).RejectRecord(ctx, req.(*RejectRecordRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// QueueService_ServiceDesc is the grpc.ServiceDesc for QueueService service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var QueueService_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "tidewire.admin.v1.QueueService",
+	HandlerType: (*QueueServiceServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "RejectRecord",
+			Handler:    _QueueService_RejectRecord_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1368,7 +1368,8 @@ func (x *ConsumeStreamResponse) GetProblem() *Problem {
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The reason, as in the errors: "OFFSET_RANGE" (retention has deleted the records), "DATA_LOSS" (they are damaged in every copy),
-	// "UNKNOWN_STREAM" (the stream was deleted), "MALFORMED" or "BAD_CHECKSUM".
+	// "UNKNOWN_STREAM" (the stream was deleted), "MALFORMED" or "BAD_CHECKSUM". "NOT_HELD" means that a position of a consumer was not stored,
+	// and that these records come again.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// What happened, in words.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`

@@ -47,6 +47,8 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   ['Members', c.members.join(', ') || 'none'],
                   ['Records left', `${c.lag?.atMost ? 'up to ' : ''}${count(c.lag?.records ?? 0)}`],
                   c.lag?.oldest && ['Behind by', age(c.lag.oldest)],
+                  c.lost > 0 && ['Lost to retention', count(c.lost)],
+                  c.full && ['Full', 'so many records wait that the queue gives out no later ones'],
                   forecasts.length > 0 && ['Caught up', foretold(latest(forecasts.map((f) => f.caughtUpTime)))],
                   forecasts.length > 0 && ['Loses records', foretold(forecasts.map((f) => f.losesTime).sort()[0])],
                   c.queue?.ackWait && ['Time for a record', span(parseFloat(c.queue.ackWait))],

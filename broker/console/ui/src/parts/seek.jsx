@@ -61,6 +61,7 @@ export function Seek({ consumer, onMoved }) {
           <p class={`notice ${result.moved ? 'good' : 'warning'}`}>
             {result.moved ? 'The consumer has moved. It repeats' : 'Nothing has changed yet. The consumer would repeat'}
             {` ${counted(sum(result.seeks, (s) => s.repeated), 'record')} and ${result.moved ? 'skips' : 'skip'} ${count(sum(result.seeks, (s) => s.skipped))}.`}
+            {result.seeks.some((s) => s.atMost) && ' These numbers are upper limits.'}
           </p>
         )}
       </div>

@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Reject names the record of a queue that becomes a dead letter.
+type Reject struct {
+	Offset uint64
+	Reason string
+}
+
+// Rejected describes that record.
+type Rejected struct {
+	Subject    string
+	Deliveries uint32 // that have failed
+}
+
+// RejectRecord implements adminv1.QueueServiceServer. Like a worker, the caller must be allowed to read what the queue reads, and to publish its dead
+// letters.
+func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordRequest) (*adminv1.RejectRecordResponse, error) {
+	if len(r.Reason) > wire.MaxReason {
+		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
+	}
+	all, found, silent, err := s.find(ctx, r.Consumer)
+	if err != nil {
+		return nil, err
+	}
+	if r.Stream == "" || r.Partition == nil { // otherwise the other partitions do not matter
+		if err := s.allAnswer(ctx, found, silent); err != nil {
+			return nil, err
+		}
+	}
+	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
+		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
+	})
+	switch {
+	case len(found) == 0:
+		return nil, badField("stream", "the queue does not read this stream or partition, or the partition does not answer")
+	case found[0].Config.Kind != wire.KindQueue:
+		return nil, badField("consumer", "%s is no queue and has no dead letters: to skip a record, move the consumer", r.Consumer)
+	case len(found) > 1:
+		return nil, badField("offset", "the queue reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
+	}
+	at := &found[0]
+	if dead := at.Config.DeadLetter; dead != "" {
+		if err := s.cfg.Callers.Authorize(Caller(ctx), auth.Publish, "", dead); err != nil {
+			return nil, err
+		}
+	}
+	changed, err := changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Reject: &Reject{r.Offset, cmp.Or(r.Reason, "rejected by an operator")},
+		Check: r.ValidateOnly, Streams: streamsOf(found), Partition: &at.Partition}, 1)
+	if err != nil {
+		return nil, err
+	}
+	record := changed[0].Rejected
+	if record == nil {
+		return nil, badField("offset", "the queue has no unfinished record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
+	}
+	return &adminv1.RejectRecordResponse{Stream: at.Stream.Name, Partition: at.Partition, Subject: record.Subject, Deliveries: record.Deliveries,
+		DeadLetter: changed[0].Config.DeadLetter}, nil
+}

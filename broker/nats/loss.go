@@ -1,0 +1,93 @@
+package nats
+
+import (
+	"fmt"
+	"time"
+)
+
+// Loss is Count records in [Start, End) that retention has deleted before a consumer came to them.
+type Loss struct{ Start, End, Count uint64 }
+
+func (l *Loss) add(more Loss) {
+	switch {
+	case more.Start >= more.End:
+	case l.Start >= l.End:
+		*l = more
+	default:
+		*l = Loss{min(l.Start, more.Start), max(l.End, more.End), l.Count + more.Count}
+	}
+}
+
+// LossLog is a Log that remembers what durable consumers have lost.
+type LossLog interface {
+	// Lose finishes all records below lost.End and counts the loss. It also notes that a client knows of the losses below told.
+	Lose(name string, id uint64, lost Loss, told uint64) error
+}
+
+// missedHeader tells a client of a loss. The next message of the consumer has it. A status would end the fetches of many clients with an error.
+const missedHeader = "Tidewire-Missed"
+
+// noteDeleted notes that the log begins at start, and that clients see the records from first on. Call it before the index learns of newer records.
+func (x *index) noteDeleted(start, first uint64) {
+	if unread := max(x.next, x.deleted); unread < start { // nobody knows the subjects of these
+		for c := range x.cursors {
+			from := max(c.next, unread)
+			c.missed.add(Loss{from, start, start - from})
+		}
+	}
+	x.deleted = max(x.deleted, start, first)
+}
+
+// missedSince returns what a durable consumer has lost while it did not run.
+func (x *index) missedSince(state *ConsumerState) (missed Loss) {
+	for _, offset := range state.Open {
+		if offset < x.deleted {
+			missed.add(Loss{offset, offset + 1, 1})
+		}
+	}
+	missed.add(Loss{state.To, x.deleted, x.deleted - state.To})
+	return missed
+}
+
+// takeMissedLocked takes over what the cursor has missed. The caller holds stream.mu.
+func (k *consumer) takeMissedLocked() {
+	if missed := k.cursor.missed; missed.Count > 0 {
+		k.cursor.missed = Loss{}
+		k.untold.add(missed)
+		k.progress.lost.add(missed)
+		k.progress.changed(time.Now())
+	}
+}
+
+// followRetention keeps the stored position at the start of the stream or above. Otherwise records that the filter has left out would count as lost
+// after a restart.
+func (k *consumer) followRetention(now time.Time) {
+	k.stream.mu.Lock()
+	defer k.stream.mu.Unlock()
+	k.takeMissedLocked()
+	if x, p := k.stream.index, &k.progress; x.deleted > p.floor {
+		if p.floor = x.deleted; k.cursor.left == 0 && len(k.pending) == 0 {
+			p.floor = max(p.floor, x.next)
+		}
+		p.changed(now)
+	}
+}
+
+// withMissed adds the header that tells of lost records, if there are any. It has the first and the last sequence.
+func (k *consumer) withMissed(head []byte) []byte {
+	k.stream.mu.Lock()
+	k.takeMissedLocked()
+	k.stream.mu.Unlock()
+	if k.untold.Start >= k.untold.End {
+		return head
+	}
+	return withHeader(head, missedHeader, fmt.Sprintf("%d-%d", sequence(k.untold.Start), sequence(k.untold.End-1)))
+}
+
+// toldMissed notes that a client has got the message with that header.
+func (k *consumer) toldMissed(now time.Time) {
+	if k.untold.Start < k.untold.End {
+		k.progress.told, k.untold = k.untold.End, Loss{}
+		k.progress.changed(now)
+	}
+}
