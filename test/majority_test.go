@@ -2,6 +2,7 @@ package test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -126,13 +127,20 @@ func TestClientsFindTheMajority(t *testing.T) {
 		})
 		progress.Repeat("a new client"+name, func(ctx context.Context) error { return beginAt(ctx, node.Address()) })
 	}
-	follow("a consumer", func(f *follower) error {
-		consumer, err := harness.Connect(t, c.Addresses()).Consumer(t.Context(), "copy", "jobs")
+	member := func(ctx context.Context, f *follower) error { // commits nothing, so the next member gets all records again
+		consumer, err := harness.Connect(t, c.Addresses()).Consumer(t.Context(), "copy", "jobs", client.ManualCommit())
 		if err != nil {
 			return err
 		}
-		return consumer.Each(t.Context(), func(r client.Record) error { inOrder.Came(r); return f.came(r) })
-	})
+		defer consumer.Close()
+		if err := consumer.Each(ctx, func(r client.Record) error { inOrder.Came(r); return f.came(r) }); ctx.Err() == nil {
+			return err
+		}
+		return nil
+	}
+	first, replaceMember := context.WithCancel(t.Context())
+	defer replaceMember()
+	follow("a consumer", func(f *follower) error { return errors.Join(member(first, f), member(t.Context(), f)) })
 	follow("a queue", func(f *follower) error {
 		queue, err := harness.Connect(t, c.Addresses()).Queue(t.Context(), "workers", "jobs")
 		if err != nil {
@@ -163,6 +171,7 @@ func TestClientsFindTheMajority(t *testing.T) {
 	goOn("before any fault")
 	sw.Isolate(c.Nodes[0].Address())
 	began := time.Now()
+	replaceMember()
 	c.Tidewire("stream", "create", "late") // the command line has the address of node 1 first
 	goOn("while node 1 is cut off")
 	isolated := time.Since(began).Round(100 * time.Millisecond)
@@ -183,6 +192,9 @@ func TestClientsFindTheMajority(t *testing.T) {
 		n, err := r.Await(stallLimit)
 		must(err)
 		again += n
+	}
+	if again == 0 {
+		t.Error("no record has come again, so their order was not checked")
 	}
 	sw.Heal()
 	harness.Report(t, "clients while nodes are cut from each other", "all went on after %v (one node cut off) and %v (one link cut); %d records came again, in order",
