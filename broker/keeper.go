@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/raft"
@@ -163,10 +164,13 @@ func (n *Node) retainIn(p *partition, now time.Time) {
 	}
 }
 
-// retentionOf returns the limits of a stream. If now is zero, only size and number count.
+// retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count.
 func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 	r := st.Retention
-	keep := raft.Retention{Bytes: int64(min(r.MaxBytes, 1<<62)), Records: r.MaxRecords}
+	var keep raft.Retention
+	if (r.MaxBytes > 0 || r.MaxRecords > 0) && !nats.KeepsWhenFull(st) {
+		keep.Bytes, keep.Records = int64(min(r.MaxBytes, 1<<62)), r.MaxRecords
+	}
 	if !now.IsZero() && r.MaxAge > 0 {
 		keep.Since = now.Add(-r.MaxAge)
 	}

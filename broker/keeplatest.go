@@ -84,7 +84,11 @@ func (n *Node) passOver(p *partition) {
 	if !n.mayDelete() || n.space.full.Load() {
 		return
 	}
-	done, err := p.latest.Pass()
+	var done latest.Result
+	err := n.settleBeyondLimits(p)
+	if err == nil {
+		done, err = p.latest.Pass()
+	}
 	log := n.log.With(zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number))
 	if done.Segments > 0 {
 		log.Debug("removed records that are not among the newest of their key", zap.Uint64("records", done.Removed), zap.Int64("bytes", done.Bytes))
@@ -92,6 +96,24 @@ func (n *Node) passOver(p *partition) {
 	if err != nil && n.ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
 		log.Warn("records that are not among the newest of their key could not be removed", zap.Error(err))
 	}
+}
+
+// leastSettled is how many bytes of new records are worth sealing a segment for.
+const leastSettled = 1 << 20
+
+// settleBeyondLimits applies the limits by size and number to a stream that keeps the newest records of each key. A pass leaves the last
+// segments alone, which may have hundreds of MiB. If these exceed a limit, the next pass removes the replaced records from them too.
+func (n *Node) settleBeyondLimits(p *partition) error {
+	limit, b := p.stream().Retention, p.raft.Log().Bounds()
+	for _, s := range p.raft.Log().Settled() {
+		b.Bytes -= s.Bytes
+	}
+	beyond := limit.MaxBytes > 0 && uint64(b.Bytes) > limit.MaxBytes || limit.MaxRecords > 0 && uint64(b.End-b.Settled) > limit.MaxRecords
+	if !beyond || b.Bytes < min(leastSettled, n.config().SegmentBytes) {
+		return nil
+	}
+	_, err := p.raft.SettleBelow(p.raft.HighWatermark(), true) // if it has to wait, the next pass tries again
+	return err
 }
 
 // fetchLatest serves a FETCH for the newest records of a key.

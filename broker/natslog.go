@@ -84,7 +84,7 @@ func (l natsLog) Confirm(ctx context.Context) error { return l.p.raft.Group().Co
 // Bounds implements nats.Log.
 func (l natsLog) Bounds() (start, end uint64, bytes int64) {
 	end = uint64(l.p.raft.HighWatermark())
-	return min(uint64(l.p.raft.LogStart()), end), end, l.p.raft.Log().Bounds().Bytes
+	return min(uint64(l.p.raft.LogStart()), end), end, l.p.raft.Log().Bounds().Bytes + l.p.tier.State().Bytes()
 }
 
 // OffsetAt implements nats.Log.

@@ -16,6 +16,7 @@ type index struct {
 	byName map[string]uint32
 	free   []uint32 // numbers of subjects that have no records any more
 	seen   uint64   // records that clients can see
+	bytes  uint64   // their size
 	per    int      // how many records of each subject they can see; 0: all
 
 	deleted uint64 // retention has deleted or hidden all records below this offset
@@ -29,6 +30,8 @@ type subject struct {
 	count  uint64   // records that clients can see
 	last   uint64   // offset of the newest of them
 	recent []uint64 // their offsets, if per is set; ascending
+	sizes  []uint32 // of those records
+	bytes  uint64   // of all that clients can see
 }
 
 // block has the subjects of blockSize records in a row.
@@ -65,9 +68,19 @@ func (x *index) add(offset uint64, name []byte) {
 		}
 	}
 	if x.per > 0 {
-		if s.recent = append(s.recent, offset); len(s.recent) > x.per {
+		if s.recent, s.sizes = append(s.recent, offset), append(s.sizes, 0); len(s.recent) > x.per {
 			x.hide(s.recent[0])
 		}
+	}
+}
+
+// weigh sets the size of the record that was just added.
+func (x *index) weigh(size uint32) {
+	s := &x.names[x.at(x.next-1)]
+	s.bytes += uint64(size)
+	x.bytes += uint64(size)
+	if x.per > 0 {
+		s.sizes[len(s.sizes)-1] = size
 	}
 }
 
@@ -152,10 +165,14 @@ func (x *index) hide(offset uint64) {
 	b.seen--
 	x.seen--
 	s := &x.names[id]
-	s.count--
+	size := s.bytes / s.count // without per, the index knows only the sum for each subject
 	if at, found := slices.BinarySearch(s.recent, offset); found {
-		s.recent = slices.Delete(s.recent, at, at+1)
+		size = uint64(s.sizes[at])
+		s.recent, s.sizes = slices.Delete(s.recent, at, at+1), slices.Delete(s.sizes, at, at+1)
 	}
+	s.count--
+	s.bytes -= size
+	x.bytes -= size
 	for c := range x.cursors {
 		c.lost(x, offset, id)
 	}
@@ -181,6 +198,26 @@ func (x *index) keep(per int) {
 			x.hide(x.names[id].recent[0])
 		}
 	}
+}
+
+// limit hides the oldest records until most are left. If per is set, the newest record of each subject stays in any case.
+func (x *index) limit(most uint64) {
+	if x.per > 0 {
+		most = max(most, uint64(len(x.byName)))
+	}
+	for at := x.first; x.seen > most; at++ {
+		if at, _ = x.find(at, nil); x.per == 0 || x.names[x.at(at)].last != at {
+			x.hide(at)
+		}
+	}
+}
+
+// replaced returns how many records clients no longer see after another one with this subject, and their size.
+func (x *index) replaced(name string) (records, bytes int64) {
+	if s := &x.names[x.byName[name]]; x.per > 0 && len(s.sizes) == x.per {
+		return 1, int64(s.sizes[0])
+	}
+	return 0, 0
 }
 
 // trim hides the records below an offset.

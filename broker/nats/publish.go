@@ -117,7 +117,7 @@ func (c *conn) store(t *target, o *operation) {
 	}
 	if err == nil && t.config.refusesNew() {
 		p.admitted = int64(len(o.subject) + len(o.head) + len(o.data))
-		err = p.stream.admit(t.config, p.admitted)
+		err = p.stream.admit(t.config, p.Subject, p.admitted)
 	}
 	if err != nil {
 		p.refuse(err)

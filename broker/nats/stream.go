@@ -19,6 +19,8 @@ type stream struct {
 	// deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
 	deleting atomic.Bool
 
+	settings atomic.Pointer[target] // see config
+
 	reading sync.Mutex // held while the index is brought up to date; guards reader
 	reader  Reader     // nil: the index was never needed
 
@@ -31,6 +33,16 @@ type stream struct {
 
 	checking sync.Mutex // held while a message is compared with the log and stored; taken before reading
 	room     room
+}
+
+// config returns configOf the stream. It parses the settings only after they have changed.
+func (s *stream) config() *streamConfig {
+	st, known := s.log.Stream(), s.settings.Load()
+	if known == nil || known.stream != st {
+		known = &target{stream: st, config: configOf(st)}
+		s.settings.Store(known)
+	}
+	return known.config
 }
 
 // wakeAll has all consumers look for something to do.
@@ -94,7 +106,7 @@ func (s *stream) close() {
 func (s *stream) visible() (first, end uint64, err error) {
 	keep := s.log.Stream().Retention
 	first, end, _ = s.log.Bounds()
-	if most := keep.MaxRecords; most > 0 && s.log.Stream().KeepLatest == 0 && end-first > most {
+	if most := keep.MaxRecords; most > 0 && end-first > most && !s.config().keepsWhenFull() {
 		first = end - most
 	}
 	if keep.MaxAge > 0 {
@@ -126,13 +138,16 @@ func (s *stream) look(f func(*index)) error {
 	if s.reader == nil {
 		s.reader = s.log.Reader(s.index.next)
 	}
-	rollsUp := sync.OnceValue(func() bool { return configOf(keep).AllowRollup })
 	for next := s.index.next; next < end; {
 		s.mu.Lock()
 		next, err = s.reader.Next(func(r *Record) {
+			if r.Offset < s.index.next {
+				return
+			}
 			s.index.add(r.Offset, r.Subject)
+			s.index.weigh(sizeOf(r.Record))
 			if r.HeaderCount() > 0 {
-				s.rollUp(r, rollsUp)
+				s.rollUp(r)
 				if keep.KeepLatest > 0 && (r.TTL() > 0 || deletes(r.Record)) {
 					s.deleting.Store(true)
 				}
@@ -148,10 +163,8 @@ func (s *stream) look(f func(*index)) error {
 	defer s.mu.Unlock()
 	s.index.keep(int(keep.KeepLatest))
 	s.index.trim(first)
-	if most := keep.Retention.MaxRecords; most > 0 {
-		for s.index.seen > most {
-			s.index.hide(s.index.oldest())
-		}
+	if most := keep.Retention.MaxRecords; most > 0 && s.index.seen > most && !s.config().refusesNew() {
+		s.index.limit(most)
 	}
 	f(s.index)
 	return nil
@@ -161,10 +174,10 @@ func (s *stream) look(f func(*index)) error {
 const rollupHeader = "Nats-Rollup"
 
 // rollUp hides the records that a record replaces. It is the newest one of the index.
-func (s *stream) rollUp(r *Record, allowed func() bool) {
+func (s *stream) rollUp(r *Record) {
 	x := s.index
 	for h := range r.Headers {
-		if string(h.Name) != rollupHeader || !allowed() {
+		if string(h.Name) != rollupHeader || !s.config().AllowRollup {
 			continue
 		}
 		switch id := x.at(r.Offset); {
@@ -204,13 +217,15 @@ func (s *stream) state(filter string) (out streamState, err error) {
 		return out, err
 	}
 	start, _, bytes := s.log.Bounds()
-	out.Messages = end - first
+	if out.Messages = end - first; end > start { // without an index: the log has as many bytes as all its records
+		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
+	}
 	s.mu.Lock()
 	known := s.index != nil
 	s.mu.Unlock()
 	if known || filter != "" || s.log.Stream().KeepLatest > 0 || end-first <= cheapIndex {
 		err := s.look(func(x *index) {
-			out.Messages, first, end = x.seen, x.oldest(), x.next
+			out.Messages, out.Bytes, first, end = x.seen, x.bytes, x.oldest(), x.next
 			out.Subjects = len(x.byName)
 			out.NumDeleted = int(end - first - x.seen)
 			if filter == "" {
@@ -232,9 +247,6 @@ func (s *stream) state(filter string) (out streamState, err error) {
 	out.FirstSeq = sequence(first)
 	if out.Messages == 0 {
 		return out, nil
-	}
-	if end > start { // the log has as many bytes as all its records
-		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
 	}
 	if _, err := s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) }); err != nil {
 		return out, err
