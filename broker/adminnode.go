@@ -137,6 +137,9 @@ func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
 func (a *adminNode) archivedBytes(st *cluster.Stream) []uint64 {
 	ctx, cancel := context.WithTimeout(a.n.ctx, statusTime)
 	defer cancel()
+	if st.Deleted != 0 { // its partitions do not run
+		return a.n.listedBytes(ctx, st)
+	}
 	looked, all := a.n.lookAt(ctx, []*cluster.Stream{st}, false), a.n.partitions.all()
 	sizes := make([]uint64, len(st.Partitions))
 	for i := range st.Partitions {

@@ -305,6 +305,23 @@ func (n *Node) removeTiers(st *cluster.Stream) error {
 	return nil
 }
 
+// listedBytes returns the size of the objects of each partition of a stream; nil if the store does not tell.
+func (n *Node) listedBytes(ctx context.Context, st *cluster.Stream) []uint64 {
+	if n.tiering.store == nil {
+		return nil
+	}
+	sizes := make([]uint64, len(st.Partitions))
+	for i := range st.Partitions {
+		for o, err := range n.tiering.store.List(ctx, n.tierPrefix(st.ID, st.Partitions[i].Group), "") {
+			if err != nil {
+				return nil
+			}
+			sizes[i] += uint64(o.Size)
+		}
+	}
+	return sizes
+}
+
 // findTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the object store.
 func (p *partition) findTime(ms uint64) (storage.Offset, error) {
 	at, ok, err := p.tier.FindTime(int64(min(ms, 1<<62)))

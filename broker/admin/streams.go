@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -36,6 +37,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	p := &adminv1.Stream{Name: st.Name, Id: st.ID, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
+	p.KeepsWhenFull = nats.KeepsWhenFull(st)
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
 	}
@@ -51,6 +53,11 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	}
 	if partitions && st.Deleted != 0 {
 		p.DeletedBytes = s.cfg.Node.DeletedBytes(st)
+		if st.Tiering != nil && s.cfg.ArchivedBytes != nil {
+			for _, size := range s.cfg.ArchivedBytes(st) {
+				p.DeletedArchivedBytes += size
+			}
+		}
 	}
 	if partitions && st.Deleted == 0 {
 		for i, info := range s.cfg.Node.Partitions(st) {

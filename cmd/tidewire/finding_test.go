@@ -112,6 +112,7 @@ func TestFindings(t *testing.T) {
 			s.deleted = []*adminv1.Stream{{Name: "old", Id: 7, DeletedBytes: 1 << 33, DeleteTime: timestamppb.New(s.now.Add(-time.Hour)), PurgeTime: timestamppb.New(s.now.Add(23 * time.Hour))}}
 		}, "disk-full catalog-older clock-distrusted stream-unlimited stream-deleted"},
 		{"uneven leaders", target{}, func(s *snapshot) { s.nodes[0].Leads, s.nodes[2].Drained = 20, true }, "node-leads-much node-drained"},
+		{"values beyond the limit", orders, func(s *snapshot) { s.streams[1].KeepsWhenFull, s.streams[1].Retention.MaxBytes = true, 1 }, "stream-over-limit"},
 		{"more than the limit", orders, func(s *snapshot) { s.streams[1].Retention.MaxRecords = 1000 }, "stream-over-limit"},
 		{"a restore", orders, func(s *snapshot) { s.streams[1].Restoring = true }, "stream-restoring"},
 		{"no subscribers", target{}, func(s *snapshot) { s.streams[0].activity.Subscriptions = 0 }, "stream-unread"},

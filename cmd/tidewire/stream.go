@@ -93,13 +93,24 @@ func toJSON(st *client.Stream) streamJSON {
 
 // keepsOf is what a stream keeps, in words.
 func keepsOf(st *client.Stream, latest uint32) string {
-	switch {
-	case latest == 0:
+	if latest == 0 {
 		return keeps(st)
-	case st.MaxAge == 0 && st.MaxBytes == 0 && st.MaxRecords == 0:
-		return newestOfKey(latest)
 	}
-	return keeps(st) + ", and of these only " + newestOfKey(latest)
+	text := newestOfKey(latest)
+	if st.MaxAge > 0 {
+		text = keeps(&client.Stream{MaxAge: st.MaxAge}) + ", and of these only " + text
+	}
+	var limits []string
+	if st.MaxBytes > 0 {
+		limits = append(limits, size(st.MaxBytes))
+	}
+	if st.MaxRecords > 0 {
+		limits = append(limits, plural(st.MaxRecords, "record"))
+	}
+	if len(limits) > 0 {
+		text += ", also beyond its limit of " + strings.Join(limits, " or ") + " a partition"
+	}
+	return text
 }
 
 func newestOfKey(latest uint32) string {

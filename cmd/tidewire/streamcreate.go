@@ -37,6 +37,7 @@ partition still keeps at least its newest --max-bytes or --max-records without i
 
 With --keep-latest, the stream keeps only the newest records of each key, for example the
 current state of each user. The key of a record without a key is its subject.
+--max-bytes and --max-records never delete these records, so the stream can exceed them.
 
 With --tier-after or --tier-bytes, old records move to the object store that the nodes have
 in their setting tiering.store. Clients read them as before, and the limits count them.`,

@@ -20,6 +20,9 @@ type loss struct {
 
 // loses estimates how much the limits in keep delete from a stream.
 func (cn *connection) loses(ctx context.Context, st *adminv1.Stream, keep *adminv1.Retention) (out loss, err error) {
+	if st.KeepsWhenFull {
+		keep = &adminv1.Retention{MaxAge: keep.MaxAge}
+	}
 	err = cn.call(ctx, func(ctx context.Context, cl *client.Client) error {
 		for _, p := range st.PartitionStates {
 			young := p.StartOffset
@@ -45,6 +48,21 @@ func (cn *connection) loses(ctx context.Context, st *adminv1.Stream, keep *admin
 	return out, err
 }
 
+// archivedText says what a stream has in the object store, to follow its size on disk. It is empty for a stream without tiering.
+func archivedText(st *adminv1.Stream) string {
+	bytes := st.GetDeletedArchivedBytes()
+	for _, p := range st.GetPartitionStates() {
+		bytes += p.ArchivedBytes
+	}
+	switch {
+	case st.GetTiering() == nil:
+		return ""
+	case bytes == 0: // the store or a partition may not have answered
+		return " on disk, and what it has in the object store"
+	}
+	return " on disk and " + size(bytes) + " in the object store"
+}
+
 // firstSince returns the offset of the first record stored after since. If there is none, it returns the offset that the next record
 // will get.
 func firstSince(ctx context.Context, cl *client.Client, stream string, partition uint32, since time.Time) (uint64, error) {
@@ -61,18 +79,18 @@ func firstSince(ctx context.Context, cl *client.Client, stream string, partition
 // beyond estimates how many records and bytes of p are beyond the limits in keep. young is the offset of the first record within the
 // age limit.
 func beyond(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (records, bytes uint64) {
-	held := p.HighWatermark - p.StartOffset
+	held, total := p.HighWatermark-p.StartOffset, p.Bytes+p.ArchivedBytes
 	if young > p.StartOffset {
 		records = min(young-p.StartOffset, held)
 	}
 	if keep.MaxRecords > 0 && held > keep.MaxRecords {
 		records = max(records, held-keep.MaxRecords)
 	}
-	if keep.MaxBytes > 0 && p.Bytes > keep.MaxBytes {
-		records = max(records, uint64(float64(held)*float64(p.Bytes-keep.MaxBytes)/float64(p.Bytes)))
+	if keep.MaxBytes > 0 && total > keep.MaxBytes {
+		records = max(records, uint64(float64(held)*float64(total-keep.MaxBytes)/float64(total)))
 	}
 	if held > 0 {
-		bytes = uint64(float64(p.Bytes) * float64(records) / float64(held))
+		bytes = uint64(float64(total) * float64(records) / float64(held))
 	}
 	return records, bytes
 }

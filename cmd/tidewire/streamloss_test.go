@@ -1,12 +1,15 @@
 package main
 
 import (
+	"context"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/broker"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -55,5 +58,48 @@ func TestEditSaysWhatGoes(t *testing.T) {
 	c.typed = false
 	if r := c.run(append(edit("--max-records=100"), "--yes")...); r.code != 0 || !strings.Contains(r.err, "about 400 of 500 records") {
 		t.Errorf("%+v", r)
+	}
+}
+
+// Limits by size and number delete no newest value, and the command says so.
+func TestEditOfStoreLosesNothing(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), false))
+	c.ok("kv", "create", "users")
+	c.ok("kv", "put", "users", "a", "1")
+	c.ok("kv", "put", "users", "b", "2")
+	if r := c.run("stream", "edit", "users", "--max-records=1"); r.code != 0 || !strings.Contains(r.out, "also beyond its limit of 1 record") {
+		t.Errorf("%+v", r)
+	}
+}
+
+// Each preview of a loss counts the records in the object store.
+func TestPreviewsCountTieredBytes(t *testing.T) {
+	p := &adminv1.Partition{HighWatermark: 1000, Bytes: 1000, ArchivedBytes: 99_000}
+	if records, bytes := beyond(p, &adminv1.Retention{MaxBytes: 10_000}, 0); records != 900 || bytes != 90_000 {
+		t.Errorf("%d records, %d bytes; want 900, 90000", records, bytes)
+	}
+
+	n, err := broker.Start(t.Context(), broker.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", TieringStore: t.TempDir(), KeepInterval: 10 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Stop(context.Background())
+	c := newCLI(t, n)
+	c.ok("stream", "create", "logs", "--tier-after", "1ms")
+	c.typing(strings.Repeat("a line\n", 500)).ok("pub", "logs")
+	moved := regexp.MustCompile(`on disk and [0-9.]+ KiB in the object store`)
+	question := func(args ...string) string {
+		c.typed = true
+		defer func() { c.typed = false }()
+		return c.typing("n\n").run(args...).err
+	}
+	for deadline := time.Now().Add(time.Minute); !moved.MatchString(question("stream", "rm", "logs", "--purge")); {
+		if time.Now().After(deadline) {
+			t.Fatalf("stream rm asks: %s", question("stream", "rm", "logs", "--purge"))
+		}
+	}
+	c.ok("stream", "rm", "logs", "--yes")
+	if got := question("stream", "purge", "logs"); !moved.MatchString(got) {
+		t.Errorf("stream purge asks: %s", got)
 	}
 }

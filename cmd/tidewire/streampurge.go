@@ -70,7 +70,7 @@ the command has begun stays.`,
 				return err
 			}
 			question := fmt.Sprintf("Purge stream %s, number %d, deleted at %s? This permanently removes its data (%s).", gone.Name, gone.Id,
-				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339), size(gone.DeletedBytes))
+				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339), size(gone.DeletedBytes)+archivedText(gone))
 			if err := cn.confirm(c, gone.Name, question, yes); err != nil {
 				return err
 			}

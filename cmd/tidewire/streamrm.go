@@ -39,7 +39,7 @@ undelete brings the stream back. --purge removes the records now, which frees th
 				if err != nil {
 					return cn.noStream(c.Context(), "stream "+args[0]+" was not deleted", args[0], err)
 				}
-				if err := cn.confirm(c, st.Name, removeQuestion(&st, purge), yes); err != nil {
+				if err := cn.confirm(c, st.Name, removeQuestion(&st, cn.archived(c.Context(), st.ID), purge), yes); err != nil {
 					return err
 				}
 				gone, err := cn.remove(c.Context(), &st, purge)
@@ -58,7 +58,17 @@ undelete brings the stream back. --purge removes the records now, which frees th
 	return c
 }
 
-func removeQuestion(st *client.Stream, purge bool) string {
+// archived returns archivedText of a stream; nothing if the admin API does not answer.
+func (cn *connection) archived(ctx context.Context, id uint64) (text string) {
+	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: id})
+		text = archivedText(got.GetStream())
+		return err
+	})
+	return text
+}
+
+func removeQuestion(st *client.Stream, archived string, purge bool) string {
 	how := "kept on disk for streams.delete-grace, 24 hours by default"
 	if purge {
 		how = "permanently removed now"
@@ -66,7 +76,7 @@ func removeQuestion(st *client.Stream, purge bool) string {
 	if unknown(st) > 0 {
 		return fmt.Sprintf("Delete stream %s? Its records, whose number is not known at present, will be %s.", st.Name, how)
 	}
-	return fmt.Sprintf("Delete stream %s? Its %s (%s) will be %s.", st.Name, plural(st.Records(), "record"), size(st.Bytes()), how)
+	return fmt.Sprintf("Delete stream %s? Its %s (%s) will be %s.", st.Name, plural(st.Records(), "record"), size(st.Bytes())+archived, how)
 }
 
 // remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise

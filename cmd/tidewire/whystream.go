@@ -180,6 +180,12 @@ func (s *snapshot) examineRetention(found *findings, st *streamState) {
 	case len(st.limits()) == 0:
 		found.add(levelNote, "stream-unlimited", st.about(), "Stream %s keeps all records for ever, and uses %s.", st.Name, size(a.Bytes)).
 			because("Reading or acknowledging a record does not delete it.").do("To free space, set a limit:", "stream", "edit", st.Name, "--max-age", "DURATION")
+	case st.KeepsWhenFull:
+		if r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes {
+			found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s.", st.Name, size(a.Bytes)).
+				because("Its limits by size and number remove only records that newer ones have replaced.").
+				do("To remove records, which cannot be undone:", "stream", "purge", st.Name, "--subject", "FILTER")
+		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
 		f := found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s (%s).", st.Name, plural(a.Records, "record"), size(a.Bytes)).
 			because("It %s, but retention deletes only whole segments.", st.keeps())

@@ -63,7 +63,13 @@ type Stream struct {
 	// It can be set only for a new stream. To end it, update it to false.
 	Restoring bool `protobuf:"varint,14,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	// Which records move from the disks of the nodes to the object store of the setting tiering.store. Absent if none ever did.
-	Tiering       *Tiering `protobuf:"bytes,15,opt,name=tiering,proto3" json:"tiering,omitempty"`
+	Tiering *Tiering `protobuf:"bytes,15,opt,name=tiering,proto3" json:"tiering,omitempty"`
+	// For a deleted stream: bytes that it has in the object store, as far as the store answers. Purging the stream removes them. 0 unless the
+	// request asks for partition_states. Set by the node.
+	DeletedArchivedBytes uint64 `protobuf:"varint,16,opt,name=deleted_archived_bytes,json=deletedArchivedBytes,proto3" json:"deleted_archived_bytes,omitempty"`
+	// Whether max_bytes and max_records delete none of the oldest records. That holds for a stream with keep_latest, and for one that refuses
+	// new messages of NATS clients when it is full. Set by the node.
+	KeepsWhenFull bool `protobuf:"varint,17,opt,name=keeps_when_full,json=keepsWhenFull,proto3" json:"keeps_when_full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,6 +207,20 @@ func (x *Stream) GetTiering() *Tiering {
 		return x.Tiering
 	}
 	return nil
+}
+
+func (x *Stream) GetDeletedArchivedBytes() uint64 {
+	if x != nil {
+		return x.DeletedArchivedBytes
+	}
+	return 0
+}
+
+func (x *Stream) GetKeepsWhenFull() bool {
+	if x != nil {
+		return x.KeepsWhenFull
+	}
+	return false
 }
 
 // Tiering says which records of a stream move to the object store. Readers get them from there, and retention counts them. Whole segments
@@ -1990,7 +2010,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x04\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x05\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2013,7 +2033,9 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\vkeep_latest\x18\r \x01(\rR\n" +
 	"keepLatest\x12\x1c\n" +
 	"\trestoring\x18\x0e \x01(\bR\trestoring\x124\n" +
-	"\atiering\x18\x0f \x01(\v2\x1a.tidewire.admin.v1.TieringR\atiering\"[\n" +
+	"\atiering\x18\x0f \x01(\v2\x1a.tidewire.admin.v1.TieringR\atiering\x124\n" +
+	"\x16deleted_archived_bytes\x18\x10 \x01(\x04R\x14deletedArchivedBytes\x12&\n" +
+	"\x0fkeeps_when_full\x18\x11 \x01(\bR\rkeepsWhenFull\"[\n" +
 	"\aTiering\x12/\n" +
 	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
 	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +
