@@ -314,6 +314,7 @@ func (cn *conn) keepAlive() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	var seen uint64
+	urgent := false // at the last tick, the node owed an answer or served readers
 	for silent, unasked := time.Duration(0), time.Duration(0); ; {
 		select {
 		case <-cn.dead:
@@ -329,6 +330,10 @@ func (cn *conn) keepAlive() {
 			}
 			if limit = bound; cn.hasReaders() {
 				limit = min(bound, readerSilence+answer)
+			}
+			was := urgent
+			if urgent = limit < min(idle, silenceTimeout); urgent && !was {
+				silent = 0 // until now the node had nothing to say
 			}
 		}
 		if cn.unacked.Load() == 0 {

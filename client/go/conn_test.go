@@ -326,3 +326,27 @@ func TestSilentNodeOfReader(t *testing.T) {
 		}
 	})
 }
+
+// The time in which a connection was idle does not count as the silence of a node that owes an answer.
+func TestSlowAnswerAfterIdleTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "a:1", "b:1")
+		c := n.connect("a:1")
+		defer c.Close()
+		a := n.accept("a:1")
+		c.topology.learn(topologyOf(orders(1)))
+		time.Sleep(3 * time.Second) // in the bubble, this takes no time
+		r := async(func() (any, error) { return nil, c.DeleteStream(t.Context(), "orders", false) })
+		corr := a.next(wire.OpDelete).Corr
+		time.Sleep(3 * time.Second) // as during an election
+		select {
+		case got := <-r:
+			t.Fatalf("the call has ended, although the node answers pings: %v", got.err)
+		default:
+		}
+		a.send(wire.AppendEmpty(nil, wire.OpOK, corr))
+		if err := wait(t, r).err; err != nil {
+			t.Error(err)
+		}
+	})
+}
