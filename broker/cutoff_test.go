@@ -270,7 +270,13 @@ func TestNATSPullEndsWithCutOffLeader(t *testing.T) {
 	}
 	c.say("PUB $JS.API.CONSUMER.MSG.NEXT.s.c " + c.inbox + " 1\r\n2\r\n")
 	c.message() // the request waits for a second record
+	other := connectNATS(t, followers[0], "", nil)
+	other.expect("PONG")
 	sw.Isolate(leader.Addr().String())
+	var info natsInfo
+	if other.ask("$JS.API.STREAM.INFO.s", "", &info); info.Error.Number != 0 {
+		t.Errorf("a request that came just after the cut: %v", info.Error)
+	}
 	if _, text := c.message(); !strings.HasPrefix(text, "NATS/1.0 409") {
 		t.Errorf("the client gets %q", text)
 	}

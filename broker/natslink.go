@@ -31,7 +31,8 @@ func (a natsNode) Leader(stream uint64) (address string, here bool) {
 		if p.raft.IsLeader() {
 			return "", true
 		}
-		ask, _ = p.raft.Leader()
+		leader, _ := p.raft.Leader()
+		ask = n.peers.firstUp([]raft.ServerID{leader}) // otherwise the request waits for the next leader
 	} else if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && elsewhere.Leader != "" {
 		ask = n.peers.firstUp(append([]raft.ServerID{elsewhere.Leader}, n.otherReplicas(stream)...))
 	}

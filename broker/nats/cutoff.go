@@ -22,12 +22,15 @@ func (s *Server) SetCutOff(is bool) {
 	}
 }
 
-// Lost tells the server that the node at an address cannot be reached. The server ends the links to that node, so that the clients ask the
-// next leader for their records.
+// Lost tells the server that the node at an address cannot be reached. The server ends the links to that node, also those that it is
+// making, so that requests go to the next leader.
 func (s *Server) Lost(address string) {
 	for _, c := range s.all() {
 		c.linking.Lock()
 		l := c.to[address]
+		if c.dialing == address && c.abort != nil {
+			c.abort()
+		}
 		c.linking.Unlock()
 		if l != nil {
 			_ = l.socket.Close()

@@ -36,7 +36,9 @@ type mirror struct {
 
 // links are the links of a connection.
 type links struct {
-	linking    sync.Mutex       // guards to
+	linking    sync.Mutex       // guards to, dialing and abort
+	dialing    string           // the address to which the last link was begun
+	abort      func()           // ends that attempt
 	to         map[string]*link // by the address of the node
 	leaderless time.Time        // when the client last waited for a leader in vain; only the reading goroutine uses it
 }
@@ -102,6 +104,9 @@ func (c *conn) link(address string) (*link, error) {
 	}
 	ctx, cancel := c.server.bounded()
 	defer cancel()
+	c.linking.Lock()
+	c.dialing, c.abort = address, cancel
+	c.linking.Unlock()
 	socket, err := c.server.node.Dial(ctx, address, c.identity)
 	if err != nil {
 		return nil, err
