@@ -60,6 +60,9 @@ func (d Delivery) answer(c wire.Consumed) {
 	}
 	switch {
 	case c.Outcome == wire.OutcomeDone && live:
+		if len(d.Key) > 0 {
+			p.ackedLocked(d.Offset)
+		}
 		p.doneLocked(d.Offset)
 	case c.Outcome == wire.OutcomeDone:
 		p.again.add(span{d.Offset, d.Offset + 1}) // the queue delivers it again

@@ -54,16 +54,17 @@ type Queue struct {
 type queuePart struct {
 	*memberPart
 	q         *Queue
-	held      int    // records that the program has and has not answered
-	done      spans  // acknowledged by the program, not sent yet
-	gathered  int    // records in done
-	unsettled []span // of the CONSUMED frames that are not settled; without an end for outcomes other than done
-	answered  uint64 // how many CONSUMED of this session are settled
-	again     spans  // acknowledged by the program, but not settled when a session ended: the queue may deliver them again
-	keyed     bool   // the program has got a record with a key
-	asked     int    // with onDemand: records that the node may still send
-	owed      uint64 // with onDemand: bytes of credit that the node has not got yet
-	repeated  uint64 // so many CONSUMED at the beginning of this session repeat earlier ones
+	held      int      // records that the program has and has not answered
+	done      spans    // acknowledged by the program, not sent yet
+	gathered  int      // records in done
+	unsettled []span   // of the CONSUMED frames that are not settled; without an end for outcomes other than done
+	answered  uint64   // how many CONSUMED of this session are settled
+	again     spans    // acknowledged by the program, but not settled when a session ended: the queue may deliver them again
+	acked     [2]spans // records with a key that the program has acknowledged in this session: the latest ones, and those before
+	keyed     bool     // the program has got a record with a key
+	asked     int      // with onDemand: records that the node may still send
+	owed      uint64   // with onDemand: bytes of credit that the node has not got yet
+	repeated  uint64   // so many CONSUMED at the beginning of this session repeat earlier ones
 }
 
 // Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
@@ -191,7 +192,7 @@ func (q *Queue) take(d *Delivery) (ok bool, err error) {
 			case !got || !s.live: // what is left of a lost session comes again
 				q.open, q.left = false, 0
 				s.creditLocked(q.records.d.size)
-			case len(d.Key) == 0 && p.again.contains(d.Offset): // with a key, an older record may have come again, so this one has to follow
+			case p.isDoneLocked(&d.Record):
 				p.held++
 				p.doneLocked(d.Offset)
 			default:
@@ -348,6 +349,25 @@ func (q *Queue) flushLocked() {
 	}
 }
 
+// isDoneLocked reports whether the program has acknowledged a record that has come again, and does not need it.
+//
+// With a key, that holds only within a session. A new leader may have repeated an older record of the key, so this one has to follow. But a copy
+// that was sent because the answer was late must not reach the program: another worker may have the next record of the key by now.
+func (p *queuePart) isDoneLocked(r *Record) bool {
+	if len(r.Key) == 0 {
+		return p.again.contains(r.Offset)
+	}
+	return p.acked[0].contains(r.Offset) || p.acked[1].contains(r.Offset)
+}
+
+// ackedLocked remembers a record with a key for isDoneLocked.
+func (p *queuePart) ackedLocked(offset uint64) {
+	if len(p.acked[0]) >= maxAgain {
+		p.acked = [2]spans{p.acked[1][:0], p.acked[0]}
+	}
+	p.acked[0].add(span{offset, offset + 1})
+}
+
 // doneLocked notes that a record is done. The client sends this at once if the node owes no answer. Otherwise it collects, so that one frame can be
 // about many records.
 func (p *queuePart) doneLocked(offset uint64) {
@@ -458,5 +478,6 @@ func (p *queuePart) left(_ *memberSession, fenced bool) {
 		p.again = nil // an operator may have moved the queue back
 	}
 	p.again = p.again[max(0, len(p.again)-maxAgain):]
+	p.acked = [2]spans{}
 	p.done, p.unsettled, p.gathered, p.held, p.asked = nil, nil, 0, 0, 0
 }

@@ -142,26 +142,42 @@ func TestQueueRepeatsAnswers(t *testing.T) {
 	}
 }
 
+// keyedFrame encodes one DELIVER of a record with a key.
+func keyedFrame(t *testing.T, corr, deliveries uint32, offset uint64, value string) []byte {
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append("orders.new", []byte("anna"), []byte(value), nil, 0); err != nil {
+		t.Fatal(err)
+	}
+	h := wire.DeliverHeader{Deliveries: deliveries, Records: wire.RecordsHeader{Stream: 7, HighWatermark: offset + 1, First: offset, Next: offset + 1}}
+	dst, at := wire.BeginDeliver(nil, corr, &h)
+	run := wire.Run{Base: offset, Epoch: 3, Batches: b.Finish(0, false)}
+	return wire.EndRecords(run.AppendTo(dst), at)
+}
+
+// The program answers late, and the record is on its way again. That copy must not follow the next record of the key, which another worker may have.
+func TestQueueDropsCopyOfAcknowledgedRecord(t *testing.T) {
+	_, q, p, corr := queue(t)
+	p.send(keyedFrame(t, corr, 1, 0, "old"))
+	slow := take(t, q, 1)[0]
+	p.send(keyedFrame(t, corr, 2, 0, "old"))
+	slow.Ack()
+	p.send(deliverFrame(corr, 1, 2, "other"))
+	if d := take(t, q, 1)[0]; string(d.Value) != "other" {
+		t.Errorf("got %s", d.Value)
+	}
+}
+
 // A record with a key reaches the program again, because an older one of the key may have come again to another program.
 func TestQueueRepeatsRecordsWithKeys(t *testing.T) {
 	n, q, p, corr := queue(t)
-	deliver := func() {
-		var b wire.Builder
-		b.Reset(nil, wire.MaxBatch)
-		if err := b.Append("orders.new", []byte("anna"), []byte("new"), nil, 0); err != nil {
-			t.Fatal(err)
-		}
-		dst, at := wire.BeginDeliver(nil, corr, &wire.DeliverHeader{Deliveries: 1, Records: wire.RecordsHeader{Stream: 7, HighWatermark: 2, First: 1, Next: 2}})
-		run := wire.Run{Base: 1, Epoch: 3, Batches: b.Finish(0, false)}
-		p.send(wire.EndRecords(run.AppendTo(dst), at))
-	}
-	deliver()
+	p.send(keyedFrame(t, corr, 1, 1, "new"))
 	take(t, q, 1)[0].Ack()
 	p.wantConsumed("0/1+1")
 	p.hangUp()
 	p = n.accept("a:1")
 	corr, _ = p.consume()
-	deliver()
+	p.send(keyedFrame(t, corr, 1, 1, "new"))
 	p.send(deliverFrame(corr, 1, 2, "other"))
 	d := take(t, q, 1)[0]
 	d.Nak(0)
