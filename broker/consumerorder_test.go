@@ -7,8 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/auth"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -129,4 +131,33 @@ func TestQueueKeepsToTheFilterOfItsMembers(t *testing.T) {
 	if got := reader.receive(reader.subscribe(wire.Subscribe{Filter: "dead.>"}), 1); got[0].value != "public" {
 		t.Errorf("the first dead letter is %v", got)
 	}
+}
+
+// A client with few rights has chosen where the dead letters go. A later one with a wider filter does not take that over without saying so.
+func TestQueueKeepsDeadLettersFromNarrowerClient(t *testing.T) {
+	ca := newCA(t)
+	n := startSecure(t, ca)
+	st := wire.StreamInfo{ID: createOn(t, n, cluster.StreamSpec{Name: "jobs"}).ID}
+	createOn(t, n, cluster.StreamSpec{Name: "dead"})
+	addRules(t, n, allow("guest", auth.RightRead, "jobs.public"), allow("guest", auth.RightPublish, "dead.guest"),
+		allow("team", auth.RightRead, "jobs.>"), allow("team", auth.RightPublish, "dead.>"))
+	as := func(name string) *consumerPeer {
+		p, err := dialTLS(t, n, creds.Client, ca.client(name), creds.ProtocolClient)
+		if err != nil {
+			t.Fatal(err)
+		}
+		h := hello()
+		h.Features = wire.FeatureConsumers
+		p.send(h.AppendTo([]byte(wire.Magic), 0))
+		p.recv(wire.OpWelcome)
+		return &consumerPeer{peer: p}
+	}
+	guest, team, narrow, wide := as("guest"), as("team"), queueOf("jobs.public"), queueOf("jobs.>")
+	narrow.DeadLetter = "dead.guest"
+	guest.send(wire.AppendEmpty(nil, wire.OpUnsub, guest.consume(st, 0, "workers", "guest", narrow)))
+	guest.want(wire.OpOK)
+	team.send((&wire.Consume{Stream: st.ID, Consumer: "workers", Member: "team", Config: wide, MaxInFlight: 1}).AppendTo(nil, team.next()))
+	team.refused(wire.CodeConsumerExists)
+	wide.DeadLetter = "dead.team"
+	team.consume(st, 0, "workers", "team", wide)
 }

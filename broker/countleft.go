@@ -110,9 +110,12 @@ func (p *partition) countMatching(filters []string, ranges []consumers.Range, bu
 }
 
 // coversAll reports whether the filters match every subject that the stream captures.
-func coversAll(st *cluster.Stream, filters []string) bool {
-	return !slices.ContainsFunc(st.Subjects, func(subject string) bool {
-		return !slices.ContainsFunc(filters, func(f string) bool { return wire.Covers(f, subject) })
+func coversAll(st *cluster.Stream, filters []string) bool { return coversFilters(filters, st.Subjects) }
+
+// coversFilters reports whether each of the others matches only subjects that one of the filters matches.
+func coversFilters(filters, others []string) bool {
+	return !slices.ContainsFunc(others, func(other string) bool {
+		return !slices.ContainsFunc(filters, func(f string) bool { return wire.Covers(f, other) })
 	})
 }
 

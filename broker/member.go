@@ -69,9 +69,12 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	a := &p.consumers
 	a.mu.Lock()
 	c := a.state.Consumer(q.Consumer)
+	ownDead := q.Config.DeadLetter
 	if c != nil {
 		keepSettings(&q.Config, &c.Config)
 	}
+	// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
+	leaks := q.Config.DeadLetter != ownDead && s.node.byRules() && !coversFilters(c.Config.Filters, q.Config.Filters)
 	known := c != nil && sameConfig(&c.Config, &q.Config)
 	dead := q.Config.DeadLetter
 	if c != nil && c.Config.DeadLetter == dead {
@@ -90,6 +93,9 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	case other != nil:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
 			"program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.name, q.Consumer, other.filters, q.Config.Filters)}
+	case leaks:
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)}
 	case dead != "" && s.node.catalog.State().StreamOf(dead) == nil:
 		return &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
 			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
