@@ -184,6 +184,7 @@ func (n *Node) eachErasure(wake <-chan struct{}, work func([]*partition)) {
 // sweepErasures removes records from the replicas of this node.
 func (n *Node) sweepErasures() {
 	lowerPriority()
+	var closed closedLogs
 	n.eachErasure(n.sweepSoon, func(parts []*partition) {
 		var swept []func()
 		for _, p := range parts {
@@ -194,8 +195,17 @@ func (n *Node) sweepErasures() {
 		if len(swept) == 0 {
 			return
 		}
-		if err := n.pool.Erase(); err != nil {
-			n.log.Warn("erased records could not be removed from recycled files; the node will try again", zap.Error(err))
+		err := n.pool.Erase()
+		if err == nil {
+			err = closed.erase(n) // after the pool, so that it covers a log that is closed meanwhile
+		}
+		if err != nil {
+			if n.ctx.Err() == nil {
+				n.log.Warn("erased records could not be removed from recycled files; the node will try again", zap.Error(err))
+			}
+			for _, p := range parts {
+				p.erasures.wait(err.Error())
+			}
 			return
 		}
 		for _, done := range swept {

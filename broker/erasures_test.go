@@ -224,3 +224,40 @@ func TestErasureWaitsForReplicaThatLeaves(t *testing.T) {
 		t.Errorf("the erasure is done, and the records are in %v", found)
 	}
 }
+
+// Another stream has begun a segment in a recycled file with the records, and is deleted. The erasure reaches that file too, and the stream can
+// still be undeleted.
+func TestErasureReachesDeletedStreams(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t, dir)
+	users := createOn(t, n, cluster.StreamSpec{Name: "users"})
+	publish(t, n, users, message{"users", "alice", strings.Repeat("x", 200_000) + secret})
+	part := replicaOn(t, n, users)
+	if err := part.raft.DeleteBelow(1); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "retention recycles the file", func() bool { return len(filesWith(t, n.data.path("pool"), secret)) > 0 })
+	other := createOn(t, n, cluster.StreamSpec{Name: "other"})
+	publish(t, n, other, message{"other", "", "stays"})
+	administer(t, n).delete("other")
+	stopNode(t, n)
+	if len(filesWith(t, n.data.path(partitionDir(other.Partitions[0].Group)), secret)) == 0 {
+		t.Fatal("the other stream has not got the recycled file")
+	}
+
+	n = startNode(t, dir)
+	if begun, err := (&adminErasures{n}).Erase(t.Context(), admin.Erase{ID: "e", Stream: users.ID, Key: []byte("alice")}); len(begun) != 1 {
+		t.Fatal(err)
+	}
+	erased(t, users.ID, n)
+	if found := filesWith(t, dir, secret); len(found) > 0 {
+		t.Errorf("the erasure is done, and the record is in %v", found)
+	}
+	if _, err := (&adminNode{n: n}).UndeleteStream(t.Context(), other.ID, false); err != nil {
+		t.Fatal(err)
+	}
+	if got := fetchAll(t, n, other); !slices.Equal(got, []string{"stays"}) {
+		t.Errorf("the other stream has %q", got)
+	}
+}

@@ -51,7 +51,30 @@ func (p *Pool) Erase() error {
 	return nil
 }
 
-// cutOldBytes cuts off the bytes that previous owners of the log's files left after the ends of its segments. Only Pool.Erase calls it.
+// EraseClosed does what Pool.Erase does to open logs, for a log that is closed. Nobody may open it meanwhile. cfg.FS is required.
+//
+// It refuses a log with a torn tail: the next Open must still find that, and report it. Other errors: those of Open.
+func EraseClosed(cfg Config) error {
+	m, err := readManifest(cfg.FS, cfg.Dir)
+	if isMissing(err) || err == nil && !slices.ContainsFunc(m.segments, func(s segmentMeta) bool { return s.reused }) {
+		return nil
+	}
+	l, err := Inspect(cfg.FS, cfg.Dir)
+	if err != nil {
+		return err
+	}
+	torn := l.Recovered().CutNonZero
+	_ = l.Close() // it records nothing, and says so
+	if torn {
+		return fmt.Errorf("storage: the log in %s was not closed properly", cfg.Dir)
+	}
+	if l, err = Open(cfg); err != nil {
+		return err
+	}
+	return errors.Join(l.cutOldBytes(), l.Close())
+}
+
+// cutOldBytes cuts off the bytes that previous owners of the log's files left after the ends of its segments.
 func (l *Log) cutOldBytes() error {
 	sealed, err := l.cutActive()
 	if errors.Is(err, ErrClosed) {
