@@ -37,7 +37,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	p := &adminv1.Stream{Name: st.Name, Id: st.ID, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
-	p.KeepsWhenFull = nats.KeepsWhenFull(st)
+	p.KeepsWhenFull, p.NatsSettings = nats.KeepsWhenFull(st), nats.SavedSettings(st)
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
 	}
@@ -165,6 +165,9 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
 	if in.Restoring {
 		spec.ID = in.Id
+		if spec.Notes, err = nats.RestoredNotes(in.NatsSettings); err != nil {
+			return nil, badField("stream.nats_settings", "%v", err)
+		}
 	}
 	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
 		return s.cfg.Node.CreateStream(ctx, spec, r.ValidateOnly, options...)
@@ -456,7 +459,7 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	out := &adminv1.ListStreamsResponse{}
 	partitions, bytes := 0, 0
 	for i, st := range found {
-		bytes += len(st.Name) + 64
+		bytes += len(st.Name) + len(nats.SavedSettings(st)) + 64
 		for _, f := range st.Subjects {
 			bytes += len(f) + 4
 		}

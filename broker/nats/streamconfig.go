@@ -224,6 +224,24 @@ func (c *streamConfig) notes() (cluster.Notes, error) {
 	return cluster.Notes{configNote: string(b)}, err
 }
 
+// SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
+func SavedSettings(st *cluster.Stream) string { return st.Notes[configNote] }
+
+// RestoredNotes returns the notes of a stream that has the settings which SavedSettings has returned.
+func RestoredNotes(settings string) (cluster.Notes, error) {
+	if settings == "" {
+		return nil, nil
+	}
+	c := new(streamConfig)
+	if err := json.Unmarshal([]byte(settings), c); err != nil {
+		return nil, err
+	}
+	if err := c.complete(); err != nil {
+		return nil, err
+	}
+	return c.notes()
+}
+
 // configOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
 // present values.
 func configOf(st *cluster.Stream) *streamConfig {

@@ -7,6 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // backedUp returns a node with one record in each of the streams jobs and orders, and a store with a backup of them.
@@ -81,5 +89,34 @@ func TestRestoreContinues(t *testing.T) {
 		if got := c.ok("sub", stream+".new", "--count", "2"); got != first+"\nlater\n" {
 			t.Errorf("stream %s has %q", stream, got)
 		}
+	}
+}
+
+// A stream that refuses new messages when it is full must not come back as one that deletes its oldest.
+func TestRestoreKeepsNATSSettings(t *testing.T) {
+	node := startNode(t, t.TempDir(), false)
+	conn, err := grpc.NewClient(node.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	streams := adminv1.NewStreamServiceClient(conn)
+	stream := &adminv1.Stream{Name: "files", Restoring: true, Retention: &adminv1.Retention{MaxRecords: 3}, NatsSettings: `{"name":"files","discard":"neither"}`}
+	if _, err := streams.CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: stream}); status.Code(err) != codes.InvalidArgument {
+		t.Errorf("wrong settings: %v", err)
+	}
+	stream.NatsSettings = `{"name":"files","discard":"new"}`
+	_, err = streams.CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: stream})
+	if err == nil {
+		_, err = streams.UpdateStream(t.Context(), &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "files"}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, store := newCLI(t, node), t.TempDir()
+	c.ok("backup", "create", store)
+	c.ok("backup", "restore", store, "--stream", "files", "--as", "copy")
+	if got, err := streams.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "copy"}); err != nil || !got.Stream.KeepsWhenFull {
+		t.Errorf("%v, %v", got, err)
 	}
 }

@@ -70,6 +70,9 @@ type Stream struct {
 	// Whether max_bytes and max_records delete none of the oldest records. That holds for a stream with keep_latest, and for one that refuses
 	// new messages of NATS clients when it is full. Set by the node.
 	KeepsWhenFull bool `protobuf:"varint,17,opt,name=keeps_when_full,json=keepsWhenFull,proto3" json:"keeps_when_full,omitempty"`
+	// The settings that a NATS client gave the stream, as JSON; empty if none did. Set by the node. CreateStream takes them only with
+	// restoring, so that a stream from a backup behaves as it did.
+	NatsSettings  string `protobuf:"bytes,18,opt,name=nats_settings,json=natsSettings,proto3" json:"nats_settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -221,6 +224,13 @@ func (x *Stream) GetKeepsWhenFull() bool {
 		return x.KeepsWhenFull
 	}
 	return false
+}
+
+func (x *Stream) GetNatsSettings() string {
+	if x != nil {
+		return x.NatsSettings
+	}
+	return ""
 }
 
 // Tiering says which records of a stream move to the object store. Readers get them from there, and retention counts them. Whole segments
@@ -2010,7 +2020,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x05\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\x05\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2035,7 +2045,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\trestoring\x18\x0e \x01(\bR\trestoring\x124\n" +
 	"\atiering\x18\x0f \x01(\v2\x1a.tidewire.admin.v1.TieringR\atiering\x124\n" +
 	"\x16deleted_archived_bytes\x18\x10 \x01(\x04R\x14deletedArchivedBytes\x12&\n" +
-	"\x0fkeeps_when_full\x18\x11 \x01(\bR\rkeepsWhenFull\"[\n" +
+	"\x0fkeeps_when_full\x18\x11 \x01(\bR\rkeepsWhenFull\x12#\n" +
+	"\rnats_settings\x18\x12 \x01(\tR\fnatsSettings\"[\n" +
 	"\aTiering\x12/\n" +
 	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
 	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +
