@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -24,7 +26,7 @@ type rejectJSON struct {
 
 func (a *app) consumerRejectCommand() *cobra.Command {
 	var yes answer
-	var partition uint32
+	var partition uint64
 	var dryRun bool
 	var v *view
 	var cn *connection
@@ -45,7 +47,10 @@ not stopped. The position in consumer show is the offset of the oldest unfinishe
 				return usage(c, fmt.Errorf("OFFSET %q is not a number from 0 on", args[1]))
 			}
 			if c.Flags().Changed("partition") {
-				ask.Partition = &partition
+				if partition > math.MaxUint32 {
+					return usage(c, fmt.Errorf("there is no partition %d", partition))
+				}
+				ask.Partition = proto.Uint32(uint32(partition))
 			}
 			var out rejectJSON
 			reject := func() error {
@@ -75,7 +80,7 @@ not stopped. The position in consumer show is the offset of the oldest unfinishe
 	cn = a.connection(c)
 	f := c.Flags()
 	f.StringVar(&ask.Stream, "stream", "", "the record is in the stream `NAME`; needed if the queue reads several")
-	f.Uint32Var(&partition, "partition", 0, "the record is in partition `N`; needed if there are several")
+	f.Uint64Var(&partition, "partition", 0, "the record is in partition `N`; needed if there are several")
 	f.StringVar(&ask.Reason, "reason", "", "the reason in the dead letter, as `TEXT` (default \"rejected by an operator\")")
 	f.BoolVar(&dryRun, "dry-run", false, "only say what would happen to the record")
 	yes.flagFor(c, "consumer")
