@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -33,7 +34,11 @@ type seeRequest struct {
 func (n *Node) see(ctx context.Context, r seeRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, seeTime)
 	defer cancel()
-	return tier.See(ctx, n.tiering.store, n.tierPrefix(r.Stream, r.Group)+r.Chunk.Object(), r.Chunk.Bytes)
+	err := tier.See(ctx, n.tiering.store, n.tierPrefix(r.Stream, r.Group)+r.Chunk.Object(), r.Chunk.Bytes)
+	if errors.Is(err, objects.ErrNotFound) { // without the name, which changes with each attempt: the node logs each new text
+		return fmt.Errorf("%s lacks the object with the records from offset %d on", n.tiering.store, r.Chunk.First)
+	}
+	return err
 }
 
 // answerSees answers askSees.
