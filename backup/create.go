@@ -325,22 +325,57 @@ func (j *job) same(ctx context.Context, chunks []Chunk) (bool, error) {
 			continue
 		}
 		got, err := j.fetch(ctx, max(last.End-1, j.part.Start))
-		if e, ok := errors.AsType[*client.Error](err); ok && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
-			return false, nil
-		}
 		if err != nil || got == nil {
-			return false, err
+			return false, ignoreGone(err)
 		}
-		if len(got.Runs) == 0 || got.Runs[0].Base >= last.End {
-			return true, nil // the record is gone, so nothing can be said against it
+		var differ bool
+		if len(got.Runs) > 0 && got.Runs[0].Base < last.End {
+			differ = got.Runs[0].Epoch != last.LastEpoch || got.Runs[0].Time != last.LastTime
+		} else if differ, err = j.hasNewer(ctx, last); err != nil { // the record was replaced or erased, or has expired
+			return false, ignoreGone(err)
 		}
-		if run := got.Runs[0]; run.Epoch != last.LastEpoch || run.Time != last.LastTime {
+		if differ {
 			j.Note(fmt.Sprintf("%s: the records differ from those of the last backup: it is read as a whole", j.where()))
-			return false, nil
 		}
-		return true, nil
+		return !differ, nil
 	}
 	return true, nil
+}
+
+// ignoreGone returns nil for an error which says that records were deleted or are damaged.
+func ignoreGone(err error) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && (e.Code == wire.CodeOffsetRange || e.Code == wire.CodeDataLoss) {
+		return nil
+	}
+	return err
+}
+
+// hasNewer reports whether the cluster has a record below the end of a chunk that is newer than all records of the chunk. Times and epochs never
+// fall in a log, so it does a binary search for the last record below that end.
+func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
+	for low, high := j.part.Start, c.End; low < high; {
+		middle, found := low+(high-low)/2, false
+		for at := middle; at < high && !found; {
+			got, err := j.fetch(ctx, at)
+			if err != nil || got == nil {
+				return false, err
+			}
+			for _, run := range got.Runs {
+				if run.Base >= high {
+					break
+				}
+				if run.Time > c.LastTime || run.Epoch > c.LastEpoch {
+					return true, nil
+				}
+				found, low = true, got.Next
+			}
+			at = got.Next
+		}
+		if !found {
+			high = middle
+		}
+	}
+	return false, nil
 }
 
 // fetch reads from an offset on. It returns nil if the stream was deleted.

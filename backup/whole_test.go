@@ -103,3 +103,28 @@ func TestRemovedMeanwhile(t *testing.T) {
 		}
 	}
 }
+
+// TestOtherRecordsAfterCompaction: the last record of the earlier backup is gone, so it cannot tell whether the log began anew with an older
+// copy, as after a recovery. The records before it tell.
+func TestOtherRecordsAfterCompaction(t *testing.T) {
+	for kept := range 11 { // runs that the older copy has; 10: the log did not begin anew
+		store, _ := directory(t)
+		l := &log{id: 5}
+		keys := func(c *Creation) { c.Streams[0].KeepLatest = 1 }
+		l.publish(t, 10, 100<<10)
+		must[*Result](t)(create(t, store, l, keys))
+		l.runs, l.end = l.runs[:kept], uint64(2*kept)
+		l.publish(t, 15-kept, 100<<10)
+		for i := range l.runs[kept:] {
+			l.runs[kept+i].Time += 1000
+		}
+		l.runs = slices.Delete(l.runs, 8, 10)
+		want := uint64(26)
+		if kept >= 8 { // the log has no record that the earlier backup lacks
+			want = 10
+		}
+		if got := must[*Result](t)(create(t, store, l, keys)); got.NewRecords != want {
+			t.Errorf("%d runs were kept: %d records were read, want %d", kept, got.NewRecords, want)
+		}
+	}
+}
