@@ -449,14 +449,18 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 		}
 	}
 	var found []*cluster.Stream
+	out := &adminv1.ListStreamsResponse{}
 	state, sees := s.cfg.Node.State(), s.sees(ctx)
 	for _, st := range state.Streams {
-		if (st.Deleted == 0 || r.ShowDeleted) && strings.HasPrefix(st.Name, r.NamePrefix) && after.before(st) && sees(st) {
+		switch {
+		case st.Deleted != 0 && !r.ShowDeleted, !strings.HasPrefix(st.Name, r.NamePrefix):
+		case !sees(st):
+			out.Partial = r.Confirmed && r.NamePrefix == "" // with a prefix, the caller could guess names
+		case after.before(st):
 			found = append(found, st)
 		}
 	}
 	slices.SortFunc(found, byPlace)
-	out := &adminv1.ListStreamsResponse{}
 	partitions, bytes := 0, 0
 	for i, st := range found {
 		bytes += len(st.Name) + len(nats.SavedSettings(st)) + 64

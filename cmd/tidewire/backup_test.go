@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/broker"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -118,5 +119,34 @@ func TestRestoreKeepsNATSSettings(t *testing.T) {
 	c.ok("backup", "restore", store, "--stream", "files", "--as", "copy")
 	if got, err := streams.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "copy"}); err != nil || !got.Stream.KeepsWhenFull {
 		t.Errorf("%v, %v", got, err)
+	}
+}
+
+// A user who may read only some streams is told so, and does not push out the backup that has the others.
+func TestBackupWithFewRights(t *testing.T) {
+	_, certs := authority(t)
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, Certs: certs})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stopNode(t, n) })
+	admin, shop, store := newCLI(t, n), newCLI(t, n), t.TempDir()
+	admin.env["TIDEWIRE_CERTS"] = certs
+	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(admin.ok("token", "create", "shop"))
+	admin.ok("pub", "jobs.new", "a job")
+	admin.ok("pub", "orders.new", "an order")
+	if r := admin.run("backup", "create", store); r.code != 0 || r.err != "" {
+		t.Fatalf("%+v", r)
+	}
+	shop.fails(exitError, []string{"backup", "create", store, "--keep", "1"}, "TW-1007", "none of the streams")
+	admin.ok("acl", "allow", "shop", "read", "orders")
+	admin.ok("acl", "allow", "shop", "read", "orders.>")
+	for range 2 {
+		if r := shop.run("backup", "create", store, "--keep", "1"); r.code != 0 || !strings.Contains(r.err, "which you may not read") {
+			t.Errorf("%+v", r)
+		}
+	}
+	if all := admin.backups(store); len(all) != 2 || fmt.Sprint(all[0].Streams, all[1].Streams) != "[jobs orders] [orders]" {
+		t.Errorf("the store has %+v", all)
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // backupCreatedJSON is the result of backup create.
@@ -111,7 +112,11 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 	}
 	err = a.locked(ctx, store, func(ctx context.Context) error {
 		began := time.Now()
-		streams, err := cn.marked(ctx, cl, f.streams, note)
+		all, names, err := cn.chosen(ctx, f.streams, note)
+		if err != nil {
+			return err
+		}
+		streams, err := cn.marked(ctx, cl, all, names, note)
 		if err != nil {
 			return err
 		}
@@ -143,7 +148,7 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		if f.keep == 0 {
 			return nil
 		}
-		ids, err := backupsOf(ctx, store, f.streams)
+		ids, err := backupsOf(ctx, store, names)
 		if err == nil && len(ids) > f.keep {
 			out.Removed = ids[:len(ids)-f.keep]
 			_, err = backup.Remove(ctx, store, out.Removed...)
@@ -175,10 +180,10 @@ func backupsOf(ctx context.Context, store objects.Store, names []string) ([]stri
 	return ids, nil
 }
 
-// marked returns the streams with the offsets up to which everything was acknowledged. A majority confirms the list of streams and each offset:
-// a node that lags, or a leader that has just been elected, knows too little by itself.
-func (cn *connection) marked(ctx context.Context, cl *client.Client, names []string, note func(string)) (out []backup.Stream, err error) {
-	var all []*adminv1.Stream
+// chosen returns the streams that the user may see, as a majority confirms them, and the names of those to back up; no names mean all streams
+// of the cluster. If the user may see only some streams, it is as if the user had named these.
+func (cn *connection) chosen(ctx context.Context, named []string, note func(string)) (all []*adminv1.Stream, names []string, err error) {
+	var partial bool
 	err = cn.admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		all = nil
 		for token := ""; ; {
@@ -186,20 +191,36 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, names []str
 			if err != nil {
 				return err
 			}
-			all = append(all, page.Streams...)
+			all, partial = append(all, page.Streams...), page.Partial
 			if token = page.NextPageToken; token == "" {
 				return nil
 			}
 		}
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	for _, name := range names {
+	for _, name := range named {
 		if !slices.ContainsFunc(all, func(st *adminv1.Stream) bool { return st.Name == name }) {
-			return nil, cn.noStream(ctx, "there is no new backup", name, client.ErrUnknownStream)
+			return nil, nil, cn.noStream(ctx, "there is no new backup", name, client.ErrUnknownStream)
 		}
 	}
+	switch {
+	case len(named) > 0 || !partial:
+		return all, named, nil
+	case len(all) == 0:
+		return nil, nil, &client.Error{Code: wire.CodeDenied, Message: "you may read none of the streams: an administrator can give the right with `tidewire acl allow`"}
+	}
+	note("the cluster has more streams, which you may not read: the backup lacks them")
+	for _, st := range all {
+		names = append(names, st.Name)
+	}
+	return all, names, nil
+}
+
+// marked returns the named streams with the offsets up to which everything was acknowledged. A majority confirms each offset: a node that lags,
+// or a leader that has just been elected, knows too little by itself.
+func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*adminv1.Stream, names []string, note func(string)) (out []backup.Stream, err error) {
 	out = make([]backup.Stream, len(all))
 	marking, ctx := errgroup.WithContext(ctx)
 	marking.SetLimit(8)

@@ -851,6 +851,8 @@ type ListStreamsResponse struct {
 	Streams []*Stream `protobuf:"bytes,1,rep,name=streams,proto3" json:"streams,omitempty"`
 	// Token for the next page. Empty if there are no more pages.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// The list leaves out streams of which the caller may not know. It is set only in a confirmed list without name_prefix.
+	Partial       bool `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -897,6 +899,13 @@ func (x *ListStreamsResponse) GetNextPageToken() string {
 		return x.NextPageToken
 	}
 	return ""
+}
+
+func (x *ListStreamsResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 type UpdateStreamRequest struct {
@@ -2092,10 +2101,11 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"namePrefix\x12!\n" +
 	"\fshow_deleted\x18\x04 \x01(\bR\vshowDeleted\x12'\n" +
 	"\x0fshow_partitions\x18\x05 \x01(\bR\x0eshowPartitions\x12\x1c\n" +
-	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\"r\n" +
+	"\tconfirmed\x18\x06 \x01(\bR\tconfirmed\"\x8c\x01\n" +
 	"\x13ListStreamsResponse\x123\n" +
 	"\astreams\x18\x01 \x03(\v2\x19.tidewire.admin.v1.StreamR\astreams\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc9\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\"\xc9\x01\n" +
 	"\x13UpdateStreamRequest\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
