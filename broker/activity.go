@@ -127,7 +127,7 @@ func (n *Node) addReplicas(to *adminv1.StreamActivity, st *cluster.Stream, statu
 			}
 		}
 		for _, id := range p.Nodes {
-			if slices.Contains(p.Joining, id) {
+			if slices.Contains(p.Joining, id) || n.catalog.State().GivenUp(id) {
 				continue
 			}
 			complete++

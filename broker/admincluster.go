@@ -138,7 +138,7 @@ func (a *adminCluster) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		s, answered := statuses[id]
 		one := admin.Member{ID: id, Incarnation: m.Incarnation, Address: n.addressOf(m.Server()), Role: n.roleOf(n.catalog.Group(), m.Server()),
 			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
-			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor}
+			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id)}
 		if id == n.identity.Node {
 			one.Heard = time.Now()
 		}

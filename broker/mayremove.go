@@ -25,7 +25,7 @@ func (a *adminCluster) mayRemove(ctx context.Context, node, successor uint64) er
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
 			if slices.Contains(st.Partitions[i].Nodes, node) {
-				stay.check(st, i, up)
+				stay.check(state, st, i, up)
 			}
 		}
 	}
@@ -34,10 +34,11 @@ func (a *adminCluster) mayRemove(ctx context.Context, node, successor uint64) er
 
 // mayShrink returns an error if the number of replicas of a stream cannot be changed at present.
 func (a *adminCluster) mayShrink(ctx context.Context, st *cluster.Stream) error {
-	up := a.running(ctx, a.n.catalog.State())
+	state := a.n.catalog.State()
+	up := a.running(ctx, state)
 	var stay immovable
 	for i := range st.Partitions {
-		stay.check(st, i, up)
+		stay.check(state, st, i, up)
 	}
 	return stay.err()
 }
@@ -58,11 +59,11 @@ type immovable struct {
 }
 
 // check looks at one partition. up are the nodes that answer.
-func (s *immovable) check(st *cluster.Stream, number int, up map[uint64]bool) {
+func (s *immovable) check(state *cluster.State, st *cluster.Stream, number int, up map[uint64]bool) {
 	at := &st.Partitions[number]
 	var voters, down []uint64 // new replicas do not count: they may lack everything
 	for _, id := range at.Nodes {
-		if slices.Contains(at.Joining, id) {
+		if slices.Contains(at.Joining, id) || state.GivenUp(id) {
 			continue
 		}
 		voters = append(voters, id)

@@ -333,7 +333,7 @@ func TestChangeOfReplicasNeedsNodes(t *testing.T) {
 	} {
 		st := &cluster.Stream{Name: "s", Partitions: []cluster.Partition{{Nodes: tc.nodes, Joining: tc.joining}}}
 		var stay immovable
-		stay.check(st, 0, up)
+		stay.check(new(cluster.State), st, 0, up)
 		if err := stay.err(); (err != nil) != tc.refused {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -341,7 +341,7 @@ func TestChangeOfReplicasNeedsNodes(t *testing.T) {
 	var stay immovable
 	for _, name := range []string{"g", "f", "e", "d", "c", "b", "a"} {
 		for range 2 {
-			stay.check(&cluster.Stream{Name: name, Partitions: []cluster.Partition{{Nodes: []uint64{2}}}}, 0, up)
+			stay.check(new(cluster.State), &cluster.Stream{Name: name, Partitions: []cluster.Partition{{Nodes: []uint64{2}}}}, 0, up)
 		}
 	}
 	if err := stay.err(); err == nil || !strings.Contains(err.Error(), "(2)") || !strings.HasSuffix(err.Error(), "Streams: a, b, c, d, e and 2 more") {

@@ -79,3 +79,9 @@ func (s *State) awaited() (count int) {
 	}
 	return count
 }
+
+// GivenUp reports whether a recovery has taken a node for lost, and no new node has replaced it. Such a node votes in no partition.
+func (s *State) GivenUp(node uint64) bool {
+	n := s.Nodes[node]
+	return n != nil && s.LeastIncarnation > 0 && n.Incarnation == s.LeastIncarnation
+}

@@ -96,6 +96,11 @@ func TestClusterRecover(t *testing.T) {
 		t.Errorf("the consumer goes on with %q", got)
 	}
 	fails("3 replicas need as many nodes", "stream", "create", "new", "--server", left.Address())
+	status, _ := run("cluster", "status", "--server", left.Address())
+	why, _ := run("why", "--server", left.Address())
+	if said := status + why; !strings.Contains(status, "was given up") || strings.Contains(said, "no publishes") || strings.Contains(said, "Start it again") {
+		t.Errorf("the node that serves alone says:\n%s", said)
+	}
 
 	// The old nodes are a majority of the old cluster.
 	if err := c.TryStart(lost...); err == nil || strings.Count(err.Error(), "exit code 75") != 2 || !strings.Contains(err.Error(), "recovered without it") {
@@ -113,6 +118,28 @@ func TestClusterRecover(t *testing.T) {
 	if got := c.Tidewire("sub", "orders", "--from", "first", "--no-follow"); got != "1\n2\n3\n4\n5\n" {
 		t.Errorf("the new nodes have %q", got)
 	}
+}
+
+// TestClusterShrinksAfterRecovery: the operator gives a stream fewer replicas and removes the lost nodes, instead of replacing them.
+func TestClusterShrinksAfterRecovery(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, harness.ClusterConfig{})
+	c.Tidewire("stream", "create", "orders")
+	c.Tidewire("pub", "orders", "1")
+	c.Tidewire("cluster", "status", "--wait", "60s")
+	for _, s := range c.Nodes {
+		s.Kill()
+	}
+	c.Nodes = c.Nodes[:1]
+	if out, err := exec.CommandContext(harness.Context(t), harness.Binary(t, harness.Plain), "cluster", "recover", c.Nodes[0].Dir(), "--yes").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	c.Nodes[0].Start()
+	c.Tidewire("stream", "edit", "orders", "--replicas", "1", "--yes")
+	c.Tidewire("cluster", "remove", "2", "--yes")
+	c.Tidewire("cluster", "remove", "3", "--yes")
+	c.Tidewire("cluster", "status", "--wait", "60s")
+	c.Tidewire("pub", "orders", "2")
 }
 
 // contents describes the files of a directory, except its lock.

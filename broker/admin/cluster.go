@@ -51,6 +51,7 @@ type Member struct {
 	Role                string // in the catalog
 	Drained, Removing   bool
 	Successor           uint64 // takes the replicas of a node that leaves; 0: any node
+	GivenUp             bool   // by a recovery; no new node has replaced it yet
 	Reachable           bool
 	Heard               time.Time // zero: never
 	Version             string    // empty: not known
@@ -165,11 +166,15 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 			"If their disks are lost for good, `tidewire cluster recover` lets the cluster go on from one node.", up, all, need)
 	}
 	down := map[uint64]bool{}
+	var givenUp []uint64
 	for i := range info.Nodes {
-		down[info.Nodes[i].ID] = !info.Nodes[i].Reachable
+		n := &info.Nodes[i]
+		if down[n.ID] = !n.Reachable; n.GivenUp {
+			givenUp = append(givenUp, n.ID)
+		}
 	}
 	stopped := func(p cluster.Partition) bool {
-		up, held := 0, complete(&p)
+		up, held := 0, slices.DeleteFunc(complete(&p), func(n uint64) bool { return slices.Contains(givenUp, n) })
 		for _, n := range held {
 			if !down[n] {
 				up++
@@ -198,6 +203,9 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 			todo = "Start it again."
 		case n.Removing:
 			todo = "It is leaving the cluster, so its replicas are copied from other nodes."
+		case n.GivenUp:
+			heard = "was given up when the cluster was recovered"
+			todo = fmt.Sprintf("Start a new one with an empty directory and --replace %d, or remove it. Until then, its partitions get no new copies.", n.ID)
 		case n.Drained:
 			todo = "It is drained: start it again after the maintenance, and then run `tidewire cluster undrain " + strconv.FormatUint(n.ID, 10) + "`."
 		}
@@ -225,7 +233,7 @@ func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (foun
 			add("node-behind", n.ID, "Node %d still %s, and catches up by itself. Do not stop another node until it has.", n.ID, lacks)
 		}
 	}
-	if will := min(len(info.Nodes)-1+len(info.Nodes)%2, 5); all < will {
+	if will := min(len(info.Nodes)-1+len(info.Nodes)%2, 5); all < will && len(givenUp) == 0 {
 		add("few-voters", 0, "Only %d of the %d nodes that will vote on streams do so yet; the others catch up by themselves. Do not stop a node until they have.", all, will)
 	}
 	if len(info.Nodes) == 2 {
