@@ -32,7 +32,7 @@ type consumer struct {
 	cursor   cursor
 	reader   Reader
 	ahead    []*record // was read and not delivered yet; ascending
-	through  uint64    // the reader has passed all records below this offset
+	through  uint64    // where the reader is: it has passed all records below this offset, and no others
 	sent     uint64    // deliveries so far
 	last     uint64    // sequence of the last record that was delivered for the first time
 	pending  map[uint64]*delivery
@@ -407,11 +407,12 @@ const farAhead = 1 << 10
 // fill reads records from an offset on.
 func (k *consumer) fill(offset uint64) error {
 	if k.reader == nil {
-		k.reader = k.stream.log.Reader(offset)
+		k.reader, k.through = k.stream.log.Reader(offset), offset
 	} else if offset < k.through || offset > k.through+farAhead {
 		k.reader.Seek(offset)
+		k.through = offset
 	}
-	k.through, k.ahead = offset, nil
+	k.ahead = nil
 	for k.through <= offset {
 		before := k.through
 		next, err := k.reader.Next(func(r *Record) {

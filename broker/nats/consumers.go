@@ -421,7 +421,7 @@ func (k *consumer) reconfigure(c *consumerConfig) error {
 			delete(k.stream.index.cursors, &k.cursor)
 			k.cursor.want = newSelection(c.filters()...)
 			k.stream.index.open(&k.cursor)
-			k.ahead, k.through = nil, 0
+			k.ahead = nil
 		}
 	}) {
 		return errNoConsumer
