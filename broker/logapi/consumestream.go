@@ -249,14 +249,12 @@ func newCommitter(c *client.Consumer, f *feed, spawn func(func())) *committer {
 	return &committer{consumer: c, feed: f, spawn: spawn, seen: make(map[place]client.Record), names: make(map[string]uint64), wanted: make(map[place]*logv1.Position)}
 }
 
-// read notes a record that the consumer has yielded. A commit needs one of each partition.
+// read notes a record that the consumer has yielded. A commit needs the last one of each partition: the consumer refuses those
+// from before it lost its place.
 func (c *committer) read(r client.Record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := place{r.StreamID(), r.Partition}
-	if _, known := c.seen[at]; known {
-		return
-	}
 	r.Key, r.Value = nil, nil
 	c.seen[at] = r.Clone() // without the memory that the record shares with others
 	c.names[r.Stream] = at.stream

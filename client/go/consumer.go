@@ -139,7 +139,7 @@ func (c *Consumer) All(ctx context.Context) iter.Seq2[Record, error] {
 						c.next.Store(before)
 						continue
 					}
-					if !c.yield(r, yield) {
+					if r.turn = c.turn + 1; !c.yield(r, yield) {
 						return
 					}
 					if !c.manual {
@@ -268,7 +268,8 @@ func (c *Consumer) commitLocked() {
 // If the connection is lost or the leader changes, Commit waits until the member has joined again, for up to twice the SessionTime.
 //
 // ErrNotHeld means that the member has lost its place in a partition, for example because another member has had it meanwhile. The records that were not
-// committed come again, to this program or to another one. The program can continue the loop. The positions in other partitions are stored.
+// committed come again, to this program or to another one. The program can continue the loop, and commits the new copies. The positions in other
+// partitions are stored.
 func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 	type goal struct {
 		p          *consumerPart
@@ -297,7 +298,7 @@ func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 			continue
 		}
 		p := of.kind.(*consumerPart)
-		if next, _ := p.progressLocked(); r.Offset >= next {
+		if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
 			failed = notHeld("this member has not yielded offset %d of %s, or has lost its place since: the record comes again", r.Offset, of)
 			continue
 		}
@@ -338,6 +339,12 @@ func (c *Consumer) Commit(ctx context.Context, records ...Record) error {
 		}
 	}
 	return failed
+}
+
+// outdatedLocked reports whether the member has lost its place since it yielded a record that is not committed. The program then gets the record
+// again. That it has finished the first copy says nothing about the older records that came again after it.
+func (p *consumerPart) outdatedLocked(r *Record) bool {
+	return r.turn != 0 && r.turn != p.turn+1 && r.Offset >= p.committed
 }
 
 func (p *consumerPart) lostError() error {

@@ -289,9 +289,20 @@ func TestConsumerRepeatsAllLaterRecords(t *testing.T) {
 			}
 			p.grant(corr, 1)
 			p.send(recordsFrame(corr, 0, 1, 4, newBatch("b", "c", "d")))
-			if got, _ := readValues(t, c, 3); got != "bcd" {
+			got, again := readValues(t, c, 3)
+			if got != "bcd" {
 				t.Errorf("got %s", got)
 			}
+			// The first copy of c does not finish the second one of b.
+			committed := async(func() (bool, error) {
+				if err := c.Commit(t.Context(), last); !errors.Is(err, ErrNotHeld) {
+					t.Errorf("Commit of the first copy: %v", err)
+				}
+				return true, c.Commit(t.Context(), again)
+			})
+			p.wantConsumed("0/1+3")
+			p.settle(corr, 1)
+			wait(t, committed)
 		})
 	}
 }

@@ -88,6 +88,7 @@ type Record struct {
 	time     int64 // Unix ms, set by the producer
 	stored   int64 // Unix ms, set by the broker
 	streamID uint64
+	turn     uint64       // of a Consumer: consumerPart.turn when it yielded the record, plus 1; otherwise 0
 	raw      *wire.Record // has the headers; nil if there are none or if the record is a clone
 	own      []Header     // the headers of a clone
 }
