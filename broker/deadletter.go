@@ -120,7 +120,7 @@ func (a *attendance) publishDead(consumer, subject string, d consumers.Dead) err
 	origin := []wire.Header{header("Tidewire-Subject", string(rec.Subject)), header("Tidewire-Stream", stream), header("Tidewire-Partition", partition),
 		header("Tidewire-Offset", offset), header("Tidewire-Consumer", consumer), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
 		header("Tidewire-Reason", d.Reason)}
-	batches, err := letterBatches(subject, rec, origin)
+	batches, err := letterBatches(subject, rec, origin, a.node.catalog.State().StreamOf(subject))
 	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
 		err = a.node.allRead(cluster.FormatLetterParts)
 	}
@@ -136,8 +136,8 @@ func header(name, value string) wire.Header {
 	return wire.Header{Name: []byte(name), Value: []byte(value)}
 }
 
-// letterBatches returns the dead letter of a record: one batch, or two for its parts.
-func letterBatches(subject string, rec *wire.Record, origin []wire.Header) ([][]byte, error) {
+// letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
+func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
 		if !letterHeaders[string(h.Name)] && string(h.Name) != wire.TTLHeader { // it was a dead letter before, and was published again
@@ -148,23 +148,27 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header) ([][]
 	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
 		return [][]byte{whole}, err
 	}
-	part := func(which string, key, value []byte, own []wire.Header) ([]byte, error) {
-		if key == nil { // a stream that keeps only the newest record of each key must keep both parts
+	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
+	// or if the stream would keep only the newer part.
+	ownKeys := len(rec.Key) > wire.MaxBatch/4 || to != nil && to.KeepLatest != 0
+	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
+		key := rec.Key
+		if ownKeys && which != firstPart {
 			key = []byte(placeOfLetter(origin) + " " + which)
 		}
 		return batchOf(subject, key, value, slices.Concat(own, origin, []wire.Header{header(partHeader, which)}), rec.Time)
 	}
 	value := rec.Value
-	first, err := part(firstPart, append([]byte{}, rec.Key...), value[:len(value)/2], own)
+	first, err := part(firstPart, value[:len(value)/2], own)
 	if err != nil {
 		if value, err = batchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
-			first, err = part(firstPacked, nil, value[:len(value)/2], nil)
+			first, err = part(firstPacked, value[:len(value)/2], nil)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	second, err := part(secondPart, nil, value[len(value)/2:], nil)
+	second, err := part(secondPart, value[len(value)/2:], nil)
 	return [][]byte{first, second}, err
 }
 

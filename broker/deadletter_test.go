@@ -60,6 +60,9 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 				if origin := fmt.Sprintf("%s/%s %s", h["Tidewire-Stream"], h["Tidewire-Offset"], h["Tidewire-Reason"]); err != nil || origin != "jobs/0 cannot be read" {
 					t.Fatalf("the origin is %q, %v", origin, err)
 				}
+				if !bytes.Equal(rec.Key, m.Key) {
+					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h[partHeader], rec.Key)
+				}
 				if string(h[partHeader]) == secondPart {
 					break
 				}
