@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/nats"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -259,5 +260,27 @@ func TestErasureReachesDeletedStreams(t *testing.T) {
 	}
 	if got := fetchAll(t, n, other); !slices.Equal(got, []string{"stays"}) {
 		t.Errorf("the other stream has %q", got)
+	}
+}
+
+// A NATS client reads a record that is newer than an unfinished erasure. The leader still knows that erasure afterwards.
+func TestNATSReadKeepsErasures(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 3)
+	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	leader := leaderOf(t, nodes, st)
+	stopNode(t, nodes[slices.IndexFunc(nodes, func(n *Node) bool { return n != leader })]) // so that the erasure stays unfinished
+	log := natsLog{leader, leader.partitions.all()[partKey{st.ID, 0}]}
+	publish(t, leader, st, message{"users", "alice", secret}, message{"users", "bob", "stays"})
+	if err := log.Erase("users", 1); err != nil {
+		t.Fatal(err)
+	}
+	for _, offset := range []uint64{1, 0} {
+		if found, err := log.At(offset, func(*nats.Record) {}); err != nil || found != (offset == 1) {
+			t.Errorf("offset %d: found %t, %v", offset, found, err)
+		}
+	}
+	if all := log.p.erasures.all(); len(all) != 1 || all[0].Below != 1 {
+		t.Errorf("the leader has the erasures %+v", all)
 	}
 }

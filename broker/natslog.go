@@ -181,8 +181,7 @@ func (r *natsReader) Next(visit func(*nats.Record)) (next uint64, err error) {
 // erased finds the records from an offset on that are about to be erased; nil if there are none.
 func (l natsLog) erased(from storage.Offset) *erase.Matcher {
 	all := l.p.erasures.all()
-	all = slices.DeleteFunc(all, func(e erase.Erasure) bool { return e.Below <= from })
-	if len(all) == 0 {
+	if !slices.ContainsFunc(all, func(e erase.Erasure) bool { return e.Below > from }) {
 		return nil
 	}
 	return erase.NewMatcher(all)
