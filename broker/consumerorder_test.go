@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -66,6 +67,49 @@ func TestCommitAfterNewLeader(t *testing.T) {
 			break
 		}
 	}
+}
+
+// A new leader gives the partition to the member that had it, although another one joins first.
+func TestNewLeaderWaitsForHolder(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startNode(t, dir)
+	p := connectConsumer(t, n)
+	st := p.streamOf("prices")
+	p.owns(p.consume(st, 0, "copy", "holder", positions("prices")), wire.OwnershipGranted, 0)
+	p.conn.Close()
+	stopNode(t, n)
+	n = startNode(t, dir)
+	leaderOf(t, []*Node{n}, n.catalog.State().Streams[st.ID])
+	p = connectConsumer(t, n)
+	var both []byte
+	var corr uint32
+	for _, name := range []string{"first", "holder"} {
+		corr = p.next()
+		both = (&wire.Consume{Stream: st.ID, Consumer: "copy", Member: name, Config: positions("prices"), Credit: 1 << 10}).AppendTo(both, corr)
+	}
+	p.send(both)
+	p.owns(corr, wire.OwnershipGranted, 0)
+}
+
+// A member that has to return the partition is not its holder for the next leader.
+func TestRecallEndsHolding(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, t.TempDir())
+	p := connectConsumer(t, n)
+	st := p.streamOf("prices")
+	names := []string{"a", "b"}
+	best := consumers.Owners(names, []wire.PartitionRef{{Stream: st.ID}})[0]
+	corr := p.consume(st, 0, "copy", names[1-best], positions("prices"))
+	p.owns(corr, wire.OwnershipGranted, 0)
+	p.consume(st, 0, "copy", names[best], positions("prices"))
+	p.owns(corr, wire.OwnershipRecalled, 0)
+	a := &n.partitions.all()[partKey{st.ID, 0}].consumers
+	eventually(t, "the partition has no holder", func() bool {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return len(holdersOf(&a.state).names) == 0
+	})
 }
 
 // A member that joins again learns whether another one has had the partition meanwhile, also after a restart of the node.

@@ -38,6 +38,7 @@ type attendance struct {
 	after    []func()       // are called then, with mu
 	flushing bool
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
+	earlier  earlierHolders
 
 	inheritance
 }
@@ -68,7 +69,9 @@ func (a *attendance) lead(leads bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.leads = leads
-	if !leads {
+	if leads {
+		a.earlier = holdersOf(&a.state)
+	} else {
 		a.resetLocked(&raft.NotLeaderError{Group: a.part.group})
 	}
 	a.inheritLocked()
@@ -224,9 +227,11 @@ type group struct {
 	members    []*member
 	told       *member // has last been told of lost records; nil: nobody
 	ended      bool
+	timer      *time.Timer // ends a reservation, or calls pumpLocked when a queue has to do something by itself
 
 	// With positions:
 	owner    *member   // reads the partition; nil: nobody
+	reserved string    // only the member with this name may get the partition; "": any
 	recalled bool      // the owner has to return it
 	granting bool      // the owner does not know yet that it is one
 	grants   uint64    // how often the partition has got an owner
@@ -235,11 +240,10 @@ type group struct {
 
 	// A queue:
 	queue   *consumers.Queue
-	pumping bool        // a goroutine runs pump
-	again   bool        // it has to look again
-	hungry  bool        // it has ended, and waits for later records
-	burying bool        // a goroutine publishes dead letters
-	timer   *time.Timer // calls pumpLocked when the queue has to do something by itself
+	pumping bool // a goroutine runs pump
+	again   bool // it has to look again
+	hungry  bool // it has ended, and waits for later records
+	burying bool // a goroutine publishes dead letters
 }
 
 // groupLocked returns the group of a consumer. It makes one if no member was connected.

@@ -29,6 +29,7 @@ type positionsReader struct {
 // A member that joins again may continue after the last record that its program got, but only if no other member has had the partition since.
 // That one may have repeated older records, and then the later ones have to follow once more.
 func (g *group) joinPositionsLocked(m *member) {
+	g.awaitHolderLocked()
 	g.balanceLocked()
 	a := g.attendance
 	if !m.notices {
@@ -75,12 +76,17 @@ func (g *group) balanceLocked() {
 	if len(g.members) == 0 || g.ended {
 		return
 	}
-	best := g.attendance.node.owners.of(g)
+	best := g.nextOwnerLocked()
 	switch {
+	case best == nil:
 	case g.owner == nil:
 		g.grantLocked(best)
 	case g.owner != best && !g.recalled && !g.granting:
 		g.recalled = true
+		if a := g.attendance; a.notesHolders() { // a new leader must not reserve the partition for a member that has to return it
+			a.commands.Grant(g.consumer.ID, "")
+			a.flushLocked()
+		}
 		owner := g.owner
 		owner.tell(owner.recall)
 	}
