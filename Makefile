@@ -24,15 +24,18 @@ demo: build ## publish a text, kill the node, read everything back [NODES=3] [FI
 test: lint unit nats ## run the tests that need only Go and make, as any user: lint, unit, nats
 
 test-system: tools ## run the tests that need root or other programs: deploy-check, faults, race, smoke, nats-js
-	$(MAKE) --no-print-directory deploy-check faults race-packages
+	$(MAKE) --no-print-directory deploy-check faults race-packages TAGS=faults
 	$(MAKE) --no-print-directory --jobs 3 --output-sync race-nodes smoke nats-js # these mostly wait
 
 tools: ## install the programs that test-system needs; needs root
 	@test/install-tools
 
-# lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores.
+# lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores,
+# and the slowest begin first.
+SLOW := ./broker ./storage ./cmd/tidewire
+
 unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
-	$(GOTEST) -vet=off -p 4 -timeout 20m ./...
+	$(GOTEST) -vet=off -p 4 -timeout 20m $(SLOW) ./test ./...
 	cd bench/peers && $(GO) test ./...
 
 # The tests in files with one of these tags. unit runs the others.
@@ -46,8 +49,9 @@ faults: build ## run the tests that cut networks and the power of disks, and the
 
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
+# With TAGS=faults, it also runs the tests of these packages that need root.
 race-packages:
-	$(GOTEST) -vet=off -race -p 4 -timeout 20m $$($(GO) list ./... | grep -v /test)
+	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 4 -timeout 20m $(SLOW) $$($(GO) list ./... | grep -v /test)
 
 race-nodes:
 	$(GOTEST) -vet=off -race -timeout 20m -run '^(TestKill|TestTerm|TestFilters|TestResume|TestSlowReaders|TestMillion|TestDamage)$$' ./test

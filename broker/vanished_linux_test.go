@@ -1,3 +1,5 @@
+//go:build faults
+
 package broker
 
 import (
@@ -10,7 +12,7 @@ import (
 )
 
 // vanish has the kernel throw away everything that comes for the connection, including acknowledgements. For the other side that looks like
-// a machine that has lost its power.
+// a machine that has lost its power. Some kernels allow such a filter only to root.
 func vanish(t *testing.T, p *peer) {
 	t.Helper()
 	raw, err := p.conn.(*net.TCPConn).SyscallConn()
