@@ -81,8 +81,9 @@ type Server struct {
 }
 
 // Connect connects to the first of the addresses that answers. An address is "host:port"; commas separate several addresses.
-// Without a port, the port is 7420. Connect tries each address once, and fails if none answers. From then on the client
-// finds the cluster by itself, at these addresses and at those of all other nodes. ctx limits only the duration of Connect.
+// Without a port, the port is 7420. Connect tries each address once, and fails if none answers. If an address is silent for a second,
+// it also tries the next. From then on the client finds the cluster by itself, at these addresses and at those of all other nodes.
+// ctx limits only the duration of Connect.
 func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, error) {
 	c := &Client{cfg: defaults()}
 	for _, o := range opts {
@@ -118,21 +119,10 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	c.callbacks.wake = make(chan struct{}, 1)
 	c.topology.init(c)
 
-	var errs []error
-	var cn *conn
-	for _, a := range c.addresses {
-		var err error
-		if cn, err = c.dial(ctx, a); err == nil {
-			break
-		}
-		errs = append(errs, err)
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	if cn == nil {
+	cn, err := c.dialFirst(ctx)
+	if err != nil {
 		c.cancel()
-		return nil, errors.Join(errs...)
+		return nil, err
 	}
 	c.mu.Lock()
 	c.serveLocked(cn)
@@ -141,6 +131,43 @@ func Connect(ctx context.Context, addresses string, opts ...Option) (*Client, er
 	c.wg.Go(c.callbacks.run)
 	c.wg.Go(c.supervise)
 	return c, nil
+}
+
+// dialFirst returns a connection to the first of the addresses that answers. It ends all other attempts.
+func (c *Client) dialFirst(ctx context.Context) (*conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var (
+		attempts sync.WaitGroup
+		first    atomic.Pointer[conn]
+	)
+	errs := make([]error, len(c.addresses))
+	for i, a := range c.addresses {
+		ended := make(chan struct{})
+		attempts.Go(func() {
+			defer close(ended)
+			switch cn, err := c.dial(ctx, a); {
+			case err != nil:
+				errs[i] = err
+			case first.CompareAndSwap(nil, cn):
+				cancel()
+			default:
+				cn.nc.Close()
+			}
+		})
+		select {
+		case <-ended:
+		case <-time.After(nodeTimeout):
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	attempts.Wait()
+	if cn := first.Load(); cn != nil {
+		return cn, nil
+	}
+	return nil, errors.Join(errs...)
 }
 
 // address adds the default port to an address that has none.

@@ -1,9 +1,11 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -302,6 +304,25 @@ func TestConnect(t *testing.T) {
 			t.Errorf("%s is missing: %v", option, err)
 		}
 	}
+}
+
+// A silent address does not use up the time of Connect.
+func TestConnectPassesSilentAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "b:1")
+		start := time.Now()
+		c := n.connect("a:1,b:1", WithDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			if address == "a:1" {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return n.dial(ctx, address)
+		}))
+		defer c.Close()
+		if at, took := c.Server().Address, time.Since(start); at != "b:1" || took != nodeTimeout {
+			t.Errorf("connected to %s after %v", at, took)
+		}
+	})
 }
 
 // The client also leaves a silent node of several from which it only reads.

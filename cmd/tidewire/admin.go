@@ -88,7 +88,7 @@ func leaderless(err error) bool {
 // askAdmin makes a request at the first address that serves the admin API. It tries the addresses that the user gave, and then those that
 // the nodes there name for it (admin.listen). Behind a port mapping a named address may lead nowhere, or to another node.
 func (cn *connection) askAdmin(ctx context.Context, f func(context.Context, *grpc.ClientConn) error) error {
-	return cn.askAdminAt(ctx, hostPorts(cn.address()), f)
+	return cn.askAdminAt(ctx, cn.candidates(), f)
 }
 
 // askAdminAt is askAdmin for other addresses than those that the user gave.

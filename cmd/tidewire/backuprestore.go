@@ -414,10 +414,12 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.addresses) == 0 {
-		for _, address := range hostPorts(t.cn.address()) {
-			if other := t.cn.proof.adminAddress(ctx, address); other != "" {
+		for _, address := range t.cn.candidates() {
+			asking, cancel := context.WithTimeout(ctx, t.cn.timeout/4) // the node may be silent
+			if other := t.cn.proof.adminAddress(asking, address); other != "" {
 				address = other
 			}
+			cancel()
 			t.addresses = append(t.addresses, address)
 		}
 		_ = t.cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // without the other nodes, it works as long as these do

@@ -38,6 +38,7 @@ type connection struct {
 
 	proof    *proof // set by check
 	cluster  string // id of the one that connect found; before, empty
+	answered string // address of the node that connect found; before, empty
 	reminded bool   // remind has spoken
 }
 
@@ -235,9 +236,17 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 	if err != nil {
 		return nil, cn.notConnected(err)
 	}
-	id := c.Server().Cluster
-	cn.learn(hex.EncodeToString(id[:]))
+	found := c.Server()
+	cn.answered = hostPorts(found.Address)[0]
+	cn.learn(hex.EncodeToString(found.Cluster[:]))
 	return c, nil
+}
+
+// candidates returns the addresses that the user gave, beginning with the one at which connect found a node. Those before it may be silent.
+func (cn *connection) candidates() []string {
+	addresses := hostPorts(cn.address())
+	i := max(slices.Index(addresses, cn.answered), 0)
+	return slices.Concat(addresses[i:], addresses[:i])
 }
 
 // silentAfter is how long a server says nothing before it is asked whether it is another kind of server.

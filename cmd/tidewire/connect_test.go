@@ -27,6 +27,23 @@ func TestUnreachable(t *testing.T) {
 	c.fails(exitError, []string{"pub", "a", "x", "--server", "nosuch.invalid"}, "no connection to nosuch.invalid", "TW-5002", "do:  Check the name")
 }
 
+// A node that is frozen takes connections and says nothing. Commands go on at the next address.
+func TestFirstAddressIsSilent(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, t.TempDir(), true)
+	frozen, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer frozen.Close()
+	c := newCLI(t, nil)
+	c.env["TIDEWIRE_SERVER"] = frozen.Addr().String() + "," + n.Addr().String()
+	c.ok("pub", "orders", "one")
+	store := t.TempDir()
+	newCLI(t, n).ok("backup", "create", store)
+	c.ok("backup", "restore", store, "--stream", "orders", "--as", "copy")
+}
+
 // If a node refuses a command until its time is over, the error says why.
 func TestRefusalIsTold(t *testing.T) {
 	dir := t.TempDir()
