@@ -176,9 +176,14 @@ func (n *Node) undeleteStream(ctx context.Context, id uint64, options ...cluster
 	return n.catalog.UndeleteStream(ctx, id, options...)
 }
 
-// revive starts the partitions of an undeleted stream. First it closes those that the deletion has left open, so that their logs are free.
+// revive starts the partitions of an undeleted stream. The node stays ready meanwhile.
 func (n *Node) revive(ctx context.Context, st *cluster.Stream) error {
 	defer n.partitions.starting(st.ID)()
+	return n.reopen(ctx, st)
+}
+
+// reopen starts the partitions of a stream. First it closes those that a deletion has left open, so that their logs are free.
+func (n *Node) reopen(ctx context.Context, st *cluster.Stream) error {
 	n.stopStream(st, false) // closes only the partitions that the deletion has marked
 	return n.startStream(ctx, st)
 }

@@ -88,6 +88,12 @@ func TestNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.partitions.set.Store(&without)
+	n.requests.Go(n.startMissing)
+	until(t, "the keeper tries to start the partition", func() bool {
+		n.partitions.mu.Lock()
+		defer n.partitions.mu.Unlock()
+		return n.partitions.locks[st.ID].users > 1
+	})
 	awaitHTTP(t, n, "/readyz", 503, "[-] partitions: 1 of 1 take no publishes: orders/0")
 	expect(t, n, figures{"tidewire_partitions_not_serving": 1, "tidewire_ready": 0})
 	n.partitions.set.Store(&was)

@@ -95,16 +95,22 @@ func (n *Node) startMissing() {
 	}
 	for _, st := range n.catalog.State().Living() {
 		if !n.serves(st) {
-			n.startHere(st)
+			n.tryStart(st)
 		}
 	}
 }
 
-// startHere starts this node's replicas of a stream. It logs errors, as no caller waits for them.
+// startHere starts this node's new replicas of a stream. The node stays ready meanwhile.
 func (n *Node) startHere(st *cluster.Stream) {
+	defer n.partitions.starting(st.ID)()
+	n.tryStart(st)
+}
+
+// tryStart starts this node's replicas of a stream. It logs errors, as no caller waits for them.
+func (n *Node) tryStart(st *cluster.Stream) {
 	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
 	defer cancel()
-	if err := n.revive(ctx, st); err != nil && n.ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
+	if err := n.reopen(ctx, st); err != nil && n.ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
 		n.log.Error("a stream could not be started", zap.String("stream", st.Name), zap.Error(err))
 	}
 }
