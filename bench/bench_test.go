@@ -214,10 +214,21 @@ func TestReplayTimeout(t *testing.T) {
 		s.closed, s.close = context.WithCancel(context.Background())
 		return s, nil
 	}
-	r, err := Replay(t.Context(), ReplayConfig{Server: addr, Timeout: 100 * time.Millisecond, Options: []client.Option{client.WithDialer(dial)}})
-	if !errors.Is(err, ErrNoAnswer) || r == nil || r.Records == 0 {
-		t.Errorf("%+v, %v", r, err)
+	// On a busy machine, a short timeout can end the replay before its first record.
+	for timeout := 100 * time.Millisecond; timeout < time.Minute; timeout *= 4 {
+		var progress atomic.Uint64
+		r, err := Replay(t.Context(), ReplayConfig{Server: addr, Timeout: timeout, Progress: &progress, Options: []client.Option{client.WithDialer(dial)}})
+		if !errors.Is(err, ErrNoAnswer) {
+			t.Fatalf("%+v, %v", r, err)
+		}
+		if progress.Load() > 0 {
+			if r == nil || r.Records < progress.Load() {
+				t.Errorf("after %d records the result is %+v", progress.Load(), r)
+			}
+			return
+		}
 	}
+	t.Error("no record arrives")
 }
 
 // Publish sends the warm-up but does not count it.
@@ -335,18 +346,31 @@ func BenchmarkHistogram(b *testing.B) {
 	}
 }
 
+// untilProgress returns a counter for a workload, and a context that ends after the workload has counted a record.
+func untilProgress(t *testing.T) (context.Context, *atomic.Uint64) {
+	ctx, cancel := context.WithCancel(t.Context())
+	progress := new(atomic.Uint64)
+	go func() {
+		defer cancel()
+		tick := time.NewTicker(time.Millisecond)
+		defer tick.Stop()
+		for progress.Load() == 0 && ctx.Err() == nil {
+			<-tick.C
+		}
+	}()
+	return ctx, progress
+}
+
 // A workload that ends early, for example after Ctrl-C, returns what it has measured.
 func TestInterrupted(t *testing.T) {
 	address := startNode(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(300*time.Millisecond, cancel)
-	r, err := Publish(ctx, PublishConfig{Server: address, Warmup: -1, Duration: time.Minute})
+	ctx, progress := untilProgress(t)
+	r, err := Publish(ctx, PublishConfig{Server: address, Warmup: -1, Duration: time.Minute, Progress: progress})
 	if !errors.Is(err, context.Canceled) || r == nil || r.Records == 0 || r.Took <= 0 || r.Latency == nil || r.Stream != "bench" {
 		t.Errorf("pub: %+v, %v", r, err)
 	}
-	ctx, cancel = context.WithCancel(t.Context())
-	time.AfterFunc(300*time.Millisecond, cancel)
-	r, err = RoundTrip(ctx, RoundTripConfig{Server: address, Warmup: -1, Duration: time.Minute})
+	ctx, progress = untilProgress(t)
+	r, err = RoundTrip(ctx, RoundTripConfig{Server: address, Warmup: -1, Duration: time.Minute, Progress: progress})
 	if !errors.Is(err, context.Canceled) || r == nil || r.Records == 0 || r.Took <= 0 || r.Latency == nil {
 		t.Errorf("rtt: %+v, %v", r, err)
 	}
