@@ -57,14 +57,19 @@ func TestRefusalIsTold(t *testing.T) {
 	t.Cleanup(func() { stopNode(t, n) })
 	c := newCLI(t, n)
 	const advice = "do:  Free space, shorten the retention"
-	c.fails(exitError, []string{"stream", "create", "more", "--timeout", "300ms"}, "error TW-4010: stream more was not created", "the disk is almost full", advice)
-	c.fails(exitError, []string{"pub", "orders", "two", "--timeout", "300ms"}, "error TW-4010: the record was not stored", "why: no ack came for 300 ms: the disk is almost full", advice)
-	c.fails(exitError, []string{"pub", "nowhere", "two", "--timeout", "300ms"}, "error TW-4010: the record was not stored", "why: the disk is almost full", advice)
-	c.typing("1\n2\n").fails(exitError, []string{"pub", "orders", "--timeout", "300ms"}, "error TW-4010: not every line was stored", "no ack came for 300 ms: the disk is almost full",
+	var commands sync.WaitGroup // each one waits for its whole timeout
+	refused := func(c *cli, command string, words ...string) {
+		commands.Go(func() { c.fails(exitError, strings.Fields(command+" --timeout 3s"), words...) })
+	}
+	refused(c, "stream create more", "error TW-4010: stream more was not created", "the disk is almost full", advice)
+	refused(c, "pub orders two", "error TW-4010: the record was not stored", "why: no ack came for 3.00 s: the disk is almost full", advice)
+	refused(c, "pub nowhere two", "error TW-4010: the record was not stored", "why: the disk is almost full", advice)
+	refused(c.typing("1\n2\n"), "pub orders", "error TW-4010: not every line was stored", "no ack came for 3.00 s: the disk is almost full",
 		"no line is stored; go on from line 1", "Free space, shorten the retention")
 	for _, args := range []string{"pub --subject orders", "pub --subject orders --in-flight 1", "pub --subject orders --rate 1000 --connections 3", "rtt --subject orders", "pub --subject nowhere"} {
-		c.fails(exitError, append(strings.Fields("bench --timeout 300ms"), strings.Fields(args)...), "error TW-4010: the benchmark did not finish", "the disk is almost full", advice)
+		refused(c, "bench "+args, "error TW-4010: the benchmark did not finish", "the disk is almost full", advice)
 	}
+	commands.Wait()
 	way := newDetour(t, n.Addr().String(), "")
 	p := spawn(t, "", "bench", "pub", "--subject", "orders", "--server", way.address)
 	<-way.accepted
@@ -79,8 +84,8 @@ func TestUnknownOutcomeIsSaid(t *testing.T) {
 	newCLI(t, n).ok("pub", "orders", "one")
 	c := newCLI(t, nil)
 	c.env["TIDEWIRE_SERVER"] = newDetour(t, n.Addr().String(), "swallowed").address
-	c.fails(exitError, []string{"pub", "orders", "swallowed", "--timeout", "300ms"}, "error TW-1047: the record may or may not be stored", "no ack came for 300 ms", "check with `tidewire sub`")
-	c.typing("swallowed\n").fails(exitError, []string{"pub", "orders", "--timeout", "300ms"}, "error TW-6008: not every line was stored", "line 1 may or may not be", "Check that the node is running")
+	c.fails(exitError, []string{"pub", "orders", "swallowed", "--timeout", "2s"}, "error TW-1047: the record may or may not be stored", "no ack came for 2.00 s", "check with `tidewire sub`")
+	c.typing("swallowed\n").fails(exitError, []string{"pub", "orders", "--timeout", "2s"}, "error TW-6008: not every line was stored", "line 1 may or may not be", "Check that the node is running")
 }
 
 // A lost connection is said once.
