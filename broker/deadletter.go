@@ -26,7 +26,7 @@ const (
 
 // letterHeaders are the headers that a dead letter gets.
 var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true}
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true}
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
 // If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
@@ -149,14 +149,18 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 		return [][]byte{whole}, err
 	}
 	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
-	// or if the stream would keep only the newer part.
-	ownKeys := len(rec.Key) > wire.MaxBatch/4 || to != nil && to.KeepLatest != 0
+	// or if the stream would keep only the newer part. In the second case, an erasure finds the record's key in a header.
+	longKey := len(rec.Key) > wire.MaxBatch/4
+	ownKeys := longKey || to != nil && to.KeepLatest != 0
 	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
-		key := rec.Key
+		key, headers := rec.Key, slices.Concat(own, origin, []wire.Header{header(partHeader, which)})
 		if ownKeys && which != firstPart {
 			key = []byte(placeOfLetter(origin) + " " + which)
+			if !longKey {
+				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
+			}
 		}
-		return batchOf(subject, key, value, slices.Concat(own, origin, []wire.Header{header(partHeader, which)}), rec.Time)
+		return batchOf(subject, key, value, headers, rec.Time)
 	}
 	value := rec.Value
 	first, err := part(firstPart, value[:len(value)/2], own)

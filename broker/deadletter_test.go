@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -77,6 +78,56 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 			d := next()
 			if h := maps.Collect(d.Headers()); !bytes.Equal(d.Key, m.Key) || !bytes.Equal(d.Value, m.Value) || len(h) != 1 || !bytes.Equal(h["own"], m.Headers[0].Value) {
 				t.Errorf("the record comes with key %q, %d bytes and %d headers", d.Key, len(d.Value), len(h))
+			}
+		})
+	}
+}
+
+// In a stream that keeps the newest record of each key, the parts of a dead letter have different keys. An erasure of the record's key finds all.
+func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
+	large := []byte(strings.Repeat(secret, (wire.MaxBatch-100)/len(secret)))
+	for name, m := range map[string]client.Message{
+		"value":  {Subject: "jobs", Value: large},
+		"header": {Subject: "jobs", Value: []byte("v"), Headers: []client.Header{{Name: "own", Value: large}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := startNode(t, t.TempDir())
+			jobs := createOn(t, n, cluster.StreamSpec{Name: "jobs"})
+			dead := createOn(t, n, cluster.StreamSpec{Name: "dead", KeepLatest: 1})
+			ctx, c := goClient(t, n)
+			q, err := c.Queue(ctx, "workers", "jobs", client.DeadLetter("dead.jobs"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, key := range []string{"alice", "bob"} {
+				m.Key = []byte(key)
+				if _, err := c.Publish(ctx, m); err != nil {
+					t.Fatal(err)
+				}
+				got, err := q.Fetch(ctx, 1, patience)
+				if len(got) != 1 {
+					t.Fatal(err)
+				}
+				got[0].Reject("cannot be read")
+			}
+			eventually(t, "both dead letters", func() bool { return stateOf(n, jobs.ID, "workers").Floor == 2 })
+			if _, err := (&adminErasures{n}).Erase(ctx, admin.Erase{ID: "e", Stream: dead.ID, Key: []byte("alice")}); err != nil {
+				t.Fatal(err)
+			}
+			erased(t, dead.ID, n)
+			var left []string
+			for offset := range uint64(4) {
+				rec, err := replicaOn(t, n, dead).record(offset)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if rec != nil {
+					left = append(left, placeOfLetter(slices.Collect(rec.Headers)))
+				}
+			}
+			if want := []string{"jobs/0/1/workers", "jobs/0/1/workers"}; !slices.Equal(left, want) {
+				t.Errorf("these parts are left: %v, want only those of bob: %v", left, want)
 			}
 		})
 	}

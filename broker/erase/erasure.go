@@ -63,6 +63,19 @@ func (e *Erasure) takes(subject []byte) bool {
 	return len(e.Subject) == 0
 }
 
+// takesKeyOf reports whether a record has the key of the erasure, or is a part of the dead letter of such a record.
+func (e *Erasure) takesKeyOf(r *wire.Record) bool {
+	if len(r.Key) > 0 && e.Key == e.digest(r.Key) {
+		return true
+	}
+	for h := range r.Headers {
+		if string(h.Name) == wire.PartKeyHeader {
+			return e.Key == e.digest(h.Value)
+		}
+	}
+	return false
+}
+
 // Matcher finds the records of some erasures. It is not safe for concurrent use.
 type Matcher struct {
 	erasures []Erasure
@@ -90,7 +103,7 @@ func (m *Matcher) Below() storage.Offset { return m.below }
 func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
 	for i := range m.erasures {
 		e := &m.erasures[i]
-		if o < e.Below && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || len(r.Key) > 0 && e.Key == e.digest(r.Key)) {
+		if o < e.Below && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {
 			return true
 		}
 	}
