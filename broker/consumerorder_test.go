@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/creds"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -204,4 +205,45 @@ func TestQueueKeepsDeadLettersFromNarrowerClient(t *testing.T) {
 	team.refused(wire.CodeConsumerExists)
 	wide.DeadLetter = "dead.team"
 	team.consume(st, 0, "workers", "team", wide)
+}
+
+// Records come again, while a gRPC program still works on the first copies. Its position in these says nothing about the copies that follow.
+func TestLogServiceRefusesPositionOfEarlierCopy(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, t.TempDir())
+	st := createOn(t, n, cluster.StreamSpec{Name: "prices"})
+	publish(t, leaderOf(t, []*Node{n}, st), st, values("prices", 5, "%d")...)
+	s := consumeStream(t, logClient(t, n), &logv1.ConsumeStreamRequest{Filter: "prices", Consumer: "copy"})
+	finish := func(r *logv1.Record) *logv1.ConsumeStreamResponse {
+		t.Helper()
+		if err := s.Send(&logv1.ConsumeStreamRequest{Positions: []*logv1.Position{{Stream: r.Stream, Offset: r.Offset + 1, Delivery: r.Delivery}}}); err != nil {
+			t.Fatal(err)
+		}
+		answer, err := s.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return answer
+	}
+	first := next(t, s, 5)
+	administer(t, n).seekTo("copy", 2)
+	again := next(t, s, 3)
+	for _, step := range []struct {
+		finished *logv1.Record
+		problem  string
+		floor    uint64
+	}{
+		{first[4], "NOT_HELD", 2},
+		{first[2], "NOT_HELD", 2},
+		{first[1], "", 2}, // it does not come again
+		{again[0], "", 3},
+		{first[4], "NOT_HELD", 3},
+		{again[2], "", 5},
+	} {
+		answer := finish(step.finished)
+		if floor := stateOf(n, st.ID, "copy").Floor; answer.Problem.GetReason() != step.problem || floor != step.floor {
+			t.Fatalf("after delivery %d of offset %d: %v, and the consumer is at %d; want %q and %d", step.finished.Delivery, step.finished.Offset, answer, floor,
+				step.problem, step.floor)
+		}
+	}
 }

@@ -188,10 +188,11 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 			}
 			continue
 		}
+		out := recordOf(&rec)
 		if s.committer != nil {
-			s.committer.read(rec)
+			out.Delivery = s.committer.read(rec)
 		}
-		if !f.put(ctx, recordOf(&rec)) {
+		if !f.put(ctx, out) {
 			break
 		}
 	}
@@ -224,92 +225,4 @@ func (s *inOrder) request(ctx context.Context, r *logv1.ConsumeStreamRequest, f 
 		return badField("positions", "without a consumer, the cluster does not remember positions: name one in the first request, or store them yourself")
 	}
 	return s.committer.commit(ctx, r.Positions)
-}
-
-// place is a partition.
-type place struct {
-	stream    uint64
-	partition uint32
-}
-
-// committer stores the positions of a consumer. Those that come while it stores others go together.
-type committer struct {
-	consumer *client.Consumer
-	feed     *feed
-	spawn    func(func()) // starts a goroutine that the call waits for
-
-	mu      sync.Mutex // guards the fields below
-	seen    map[place]client.Record
-	names   map[string]uint64 // by name: the stream that was read last under it
-	wanted  map[place]*logv1.Position
-	running bool
-}
-
-func newCommitter(c *client.Consumer, f *feed, spawn func(func())) *committer {
-	return &committer{consumer: c, feed: f, spawn: spawn, seen: make(map[place]client.Record), names: make(map[string]uint64), wanted: make(map[place]*logv1.Position)}
-}
-
-// read notes a record that the consumer has yielded. A commit needs the last one of each partition: the consumer refuses those
-// from before it lost its place.
-func (c *committer) read(r client.Record) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	at := place{r.StreamID(), r.Partition}
-	r.Key, r.Value = nil, nil
-	c.seen[at] = r.Clone() // without the memory that the record shares with others
-	c.names[r.Stream] = at.stream
-}
-
-// commit stores positions in the background.
-func (c *committer) commit(ctx context.Context, positions []*logv1.Position) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, p := range positions {
-		at := place{p.StreamId, p.Partition}
-		if at.stream == 0 {
-			at.stream = c.names[p.Stream]
-		}
-		if _, known := c.seen[at]; !known {
-			return badField("positions", "this call has not read "+p.Stream+" in that partition")
-		}
-		if p.Offset == 0 {
-			continue // nothing is finished
-		}
-		if old := c.wanted[at]; old == nil || old.Offset < p.Offset {
-			c.wanted[at] = &logv1.Position{Stream: c.seen[at].Stream, StreamId: at.stream, Partition: at.partition, Offset: p.Offset}
-		}
-	}
-	if !c.running && len(c.wanted) > 0 {
-		c.running = true
-		c.spawn(func() { c.run(ctx) })
-	}
-	return nil
-}
-
-func (c *committer) run(ctx context.Context) {
-	for {
-		c.mu.Lock()
-		if len(c.wanted) == 0 || ctx.Err() != nil {
-			c.running = false
-			c.mu.Unlock()
-			return
-		}
-		var records []client.Record
-		var stored []*logv1.Position
-		for at, p := range c.wanted {
-			r := c.seen[at]
-			r.Offset = p.Offset - 1
-			records, stored = append(records, r), append(stored, p)
-		}
-		clear(c.wanted)
-		c.mu.Unlock()
-		err := c.consumer.Commit(ctx, records...)
-		if err == nil {
-			c.feed.add(&logv1.ConsumeStreamResponse{Committed: stored})
-		} else if p := problemOf(err); p != nil {
-			c.feed.add(&logv1.ConsumeStreamResponse{Problem: p})
-		} else if ctx.Err() == nil {
-			c.feed.end(wireError(err))
-		}
-	}
 }

@@ -620,7 +620,7 @@ type Record struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=time,proto3" json:"time,omitempty"`
 	// When the broker received the record.
 	StoredTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=stored_time,json=storedTime,proto3" json:"stored_time,omitempty"`
-	// From a queue: the number of this delivery in the call, from 1. The answer names it.
+	// From a queue or a consumer: the number of this delivery in the call, from 1. The answer or the position names it.
 	Delivery uint64 `protobuf:"varint,11,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// From a queue: how often it has delivered the record, with this time. After a failure of a node the number can be too low.
 	Deliveries    uint32 `protobuf:"varint,12,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
@@ -923,7 +923,10 @@ type Position struct {
 	// Number of the partition in the stream, from 0.
 	Partition uint32 `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
 	// Offset after the last record that the program has finished.
-	Offset        uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	// For a consumer: the delivery of that record. If the record has come again since, the node does not store the position, and sends the
+	// problem NOT_HELD. 0: the node takes the position for that of the newest copy.
+	Delivery      uint64 `protobuf:"varint,5,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -982,6 +985,13 @@ func (x *Position) GetPartition() uint32 {
 func (x *Position) GetOffset() uint64 {
 	if x != nil {
 		return x.Offset
+	}
+	return 0
+}
+
+func (x *Position) GetDelivery() uint64 {
+	if x != nil {
+		return x.Delivery
 	}
 	return 0
 }
@@ -2328,12 +2338,13 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\vnext_offset\x18\x02 \x01(\x04R\n" +
 	"nextOffset\x12%\n" +
 	"\x0ehigh_watermark\x18\x03 \x01(\x04R\rhighWatermark\x12\x1b\n" +
-	"\tlog_start\x18\x04 \x01(\x04R\blogStart\"u\n" +
+	"\tlog_start\x18\x04 \x01(\x04R\blogStart\"\x91\x01\n" +
 	"\bPosition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
 	"\tpartition\x18\x03 \x01(\rR\tpartition\x12\x16\n" +
-	"\x06offset\x18\x04 \x01(\x04R\x06offset\"\xd9\x02\n" +
+	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x1a\n" +
+	"\bdelivery\x18\x05 \x01(\x04R\bdelivery\"\xd9\x02\n" +
 	"\x14ConsumeStreamRequest\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12,\n" +
 	"\x05start\x18\x02 \x01(\v2\x16.tidewire.log.v1.StartR\x05start\x127\n" +
