@@ -141,7 +141,7 @@ func selectedEnd(ctx context.Context, c *client.Client, stream string, part clie
 				}
 			}
 			if got.Next <= next {
-				break
+				return 0, fmt.Errorf("stream %s, partition %d: no replica that answers has offset %d; try again", stream, part.Number, next)
 			}
 			next = got.Next
 		}

@@ -225,3 +225,23 @@ func beginAt(ctx context.Context, address string) error {
 	_, err = c.Fetch(ctx, "jobs", acks[0].Partition, client.FromOffset(acks[0].Offset), client.ReadYourWrites(acks[0]))
 	return err
 }
+
+// A follower has just lost its peers and does not know that yet, so it answers readers with what it has. An export still has every record.
+func TestExportAtLaggingFollower(t *testing.T) {
+	t.Parallel()
+	for behind := 1; behind <= 2; behind++ { // the client asks one of these first
+		t.Run(fmt.Sprint("node ", behind+1), func(t *testing.T) {
+			sw := harness.NewSwitch(t)
+			c := harness.NewCluster(t, harness.ClusterConfig{Switch: sw})
+			c.Tidewire("stream", "create", "orders")
+			c.Tidewire("cluster", "status", "--wait", "60s")
+			c.Tidewire("cluster", "transfer", "orders", "--to", "1")
+			sw.Isolate(c.Nodes[behind].Address())
+			defer sw.Heal()
+			c.Tidewire("pub", "orders", "acknowledged")
+			if got := c.Tidewire("sub", "orders", "--no-follow", "--quiet"); got != "acknowledged\n" {
+				t.Errorf("the export is %q", got)
+			}
+		})
+	}
+}

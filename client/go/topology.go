@@ -123,16 +123,19 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo) {
 	if old := st.producers.Load(); old != nil {
 		producers = *old
 	}
-	if len(producers) == len(st.places) && producers != nil {
-		return
+	if len(producers) < len(st.places) || producers == nil {
+		// Records that are published from now on use the new partitions. What an existing producer has stays with it, because its partition may
+		// have stored some of that.
+		grown := slices.Clone(producers)
+		for len(grown) < len(st.places) {
+			grown = append(grown, &producer{c: c, stream: st, partition: uint32(len(grown))})
+		}
+		st.producers.Store(&grown)
+		producers = grown
 	}
-	// Records that are published from now on use the new partitions. What an existing producer has stays with it, because its partition may
-	// have stored some of that.
-	producers = slices.Clone(producers)
-	for len(producers) < len(st.places) {
-		producers = append(producers, &producer{c: c, stream: st, partition: uint32(len(producers))})
+	for i, p := range info.Partitions { // a program that reads up to this end must not take the end of a follower for it
+		producers[i].raiseKnownEnd(p.HighWatermark)
 	}
-	st.producers.Store(&producers)
 }
 
 func (st *stream) placeOf(partition uint32) (mapVersion uint64, at place) {

@@ -58,6 +58,29 @@ func TestSubPresentOfWhatIsNotServed(t *testing.T) {
 	t.Error("it is said to be empty")
 }
 
+// If no replica that answers has the last records, the reading ends with an error.
+func TestSubPresentLacksTheEnd(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	newCLI(t, n).ok("pub", "s", "one")
+	cl, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	st, err := cl.Stream(t.Context(), "s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	st.Partitions[0].HighWatermark = 3 // as a leader has said that is gone now
+	var got []string
+	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }) {
+		got = append(got, fmt.Sprintf("%s %v", r.Value, err))
+	}
+	if want := []string{"one <nil>", " stream s, partition 0: no replica that answers has offsets 1 to 2: try again"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // --no-follow reads what there is, of every partition, and ends.
 func TestSubPresent(t *testing.T) {
 	c := newCLI(t, startNode(t, t.TempDir(), true))

@@ -204,7 +204,8 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			}
 		}
 		if got.Next <= next && len(got.Records) == 0 {
-			return true
+			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, p.HighWatermark-1))
+			return false
 		}
 		next = got.Next
 		at = client.FromOffset(next)
