@@ -90,13 +90,13 @@ func plan(ctx context.Context, c *client.Client, filter string) (*replay, error)
 	if err := wire.ValidFilter(filter); err != nil {
 		return nil, err
 	}
-	streams, err := c.Streams(ctx)
+	streams, err := c.StreamsMatching(ctx, filter)
 	if err != nil {
 		return nil, err
 	}
 	p := &replay{next: map[partition]uint64{}, end: map[partition]uint64{}, all: true}
 	for _, st := range streams {
-		if st.Deleted || !slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, filter) }) {
+		if st.Deleted {
 			continue
 		}
 		whole := filter == ">" || slices.Equal(st.Subjects, []string{filter})

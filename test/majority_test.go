@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -243,5 +244,24 @@ func TestExportAtLaggingFollower(t *testing.T) {
 				t.Errorf("the export is %q", got)
 			}
 		})
+	}
+}
+
+// A node that takes itself for the leader may count too few records: it may be deposed, or just elected. So an export ends where a majority says.
+func TestExportNeedsMajority(t *testing.T) {
+	t.Parallel()
+	sw := harness.NewSwitch(t)
+	c := harness.NewCluster(t, harness.ClusterConfig{Switch: sw})
+	c.Tidewire("stream", "create", "orders")
+	c.Tidewire("cluster", "status", "--wait", "60s")
+	c.Tidewire("cluster", "transfer", "orders", "--to", "1")
+	for _, node := range c.Nodes {
+		sw.Isolate(node.Address())
+	}
+	defer sw.Heal()
+	out, err := exec.CommandContext(harness.Context(t), harness.Binary(t, harness.Plain),
+		"sub", "orders", "--no-follow", "--timeout", "5s", "--server", c.Nodes[0].Address()).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "cannot read orders") {
+		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -81,9 +81,9 @@
 // The client sends records to the leader of their partition. It reads from the replicas in turn, and prefers followers. A
 // follower may not have the newest records yet, but the client still guarantees:
 //
-//   - Fetch returns records that this client has published or fetched before, and those below a HighWatermark that Stream or Streams has
-//     returned, whichever node answers. To also see what another program has published, use ReadYourWrites with the Ack of that program,
-//     or Linearizable.
+//   - Fetch returns records that this client has published or fetched before, and those below a HighWatermark that the client
+//     has returned, whichever node answers. To also see what another program has published, use ReadYourWrites with the Ack of that
+//     program, or Linearizable.
 //   - A program that calls Fetch in a loop with FromOffset(Next) reads every record once and in order.
 //   - A subscription delivers each record of a partition once and in order, even if the node that it reads from fails.
 //

@@ -600,9 +600,22 @@ func replaceLed(top, said *wire.Topology, leader uint64) (err error) {
 	return err
 }
 
-// Streams returns all streams.
+// Streams returns all streams. Just after an election, a HighWatermark may be too low. To read up to it, use Stream or StreamsMatching.
 func (c *Client) Streams(ctx context.Context) ([]Stream, error) {
-	top, err := c.describe(ctx, wire.Metadata{Select: wire.SelectAll})
+	return c.describeAll(ctx, wire.Metadata{Select: wire.SelectAll})
+}
+
+// StreamsMatching returns the streams that capture a subject which filter matches. If a partition has a Leader, every record that was
+// acknowledged before the call is below its HighWatermark. The client needs the right to read filter. Errors: ErrBadName, ErrDenied.
+func (c *Client) StreamsMatching(ctx context.Context, filter string) ([]Stream, error) {
+	if err := wire.ValidFilter(filter); err != nil {
+		return nil, publicError(err)
+	}
+	return c.describeAll(ctx, wire.Metadata{Select: wire.SelectFilter, Name: filter})
+}
+
+func (c *Client) describeAll(ctx context.Context, m wire.Metadata) ([]Stream, error) {
+	top, err := c.describe(ctx, m)
 	if top == nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ func asKnown(st *client.Stream, sum string) string {
 
 // served is the function served, but fails if a partition that filter selects still has no leader when the time of ctx is over.
 func (cn *connection) served(ctx context.Context, cl *client.Client, filter string) ([]client.Stream, error) {
-	streams, err := served(ctx, cl.Streams, filter)
+	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) { return cl.StreamsMatching(ctx, filter) }, filter)
 	if err != nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return streams, err
 	}
