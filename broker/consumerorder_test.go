@@ -246,4 +246,10 @@ func TestLogServiceRefusesPositionOfEarlierCopy(t *testing.T) {
 				step.problem, step.floor)
 		}
 	}
+	if err := s.Send(&logv1.ConsumeStreamRequest{Positions: []*logv1.Position{{Stream: "prices", Offset: 5, Delivery: 9}}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Recv(); err == nil || !strings.Contains(err.Error(), "no delivery 9") {
+		t.Errorf("a delivery that never was: %v", err)
+	}
 }

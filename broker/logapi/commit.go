@@ -84,6 +84,9 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 		if !known {
 			return badField("positions", "this call has not read "+p.Stream+" in that partition")
 		}
+		if p.Delivery > c.deliveries {
+			return badField("positions", fmt.Sprintf("this call has made no delivery %d: copy the number from the record", p.Delivery))
+		}
 		if p.Offset == 0 {
 			continue // nothing is finished
 		}
