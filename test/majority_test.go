@@ -265,3 +265,22 @@ func TestExportNeedsMajority(t *testing.T) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
+
+// A node whose replica is behind must not conclude that lower limits delete nothing.
+func TestLowerLimitAtLaggingNode(t *testing.T) {
+	t.Parallel()
+	sw := harness.NewSwitch(t)
+	c := harness.NewCluster(t, harness.ClusterConfig{Switch: sw})
+	c.Tidewire("stream", "create", "orders")
+	c.Tidewire("cluster", "status", "--wait", "60s")
+	c.Tidewire("cluster", "transfer", "orders", "--to", "2") // node 1 leads the catalog, so node 3 can still change streams
+	sw.Cut(c.Nodes[1].Address(), c.Nodes[2].Address())
+	defer sw.Heal()
+	c.Tidewire("pub", "orders", "one")
+	c.Tidewire("pub", "orders", "two")
+	out, err := exec.CommandContext(harness.Context(t), harness.Binary(t, harness.Plain),
+		"stream", "edit", "orders", "--max-records", "1", "--timeout", "30s", "--server", c.Nodes[2].Address()).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "permanently delete") {
+		t.Errorf("%v: %s", err, out)
+	}
+}

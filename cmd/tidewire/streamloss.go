@@ -24,7 +24,13 @@ func (cn *connection) loses(ctx context.Context, st *adminv1.Stream, keep *admin
 		keep = &adminv1.Retention{MaxAge: keep.MaxAge}
 	}
 	err = cn.call(ctx, func(ctx context.Context, cl *client.Client) error {
-		for _, p := range st.PartitionStates {
+		confirmed, _ := cl.Stream(ctx, st.Name) // the node that has described st may be behind; after an error, no partition is known
+		for i, described := range st.PartitionStates {
+			p := &adminv1.Partition{Number: described.Number, ArchivedBytes: described.ArchivedBytes}
+			if confirmed.ID == st.Id && i < len(confirmed.Partitions) {
+				at := confirmed.Partitions[i]
+				p.Leader, p.StartOffset, p.HighWatermark, p.Bytes = at.Leader, at.LogStart, at.HighWatermark, at.Bytes
+			}
 			young := p.StartOffset
 			var err error
 			if keep.MaxAge != nil && p.Leader != 0 {
