@@ -6,9 +6,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -49,7 +51,7 @@ func TestSubPresentFromWhatIsGone(t *testing.T) {
 // A partition that nobody serves is not an empty one.
 func TestSubPresentOfWhatIsNotServed(t *testing.T) {
 	st := client.Stream{Name: "s", Subjects: []string{"s"}, Partitions: []client.Partition{{}}}
-	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }) {
+	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil) {
 		if err == nil || !strings.Contains(err.Error(), "stream s, partition 0 is not served") {
 			t.Errorf("%v", err)
 		}
@@ -73,11 +75,71 @@ func TestSubPresentLacksTheEnd(t *testing.T) {
 	}
 	st.Partitions[0].HighWatermark = 3 // as a leader has said that is gone now
 	var got []string
-	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }) {
+	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil) {
 		got = append(got, fmt.Sprintf("%s %v", r.Value, err))
 	}
 	if want := []string{"one <nil>", " stream s, partition 0: no replica that answers has offsets 1 to 2: try again"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// Keys get new values during an export, and the stream removes the old ones before the export reaches them. It still has every key.
+func TestSubPresentWhileKeysAreReplaced(t *testing.T) {
+	n, err := broker.Start(t.Context(), broker.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", SegmentBytes: 2 << 20, KeepInterval: 10 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stopNode(t, n) })
+	c := newCLI(t, n)
+	c.ok("stream", "create", "users", "--keep-latest", "1")
+	const keys = 100
+	var lines strings.Builder
+	for key := range keys {
+		fmt.Fprintf(&lines, `{"subject":"users","key":"%d","value":"%0100000d"}`+"\n", key, 0)
+	}
+	c.typing(lines.String()).ok("pub", "--from-json")
+	p := spawn(t, "", "sub", "users", "--no-follow", "--format", "%k %v\\n", "--server", n.Addr().String())
+	if _, err := p.out.Peek(1); err != nil { // it has begun, and waits for this reader
+		t.Fatal(err)
+	}
+	waitFor(t, "the first values are removed", func() bool {
+		c.typing(lines.String()).ok("pub", "--from-json")
+		first, _ := strconv.Atoi(c.ok("sub", "users", "--count", "1", "--format", "%o"))
+		return first >= keys
+	})
+	got := make(map[string]bool)
+	for line, err := p.out.ReadString('\n'); err == nil; line, err = p.out.ReadString('\n') {
+		key, _, _ := strings.Cut(line, " ")
+		got[key] = true
+	}
+	if p.ends(0); len(got) != keys {
+		t.Errorf("the export has %d of %d keys", len(got), keys)
+	}
+}
+
+// --last finds its records although others are published meanwhile.
+func TestSubLastWhilePublishing(t *testing.T) {
+	n := startNode(t, t.TempDir(), true)
+	c := newCLI(t, n)
+	c.ok("pub", "s", "first")
+	cl, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	var publishing sync.WaitGroup
+	defer publishing.Wait()
+	defer cancel()
+	publishing.Go(func() {
+		for ctx.Err() == nil {
+			_, _ = cl.Publish(ctx, client.Message{Subject: "s", Value: []byte("more")})
+		}
+	})
+	for range 100 {
+		if got := c.ok("sub", "s", "--last", "1", "--no-follow"); strings.Count(got, "\n") != 1 {
+			t.Fatalf("the last record is %q", got)
+		}
 	}
 }
 

@@ -7,10 +7,12 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // checksumRetries is how often records are asked for again that were damaged on the way.
@@ -23,7 +25,9 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	from := func(*client.Stream, uint32) client.Start { return start }
 	streams, err := v.served(asking, cl, filter)
 	if err == nil && (v.last > 0 || v.from == "last") {
-		from, err = lastOf(asking, cl, filter, int(max(v.last, 1)))
+		if from, err = lastOf(asking, cl, filter, int(max(v.last, 1))); err == nil {
+			streams, err = v.served(asking, cl, filter) // the last records may be newer than the first ends
+		}
 	}
 	if offset, number := strconv.ParseUint(v.from, 10, 64); err == nil && number == nil {
 		err = checkOffset(streams, filter, offset)
@@ -37,7 +41,11 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if v.noFollow && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
 		return &problem{id: explain.Wire(20), what: "cannot read " + filter, err: fmt.Errorf("no stream captures %s", filter)}
 	}
-	records := present(ctx, cl, streams, filter, from)
+	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
+	if v.noFollow {
+		replaces = func(st *client.Stream) bool { return v.mayKeepLatest(ctx, st) }
+	}
+	records := present(ctx, cl, streams, filter, from, replaces)
 	if v.last > 0 {
 		records = newest(records, int(v.last))
 	}
@@ -55,6 +63,17 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		}
 	}
 	return v.follow(ctx, cl, filter, client.FromPositions(ends), records, write)
+}
+
+// mayKeepLatest reports whether a stream keeps only the newest records of each key, or no node says whether it does.
+func (cn *connection) mayKeepLatest(ctx context.Context, st *client.Stream) bool {
+	keeps := false
+	err := cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
+		keeps = got.GetStream().GetKeepLatest() > 0
+		return err
+	})
+	return err != nil || keeps
 }
 
 // served lists the streams. While a partition that filter selects has no leader, for example because nodes have just restarted, it asks again
@@ -140,16 +159,19 @@ func newest(records iter.Seq2[client.Record, error], n int) iter.Seq2[client.Rec
 	}
 }
 
-// present yields the records of those streams as they are now, one partition after the other. from is where to begin in each.
-func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, from func(*client.Stream, uint32) client.Start) iter.Seq2[client.Record, error] {
+// present yields the records of those streams as they are now, one partition after the other. from is where to begin in each. replaces
+// reports whether newer records of a key remove older ones in a stream.
+func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, from func(*client.Stream, uint32) client.Start,
+	replaces func(*client.Stream) bool) iter.Seq2[client.Record, error] {
 	return func(yield func(client.Record, error) bool) {
 		for i := range streams {
 			st := &streams[i]
 			if !captures(st, filter) {
 				continue
 			}
+			replaced := sync.OnceValue(func() bool { return replaces(st) })
 			for j := range st.Partitions {
-				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), yield) {
+				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), replaced, yield) {
 					return
 				}
 			}
@@ -164,13 +186,17 @@ func errNotServed(st *client.Stream, p *client.Partition) error {
 
 // presentOf yields those of one partition, and reports whether there may be more. Errors are yielded as a subscription does, with the
 // offset behind what is missing.
-func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string, at client.Start, yield func(client.Record, error) bool) bool {
+//
+// A record above the end may replace one below it during the reading, which would then lack that key. So if records are missing from an answer of
+// such a stream, the end moves to where the partition ended at that time. A backup does the same.
+func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string, at client.Start, replaced func() bool,
+	yield func(client.Record, error) bool) bool {
 	if p.Leader == 0 {
 		yield(client.Record{}, errNotServed(st, p))
 		return false
 	}
 	garbled := 0
-	for next := p.LogStart; next < p.HighWatermark; {
+	for next, end := p.LogStart, p.HighWatermark; next < end; {
 		got, err := cl.Fetch(ctx, st.Name, p.Number, at, client.Matching(filter))
 		if err != nil {
 			e, _ := errors.AsType[*client.Error](err)
@@ -194,9 +220,12 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			continue
 		}
 		garbled = 0
+		if got.HighWatermark > end && next+uint64(len(got.Records)) < got.Next && replaced() {
+			end = got.HighWatermark
+		}
 		for i := range got.Records {
 			r := &got.Records[i]
-			if r.Offset >= p.HighWatermark {
+			if r.Offset >= end {
 				return true
 			}
 			if !yield(*r, nil) {
@@ -204,7 +233,7 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			}
 		}
 		if got.Next <= next && len(got.Records) == 0 {
-			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, p.HighWatermark-1))
+			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, end-1))
 			return false
 		}
 		next = got.Next
