@@ -55,13 +55,8 @@ func (c *Client) rankNodes(places map[partitionKey]place) []uint64 {
 		turn := int(c.turn.Add(1) % uint64(len(nodes)))
 		nodes = append(nodes[turn:len(nodes):len(nodes)], nodes[:turn]...)
 	}
-	avoided := make(map[uint64]int)
-	for _, node := range nodes {
-		avoided[node] = boolInt(c.avoided(node))
-	}
-	slices.SortStableFunc(nodes, func(a, b uint64) int {
-		return cmp.Or(avoided[a]-avoided[b], has[b]-has[a], leads[a]-leads[b])
-	})
+	slices.SortStableFunc(nodes, func(a, b uint64) int { return cmp.Or(has[b]-has[a], leads[a]-leads[b]) })
+	c.sortAvoidedLast(nodes)
 	return nodes
 }
 

@@ -334,6 +334,7 @@ func (c *Client) addressOf(node uint64) string {
 
 // penalty says that a node could not be reached.
 type penalty struct {
+	since time.Time // the last failure
 	until time.Time // until then, the client prefers other nodes
 	times int       // in a row
 }
@@ -342,7 +343,8 @@ type penalty struct {
 // time doubles with each failure, because some nodes may never be reachable from this client.
 func (c *Client) avoidLocked(addr string) {
 	a := c.penalties[addr]
-	a.until = time.Now().Add(c.cfg.backoffMax << min(a.times, 5))
+	a.since = time.Now()
+	a.until = a.since.Add(c.cfg.backoffMax << min(a.times, 5))
 	a.times++
 	c.penalties[addr] = a
 }
@@ -354,12 +356,21 @@ func (c *Client) avoid(cn *conn) {
 	c.avoidLocked(cn.address)
 }
 
-// avoided reports whether the client prefers other nodes to this one.
-func (c *Client) avoided(node uint64) bool {
+// sortAvoidedLast moves the nodes that the client avoids to the end, and keeps the order of the others. The node that failed last comes last:
+// during an election all nodes may refuse, and the client must then try each of them again.
+func (c *Client) sortAvoidedLast(nodes []uint64) {
+	slices.SortStableFunc(nodes, func(a, b uint64) int { return c.avoidedSince(a).Compare(c.avoidedSince(b)) })
+}
+
+// avoidedSince returns when a node last failed, or zero if the client does not avoid it.
+func (c *Client) avoidedSince(node uint64) time.Time {
 	addr := c.addressOf(node)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return time.Now().Before(c.penalties[addr].until)
+	if p := c.penalties[addr]; time.Now().Before(p.until) {
+		return p.since
+	}
+	return time.Time{}
 }
 
 // readMissing makes all subscriptions look for partitions that they must read from other nodes.

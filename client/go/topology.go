@@ -183,15 +183,8 @@ func (st *stream) readOrder(c *Client, partition uint32) []uint64 {
 	if at.leader != 0 {
 		nodes = append(nodes, at.leader)
 	}
-	slices.SortStableFunc(nodes, func(a, b uint64) int { return boolInt(c.avoided(a)) - boolInt(c.avoided(b)) })
+	c.sortAvoidedLast(nodes)
 	return nodes
-}
-
-func boolInt(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 func (t *topology) forget(id uint64) {
