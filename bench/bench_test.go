@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // The package gnet starts a pool of goroutines that lives as long as the process.
@@ -202,7 +203,7 @@ func (s *stalledConn) Close() error {
 // A replay ends if no more records arrive.
 func TestReplayTimeout(t *testing.T) {
 	addr := startNode(t)
-	if _, err := Publish(t.Context(), PublishConfig{Server: addr, Records: 20_000, Size: 100, Warmup: -1}); err != nil {
+	if _, err := Publish(t.Context(), PublishConfig{Server: addr, Records: 50_000, Size: 100, Warmup: -1}); err != nil {
 		t.Fatal(err)
 	}
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
@@ -210,7 +211,7 @@ func TestReplayTimeout(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		s := &stalledConn{Conn: c, left: 1 << 20}
+		s := &stalledConn{Conn: c, left: 2 * wire.DefaultFrameLimit} // at least one whole frame, but not all records
 		s.closed, s.close = context.WithCancel(context.Background())
 		return s, nil
 	}

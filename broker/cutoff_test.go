@@ -261,7 +261,7 @@ func TestClientStaysWithLastNode(t *testing.T) {
 // Clients of the other nodes do not wait for a leader that is cut off, although their node has passed their requests on to it.
 func TestNATSPullEndsWithCutOffLeader(t *testing.T) {
 	t.Parallel()
-	sw, _, leader, followers := startSwitched(t, serveNATS)
+	sw, st, leader, followers := startSwitched(t, serveNATS)
 	c := connectNATS(t, followers[0], "", nil)
 	c.expect("PONG")
 	var made natsError
@@ -273,8 +273,15 @@ func TestNATSPullEndsWithCutOffLeader(t *testing.T) {
 	other := connectNATS(t, followers[0], "", nil)
 	other.expect("PONG")
 	sw.Isolate(leader.Addr().String())
+	// A request waits four seconds for a leader. With slow disks the election takes longer, and the node then has to refuse.
+	inTime, p := make(chan bool, 1), replicaOn(t, followers[0], st)
+	late := time.AfterFunc(3700*time.Millisecond, func() {
+		now, _ := p.raft.Leader()
+		inTime <- now != "" && now != leader.server
+	})
+	defer late.Stop()
 	var info natsInfo
-	if other.ask("$JS.API.STREAM.INFO.s", "", &info); info.Error.Number != 0 {
+	if other.ask("$JS.API.STREAM.INFO.s", "", &info); info.Error.Number != 0 && (info.Error.Number != 10008 || <-inTime) {
 		t.Errorf("a request that came just after the cut: %v", info.Error)
 	}
 	if _, text := c.message(); !strings.HasPrefix(text, "NATS/1.0 409") {

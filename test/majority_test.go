@@ -173,7 +173,7 @@ func TestClientsFindTheMajority(t *testing.T) {
 	sw.Isolate(c.Nodes[0].Address())
 	began := time.Now()
 	replaceMember()
-	c.Tidewire("stream", "create", "late") // the command line has the address of node 1 first
+	c.Tidewire("stream", "create", "late", "--timeout", stallLimit.String()) // the command line has the address of node 1 first
 	goOn("while node 1 is cut off")
 	isolated := time.Since(began).Round(100 * time.Millisecond)
 	c.Tidewire("stream", "edit", "late", "--max-records", "4711", "--yes")
