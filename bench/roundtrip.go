@@ -113,6 +113,7 @@ func RoundTrip(ctx context.Context, cfg RoundTripConfig) (*Result, error) {
 		return nil, err
 	}
 	r.Stream, r.Partitions = route.stream, route.partitions
+	r.Quorum, r.Voters = int(t.quorum.Load()), int(t.voters.Load()) // only now: a record can arrive before its ack
 	return r, err
 }
 
@@ -237,6 +238,5 @@ func (t *roundTripRun) receive(ctx context.Context, values iter.Seq2[[]byte, err
 func (t *roundTripRun) result(h *Histogram, n uint64) *Result {
 	return &Result{Workload: "rtt", Subject: t.cfg.Subject, Connections: 2, Batch: 65535, Size: t.cfg.Size, Rate: t.cfg.Rate,
 		Records: n, Bytes: n * uint64(t.cfg.Size), Took: time.Duration(t.clock.now() - t.pacer.due(t.warm)), Latency: h.Latency(),
-		From:   "the time a record was meant to be sent to its delivery",
-		Quorum: int(t.quorum.Load()), Voters: int(t.voters.Load())}
+		From: "the time a record was meant to be sent to its delivery"}
 }

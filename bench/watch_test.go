@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -51,5 +52,41 @@ func TestTimeout(t *testing.T) {
 	r, err := Publish(t.Context(), PublishConfig{Dial: dial, Rate: 10, Records: 3, Warmup: -1, Timeout: 20 * time.Millisecond})
 	if err != nil || r.Records != 3 {
 		t.Errorf("at a slow rate: %+v, %v", r, err)
+	}
+}
+
+// lateBroker delivers each record at once, but acknowledges it only after the reader has ended.
+type lateBroker struct {
+	silentBroker
+	values chan []byte
+	ended  chan struct{}
+	acks   []func(client.Ack, error)
+}
+
+func (b *lateBroker) PublishAsync(_ context.Context, m client.Message, done func(client.Ack, error)) error {
+	b.acks = append(b.acks, done)
+	b.values <- slices.Clone(m.Value)
+	return nil
+}
+
+func (b *lateBroker) Flush(context.Context) error {
+	<-b.ended
+	for _, done := range b.acks {
+		done(client.Ack{Quorum: 2, Voters: 3}, nil)
+	}
+	return nil
+}
+
+func TestRoundTripWaitsForAcks(t *testing.T) {
+	b := &lateBroker{values: make(chan []byte), ended: make(chan struct{})}
+	values := func(yield func([]byte, error) bool) {
+		for yield(<-b.values, nil) {
+		}
+		close(b.ended)
+	}
+	open := func(context.Context) (*Route, error) { return &Route{Out: b, Values: values, Close: func() {}}, nil }
+	r, err := RoundTrip(t.Context(), RoundTripConfig{Open: open, Warmup: -1, Duration: 10 * time.Millisecond})
+	if err != nil || r.Quorum != 2 || r.Voters != 3 {
+		t.Errorf("%+v, %v", r, err)
 	}
 }
