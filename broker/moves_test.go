@@ -365,3 +365,22 @@ func TestLoneReplicaLeadsAtOnce(t *testing.T) {
 		t.Errorf("members %v", members)
 	}
 }
+
+// A stream goes down to one replica. A replica that has lost its vote sees one voter too. It must still ask the leader before a linearizable read.
+func TestReplicaWithoutVoteIsNotAlone(t *testing.T) {
+	t.Parallel()
+	nodes := startCluster(t, 2)
+	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 2})
+	leader := leaderOf(t, nodes, st)
+	other := nodes[1-slices.Index(nodes, leader)]
+	awaitPlace(t, nodes, st, 1, 2)
+	first, second := replicaOn(t, leader, st), replicaOn(t, other, st)
+	eventually(t, "the second replica sees one voter", func() bool { // the node gives the vote back after a moment
+		_, _ = first.raft.Group().Reconcile(t.Context(), []raft.ServerID{leader.server}, []raft.ServerID{other.server})
+		_, voters := second.raft.Group().Quorum()
+		if !second.replicated() {
+			t.Fatal("it answers without asking the leader")
+		}
+		return voters == 1
+	})
+}

@@ -172,10 +172,7 @@ func (n *Node) reachable(p *cluster.Partition) raft.ServerID {
 }
 
 // replicated reports whether other nodes have replicas of the partition too.
-func (p *partition) replicated() bool {
-	_, voters := p.raft.Group().Quorum()
-	return voters != 1
-}
+func (p *partition) replicated() bool { return !p.raft.Group().OnlyVoter() }
 
 // lags reports whether this replica may lack the position where a reader wants to begin, although the partition has it.
 func (p *partition) lags(start wire.Start) bool {

@@ -27,6 +27,8 @@ type Group struct {
 
 	failure atomic.Pointer[error]
 	voters  atomic.Int32
+	// onlyVoter is true if this server is the only one with a vote.
+	onlyVoter atomic.Bool
 	// learners are the members without a vote; nil if there is none.
 	learners atomic.Pointer[map[ServerID]bool]
 	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's timers depend on it.
@@ -262,6 +264,9 @@ func (g *Group) Quorum() (quorum, voters uint8) {
 	n := g.voters.Load()
 	return uint8(n/2 + 1), uint8(n)
 }
+
+// OnlyVoter reports whether this server is the only one with a vote. A server that joins or was removed may see one voter too, but another one.
+func (g *Group) OnlyVoter() bool { return g.onlyVoter.Load() }
 
 // Propose replicates data and applies it on every replica. data must not be empty, and the caller must not change it afterwards. While
 // there are too many proposals in progress, Propose waits until ctx ends, so do not call it on an event loop.

@@ -333,6 +333,7 @@ func (g *Group) configured(c hraft.Configuration) {
 		learners[ServerID(s.ID)] = true
 	}
 	g.voters.Store(n)
+	g.onlyVoter.Store(onlyVoter(c, g.cfg.Server))
 	if learners == nil {
 		g.learners.Store(nil)
 	} else {
