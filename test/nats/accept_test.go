@@ -55,10 +55,32 @@ func TestMain(m *testing.M) {
 		stop = s.stop
 	}
 	url = urls[len(urls)-1]
+	if os.Getenv("ACCEPT_SERVER") != "" && os.Getenv("ACCEPT_URL") == "" {
+		if err := keepOneStream(); err != nil {
+			stop()
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(2)
+		}
+	}
 	code := m.Run()
 	removeCLI()
 	stop()
 	os.Exit(code)
+}
+
+// keepOneStream makes a stream that no test deletes. After the last stream is deleted, nats-server removes their directory in the background. A stream
+// that is made at that moment fails with error 10049.
+func keepOneStream() error {
+	nc, err := nats.Connect(url, nats.Timeout(patience))
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
+	if err == nil {
+		_, err = js.CreateStream(context.Background(), jetstream.StreamConfig{Name: fresh()})
+	}
+	return err
 }
 
 // connect gives a connection that ends with the test. An error that the server reports by itself fails the test.
