@@ -119,10 +119,11 @@ func TestClusterRepairsLatest(t *testing.T) {
 	writer.put(st, 300, 1500, 5)
 	n := nodes[1]
 	p := n.partitions.all()[partKey{st.ID, 0}]
-	eventually(t, "old records go", func() bool {
-		n.passOver(p)
+	eventually(t, "all records are here", func() bool { return p.raft.HighWatermark() == 1500 })
+	eventually(t, "old records go", func() bool { // until nothing is left to do: a pass in the background could replace the harmed file
+		done, err := p.latest.Pass()
 		all := p.raft.Log().Settled()
-		return p.raft.HighWatermark() == 1500 && len(all) > 0 && all[0].Compacted && all[0].End > 200
+		return err == nil && done.Segments == 0 && len(all) > 0 && all[0].Compacted && all[0].End > 200
 	})
 	harm(t, n, p, "key-123")
 	n.scrubFrom(time.Now(), scrubPeriod)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -51,15 +52,16 @@ type Fetcher struct {
 	address string
 	cancel  context.CancelFunc
 	done    chan struct{}
-	next    []uint64 // by partition
-	reads   [3]int   // by wire.Read: how many were answered
+	next    []uint64      // by partition
+	reads   [3]int        // by wire.Read: how many were answered
+	varied  chan struct{} // closed when each kind was answered
 	err     error
 }
 
 // StartFetcher begins to read. If the node does not answer, the Fetcher tries again until Finish or the end of the test.
 func StartFetcher(t testing.TB, j *Journal, address string) *Fetcher {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &Fetcher{journal: j, address: address, cancel: cancel, done: make(chan struct{}), next: make([]uint64, j.Partitions)}
+	w := &Fetcher{journal: j, address: address, cancel: cancel, done: make(chan struct{}), varied: make(chan struct{}), next: make([]uint64, j.Partitions)}
 	t.Cleanup(func() { cancel(); <-w.done })
 	go w.run(ctx)
 	return w
@@ -144,13 +146,20 @@ func (w *Fetcher) read(r *Reader, stream uint64, partition uint32, kind wire.Rea
 		return fmt.Errorf("%w of %s: a read of kind %d in partition %d was served up to high watermark %d, but offset %d was acknowledged before",
 			errWrong, w.address, kind, partition, h.HighWatermark, acked-1)
 	}
-	w.reads[kind]++
+	if w.reads[kind]++; w.reads[kind] == 1 && !slices.Contains(w.reads[:], 0) {
+		close(w.varied)
+	}
 	return nil
 }
 
 // Finish stops the Fetcher. The test fails if an answer was wrong, or if the node never answered one of the kinds of read.
 func (w *Fetcher) Finish(t testing.TB) {
 	t.Helper()
+	select { // a short load can end before the Fetcher has tried each kind
+	case <-w.varied:
+	case <-w.done:
+	case <-time.After(Timeout):
+	}
 	w.cancel()
 	<-w.done
 	if w.err != nil {
