@@ -172,6 +172,7 @@ func TestConsumersInNewPartition(t *testing.T) {
 		defer added.mu.Unlock()
 		return !added.inheriting
 	})
+	w = connect(t, n) // the first one may get a TOPOLOGY that it has not asked for
 	w.fill(w.streamOf("orders"), 1, values("orders", 2, "%d"))
 	begins(1, "known", 0)
 	begins(1, "new", 2)
