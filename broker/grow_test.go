@@ -165,14 +165,15 @@ func TestConsumersInNewPartition(t *testing.T) {
 		p.owns(corr, wire.OwnershipGranted, want)
 	}
 	begins(0, "known", 3)
+	w.open(st, wire.Open{})
 	grow(t, n, "orders", 2)
+	w.topology() // the node tells each producer, which would otherwise get this frame in place of an ACK
 	added := &n.partitions.all()[partKey{st.ID, 1}].consumers
 	eventually(t, "the consumers are known in the new partition", func() bool {
 		added.mu.Lock()
 		defer added.mu.Unlock()
 		return !added.inheriting
 	})
-	w = connect(t, n) // the first one may get a TOPOLOGY that it has not asked for
 	w.fill(w.streamOf("orders"), 1, values("orders", 2, "%d"))
 	begins(1, "known", 0)
 	begins(1, "new", 2)
