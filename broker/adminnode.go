@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -35,6 +36,9 @@ type adminNode struct {
 	n     *Node
 	began time.Time
 }
+
+// Memory implements quota.Node.
+func (a *adminNode) Memory() *quota.Memory { return a.n.memory }
 
 func (a *adminNode) State() *cluster.State { return a.n.catalog.State() }
 

@@ -255,7 +255,7 @@ func TestSubscriptionsGoOnAfterUndelete(t *testing.T) {
 	for _, p := range []*peer{first, next, p, late} {
 		p.conn.Close()
 	}
-	until(t, "nothing of it is left", func() bool { return n.stateBytes.Load() == 0 })
+	until(t, "nothing of it is left", func() bool { return n.memory.State.Used() == 0 })
 }
 
 // An undeleted stream has the same records as before, also if the node was restarted meanwhile.

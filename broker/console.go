@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/console"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 )
 
 // The values of Config.ConsoleMode.
@@ -32,6 +33,9 @@ func (c consoleNode) Settings() console.Settings {
 	}
 	return s
 }
+
+// Memory implements quota.Node.
+func (c consoleNode) Memory() *quota.Memory { return c.n.memory }
 
 // Refused implements console.Node.
 func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {

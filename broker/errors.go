@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -55,6 +56,7 @@ func toWire(err error) *wire.Error {
 		we         *wire.Error
 		tooLarge   *wire.TooLargeError
 		overloaded *raft.OverloadedError
+		full       *quota.FullError
 		sequence   *raft.SequenceError
 		undecided  *raft.UndecidedError
 		offset     *raft.OffsetError
@@ -72,6 +74,10 @@ func toWire(err error) *wire.Error {
 	switch {
 	case errors.As(err, &we):
 		return we
+	case errors.As(err, &full):
+		e := make(wire.CodeOverloaded, true)
+		e.Value, e.RetryAfter = uint64(full.Limit), time.Second
+		return e
 	case errors.As(err, &tooLarge):
 		e := make(wire.CodeTooLarge, false)
 		e.Value = tooLarge.Limit

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -17,6 +18,9 @@ type logNode struct{ n *Node }
 func (l logNode) Address() string                                   { return l.n.address }
 func (l logNode) DialAs(id auth.Identity) client.DialFunc           { return l.n.dialAs(id) }
 func (l logNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return l.n.sees(id) }
+
+// Memory implements quota.Node.
+func (l logNode) Memory() *quota.Memory { return l.n.memory }
 
 // Replicas implements logapi.Node.
 func (l logNode) Replicas() logapi.Replicas {

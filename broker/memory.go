@@ -15,14 +15,13 @@ import (
 //
 //   - PublishMemory, HotMemory and OutboundMemory: a twelfth each, and at most 256 MiB
 //   - InboundMemory: half a twelfth, as gnet's buffers grow by doubling, and at most 256 MiB
-//   - conversations: an eighth
+//   - the budgets of package quota, which has conversations and all that clients of the other protocols keep
 //   - connections: an eighth
 //
 // The rest is for the program itself and for garbage. The garbage collector keeps the heap to five sixths of the limit, but what is
 // allocated while it runs comes on top.
 const (
 	bufferShare     = 12
-	stateShare      = 8
 	connectionShare = 8
 
 	largestBuffer = 256 << 20
@@ -108,7 +107,7 @@ func limitHeap(limit int64) {
 // countState brings the node's count of the memory of conversations up to date with this session's.
 func (s *session) countState() {
 	now := int64(len(s.conversations)*conversationCost + s.cursors*cursorCost + s.remembered*rememberedCost + s.requests*requestCost)
-	s.node.stateBytes.Add(now - s.stateBytes)
+	s.node.memory.State.Add(now - s.stateBytes)
 	s.stateBytes = now
 }
 

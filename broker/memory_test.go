@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/quota"
 )
 
 func TestCgroupLimit(t *testing.T) {
@@ -51,7 +53,8 @@ func TestMemorySharesFit(t *testing.T) {
 		if err := c.validate(); err != nil {
 			t.Errorf("%d: %v", limit, err)
 		}
-		sum := c.PublishMemory + c.HotMemory + c.OutboundMemory + c.InboundMemory + limit/stateShare + int64(c.MaxConnections)*connectionCost
+		m := quota.New(limit)
+		sum := c.PublishMemory + c.HotMemory + c.OutboundMemory + c.InboundMemory + m.State.Limit() + m.Transit.Limit() + int64(c.MaxConnections)*connectionCost
 		if sum > limit*7/8 {
 			t.Errorf("limit %d: %d promised", limit, sum)
 		}

@@ -61,6 +61,9 @@ func (n *Node) measure() telemetry.State {
 		Groups: 1, CommitLag: n.catalog.CommitLag(), ConsumerStalled: n.stalledFor(), Held: make(map[string]telemetry.Held),
 		CatalogLed: n.catalog.Group().Leader() != "", ClockDistrusted: n.clockDoubt.Load(),
 	}
+	for _, b := range n.memory.Budgets() {
+		s.Memory = append(s.Memory, telemetry.Budget{Name: b.Name(), Used: b.Used(), Limit: b.Limit()})
+	}
 	for why := range closeReasons {
 		s.Dropped = append(s.Dropped, telemetry.Tally{Reason: why.String(), Count: n.closures[why].Load()})
 	}

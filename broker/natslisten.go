@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/nats"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -145,6 +146,9 @@ func (a natsNode) Unsent(more int64) (most int64) {
 func (a natsNode) Unserved(more int64) (fits bool) {
 	return a.n.inbound.Add(more) <= a.n.config().InboundMemory
 }
+
+// Memory implements quota.Node.
+func (a natsNode) Memory() *quota.Memory { return a.n.memory }
 
 // Closed implements nats.Node.
 func (a natsNode) Closed(why nats.Cause) {

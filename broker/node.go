@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/telemetry"
@@ -142,7 +143,7 @@ type Node struct {
 	outbound      atomic.Int64 // bytes that clients have not taken, and that reads for them may take
 	inbound       atomic.Int64 // bytes that have arrived and are not served yet, most of them of unfinished frames
 	streamWatches atomic.Int64 // how many streamWatch there are
-	stateBytes    atomic.Int64 // about how many bytes conversations take
+	memory        *quota.Memory
 	publications  sync.Pool
 }
 
@@ -164,6 +165,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		planChanged: make(chan struct{}, 1), changes: make(chan struct{}, membersParallel), leading: make(chan struct{}, claimParallel),
 		moveRate:     raft.NewThrottle(cfg.MoveRate),
 		publications: sync.Pool{New: func() any { return new(publication) }},
+		memory:       quota.New(cfg.MemoryLimit),
 		latestCache:  latest.NewCache(latestMemory),
 		sweepSoon:    make(chan struct{}, 1),
 		endSoon:      make(chan struct{}, 1),

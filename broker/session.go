@@ -62,7 +62,7 @@ type session struct {
 
 	conversations map[uint32]conversation
 	requests      int   // conversations that are requests
-	stateBytes    int64 // counted in node.stateBytes for this session
+	stateBytes    int64 // counted in node.memory for this session
 	describing    bool  // a long TOPOLOGY is being made for this client
 
 	last     *producer // the producer of the last PUBLISH, found without the map
@@ -388,8 +388,8 @@ func (s *session) converse(corr uint32, c conversation) error {
 		return &wire.Error{Code: wire.CodeLimit, Bits: wire.ErrorEndsCorr, Value: uint64(s.node.config().MaxConversations),
 			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations), s.node.config().MaxConversations)}
 	}
-	if limit := s.node.config().MemoryLimit / stateShare; s.node.stateBytes.Load() > limit && len(s.conversations) >= freeConversations {
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Second, Value: uint64(limit),
+	if state := &s.node.memory.State; len(s.conversations) >= freeConversations && state.Take(0) != nil {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Second, Value: uint64(state.Limit()),
 			Message: "this node has as many conversations open as its memory allows: end some, or try again later"}
 	}
 	s.conversations[corr] = c

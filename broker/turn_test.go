@@ -427,7 +427,7 @@ func TestManyConversationsEnd(t *testing.T) {
 		t.Fatalf("%d subscriptions", got)
 	}
 	_ = p.conn.Close()
-	until(t, "nothing of it is left", func() bool { return subscriptions() == 0 && n.stateBytes.Load() == 0 })
+	until(t, "nothing of it is left", func() bool { return subscriptions() == 0 && n.memory.State.Used() == 0 })
 }
 
 // Functions that yield are called in order, and each once.
