@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -109,11 +110,21 @@ func (a *audit) add(id *auth.Identity, e auditEntry) {
 		return
 	}
 	e.Time, e.Who, e.Method, e.Token, e.From = time.Now().UTC(), id.String(), id.Method, id.Token, id.Remote.String()
+	e.Resource, e.Error = shorten(e.Resource), shorten(e.Error)
 	select {
 	case a.entries <- e:
 	default:
 		a.dropped.Add(1)
 	}
+}
+
+// shorten cuts a text that a client has chosen, so that the size of the queue has a bound.
+func shorten(s string) string {
+	const most = 1 << 10
+	if len(s) <= most {
+		return s
+	}
+	return strings.ToValidUTF8(s[:most], "") + "…"
 }
 
 // run writes entries until close is called.
