@@ -10,6 +10,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // This file parses the values of settings, variables and flags. A point separates a number from its fraction. Other signs and spaces
@@ -316,17 +318,4 @@ func ParseDuration(s string) (time.Duration, error) {
 }
 
 // DurationText writes d in the largest unit that divides it, up to days. ParseDuration can read the result.
-func DurationText(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d == 0:
-		return "0s"
-	case d%day == 0:
-		return strconv.FormatInt(int64(d/day), 10) + "d"
-	case d%time.Hour == 0:
-		return strconv.FormatInt(int64(d/time.Hour), 10) + "h"
-	case d%time.Minute == 0:
-		return strconv.FormatInt(int64(d/time.Minute), 10) + "m"
-	}
-	return d.String()
-}
+func DurationText(d time.Duration) string { return prose.Duration(d) }

@@ -120,3 +120,27 @@ func TestTypeFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestByteSpellings(t *testing.T) {
+	for s, want := range map[string]uint64{
+		"0": 0, "4096": 4096, "4096B": 4096, "64KiB": 64 << 10, "64Ki": 64 << 10, "64kib": 64 << 10, "64KB": 64000, "64k": 64000,
+		"1.5MiB": 3 << 19, "10GiB": 10 << 30, "10 GB": 10e9, "2TiB": 2 << 40,
+	} {
+		if got, err := ParseBytes(s); err != nil || got != want {
+			t.Errorf("%q: %d, %v; want %d", s, got, err, want)
+		}
+	}
+	for _, s := range []string{"", "-1", "lots", "KiB", "5bib", "5mm", "5i", "1e30", "99999999TiB", "0x10", "NaN"} {
+		if got, err := ParseBytes(s); err == nil {
+			t.Errorf("%q is taken for %d", s, got)
+		}
+	}
+}
+
+func TestAgeSpellings(t *testing.T) {
+	for s, want := range map[string]time.Duration{"90s": 90 * time.Second, "36h": 36 * time.Hour, "7d": 7 * 24 * time.Hour, "1.5d": 36 * time.Hour, "2w": 14 * 24 * time.Hour} {
+		if got, err := ParseDuration(s); err != nil || got != want {
+			t.Errorf("%q: %v, %v; want %v", s, got, err, want)
+		}
+	}
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -196,7 +197,7 @@ func (a *app) aclLsCommand() *cobra.Command {
 			rows := [][]string{{"ID", "EFFECT", "WHO", "RIGHTS", "SUBJECT OR ROLE"}}
 			for _, r := range got.Rules {
 				out = append(out, toRuleJSON(r))
-				rows = append(rows, []string{strconv.FormatUint(r.Id, 10), r.Effect, r.Who, orDash(strings.Join(r.Rights, ",")), r.Subject + r.Role})
+				rows = append(rows, []string{strconv.FormatUint(r.Id, 10), r.Effect, r.Who, prose.OrDash(strings.Join(r.Rights, ",")), r.Subject + r.Role})
 			}
 			return v.print(out, func() {
 				if len(out) == 0 {

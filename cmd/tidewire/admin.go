@@ -17,6 +17,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -264,9 +265,7 @@ func adminJSON(s *adminv1.Stream) streamJSON {
 	out.setTiering(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes
-		out.DeletedAt, out.PurgeAt = timeOf(s.DeleteTime.AsTime()), timeOf(s.PurgeTime.AsTime())
+		out.DeletedAt, out.PurgeAt = prose.TimeOf(s.DeleteTime.AsTime()), prose.TimeOf(s.PurgeTime.AsTime())
 	}
 	return out
 }
-
-func timeOf(t time.Time) *time.Time { t = t.UTC().Truncate(time.Millisecond); return &t }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -104,11 +105,11 @@ func (a *advance) look() (done int64, text string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	of := func(first, left uint32, one string) string {
-		return fmt.Sprintf("%s of %s", count(first-min(left, first)), plural(first, one))
+		return fmt.Sprintf("%s of %s", prose.Count(first-min(left, first)), prose.Plural(first, one))
 	}
 	switch {
 	case a.first.Replicas > 0:
-		text = of(a.first.Replicas, a.left.Replicas, "replica") + ", " + size(a.left.Bytes) + " left"
+		text = of(a.first.Replicas, a.left.Replicas, "replica") + ", " + prose.Size(a.left.Bytes) + " left"
 	case a.first.Leaderships > 0:
 		text = of(a.first.Leaderships, a.left.Leaderships, "leadership")
 	default:
@@ -116,7 +117,7 @@ func (a *advance) look() (done int64, text string) {
 	}
 	begin, end := a.marks[0], a.marks[len(a.marks)-1]
 	if took := end.at.Sub(begin.at).Seconds(); took > 0 && begin.bytes > end.bytes {
-		text += fmt.Sprintf(", %s/s", size(int64(float64(begin.bytes-end.bytes)/took)))
+		text += fmt.Sprintf(", %s/s", prose.Size(int64(float64(begin.bytes-end.bytes)/took)))
 	}
 	if a.waits != "" {
 		text += "; " + a.waits

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/backup"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/objects"
 )
 
@@ -158,7 +159,7 @@ func (a *app) backupLsCommand() *cobra.Command {
 					if len(b.Streams) > 5 && !v.wide() {
 						streams = fmt.Sprintf("%s and %d more", strings.Join(b.Streams[:4], " "), len(b.Streams)-4)
 					}
-					rows = append(rows, []string{b.ID, b.Time.Format(time.RFC3339), count(b.Records), size(b.Bytes), streams})
+					rows = append(rows, []string{b.ID, b.Time.Format(time.RFC3339), prose.Count(b.Records), prose.Size(b.Bytes), streams})
 				}
 				a.headed(rows)
 			})
@@ -222,21 +223,21 @@ func (a *app) backupShowCommand() *cobra.Command {
 					for _, chunk := range p.Chunks {
 						records += chunk.Records
 						bytes += chunk.Bytes
-						if t := timeOf(time.UnixMilli(int64(chunk.FirstTime))); j.First == nil || t.Before(*j.First) {
+						if t := prose.TimeOf(time.UnixMilli(int64(chunk.FirstTime))); j.First == nil || t.Before(*j.First) {
 							j.First = t
 						}
-						t := timeOf(time.UnixMilli(int64(chunk.LastTime)))
+						t := prose.TimeOf(time.UnixMilli(int64(chunk.LastTime)))
 						if last = t.Format(time.RFC3339); j.Last == nil || t.After(*j.Last) {
 							j.Last = t
 						}
 					}
 					j.Partitions = append(j.Partitions, backupPartitionJSON{n, p.Start, p.End, p.Lost})
-					rows = append(rows, []string{st.Name, fmt.Sprint(n), count(p.Start), count(p.End), count(records), size(bytes), last})
+					rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End), prose.Count(records), prose.Size(bytes), last})
 				}
 				out.Details = append(out.Details, j)
 			}
 			return v.print(out, func() {
-				a.details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster}, {"access", plural(len(m.Rules), "rule")}})
+				a.details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster}, {"access", prose.Plural(len(m.Rules), "rule")}})
 				fmt.Fprintln(a.out)
 				a.headed(rows)
 			})
@@ -280,7 +281,7 @@ parts by stream, partition and offsets.`,
 			}
 			of := toBackupJSON(m)
 			var read backup.Progress
-			bar := a.progress("checking", of.Bytes, func() (int64, string) { return read.Done.Load(), size(read.Done.Load()) })
+			bar := a.progress("checking", of.Bytes, func() (int64, string) { return read.Done.Load(), prose.Size(read.Done.Load()) })
 			faults, err := m.Verify(ctx, store, quick, &read)
 			bar.stop()
 			if err != nil {
@@ -296,11 +297,11 @@ parts by stream, partition and offsets.`,
 					if quick {
 						how = "only the sizes were checked"
 					}
-					fmt.Fprintf(a.out, "backup %s is whole: %s in %s, %s; %s\n", m.ID, plural(of.Records, "record"), plural(len(m.Streams), "stream"), size(of.Bytes), how)
+					fmt.Fprintf(a.out, "backup %s is whole: %s in %s, %s; %s\n", m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"), prose.Size(of.Bytes), how)
 				}
 			})
 			if err == nil && len(faults) > 0 {
-				return &problem{id: explain.DamagedBackup, what: fmt.Sprintf("%s of backup %s %s missing or changed", plural(len(faults), "part"), m.ID, areOf(len(faults)))}
+				return &problem{id: explain.DamagedBackup, what: fmt.Sprintf("%s of backup %s %s missing or changed", prose.Plural(len(faults), "part"), m.ID, areOf(len(faults)))}
 			}
 			return err
 		},
@@ -356,7 +357,7 @@ func (a *app) backupRmCommand() *cobra.Command {
 				return backupProblem("not all was removed", err)
 			}
 			return v.print(out, func() {
-				fmt.Fprintf(a.out, "removed %s, which frees %s\n", plural(len(out.Removed), "backup"), size(out.Bytes))
+				fmt.Fprintf(a.out, "removed %s, which frees %s\n", prose.Plural(len(out.Removed), "backup"), prose.Size(out.Bytes))
 			})
 		},
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -70,10 +71,10 @@ admin, the backup also has the access rules.`,
 				return backupProblem("there is no new backup", err)
 			}
 			return v.print(out, func() {
-				fmt.Fprintf(a.out, "backup %s: %s in %s, %s; new: %s, %s; took %s\n", out.ID, plural(out.Records, "record"), plural(len(out.Streams), "stream"),
-					size(out.Bytes), plural(out.NewRecords, "record"), size(out.NewBytes), span(time.Duration(out.Seconds*float64(time.Second))))
+				fmt.Fprintf(a.out, "backup %s: %s in %s, %s; new: %s, %s; took %s\n", out.ID, prose.Plural(out.Records, "record"), prose.Plural(len(out.Streams), "stream"),
+					prose.Size(out.Bytes), prose.Plural(out.NewRecords, "record"), prose.Size(out.NewBytes), prose.Span(time.Duration(out.Seconds*float64(time.Second))))
 				if len(out.Removed) > 0 {
-					fmt.Fprintf(a.out, "removed %s: %s\n", plural(len(out.Removed), "older backup"), strings.Join(out.Removed, " "))
+					fmt.Fprintf(a.out, "removed %s: %s\n", prose.Plural(len(out.Removed), "older backup"), strings.Join(out.Removed, " "))
 				}
 			})
 		},
@@ -126,9 +127,9 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		}
 		var done backup.Progress
 		bar := a.progress("backing up", 0, func() (int64, string) {
-			text := plural(done.Done.Load(), "record")
+			text := prose.Plural(done.Done.Load(), "record")
 			if total := done.Total.Load(); total > 0 {
-				text = fmt.Sprintf("%d %%, %s of %s", 100*done.Done.Load()/total, count(done.Done.Load()), plural(total, "record"))
+				text = fmt.Sprintf("%d %%, %s of %s", 100*done.Done.Load()/total, prose.Count(done.Done.Load()), prose.Plural(total, "record"))
 			}
 			return done.Done.Load(), text
 		})

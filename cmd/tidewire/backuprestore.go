@@ -20,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -84,9 +85,9 @@ Records that were erased from the cluster after the backup are back after a rest
 					if st.From != st.Name {
 						name += " (" + st.From + " in the backup)"
 					}
-					fmt.Fprintf(a.out, "restored %s: %s\n", name, plural(st.Records, "record"))
+					fmt.Fprintf(a.out, "restored %s: %s\n", name, prose.Plural(st.Records, "record"))
 				}
-				fmt.Fprintf(a.out, "backup %s is restored; took %s\n", out.ID, span(time.Duration(out.Seconds*float64(time.Second))))
+				fmt.Fprintf(a.out, "backup %s is restored; took %s\n", out.ID, prose.Span(time.Duration(out.Seconds*float64(time.Second))))
 			})
 		},
 	}
@@ -171,7 +172,7 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 		total += int64(streams[i].Records())
 	}
 	bar := a.progress("restoring", total, func() (int64, string) {
-		return done.Done.Load(), count(done.Done.Load()) + " of " + plural(total, "record")
+		return done.Done.Load(), prose.Count(done.Done.Load()) + " of " + prose.Plural(total, "record")
 	})
 	defer func() { bar.stop() }()
 	for i := range streams {
@@ -257,7 +258,7 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 	if len(taken) > 5 {
 		names = fmt.Sprintf("%s and %d more", strings.Join(taken[:4], ", "), len(taken)-4)
 	}
-	return &problem{id: explain.RestoreOver, what: "nothing was restored", err: fmt.Errorf("the cluster has %s: %s", plural(len(taken), "stream")+" of the backup", names),
+	return &problem{id: explain.RestoreOver, what: "nothing was restored", err: fmt.Errorf("the cluster has %s: %s", prose.Plural(len(taken), "stream")+" of the backup", names),
 		todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
 }
 
@@ -336,7 +337,7 @@ func (t *restoreTarget) warn(st *backup.Stream, out *adminv1.Stream, note func(s
 		}
 	}
 	if old > 0 {
-		note("stream %s keeps its records for %s, so at least %s of the backup will be deleted soon: with --keep-all, they stay", out.Name, ageText(age), plural(old, "record"))
+		note("stream %s keeps its records for %s, so at least %s of the backup will be deleted soon: with --keep-all, they stay", out.Name, prose.Duration(age), prose.Plural(old, "record"))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const benchLong = `Measure a node from outside, as a client sees it.
@@ -86,7 +87,7 @@ func (r *benchRun) run(c *cobra.Command, expected func(done uint64, took time.Du
 	began := time.Now()
 	bar := r.app.progress(c.Name(), expected(0, 0), func() (int64, string) {
 		n := done.Load()
-		return expected(n, time.Since(began)), fmt.Sprintf("%s, %s", plural(n, "record"), rate(float64(n)/time.Since(began).Seconds()))
+		return expected(n, time.Since(began)), fmt.Sprintf("%s, %s", prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
 	})
 	res, err := work(ctx, &done)
 	bar.stop()
@@ -112,9 +113,9 @@ func (r *benchRun) options() []client.Option {
 
 // nothing says why an interrupted run has nothing to show, though records may have been answered.
 func (r *benchRun) nothing(answered uint64, took time.Duration) error {
-	p := &problem{id: explain.BenchInterrupted, what: fmt.Sprintf("interrupted after %s: nothing was measured", span(took))}
+	p := &problem{id: explain.BenchInterrupted, what: fmt.Sprintf("interrupted after %s: nothing was measured", prose.Span(took))}
 	if answered > 0 {
-		p.err = fmt.Errorf("%s came back, all of the warm-up", plural(answered, "record"))
+		p.err = fmt.Errorf("%s came back, all of the warm-up", prose.Plural(answered, "record"))
 		return p
 	}
 	p.err, p.todo = errors.New("nothing was acknowledged or read"), "if it was longer than --warmup, see with `tidewire health` what keeps the node from it"
@@ -141,10 +142,10 @@ func durability(r *bench.Result) string {
 }
 
 func (r *benchRun) print(res *bench.Result, disk *bench.Disk) {
-	shape := fmt.Sprintf("%s of %s on %s, %s", plural(res.Records, "record"), size(res.Bytes/res.Records), res.Subject, plural(res.Partitions, "partition"))
-	load := plural(res.Connections, "connection")
+	shape := fmt.Sprintf("%s of %s on %s, %s", prose.Plural(res.Records, "record"), prose.Size(res.Bytes/res.Records), res.Subject, prose.Plural(res.Partitions, "partition"))
+	load := prose.Plural(res.Connections, "connection")
 	if res.InFlight > 0 {
-		load += fmt.Sprintf(", %s in flight on each", count(res.InFlight))
+		load += fmt.Sprintf(", %s in flight on each", prose.Count(res.InFlight))
 	}
 	switch {
 	case res.Batch == 1:
@@ -152,10 +153,10 @@ func (r *benchRun) print(res *bench.Result, disk *bench.Disk) {
 	case res.Batch == 65535:
 		load += ", batches of what has queued"
 	case res.Batch > 0:
-		load += fmt.Sprintf(", batches of up to %s records", count(res.Batch))
+		load += fmt.Sprintf(", batches of up to %s records", prose.Count(res.Batch))
 	}
 	if res.Rate > 0 {
-		load += ", at " + rate(res.Rate)
+		load += ", at " + prose.Rate(res.Rate)
 	} else if res.Workload == "pub" {
 		load += ", flat out"
 	}
@@ -165,20 +166,20 @@ func (r *benchRun) print(res *bench.Result, disk *bench.Disk) {
 	} else {
 		gaps := "none"
 		if res.Gaps > 0 {
-			gaps = plural(res.Gaps, "offset") + " passed over by the filter"
+			gaps = prose.Plural(res.Gaps, "offset") + " passed over by the filter"
 		}
 		rows = append(rows, []string{"checked", "CRC of every batch, offset of every record; gaps: " + gaps})
 	}
-	rows = append(rows, []string{"throughput", fmt.Sprintf("%s, %s/s, in %s", rate(res.PerSecond()), size(uint64(res.BytesPerSecond())), span(res.Took))})
+	rows = append(rows, []string{"throughput", fmt.Sprintf("%s, %s/s, in %s", prose.Rate(res.PerSecond()), prose.Size(uint64(res.BytesPerSecond())), prose.Span(res.Took))})
 	if l := res.Latency; l != nil {
-		rows = append(rows, []string{"latency", "p50 " + span(l.P50) + "  p90 " + span(l.P90) + "  p99 " + span(l.P99) + "  p99.9 " + span(l.P999) + "  max " + span(l.Max)},
+		rows = append(rows, []string{"latency", "p50 " + prose.Span(l.P50) + "  p90 " + prose.Span(l.P90) + "  p99 " + prose.Span(l.P99) + "  p99.9 " + prose.Span(l.P999) + "  max " + prose.Span(l.Max)},
 			[]string{"", "from " + res.From})
 	}
 	if disk != nil {
-		rows = append(rows, []string{"disk", fmt.Sprintf("4 KiB write+fdatasync p50 %s  p99 %s  in %s, just before", span(disk.Latency.P50), span(disk.Latency.P99), disk.Dir)})
+		rows = append(rows, []string{"disk", fmt.Sprintf("4 KiB write+fdatasync p50 %s  p99 %s  in %s, just before", prose.Span(disk.Latency.P50), prose.Span(disk.Latency.P99), disk.Dir)})
 	}
 	host, _ := os.Hostname()
-	rows = append(rows, []string{"machine", fmt.Sprintf("%s, %s, %s, node %s", orDash(host), plural(runtime.NumCPU(), "CPU"), runtime.Version(), r.address())})
+	rows = append(rows, []string{"machine", fmt.Sprintf("%s, %s, %s, node %s", prose.OrDash(host), prose.Plural(runtime.NumCPU(), "CPU"), runtime.Version(), r.address())})
 	if res.Stream != "" {
 		rows = append(rows, []string{"cleanup", fmt.Sprintf("stream %s keeps what was published; `tidewire stream rm %s --purge` removes the stream", res.Stream, res.Stream)})
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -115,7 +116,7 @@ missing.`,
 			}
 			fmt.Fprintf(v.app.out, "%s has %s, and the certificate of the client %s\n", dir, made, ca.Admin)
 			fmt.Fprintf(v.app.err, "keep %s secret: it can make a certificate for any node or client of this cluster\n"+
-				"start a node, and use it:\n  tidewire server --data DIR --certs %s\n  export TIDEWIRE_CERTS=%s\n", filepath.Join(dir, creds.CAKeyFile), quoteArg(dir), quoteArg(full))
+				"start a node, and use it:\n  tidewire server --data DIR --certs %s\n  export TIDEWIRE_CERTS=%s\n", filepath.Join(dir, creds.CAKeyFile), prose.QuoteArg(dir), prose.QuoteArg(full))
 			return nil
 		},
 	}
@@ -190,7 +191,7 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	if err != nil {
 		p := v.failed(fmt.Sprintf("no certificate was made for the %s %s", h.Role, h.Name), err)
 		if p.id == explain.CertExists {
-			p.todo = fmt.Sprintf("use it, or renew it with `tidewire cert renew %s`; for a new private key, first remove %s", h.Name, quoteArg(dir))
+			p.todo = fmt.Sprintf("use it, or renew it with `tidewire cert renew %s`; for a new private key, first remove %s", h.Name, prose.QuoteArg(dir))
 		}
 		return p
 	}
@@ -202,7 +203,7 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	if h.Role == creds.Node {
 		fmt.Fprintln(v.app.err, "copy the directory to its machine, and start the node there:\n  tidewire server --data DIR --certs COPY --join HOST")
 	} else {
-		fmt.Fprintf(v.app.err, "give the client a right, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n", h.Name, quoteArg(dir))
+		fmt.Fprintf(v.app.err, "give the client a right, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n", h.Name, prose.QuoteArg(dir))
 	}
 	return nil
 }

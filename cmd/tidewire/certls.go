@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/auth/ca"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // certJSON is a certificate as --json prints it.
@@ -125,9 +126,9 @@ func (v *certs) printList(list []certJSON, wide bool) {
 		if j.NotAfter != nil {
 			left, expires = strconv.Itoa(j.DaysLeft), j.NotAfter.Format(time.RFC3339)
 		}
-		row := []string{orDash(j.Name), orDash(j.Role), left, status, j.File}
+		row := []string{prose.OrDash(j.Name), prose.OrDash(j.Role), left, status, j.File}
 		if wide {
-			row = append(row, expires, orDash(strings.Join(j.Hosts, " ")), orDash(j.Issuer))
+			row = append(row, expires, prose.OrDash(strings.Join(j.Hosts, " ")), prose.OrDash(j.Issuer))
 		}
 		rows = append(rows, row)
 		switch soon := j.Status == certExpired || j.Status == certSoon; {
@@ -142,7 +143,7 @@ func (v *certs) printList(list []certJSON, wide bool) {
 	case due > 0 && expiring:
 		fmt.Fprintln(v.app.err, "no certificate outlives its CA: make a new CA in another directory with `tidewire cert init --certs DIR`")
 	case due > 0:
-		fmt.Fprintf(v.app.err, "%s: run `tidewire cert renew`\n", numbered(due, "certificate needs to be renewed", "certificates need to be renewed"))
+		fmt.Fprintf(v.app.err, "%s: run `tidewire cert renew`\n", prose.Numbered(due, "certificate needs to be renewed", "certificates need to be renewed"))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -141,7 +142,7 @@ func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) cluster
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
 			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
 		if n.HeardTime != nil {
-			m.Heard = timeOf(n.HeardTime.AsTime())
+			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
 		}
 		if n.Disk != nil {
 			m.Disk = &diskJSON{n.Disk.TotalBytes, n.Disk.FreeBytes}
@@ -160,9 +161,9 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 	}
 	state := "no problems"
 	if n := len(c.Problems); n > 0 {
-		state = plural(n, "problem")
+		state = prose.Plural(n, "problem")
 	}
-	fmt.Fprintf(a.out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, plural(len(c.Nodes), "node"), state)
+	fmt.Fprintf(a.out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, prose.Plural(len(c.Nodes), "node"), state)
 	head := []string{"NODE", "ADDRESS", "STATE", "CATALOG", "LEADS", "PARTITIONS", "LAG", "DISK FREE"}
 	if wide {
 		head = append(head, "VERSION", "INCARNATION", "HEARD")
@@ -181,12 +182,12 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 			state += ", drained"
 		}
 		if n.Disk != nil {
-			free = size(n.Disk.Free)
+			free = prose.Size(n.Disk.Free)
 		}
 		if n.Heard != nil {
 			heard = n.Heard.Format(time.RFC3339)
 		}
-		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, count(n.Leads), count(n.Partitions), count(n.Lag), free}
+		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, prose.Count(n.Leads), prose.Count(n.Partitions), prose.Count(n.Lag), free}
 		if !n.Reachable {
 			row[5], row[6] = "-", "-" // only the node itself knows
 		}
@@ -271,7 +272,7 @@ func transferred(r *adminv1.TransferLeadershipRequest, moved uint32) string {
 	if moved == 0 {
 		return "nothing had to move"
 	}
-	said := plural(moved, "leadership") + " moved"
+	said := prose.Plural(moved, "leadership") + " moved"
 	if r.Stream == "" {
 		said += fmt.Sprintf(": node %d leads no partition", r.From)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -68,7 +69,7 @@ address, the name of the host is enough.`,
 					return got.GetWork(), err
 				},
 				plan: func(_ *adminv1.Cluster, w *workJSON) string {
-					s := fmt.Sprintf("node %d passes %s to other nodes", id, plural(w.Leaderships, "leadership"))
+					s := fmt.Sprintf("node %d passes %s to other nodes", id, prose.Plural(w.Leaderships, "leadership"))
 					if w.Leaderships == 0 {
 						s = fmt.Sprintf("node %d has no leadership that another node can take", id)
 					}
@@ -90,15 +91,12 @@ func drainedText(now *adminv1.Cluster, id uint64, onlyHere []string) string {
 		return fmt.Sprintf("node %d is drained, and is leaving the cluster: do not stop it before it has left. `tidewire cluster remove %d` shows the progress", id, id)
 	case len(onlyHere) > 0:
 		return fmt.Sprintf("node %d is drained, but while it is stopped, nobody can use these streams: %s. After the maintenance, run `tidewire cluster undrain %d`",
-			id, someNames(onlyHere), id)
+			id, prose.SomeNames(onlyHere), id)
 	case len(now.Problems) > 0:
 		return fmt.Sprintf("node %d is drained, but the cluster has problems: run `tidewire cluster status` before you stop the node", id)
 	}
 	return fmt.Sprintf("node %d is drained: you can stop it. After the maintenance, run `tidewire cluster undrain %d`", id, id)
 }
-
-// mostNames is how many streams a sentence names.
-const mostNames = 5
 
 // onlyHereText says which streams nobody can use while a node is stopped.
 func onlyHereText(node uint64, streams []string) string {
@@ -106,16 +104,7 @@ func onlyHereText(node uint64, streams []string) string {
 		return ""
 	}
 	return fmt.Sprintf("\nThese streams have their only replica on node %d, and nobody can use them while it is stopped: %s.\nTo add replicas, run `tidewire stream edit %s --replicas 3`.",
-		node, someNames(streams), streams[0])
-}
-
-// someNames names the first streams, and counts the others.
-func someNames(streams []string) string {
-	names := strings.Join(streams[:min(len(streams), mostNames)], ", ")
-	if more := len(streams) - mostNames; more > 0 {
-		names += fmt.Sprintf(" and %s more", count(more))
-	}
-	return names
+		node, prose.SomeNames(streams), streams[0])
 }
 
 // undrainJSON is the result of undrain, as --json prints it.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -42,7 +43,7 @@ call the command again to see the progress, or with --cancel to stop.`,
 					case w.Partitions == 0:
 						return "replicas and leaderships are spread evenly: nothing has to move"
 					case w.Replicas == 0:
-						return numbered(w.Partitions, "partition gets another leader", "partitions get other leaders")
+						return prose.Numbered(w.Partitions, "partition gets another leader", "partitions get other leaders")
 					}
 					return "the nodes pass " + w.copies() + " to each other"
 				},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // recoveryJSON is the preview and the result of cluster recover.
@@ -157,7 +158,7 @@ func (a *app) printRecovery(r *recoveryJSON) {
 			missing += "; THE REPLICA WAS STILL BEING COPIED"
 		}
 		if p.Damaged > 0 {
-			missing += "; " + plural(p.Damaged, "damaged range")
+			missing += "; " + prose.Plural(p.Damaged, "damaged range")
 		}
 		if p.Deleted {
 			p.Stream += " (deleted)"

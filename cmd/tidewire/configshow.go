@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -144,9 +145,9 @@ func (a *app) showSettings(v *view, settings []shownSetting, origin bool) error 
 		rows = append(rows, []string{"SETTING", "VALUE", "DEFAULT", "CHANGE BY", "ORIGIN"})
 	}
 	for i, s := range settings {
-		row := []string{s.Key, orDash(s.value)}
+		row := []string{s.Key, prose.OrDash(s.value)}
 		if v.wide() {
-			row = append(row, orDash(s.byDefault), s.Change)
+			row = append(row, prose.OrDash(s.byDefault), s.Change)
 		}
 		if origin || v.wide() {
 			row = append(row, s.Origin)
@@ -207,10 +208,10 @@ func (a *app) configReloadCommand() *cobra.Command {
 func (a *app) sayReloaded(r reloadedJSON, now map[string]string) {
 	var rows [][]string
 	for _, key := range r.Changed {
-		rows = append(rows, []string{key, "changed", "now " + orDash(now[key])})
+		rows = append(rows, []string{key, "changed", "now " + prose.OrDash(now[key])})
 	}
 	for _, key := range r.RestartNeeded {
-		rows = append(rows, []string{key, "needs a restart", "still " + orDash(now[key])})
+		rows = append(rows, []string{key, "needs a restart", "still " + prose.OrDash(now[key])})
 	}
 	if len(rows) == 0 {
 		rows = [][]string{{"nothing changed"}}

@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const defaultServer = "127.0.0.1:7420"
@@ -160,7 +161,7 @@ func (cn *connection) check() error {
 	cn.proof, err = source.open()
 	if files := source.exposed(cn.proof); len(files) > 0 {
 		for i := range files {
-			files[i] = quoteArg(files[i])
+			files[i] = prose.QuoteArg(files[i])
 		}
 		fmt.Fprintf(cn.app.err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n", strings.Join(files, " "))
 	}
@@ -224,7 +225,7 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 				why := strings.TrimPrefix(reason(err), reason(client.ErrDisconnected)+": ")
 				fmt.Fprintf(cn.app.err, "connection lost (%s); trying again\n", why)
 			case client.Reconnected:
-				fmt.Fprintf(cn.app.err, "connected again after %s\n", span(time.Since(lost)))
+				fmt.Fprintf(cn.app.err, "connected again after %s\n", prose.Span(time.Since(lost)))
 			}
 		}),
 	}, append(cn.proof.options(), opts...)...)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -97,11 +98,11 @@ func (l *lagJSON) text() []string {
 	if l.Records == 0 {
 		return []string{"0", "-", "-"}
 	}
-	records := count(l.Records)
+	records := prose.Count(l.Records)
 	if l.AtMost {
 		records = "at most " + records
 	}
-	return []string{records, size(l.Bytes), ageText(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
+	return []string{records, prose.Size(l.Bytes), prose.Duration(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
 }
 
 func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
@@ -150,7 +151,7 @@ func (a *app) consumerLsCommand() *cobra.Command {
 				}
 			})
 			if err == nil && len(unanswered) > 0 {
-				return &problem{id: explain.SomeConsumers, what: "the list may lack consumers", err: fmt.Errorf("no leader answers for %s", someNames(unanswered))}
+				return &problem{id: explain.SomeConsumers, what: "the list may lack consumers", err: fmt.Errorf("no leader answers for %s", prose.SomeNames(unanswered))}
 			}
 			return err
 		},
@@ -202,10 +203,10 @@ func (a *app) listConsumers(all []consumerJSON, names, wide bool) {
 		one := &all[i]
 		row := append([]string{one.Name, one.Kind, strings.Join(one.Filters, " "), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
 		if one.Unknown > 0 {
-			row[4] += fmt.Sprintf(" (%s not known)", plural(one.Unknown, "partition"))
+			row[4] += fmt.Sprintf(" (%s not known)", prose.Plural(one.Unknown, "partition"))
 		}
 		if wide {
-			row = append(row, orDash(printable(strings.Join(one.Members, " "))))
+			row = append(row, prose.OrDash(prose.Printable(strings.Join(one.Members, " "))))
 		}
 		rows = append(rows, row)
 	}
@@ -250,13 +251,13 @@ func (cn *connection) consumer(ctx context.Context, what, name string) (one *adm
 }
 
 func (a *app) showConsumer(one *consumerJSON) {
-	seconds := func(s float64) string { return ageText(time.Duration(s * float64(time.Second))) }
-	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", orDash(printable(strings.Join(one.Members, " ")))}}
+	seconds := func(s float64) string { return prose.Duration(time.Duration(s * float64(time.Second))) }
+	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(prose.Printable(strings.Join(one.Members, " ")))}}
 	if one.Kind == "queue" {
 		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
 		gives := "never"
 		if one.MaxDeliveries > 0 {
-			gives = "after " + numbered(one.MaxDeliveries, "delivery", "deliveries")
+			gives = "after " + prose.Numbered(one.MaxDeliveries, "delivery", "deliveries")
 			if one.DeadLetter != "" {
 				gives += ", to " + one.DeadLetter
 			}
@@ -268,17 +269,17 @@ func (a *app) showConsumer(one *consumerJSON) {
 	}
 	behind := "nothing"
 	if l := one.Lag.text(); one.Lag.Records > 0 {
-		behind = fmt.Sprintf("%s (about %s), the oldest %s old", plural(one.Lag.Records, "record"), l[1], l[2])
+		behind = fmt.Sprintf("%s (about %s), the oldest %s old", prose.Plural(one.Lag.Records, "record"), l[1], l[2])
 		if one.Lag.AtMost {
 			behind = "at most " + behind
 		}
 	}
 	if one.Unknown > 0 {
-		behind += fmt.Sprintf("; %s not known", plural(one.Unknown, "partition"))
+		behind += fmt.Sprintf("; %s not known", prose.Plural(one.Unknown, "partition"))
 	}
 	rows = append(rows, []string{"behind", behind})
 	if one.Lost > 0 {
-		rows = append(rows, []string{"lost", plural(one.Lost, "record") + " that retention deleted first"})
+		rows = append(rows, []string{"lost", prose.Plural(one.Lost, "record") + " that retention deleted first"})
 	}
 	for i := range one.Partitions {
 		if p := &one.Partitions[i]; p.Full {
@@ -293,13 +294,13 @@ func (a *app) showConsumer(one *consumerJSON) {
 	}
 	for i := range one.Partitions {
 		p := &one.Partitions[i]
-		row := append([]string{p.Stream, strconv.Itoa(int(p.Partition)), count(p.Position), count(p.Next)}, p.Lag.text()...)
+		row := append([]string{p.Stream, strconv.Itoa(int(p.Partition)), prose.Count(p.Position), prose.Count(p.Next)}, p.Lag.text()...)
 		if one.Kind == "queue" {
-			row = append(row, count(p.InFlight), count(p.Waiting))
+			row = append(row, prose.Count(p.InFlight), prose.Count(p.Waiting))
 		} else {
-			owner := orDash(printable(p.Owner))
+			owner := prose.OrDash(prose.Printable(p.Owner))
 			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > shortStall {
-				owner += " (finished nothing for " + ageText(stalled.Truncate(time.Second)) + ")"
+				owner += " (finished nothing for " + prose.Duration(stalled.Truncate(time.Second)) + ")"
 			}
 			row = append(row, owner)
 		}
@@ -311,7 +312,7 @@ func (a *app) showConsumer(one *consumerJSON) {
 
 // queueLimits says when a queue is full.
 func queueLimits() string {
-	return fmt.Sprintf("limits: %s records with workers or waiting for a retry, %s runs of records waiting for their key", count(uint64(consumers.MaxOpen)), count(uint64(consumers.MaxRuns)))
+	return fmt.Sprintf("limits: %s records with workers or waiting for a retry, %s runs of records waiting for their key", prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
 }
 
 // completeConsumers completes the first argument of c with the names of the consumers.

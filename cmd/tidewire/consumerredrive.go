@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -82,17 +83,17 @@ and started again. The queue NAME.redrive remembers them.`,
 						fmt.Fprintln(a.out, "there are no dead letters to publish again")
 						return
 					}
-					fmt.Fprintf(a.out, "%s%s would be published again\n", lettersText(out.Letters), plural(wanted, "dead letter"))
+					fmt.Fprintf(a.out, "%s%s would be published again\n", lettersText(out.Letters), prose.Plural(wanted, "dead letter"))
 				})
 			}
 			fmt.Fprint(a.err, lettersText(out.Letters))
-			if err := cn.confirmChange(c, "consumer", args[0], fmt.Sprintf("Publish %s of %s again?", plural(wanted, "dead letter"), args[0]), yes); err != nil {
+			if err := cn.confirmChange(c, "consumer", args[0], fmt.Sprintf("Publish %s of %s again?", prose.Plural(wanted, "dead letter"), args[0]), yes); err != nil {
 				return err
 			}
 			for out.Published < wanted {
 				got, err := ask(&adminv1.RedriveConsumerRequest{Count: uint32(min(wanted-out.Published, redriveStep))})
 				if err != nil && out.Published > 0 {
-					fmt.Fprintf(a.err, "%s published again before this error; the others are still there\n", numbered(out.Published, "dead letter was", "dead letters were"))
+					fmt.Fprintf(a.err, "%s published again before this error; the others are still there\n", prose.Numbered(out.Published, "dead letter was", "dead letters were"))
 				}
 				if err != nil {
 					return err
@@ -103,7 +104,7 @@ and started again. The queue NAME.redrive remembers them.`,
 				out.Published += uint64(got.Published)
 			}
 			return v.print(out, func() {
-				fmt.Fprintf(a.out, "%s published again\n", numbered(out.Published, "dead letter was", "dead letters were"))
+				fmt.Fprintf(a.out, "%s published again\n", prose.Numbered(out.Published, "dead letter was", "dead letters were"))
 			})
 		},
 	}
@@ -124,10 +125,10 @@ func lettersText(all []deadLettersJSON) string {
 	var s strings.Builder
 	for i, l := range all {
 		if i == mostParts {
-			fmt.Fprintf(&s, "  and %s more\n", plural(len(all)-mostParts, "reason"))
+			fmt.Fprintf(&s, "  and %s more\n", prose.Plural(len(all)-mostParts, "reason"))
 			break
 		}
-		fmt.Fprintf(&s, "  %s with subject %s: %s\n", plural(l.Count, "dead letter"), l.Subject, cmp.Or(l.Reason, "no reason given"))
+		fmt.Fprintf(&s, "  %s with subject %s: %s\n", prose.Plural(l.Count, "dead letter"), l.Subject, cmp.Or(l.Reason, "no reason given"))
 	}
 	return s.String()
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -33,7 +34,7 @@ it get an error. If one uses the name again, it makes a new consumer.`,
 				return err
 			}
 			question := fmt.Sprintf("Remove consumer %s? It is %s behind, and %s it.", one.Name,
-				plural(one.Lag.GetRecords(), "record"), numbered(len(one.Members), "program uses", "programs use"))
+				prose.Plural(one.Lag.GetRecords(), "record"), prose.Numbered(len(one.Members), "program uses", "programs use"))
 			if err := cn.confirmChange(c, "consumer", one.Name, question, yes); err != nil {
 				return err
 			}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -154,7 +155,7 @@ func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
 			about = "at most "
 		}
 		if m.Repeated+m.Skipped > 0 {
-			parts = append(parts, fmt.Sprintf("  %s, partition %d: from offset %s to %s\n", m.Stream, m.Partition, count(m.From), count(m.To)))
+			parts = append(parts, fmt.Sprintf("  %s, partition %d: from offset %s to %s\n", m.Stream, m.Partition, prose.Count(m.From), prose.Count(m.To)))
 		}
 	}
 	if len(parts) == 0 {
@@ -162,14 +163,14 @@ func seekText(name string, moves []*adminv1.Seek) (text string, changes bool) {
 	}
 	var what []string
 	if repeated > 0 {
-		what = append(what, "repeats "+about+plural(repeated, "record"))
+		what = append(what, "repeats "+about+prose.Plural(repeated, "record"))
 	}
 	if skipped > 0 {
-		what = append(what, "skips "+about+plural(skipped, "record"))
+		what = append(what, "skips "+about+prose.Plural(skipped, "record"))
 	}
 	text = fmt.Sprintf("consumer %s %s\n", name, strings.Join(what, " and "))
 	if more := len(parts) - mostParts; more > 0 {
-		parts = append(parts[:mostParts], fmt.Sprintf("  and %s more\n", plural(more, "partition")))
+		parts = append(parts[:mostParts], fmt.Sprintf("  and %s more\n", prose.Plural(more, "partition")))
 	}
 	return text + strings.Join(parts, ""), true
 }

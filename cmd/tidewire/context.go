@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const contextLong = `A context is a name for the address of a node, so that you need not type the address.
@@ -185,7 +186,7 @@ func (a *app) listContexts(v *view) error {
 	for i := range all.Contexts {
 		j := a.contextJSON(all, &all.Contexts[i])
 		out = append(out, j)
-		rows = append(rows, []string{map[bool]string{true: "*"}[j.Selected], j.Name, j.Server, yesNo(j.Protected), orDash(j.Description)})
+		rows = append(rows, []string{map[bool]string{true: "*"}[j.Selected], j.Name, j.Server, yesNo(j.Protected), prose.OrDash(j.Description)})
 	}
 	text := func() {
 		if len(out) > 0 {
@@ -324,7 +325,7 @@ func (a *app) contextShowCommand() *cobra.Command {
 			}
 			j := a.contextJSON(all, e)
 			return v.print(j, func() {
-				rows := [][]string{{"name", e.Name}, {"server", e.Server}, {"description", orDash(e.Description)}}
+				rows := [][]string{{"name", e.Name}, {"server", e.Server}, {"description", prose.OrDash(e.Description)}}
 				if e.Certs != "" {
 					rows = append(rows, []string{"certificates", e.Certs})
 				}
@@ -333,7 +334,7 @@ func (a *app) contextShowCommand() *cobra.Command {
 				}
 				rows = append(rows, []string{"protected", yesNo(e.Protected)})
 				if e.Protected {
-					rows = append(rows, []string{"cluster", orDash(e.Cluster)})
+					rows = append(rows, []string{"cluster", prose.OrDash(e.Cluster)})
 				}
 				a.details(append(rows, []string{"selected", yesNo(j.Selected)}, []string{"in use", yesNo(j.InForce)}))
 			})

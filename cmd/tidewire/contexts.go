@@ -233,7 +233,7 @@ func (all *contexts) find(name string) (*contextEntry, error) {
 		return &all.Contexts[i], nil
 	}
 	p := &problem{id: explain.UnknownContext, what: fmt.Sprintf("there is no context %q", name), code: exitUsage}
-	if near := nearest(name, all.names()); near != "" {
+	if near := spelling.Nearest(name, all.names()); near != "" {
 		p.todo = "did you mean " + near + "? `tidewire context ls` lists them"
 	}
 	return nil, p
@@ -328,18 +328,4 @@ func hostPorts(addresses string) (out []string) {
 		out = append(out, net.JoinHostPort(host, port))
 	}
 	return out
-}
-
-// nearest is the name that was perhaps meant: one that begins so, or differs in at most two letters.
-func nearest(name string, names []string) string {
-	best, least := "", 3
-	for _, n := range names {
-		if name != "" && strings.HasPrefix(strings.ToLower(n), strings.ToLower(name)) {
-			return n
-		}
-		if d := spelling.Distance(name, n); d < least && d < len(n) {
-			best, least = n, d
-		}
-	}
-	return best
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const demoLong = `Show that Tidewire keeps acknowledged records when a node is killed. The demo starts a node,
@@ -145,7 +146,7 @@ func (d *demo) launch(ctx context.Context, listen string) error {
 	if err != nil {
 		return &problem{id: explain.DemoFailed, what: "the node did not start", err: err}
 	}
-	d.say("   ready at %s after %s; process %d\n", d.node.address, span(time.Since(began)), d.node.pid())
+	d.say("   ready at %s after %s; process %d\n", d.node.address, prose.Span(time.Since(began)), d.node.pid())
 	return nil
 }
 
@@ -175,11 +176,11 @@ func (d *demo) publish(ctx context.Context) error {
 		return &problem{id: explain.DemoFailed, what: "the summary of pub does not decode", err: err}
 	}
 	if want := d.text.records(); s.Records != want {
-		return &problem{id: explain.DemoFailed, what: "not every line was acknowledged", err: fmt.Errorf("%s of %s", count(s.Records), count(want))}
+		return &problem{id: explain.DemoFailed, what: "not every line was acknowledged", err: fmt.Errorf("%s of %s", prose.Count(s.Records), prose.Count(want))}
 	}
-	d.say("   %s (%s, %s) in %s: %s, %s/s\n", plural(s.Records, "record"), times(d.text.passes), size(s.Bytes), span(s.Took), rate(s.PerSecond),
-		size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))))
-	d.say("   ack p50 %s, p99 %s; every ack rests on: %s\n", span(s.Latency.P50), span(s.Latency.P99), restsOn(s.Quorum, s.Voters))
+	d.say("   %s (%s, %s) in %s: %s, %s/s\n", prose.Plural(s.Records, "record"), times(d.text.passes), prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond),
+		prose.Size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))))
+	d.say("   ack p50 %s, p99 %s; every ack rests on: %s\n", prose.Span(s.Latency.P50), prose.Span(s.Latency.P99), restsOn(s.Quorum, s.Voters))
 	return nil
 }
 
@@ -187,7 +188,7 @@ func times(n uint64) string {
 	if n == 1 {
 		return "the text once"
 	}
-	return "the text " + count(n) + " times over"
+	return "the text " + prose.Count(n) + " times over"
 }
 
 func (d *demo) kill(context.Context) error {

@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // demoCheckCommand is the process that reads back: it knows the text, how often it was published, and
@@ -71,7 +72,7 @@ func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, 
 	var records, size uint64
 	for r, err := range sub.All(ctx) {
 		if err != nil {
-			return &problem{id: explain.DemoFailed, what: fmt.Sprintf("reading stopped after %s of %s", count(records), plural(end, "record")), err: err}
+			return &problem{id: explain.DemoFailed, what: fmt.Sprintf("reading stopped after %s of %s", prose.Count(records), prose.Plural(end, "record")), err: err}
 		}
 		if records%4096 == 0 {
 			watch.Reset(cn.timeout)
@@ -96,7 +97,7 @@ func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, 
 		return &problem{id: explain.DemoFailed, what: fmt.Sprintf("the record after offset %d is missing: %s", records, quoted(line, false))}
 	}
 	took := time.Since(began)
-	fmt.Fprintf(a.out, "%s in %s: %s; each is there once, in order, byte for byte\n", plural(records, "record"), span(took), rate(float64(records)/took.Seconds()))
+	fmt.Fprintf(a.out, "%s in %s: %s; each is there once, in order, byte for byte\n", prose.Plural(records, "record"), prose.Span(took), prose.Rate(float64(records)/took.Seconds()))
 	return nil
 }
 

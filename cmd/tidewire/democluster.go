@@ -12,6 +12,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // clusterDemo is the demonstration with several nodes.
@@ -37,7 +38,7 @@ func (d *clusterDemo) start(ctx context.Context) (err error) {
 	for i, n := range d.nodes.nodes {
 		d.say("   node %d at %s, process %d\n", i+1, n.address, n.pid())
 	}
-	d.say("   one cluster after %s\n", span(time.Since(began)))
+	d.say("   one cluster after %s\n", prose.Span(time.Since(began)))
 	return nil
 }
 
@@ -60,10 +61,10 @@ func (d *clusterDemo) publish(ctx context.Context) error {
 	}
 	took := time.Since(began)
 	if acked, want := run.acked.Load(), d.text.records(); acked != want {
-		return &problem{id: explain.DemoFailed, what: "not every line was acknowledged", err: fmt.Errorf("%s of %s", count(acked), count(want))}
+		return &problem{id: explain.DemoFailed, what: "not every line was acknowledged", err: fmt.Errorf("%s of %s", prose.Count(acked), prose.Count(want))}
 	}
-	d.say("   the next ack came %s after that, from the new leader\n", span(run.gap))
-	d.say("   %s (%s) in %s, all acknowledged; every ack rests on: %s\n", plural(d.text.records(), "record"), times(d.text.passes), span(took),
+	d.say("   the next ack came %s after that, from the new leader\n", prose.Span(run.gap))
+	d.say("   %s (%s) in %s, all acknowledged; every ack rests on: %s\n", prose.Plural(d.text.records(), "record"), times(d.text.passes), prose.Span(took),
 		restsOn(run.quorum, run.replicas))
 	return nil
 }
@@ -163,7 +164,7 @@ func (d *clusterDemo) restart(ctx context.Context) error {
 	if err := d.nodes.launch(ctx, d.killed, true); err != nil {
 		return &problem{id: explain.DemoFailed, what: "the killed node did not start again", err: err}
 	}
-	d.say("   node %d is ready after %s; process %d\n", d.killed+1, span(time.Since(began)), d.nodes.nodes[d.killed].pid())
+	d.say("   node %d is ready after %s; process %d\n", d.killed+1, prose.Span(time.Since(began)), d.nodes.nodes[d.killed].pid())
 	return nil
 }
 

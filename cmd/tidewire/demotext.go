@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const (
@@ -30,11 +32,11 @@ type demoText struct {
 }
 
 func (t *demoText) String() string {
-	what := plural(t.lines, "line") + ", " + size(t.bytes)
+	what := prose.Plural(t.lines, "line") + ", " + prose.Size(t.bytes)
 	if t.named != "" {
 		return what + " of " + t.named
 	}
-	return fmt.Sprintf("%s of %s in this directory", what, plural(t.files, "text file"))
+	return fmt.Sprintf("%s of %s in this directory", what, prose.Plural(t.files, "text file"))
 }
 
 func (t *demoText) records() uint64 { return t.lines * t.passes }
@@ -174,7 +176,7 @@ func shortLines(name string) error {
 		if _, err := l.next(); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return fmt.Errorf("line %s: %w", count(l.line), err)
+			return fmt.Errorf("line %s: %w", prose.Count(l.line), err)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -56,5 +57,5 @@ func (v *server) certsAdvice() string {
 	if _, err := os.Stat(filepath.Join(dir, creds.Client.CertFile())); err != nil {
 		return ""
 	}
-	return fmt.Sprintf("  export TIDEWIRE_CERTS=%s\n", quoteArg(dir))
+	return fmt.Sprintf("  export TIDEWIRE_CERTS=%s\n", prose.QuoteArg(dir))
 }

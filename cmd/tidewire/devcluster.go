@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // maxDevNodes is how many nodes tidewire dev runs at most. At most five nodes of a cluster vote, and all share one machine.
@@ -37,7 +38,7 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	}
 	if _, err := os.Stat(filepath.Join(v.data, "node.json")); err == nil {
 		return &problem{id: explain.DataDirForeign, what: v.data + " is the data directory of one node", code: exitDataDir,
-			todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + quoteArg(v.data) + "` runs this node"}
+			todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + prose.QuoteArg(v.data) + "` runs this node"}
 	}
 	if err := v.secureDev(c, secure); err != nil {
 		return err

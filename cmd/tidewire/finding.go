@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/mattn/go-runewidth"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // The levels of a finding.
@@ -38,23 +40,23 @@ type findings []finding
 
 // add adds a finding, and returns it so that the caller can complete it before the next add.
 func (all *findings) add(level, kind, about, format string, args ...any) *finding {
-	*all = append(*all, finding{Level: level, Kind: kind, About: about, What: printable(fmt.Sprintf(format, args...)), Do: []remedy{}})
+	*all = append(*all, finding{Level: level, Kind: kind, About: about, What: prose.Printable(fmt.Sprintf(format, args...)), Do: []remedy{}})
 	return &(*all)[len(*all)-1]
 }
 
 // because adds sentences to the explanation.
 func (f *finding) because(format string, args ...any) *finding {
-	f.Why = strings.TrimSpace(f.Why + " " + printable(fmt.Sprintf(format, args...)))
+	f.Why = strings.TrimSpace(f.Why + " " + prose.Printable(fmt.Sprintf(format, args...)))
 	return f
 }
 
 // do adds a remedy. args are those of a tidewire command, if there is one for it.
 func (f *finding) do(text string, args ...any) *finding {
-	r := remedy{Text: printable(text)}
+	r := remedy{Text: prose.Printable(text)}
 	if len(args) > 0 {
 		r.Command = "tidewire"
 		for _, arg := range args {
-			r.Command += " " + quoteArg(printable(fmt.Sprint(arg)))
+			r.Command += " " + prose.QuoteArg(prose.Printable(fmt.Sprint(arg)))
 		}
 	}
 	f.Do = append(f.Do, r)
@@ -95,7 +97,7 @@ func (all findings) summary() string {
 			}
 		}
 		if n > 0 {
-			parts = append(parts, plural(n, level))
+			parts = append(parts, prose.Plural(n, level))
 		}
 	}
 	return cmp.Or(strings.Join(parts, ", "), "nothing is wrong")
@@ -115,7 +117,7 @@ const mostOfKind = 5
 
 // showReport prints a report as text. With all, it leaves out no findings.
 func (a *app) showReport(r *report, all bool) {
-	fmt.Fprintf(a.out, "%s: %s\n", printable(r.About), r.Findings.summary())
+	fmt.Fprintf(a.out, "%s: %s\n", prose.Printable(r.About), r.Findings.summary())
 	a.paragraph("", r.State)
 	shown, more := make(map[string]int), 0
 	for i := range r.Findings {
@@ -139,7 +141,7 @@ func (a *app) showReport(r *report, all bool) {
 		}
 	}
 	if more > 0 {
-		fmt.Fprintf(a.out, "\nand %s of the same kinds; tidewire why -o wide shows all\n", numbered(more, "more finding", "more findings"))
+		fmt.Fprintf(a.out, "\nand %s of the same kinds; tidewire why -o wide shows all\n", prose.Numbered(more, "more finding", "more findings"))
 	}
 	if len(r.Findings.serious()) == 0 || all {
 		fmt.Fprintln(a.out)

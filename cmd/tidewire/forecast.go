@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -131,7 +132,7 @@ func toForecastJSON(f *adminv1.Forecast) forecastJSON {
 		if t == nil {
 			return nil
 		}
-		return timeOf(t.AsTime())
+		return prose.TimeOf(t.AsTime())
 	}
 	r := f.GetStored()
 	out := forecastJSON{Node: f.Node, Reason: r.GetReason(), Answers: at(r.GetAnswerTime()), Sure: r.GetSure(), Compared: r.GetCompared(), Error: r.GetError(),
@@ -158,7 +159,7 @@ func (a *app) showForecasts(all []forecastJSON, now time.Time) {
 		if f.Stored == nil || f.Disk == nil {
 			note := "Node " + node + " has no forecast: " + f.Reason + "."
 			if f.Answers != nil {
-				note += " It tries again " + when(f.Answers, now) + "."
+				note += " It tries again " + prose.When(f.Answers, now) + "."
 			}
 			notes = append(notes, note)
 			continue
@@ -179,19 +180,19 @@ func (a *app) showForecasts(all []forecastJSON, now time.Time) {
 		}
 		between := "-"
 		if f.Disk.Early != nil {
-			between = strings.TrimPrefix(when(f.Disk.Early, now), "in ") + " and " + strings.TrimPrefix(when(f.Disk.Late, now), "in ")
+			between = strings.TrimPrefix(prose.When(f.Disk.Early, now), "in ") + " and " + strings.TrimPrefix(prose.When(f.Disk.Late, now), "in ")
 		}
 		filler := f.Disk.Stream
 		if filler == "" {
 			filler = "-"
 		}
-		rows = append(rows, []string{node, when(f.Disk.Full, now), between, filler, size(uint64(f.Stored.Mean[peak])) + "/s", busiest.Local().Format("15:04"), off})
+		rows = append(rows, []string{node, prose.When(f.Disk.Full, now), between, filler, prose.Size(uint64(f.Stored.Mean[peak])) + "/s", busiest.Local().Format("15:04"), off})
 		plots = append(plots, fmt.Sprintf("node %s  %s", node, plot(f.Stored.Mean)))
 		if high := f.Stored.High[peak]; f.Sure && high > 1.2*f.Stored.Highest {
-			notes = append(notes, fmt.Sprintf("Node %s may have to store up to %s/s at its peak, more than in any half hour before (%s/s).", node, size(uint64(high)), size(uint64(f.Stored.Highest))))
+			notes = append(notes, fmt.Sprintf("Node %s may have to store up to %s/s at its peak, more than in any half hour before (%s/s).", node, prose.Size(uint64(high)), prose.Size(uint64(f.Stored.Highest))))
 		}
 		for _, c := range f.Consumers {
-			consumers = append(consumers, []string{c.Consumer, c.Stream, count(c.Left), rate(c.Speed), when(c.CaughtUp, now), when(c.Loses, now)})
+			consumers = append(consumers, []string{c.Consumer, c.Stream, prose.Count(c.Left), prose.Rate(c.Speed), prose.When(c.CaughtUp, now), prose.When(c.Loses, now)})
 		}
 	}
 	if len(rows) > 1 {
@@ -241,21 +242,6 @@ func uneven(all []forecastJSON) (notes []string) {
 		}
 	}
 	return notes
-}
-
-// when says how far away a time is: in 18h. A forecast is not more exact than half an hour.
-func when(t *time.Time, now time.Time) string {
-	if t == nil {
-		return "not within a week"
-	}
-	d := t.Sub(now)
-	switch {
-	case d < time.Hour:
-		return fmt.Sprintf("in %dm", max(int(d.Minutes()), 0))
-	case d < 48*time.Hour:
-		return fmt.Sprintf("in %.0fh", d.Hours())
-	}
-	return fmt.Sprintf("in %.0f days", d.Hours()/24)
 }
 
 // plot draws values as bars. The highest is full.

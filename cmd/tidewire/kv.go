@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -114,7 +115,7 @@ stream rm. If the store exists and has the same settings, the command succeeds.`
 				}
 				return v.print(j, func() {
 					there := map[bool]string{true: "already exists: it "}[existed]
-					fmt.Fprintf(a.out, "store %s %skeeps the newest %s of each key\n", st.Name, there, plural(cfg.KeepLatest, "value"))
+					fmt.Fprintf(a.out, "store %s %skeeps the newest %s of each key\n", st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
 				})
 			})
 		},

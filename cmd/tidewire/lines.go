@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"sync"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // stoppable is an input that can be told to end. It waits for nothing then: who may never write again keeps nobody.
@@ -90,7 +92,7 @@ func (l *lineReader) next() ([]byte, error) {
 		return nil, err
 	}
 	if len(b) > l.limit {
-		return nil, fmt.Errorf("%w than %s bytes", errLongLine, count(l.limit))
+		return nil, fmt.Errorf("%w than %s bytes", errLongLine, prose.Count(l.limit))
 	}
 	return b, nil
 }

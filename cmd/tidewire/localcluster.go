@@ -16,6 +16,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -131,9 +132,9 @@ func (l *localCluster) others(than *localNode) (all []string) {
 
 // command returns the shell command that starts n again.
 func (l *localCluster) command(name string, n *localNode) string {
-	words := []string{"TIDEWIRE_CLUSTER_SECRET=$(cat " + quoteArg(l.secretFile()) + ")", name}
+	words := []string{"TIDEWIRE_CLUSTER_SECRET=$(cat " + prose.QuoteArg(l.secretFile()) + ")", name}
 	for _, arg := range l.arguments(n, true) {
-		words = append(words, quoteArg(arg))
+		words = append(words, prose.QuoteArg(arg))
 	}
 	return strings.Join(words, " ")
 }

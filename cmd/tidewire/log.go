@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -122,11 +123,11 @@ func checkBatch(b *wire.Batch) (raw []byte, err error) {
 func offsetsText(start, end storage.Offset) string {
 	switch {
 	case end == math.MaxUint64:
-		return fmt.Sprintf("offsets from %s on", count(uint64(start)))
+		return fmt.Sprintf("offsets from %s on", prose.Count(uint64(start)))
 	case start == end:
 		return "no offsets"
 	}
-	return fmt.Sprintf("offsets [%s, %s)", count(uint64(start)), count(uint64(end)))
+	return fmt.Sprintf("offsets [%s, %s)", prose.Count(uint64(start)), prose.Count(uint64(end)))
 }
 
 // unreadable describes why a log could not be opened.

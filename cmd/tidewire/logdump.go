@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -205,7 +206,7 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 	head.Cluster, head.Partition, head.First, head.Next = fmt.Sprintf("%x", cluster), partition, uint64(b.Start), uint64(b.End)
 	head.Segments, head.Bytes, head.Clean = b.Segments, b.Bytes, found.Clean
 	err := d.print(dumpItem{Log: head}, "%s: cluster %x, log %d, entries [%d, %d), %s, %s, %s\n", name, cluster, partition, b.First, b.Last+1,
-		offsetsText(b.Start, b.End), plural(b.Segments, "segment"), size(b.Bytes))
+		offsetsText(b.Start, b.End), prose.Plural(b.Segments, "segment"), prose.Size(b.Bytes))
 	if err != nil {
 		return err
 	}
@@ -301,7 +302,7 @@ func (d *dump) entry(e *storage.Entry) error {
 		Time: unixMilli(e.Time), Bytes: len(e.Payload)}
 	text := ""
 	if e.Records > 0 && !d.catalog {
-		text = fmt.Sprintf(", %s, %s", plural(e.Records, "record"), offsetsText(e.Base, e.Base+storage.Offset(e.Records)))
+		text = fmt.Sprintf(", %s, %s", prose.Plural(e.Records, "record"), offsetsText(e.Base, e.Base+storage.Offset(e.Records)))
 	} else if json.Valid(e.Payload) {
 		item.Command = e.Payload
 		text = " " + string(e.Payload)
@@ -336,8 +337,8 @@ func (d *dump) batch(desc raft.Descriptor, b *wire.Batch, raw []byte) error {
 	if desc.Producer != 0 {
 		text += fmt.Sprintf(", producer %d epoch %d sequence %d", desc.Producer, desc.Epoch, b.Sequence)
 	}
-	err := d.print(dumpItem{Batch: item}, "  batch: %s, %s, %s%s\n", plural(b.Count, "record"), offsetsText(desc.Offset, desc.Offset+storage.Offset(b.Span)),
-		size(len(b.Bytes)), text)
+	err := d.print(dumpItem{Batch: item}, "  batch: %s, %s, %s%s\n", prose.Plural(b.Count, "record"), offsetsText(desc.Offset, desc.Offset+storage.Offset(b.Span)),
+		prose.Size(len(b.Bytes)), text)
 	if err != nil {
 		return err
 	}
@@ -380,7 +381,7 @@ func quoted(b []byte, full bool) string {
 	if full || len(b) <= most {
 		return strconv.Quote(string(b))
 	}
-	return fmt.Sprintf("%s… %s bytes", strconv.Quote(string(b[:most])), count(len(b)))
+	return fmt.Sprintf("%s… %s bytes", strconv.Quote(string(b[:most])), prose.Count(len(b)))
 }
 
 func unixMilli(ms int64) string {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -249,9 +250,9 @@ func (a *app) sayVerified(r *logReport) {
 	if r.Error != "" {
 		s = append(s, r.Error)
 	} else {
-		s = append(s, numbered(r.Entries, "entry", "entries"), plural(r.Segments, "segment"), size(r.Bytes))
+		s = append(s, prose.Numbered(r.Entries, "entry", "entries"), prose.Plural(r.Segments, "segment"), prose.Size(r.Bytes))
 		if r.Next > 0 {
-			s = append([]string{fmt.Sprintf("%s in %s", plural(r.Records, "record"), numbered(r.Batches, "batch", "batches")), offsetsText(storage.Offset(r.First), storage.Offset(r.Next))}, s...)
+			s = append([]string{fmt.Sprintf("%s in %s", prose.Plural(r.Records, "record"), prose.Numbered(r.Batches, "batch", "batches")), offsetsText(storage.Offset(r.First), storage.Offset(r.Next))}, s...)
 		}
 		if !r.Clean {
 			s = append(s, "not closed in good order")
@@ -277,12 +278,12 @@ func (a *app) sayVerified(r *logReport) {
 	}
 	if t := r.Torn; t != nil {
 		fmt.Fprintf(a.out, "               torn tail: %s at byte %s of %s are no whole write; nothing of it was acknowledged, the next start cuts it\n",
-			plural(t.Bytes, "byte"), count(t.Position), t.Path)
+			prose.Plural(t.Bytes, "byte"), prose.Count(t.Position), t.Path)
 	}
 	for _, d := range r.Damage {
 		where := ""
 		if d.Path != "" {
-			where = fmt.Sprintf(" (%s, byte %s)", d.Path, count(d.Position))
+			where = fmt.Sprintf(" (%s, byte %s)", d.Path, prose.Count(d.Position))
 		}
 		fmt.Fprintf(a.out, "               %s cannot be read: %s%s\n", offsetsText(storage.Offset(d.Start), storage.Offset(d.End)), d.Reason, where)
 	}
@@ -312,7 +313,7 @@ func (a *app) sumUp(reports []*logReport) {
 	}
 	verdict := cmp.Or(strings.Join(verdicts, ", "), "no damage")
 	if strays > 0 {
-		verdict += ", " + plural(strays, "stray")
+		verdict += ", " + prose.Plural(strays, "stray")
 	}
-	fmt.Fprintf(a.out, "%s, %s: %s\n", plural(len(reports), "log"), plural(records, "record"), verdict)
+	fmt.Fprintf(a.out, "%s, %s: %s\n", prose.Plural(len(reports), "log"), prose.Plural(records, "record"), verdict)
 }

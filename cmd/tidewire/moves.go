@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -28,7 +29,7 @@ func toWorkJSON(w *adminv1.Work) workJSON {
 
 // copies is the number and the size of the replicas.
 func (w *workJSON) copies() string {
-	return fmt.Sprintf("%s (%s)", plural(w.Replicas, "replica"), size(w.Bytes))
+	return fmt.Sprintf("%s (%s)", prose.Plural(w.Replicas, "replica"), prose.Size(w.Bytes))
 }
 
 // moveJSON is a partition whose replicas are moving, as --json prints it.
@@ -59,10 +60,10 @@ func (m *moveJSON) progress() string {
 	case len(m.To) == 0:
 		return "removes a replica"
 	}
-	s := fmt.Sprintf("%s of %s", size(m.Copied), size(m.Bytes))
+	s := fmt.Sprintf("%s of %s", prose.Size(m.Copied), prose.Size(m.Bytes))
 	if m.PerSecond > 0 {
 		left := time.Duration(float64(m.Bytes-min(m.Copied, m.Bytes)) / float64(m.PerSecond) * float64(time.Second))
-		s += fmt.Sprintf(", %s/s, %s left", size(m.PerSecond), left.Round(time.Second))
+		s += fmt.Sprintf(", %s/s, %s left", prose.Size(m.PerSecond), left.Round(time.Second))
 	}
 	return s
 }
@@ -89,7 +90,7 @@ func numbers(nodes []uint64) string {
 	for _, n := range nodes {
 		s = append(s, strconv.FormatUint(n, 10))
 	}
-	return orDash(strings.Join(s, ","))
+	return prose.OrDash(strings.Join(s, ","))
 }
 
 // listMoves asks for the moves. Nodes of older versions have none.

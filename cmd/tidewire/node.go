@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -57,11 +58,11 @@ type limitJSON struct {
 func (l limitJSON) text() string {
 	switch l.Unit {
 	case "bytes":
-		return size(l.Value)
+		return prose.Size(l.Value)
 	case "ms":
-		return ageText(time.Duration(l.Value) * time.Millisecond)
+		return prose.Duration(time.Duration(l.Value) * time.Millisecond)
 	}
-	return count(l.Value)
+	return prose.Count(l.Value)
 }
 
 func (a *app) nodeShowCommand() *cobra.Command {
@@ -92,7 +93,7 @@ func (a *app) nodeShowCommand() *cobra.Command {
 
 func toNodeJSON(n *adminv1.Node) nodeJSON {
 	j := nodeJSON{ID: n.GetId(), Incarnation: n.GetIncarnation(), Cluster: n.GetClusterId(), Version: n.GetVersion(), Go: n.GetGoVersion(),
-		Platform: n.GetPlatform(), Addresses: append([]string{}, n.GetAddresses()...), Started: *timeOf(n.GetStartTime().AsTime()),
+		Platform: n.GetPlatform(), Addresses: append([]string{}, n.GetAddresses()...), Started: *prose.TimeOf(n.GetStartTime().AsTime()),
 		Uptime: n.GetUptime().AsDuration().Round(time.Millisecond).Seconds(), Draining: n.GetDraining(), Connections: n.GetConnections(),
 		Streams: n.GetStreams(), Partitions: n.GetPartitions(), Disk: diskJSON{n.GetDisk().GetTotalBytes(), n.GetDisk().GetFreeBytes()}, Limits: []limitJSON{}}
 	for _, l := range n.GetLimits() {
@@ -108,7 +109,7 @@ func (a *app) showNode(j *nodeJSON) {
 	}
 	disk := "not known"
 	if j.Disk.Total > 0 {
-		disk = fmt.Sprintf("%s free of %s", size(j.Disk.Free), size(j.Disk.Total))
+		disk = fmt.Sprintf("%s free of %s", prose.Size(j.Disk.Free), prose.Size(j.Disk.Total))
 	}
 	up := time.Duration(j.Uptime * float64(time.Second)).Truncate(time.Second)
 	a.details([][]string{
@@ -118,8 +119,8 @@ func (a *app) showNode(j *nodeJSON) {
 		{"listens", strings.Join(j.Addresses, " ")},
 		{"state", state},
 		{"up", fmt.Sprintf("%v, since %s", up, j.Started.Format(time.RFC3339))},
-		{"connections", count(j.Connections)},
-		{"streams", fmt.Sprintf("%s, %s", count(j.Streams), plural(j.Partitions, "partition"))},
+		{"connections", prose.Count(j.Connections)},
+		{"streams", fmt.Sprintf("%s, %s", prose.Count(j.Streams), prose.Plural(j.Partitions, "partition"))},
 		{"disk", disk},
 	})
 	rows := [][]string{{"LIMIT", "VALUE"}}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 func TestParseFrom(t *testing.T) {
@@ -74,43 +75,8 @@ func TestParseFrom(t *testing.T) {
 	}
 }
 
-func TestParseBytes(t *testing.T) {
-	for s, want := range map[string]uint64{
-		"0": 0, "4096": 4096, "4096B": 4096, "64KiB": 64 << 10, "64Ki": 64 << 10, "64kib": 64 << 10, "64KB": 64000, "64k": 64000,
-		"1.5MiB": 3 << 19, "10GiB": 10 << 30, "10 GB": 10e9, "2TiB": 2 << 40,
-	} {
-		if got, err := parseBytes(s); err != nil || got != want {
-			t.Errorf("%q: %d, %v; want %d", s, got, err, want)
-		}
-	}
-	for _, s := range []string{"", "-1", "lots", "KiB", "5bib", "5mm", "5i", "1e30", "99999999TiB", "0x10", "NaN"} {
-		if got, err := parseBytes(s); err == nil {
-			t.Errorf("%q is taken for %d", s, got)
-		}
-	}
-}
-
-func TestAge(t *testing.T) {
-	for s, want := range map[string]time.Duration{"90s": 90 * time.Second, "36h": 36 * time.Hour, "7d": 7 * 24 * time.Hour, "1.5d": 36 * time.Hour, "2w": 14 * 24 * time.Hour} {
-		if got, err := parseAge(s); err != nil || got != want {
-			t.Errorf("%q: %v, %v; want %v", s, got, err, want)
-		}
-	}
-	for d, want := range map[time.Duration]string{48 * time.Hour: "2d", 36 * time.Hour: "36h", 90 * time.Minute: "90m", 90 * time.Second: "1m30s"} {
-		if got := ageText(d); got != want {
-			t.Errorf("%v: %q, want %q", d, got, want)
-		}
-	}
-}
-
-func TestText(t *testing.T) {
+func TestQuoted(t *testing.T) {
 	for _, x := range []struct{ got, want string }{
-		{count(0), "0"}, {count(999), "999"}, {count(1000), "1,000"}, {count(uint64(1<<64 - 1)), "18,446,744,073,709,551,615"},
-		{size(0), "0 B"}, {size(1023), "1023 B"}, {size(1024), "1.00 KiB"}, {size(150 << 10), "150 KiB"}, {size(uint64(1<<64 - 1)), "16.0 EiB"},
-		{rate(3.14159), "3.14/s"}, {rate(999), "999/s"}, {rate(9999), "9999/s"}, {rate(12345), "12.3 k/s"}, {rate(1.5e6), "1.50 M/s"},
-		{span(0), "0.0 µs"}, {span(1500), "1.5 µs"}, {span(412 * time.Microsecond), "412 µs"}, {span(1250 * time.Microsecond), "1.25 ms"},
-		{span(12 * time.Second), "12.0 s"}, {span(90 * time.Second), "1m30s"},
-		{plural(1, "record"), "1 record"}, {plural(0, "record"), "0 records"}, {numbered(2, "batch", "batches"), "2 batches"},
 		{quoted([]byte("a\n\xff"), false), `"a\n\xff"`}, {quoted(bytes.Repeat([]byte("x"), 81), false), `"` + strings.Repeat("x", 80) + `"… 81 bytes`},
 	} {
 		if x.got != x.want {
@@ -288,7 +254,7 @@ func TestLineReaderLimit(t *testing.T) {
 		if b, err := l.next(); err != nil || len(b) != limit {
 			t.Errorf("limit %d: %d bytes, %v", limit, len(b), err)
 		}
-		if _, err := l.next(); err == nil || !strings.Contains(err.Error(), count(limit)) || l.line != 2 {
+		if _, err := l.next(); err == nil || !strings.Contains(err.Error(), prose.Count(limit)) || l.line != 2 {
 			t.Errorf("limit %d, line %d: %v", limit, l.line, err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // process is tidewire in a process of its own.
@@ -152,7 +153,7 @@ func TestServerKilled(t *testing.T) {
 		c.ok("pub", "s", fmt.Sprint(i))
 		p.signal(syscall.SIGKILL)
 		<-p.exited
-		want := fmt.Sprintf("%s in %s", plural(i+1, "record"), numbered(i+1, "batch", "batches"))
+		want := fmt.Sprintf("%s in %s", prose.Plural(i+1, "record"), prose.Numbered(i+1, "batch", "batches"))
 		if out := c.ok("log", "verify", dir); !strings.Contains(out, want) || !strings.Contains(out, "not closed in good order") {
 			t.Errorf("after the kill verify says\n%s", out)
 		}

@@ -20,6 +20,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/plaintext"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -169,7 +170,7 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		long = "longer"
 	} else {
 		m.Value = []byte(args[1])
-		long = plural(len(m.Value), "byte") + " long"
+		long = prose.Plural(len(m.Value), "byte") + " long"
 		v.noteFile(args[1])
 	}
 	if len(m.Value) > limit {
@@ -201,7 +202,7 @@ func (v *pub) input(ctx context.Context, limit int) ([]byte, error) {
 func (v *pub) noteFile(data string) {
 	name := strings.TrimPrefix(data, "@")
 	if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() && !v.quiet {
-		fmt.Fprintf(v.app.err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, v.subject, quoteArg(name))
+		fmt.Fprintf(v.app.err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, v.subject, prose.QuoteArg(name))
 	}
 }
 
@@ -212,7 +213,7 @@ func (v *pub) note(number int, line []byte) {
 	case v.quiet || v.noted:
 		return
 	case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
-		said = "line " + count(number) + " is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
+		said = "line " + prose.Count(number) + " is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
 	case number > 1:
 		return
 	case bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0:
@@ -283,7 +284,7 @@ func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) erro
 			stored = "was stored before"
 		}
 		fmt.Fprintf(v.app.out, stored+" in %s, partition %d, offset %d; %s, acknowledged after %s\n",
-			ack.Stream, ack.Partition, ack.Offset, restsOn(ack.Quorum, ack.Voters), span(took))
+			ack.Stream, ack.Partition, ack.Offset, restsOn(ack.Quorum, ack.Voters), prose.Span(took))
 	})
 }
 
@@ -325,7 +326,7 @@ func restsOn(quorum, voters int) string { return fmt.Sprintf("fsynced on %d of %
 // publishAdvice is what to do about an error of publishing.
 func (v *pub) publishAdvice(err error) string {
 	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) || errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
-		return fmt.Sprintf("make a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev makes them itself", quoteArg(v.subject))
+		return fmt.Sprintf("make a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev makes them itself", prose.QuoteArg(v.subject))
 	}
 	return advice(err)
 }
@@ -337,14 +338,6 @@ func (v *pub) worded(err error) error {
 		return fmt.Errorf("no stream captures it, and %q, its first token, can name none: allowed are 1 to 128 of A-Z a-z 0-9 _ - and dot", first)
 	}
 	return err
-}
-
-// quoteArg is s as a shell takes it.
-func quoteArg(s string) string {
-	if strings.ContainsAny(s, "*> '\"$`\\&;|<()") {
-		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-	}
-	return s
 }
 
 // refused words an error of publishing one record.
@@ -370,7 +363,7 @@ const splitIt = "split it, or store it elsewhere and publish a reference"
 
 // errTooLong names the most that a record can hold.
 func errTooLong(subject string, limit int) error {
-	return fmt.Errorf("a record on %s has room for %s bytes here", subject, count(limit))
+	return fmt.Errorf("a record on %s has room for %s bytes here", subject, prose.Count(limit))
 }
 
 // valueLimit is the longest value that fits a batch of so many bytes with the rest of m around it; -1: none does.
@@ -525,7 +518,7 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 
 // notRead says why the line that in is at is not published.
 func (v *pub) notRead(ctx context.Context, in *lineReader, err error) error {
-	at := "line " + count(in.line)
+	at := "line " + prose.Count(in.line)
 	switch {
 	case errors.Is(err, errStopped):
 		return context.Cause(ctx)

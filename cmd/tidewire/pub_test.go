@@ -12,6 +12,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // Everything that may stand in a record comes back as it was.
@@ -121,7 +122,7 @@ func TestPubRefused(t *testing.T) {
 	limit := valueLimit(&client.Message{Subject: "a"}, 1<<20)
 	for _, n := range []int{2 << 20, limit + 1} {
 		over := c.typing("fine\n" + strings.Repeat("x", n) + "\nnever read\n")
-		over.fails(exitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+count(limit)+" bytes here",
+		over.fails(exitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+prose.Count(limit)+" bytes here",
 			"the lines behind it were not published", "split it", "line 1 is stored; go on from line 2")
 	}
 	c.typing(strings.Repeat("x", limit)+"\n").ok("pub", "a", "-")

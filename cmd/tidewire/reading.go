@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // sizes are the bytes of the files of each log, and of all.
@@ -69,6 +71,6 @@ func (r *reading) progress(a *app, verb string) *progress {
 	began := time.Now()
 	return a.progress(verb, r.total, func() (int64, string) {
 		n := r.done()
-		return n, fmt.Sprintf("%s of %s, %s/s", size(n), size(r.total), size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
+		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.total), prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
 	})
 }

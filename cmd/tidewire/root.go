@@ -13,6 +13,8 @@ import (
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/spelling"
 )
 
 // app has the inputs, outputs and environment of a command.
@@ -120,7 +122,7 @@ func (a *app) root() *cobra.Command {
 			}
 		}
 		if name, unknown := strings.CutPrefix(err.Error(), "unknown flag: --"); unknown {
-			if near := nearest(name, flagNames(c)); near != "" {
+			if near := spelling.Nearest(name, flagNames(c)); near != "" {
 				err = fmt.Errorf("%w; did you mean --%s?", err, near)
 			}
 		}
@@ -233,7 +235,7 @@ func (a *app) refuseUnknown(c *cobra.Command) {
 			case len(args) == 0:
 				return usage(c, fmt.Errorf("an argument is missing: the usage is %s", c.UseLine()))
 			default:
-				return usage(c, fmt.Errorf("%s: the usage is %s", plural(len(args), "argument"), c.UseLine()))
+				return usage(c, fmt.Errorf("%s: the usage is %s", prose.Plural(len(args), "argument"), c.UseLine()))
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -102,10 +103,10 @@ func keepsOf(st *client.Stream, latest uint32) string {
 	}
 	var limits []string
 	if st.MaxBytes > 0 {
-		limits = append(limits, size(st.MaxBytes))
+		limits = append(limits, prose.Size(st.MaxBytes))
 	}
 	if st.MaxRecords > 0 {
-		limits = append(limits, plural(st.MaxRecords, "record"))
+		limits = append(limits, prose.Plural(st.MaxRecords, "record"))
 	}
 	if len(limits) > 0 {
 		text += ", also beyond its limit of " + strings.Join(limits, " or ") + " a partition"
@@ -124,13 +125,13 @@ func newestOfKey(latest uint32) string {
 func keeps(st *client.Stream) string {
 	var s []string
 	if st.MaxAge > 0 {
-		s = append(s, "the last "+ageText(st.MaxAge))
+		s = append(s, "the last "+prose.Duration(st.MaxAge))
 	}
 	if st.MaxBytes > 0 {
-		s = append(s, "the newest "+size(st.MaxBytes)+" a partition")
+		s = append(s, "the newest "+prose.Size(st.MaxBytes)+" a partition")
 	}
 	if st.MaxRecords > 0 {
-		s = append(s, "the newest "+plural(st.MaxRecords, "record")+" a partition")
+		s = append(s, "the newest "+prose.Plural(st.MaxRecords, "record")+" a partition")
 	}
 	switch len(s) {
 	case 0:
@@ -157,7 +158,7 @@ func (cn *connection) noStream(ctx context.Context, what, name string, err error
 	if i := slices.IndexFunc(gone, func(st *adminv1.Stream) bool { return st.Name == name }); i >= 0 {
 		st := gone[i] // the newest of that name
 		p.err = fmt.Errorf("the stream was deleted at %s; the node keeps its data (%s) until %s", st.DeleteTime.AsTime().UTC().Format(time.RFC3339),
-			size(st.DeletedBytes), st.PurgeTime.AsTime().UTC().Format(time.RFC3339))
+			prose.Size(st.DeletedBytes), st.PurgeTime.AsTime().UTC().Format(time.RFC3339))
 		p.todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
 			"`tidewire stream ls --deleted` lists all deleted streams", name, name)
 	}
@@ -247,7 +248,7 @@ func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams
 			}
 			fmt.Fprintf(a.err, "there are no streams%s; create one with `tidewire stream create NAME`\n", which)
 			if n := len(cn.deleted(ctx)); n > 0 {
-				fmt.Fprintf(a.err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", numbered(n, "stream is", "streams are"))
+				fmt.Fprintf(a.err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", prose.Numbered(n, "stream is", "streams are"))
 			}
 		default:
 			a.headed(streamRows(streams, latest, v.wide()))
@@ -285,7 +286,7 @@ func (a *app) listDeleted(c *cobra.Command, cn *connection, v *view, names bool)
 	for _, st := range streams {
 		j := adminJSON(st)
 		out = append(out, j)
-		rows = append(rows, []string{j.Name, strconv.FormatUint(j.ID, 10), strings.Join(j.Subjects, " "), size(j.Bytes),
+		rows = append(rows, []string{j.Name, strconv.FormatUint(j.ID, 10), strings.Join(j.Subjects, " "), prose.Size(j.Bytes),
 			j.DeletedAt.Format(time.RFC3339), j.PurgeAt.Format(time.RFC3339)})
 	}
 	return v.print(out, func() {

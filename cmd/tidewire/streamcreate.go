@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/proto/wire"
-
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func (a *app) streamCreateCommand() *cobra.Command {
@@ -134,7 +134,7 @@ func (cn *connection) createStream(ctx context.Context, cl *client.Client, cfg *
 
 // spreadOver says how many partitions a stream has, and on how many nodes.
 func spreadOver(st *client.Stream) string {
-	s := plural(len(st.Partitions), "partition")
+	s := prose.Plural(len(st.Partitions), "partition")
 	if st.Replicas > 1 {
 		s += fmt.Sprintf(" on %d nodes", st.Replicas)
 		if len(st.Partitions) > 1 {
@@ -157,9 +157,9 @@ func differences(cfg *client.StreamConfig, st *client.Stream, latest uint32) []s
 		subjects = []string{cfg.Name, cfg.Name + ".>"}
 	}
 	differ("captures", strings.Join(st.Subjects, " and "), strings.Join(subjects, " and "))
-	differ("has", plural(len(st.Partitions), "partition"), plural(cfg.Partitions, "partition"))
+	differ("has", prose.Plural(len(st.Partitions), "partition"), prose.Plural(cfg.Partitions, "partition"))
 	if cfg.Replicas != 0 {
-		differ("has", plural(st.Replicas, "replica"), plural(cfg.Replicas, "replica"))
+		differ("has", prose.Plural(st.Replicas, "replica"), prose.Plural(cfg.Replicas, "replica"))
 	}
 	wanted := client.Stream{MaxAge: cfg.MaxAge, MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
 	differ("keeps", keepsOf(st, latest), keepsOf(&wanted, uint32(cfg.KeepLatest)))

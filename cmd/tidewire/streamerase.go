@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -276,7 +277,7 @@ func (e *erasing) reason() string {
 		}
 	}
 	if e.unknown > 0 {
-		add(plural(e.unknown, "partition") + " without a leader")
+		add(prose.Plural(e.unknown, "partition") + " without a leader")
 	}
 	return strings.Join(all, "; ")
 }
@@ -286,9 +287,9 @@ func (e *erasing) progress() string {
 	for _, r := range e.replicas {
 		nodes[r.Node] = true
 	}
-	text := plural(len(nodes), "node") + " left"
+	text := prose.Plural(len(nodes), "node") + " left"
 	if left := e.left(); left > 0 {
-		text += ", " + size(left) + " to look at"
+		text += ", " + prose.Size(left) + " to look at"
 	}
 	if why := e.reason(); why != "" {
 		text += ", " + why

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -46,7 +47,7 @@ func (cn *connection) loses(ctx context.Context, st *adminv1.Stream, keep *admin
 			out.records += records
 			out.bytes += bytes
 			if records > 0 {
-				out.parts = append(out.parts, fmt.Sprintf("partition %d: about %s of %s (%s)", p.Number, count(records), plural(p.HighWatermark-p.StartOffset, "record"), size(bytes)))
+				out.parts = append(out.parts, fmt.Sprintf("partition %d: about %s of %s (%s)", p.Number, prose.Count(records), prose.Plural(p.HighWatermark-p.StartOffset, "record"), prose.Size(bytes)))
 			}
 		}
 		return nil
@@ -66,7 +67,7 @@ func archivedText(st *adminv1.Stream) string {
 	case bytes == 0: // the store or a partition may not have answered
 		return " on disk, and what it has in the object store"
 	}
-	return " on disk and " + size(bytes) + " in the object store"
+	return " on disk and " + prose.Size(bytes) + " in the object store"
 }
 
 // firstSince returns the offset of the first record stored after since. If there is none, it returns the offset that the next record
@@ -111,12 +112,12 @@ const mostParts = 10
 func (l *loss) text(stream string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes whole segments)\n",
-		count(l.records), plural(l.of, "record"), size(l.bytes), stream)
+		prose.Count(l.records), prose.Plural(l.of, "record"), prose.Size(l.bytes), stream)
 	for _, part := range l.parts[:min(len(l.parts), mostParts)] {
 		fmt.Fprintf(&b, "  %s\n", part)
 	}
 	if more := len(l.parts) - mostParts; more > 0 {
-		fmt.Fprintf(&b, "  and %s more\n", plural(more, "partition"))
+		fmt.Fprintf(&b, "  and %s more\n", prose.Plural(more, "partition"))
 	}
 	return b.String()
 }

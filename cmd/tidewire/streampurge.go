@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -22,7 +23,7 @@ type purged struct {
 }
 
 func (p *purged) text() string {
-	text := fmt.Sprintf("%s (%s)", plural(p.Records, "record"), size(p.Bytes))
+	text := fmt.Sprintf("%s (%s)", prose.Plural(p.Records, "record"), prose.Size(p.Bytes))
 	if p.AtLeast {
 		text = "at least " + text
 	}
@@ -70,7 +71,7 @@ the command has begun stays.`,
 				return err
 			}
 			question := fmt.Sprintf("Purge stream %s, number %d, deleted at %s? This permanently removes its data (%s).", gone.Name, gone.Id,
-				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339), size(gone.DeletedBytes)+archivedText(gone))
+				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339), prose.Size(gone.DeletedBytes)+archivedText(gone))
 			if err := cn.confirm(c, gone.Name, question, yes); err != nil {
 				return err
 			}

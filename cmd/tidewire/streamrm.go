@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -76,7 +77,7 @@ func removeQuestion(st *client.Stream, archived string, purge bool) string {
 	if unknown(st) > 0 {
 		return fmt.Sprintf("Delete stream %s? Its records, whose number is not known at present, will be %s.", st.Name, how)
 	}
-	return fmt.Sprintf("Delete stream %s? Its %s (%s) will be %s.", st.Name, plural(st.Records(), "record"), size(st.Bytes())+archived, how)
+	return fmt.Sprintf("Delete stream %s? Its %s (%s) will be %s.", st.Name, prose.Plural(st.Records(), "record"), prose.Size(st.Bytes())+archived, how)
 }
 
 // remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise
@@ -98,7 +99,7 @@ func (cn *connection) remove(ctx context.Context, st *client.Stream, purge bool)
 		}
 		got, err := s.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: st.Name, Etag: etag, RequestId: request})
 		if err == nil && got.Stream.GetPurgeTime() != nil {
-			out.PurgeAt = timeOf(got.Stream.PurgeTime.AsTime())
+			out.PurgeAt = prose.TimeOf(got.Stream.PurgeTime.AsTime())
 		}
 		return err
 	})

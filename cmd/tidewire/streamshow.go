@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -91,7 +92,7 @@ func (cn *connection) addErasures(ctx context.Context, st *streamJSON) {
 		got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: st.Name})
 		for _, e := range got.GetErasures() {
 			if began := e.GetBeginTime(); began != nil && (st.ErasingSince == nil || began.AsTime().Before(*st.ErasingSince)) {
-				st.ErasingSince = timeOf(began.AsTime())
+				st.ErasingSince = prose.TimeOf(began.AsTime())
 			}
 			for _, r := range e.Replicas {
 				if !slices.Contains(st.Erasing, r.Node) {
@@ -127,9 +128,9 @@ func (r *replicaJSON) text() string {
 	case r.Role == "":
 		return node + " (down)"
 	case !r.Reachable:
-		return fmt.Sprintf("%s (down, lacks %s)", node, count(r.Lag))
+		return fmt.Sprintf("%s (down, lacks %s)", node, prose.Count(r.Lag))
 	case r.Lag > 0:
-		return fmt.Sprintf("%s (lacks %s)", node, count(r.Lag))
+		return fmt.Sprintf("%s (lacks %s)", node, prose.Count(r.Lag))
 	}
 	return node
 }
@@ -152,7 +153,7 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 		facts = append(facts, []string{"restoring", "from a backup; it takes no new records until that is done"})
 	}
 	if j.tiering != nil {
-		facts = append(facts, []string{"object store", size(j.Archived) + tierText(j.tiering, "; ")})
+		facts = append(facts, []string{"object store", prose.Size(j.Archived) + tierText(j.tiering, "; ")})
 	}
 	if text := j.erasing(); text != "" {
 		facts = append(facts, []string{"erasing", text})
@@ -170,8 +171,8 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 		if p.Leader != 0 {
 			leader = fmt.Sprintf("node %d %s", p.Leader, p.LeaderAddress)
 		}
-		row := []string{strconv.Itoa(int(p.Number)), count(p.LogStart), count(p.HighWatermark), count(p.HighWatermark - p.LogStart),
-			size(p.Bytes), strings.TrimSpace(leader)}
+		row := []string{strconv.Itoa(int(p.Number)), prose.Count(p.LogStart), prose.Count(p.HighWatermark), prose.Count(p.HighWatermark - p.LogStart),
+			prose.Size(p.Bytes), strings.TrimSpace(leader)}
 		if p.Leader == 0 {
 			row = []string{row[0], "?", "?", "?", "?", leader}
 		}

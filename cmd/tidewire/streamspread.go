@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -32,7 +33,7 @@ func (s *spread) check(c *cobra.Command) error {
 	case c.Flags().Changed("replicas") && (s.replicas < 1 || s.replicas > wire.MaxReplicas):
 		return fmt.Errorf("--replicas %d is not 1 to %d", s.replicas, wire.MaxReplicas)
 	case c.Flags().Changed("partitions") && (s.partitions < 1 || s.partitions > wire.MaxPartitions):
-		return fmt.Errorf("--partitions %d is not 1 to %s", s.partitions, count(wire.MaxPartitions))
+		return fmt.Errorf("--partitions %d is not 1 to %s", s.partitions, prose.Count(wire.MaxPartitions))
 	case s.noWait && s.replicas == 0:
 		return errors.New("--no-wait needs --replicas: the other changes are made at once")
 	}
@@ -68,9 +69,9 @@ func spreadText(now *adminv1.Stream, s *spread, mask *fieldmaskpb.FieldMask, wor
 	var b strings.Builder
 	if slices.Contains(mask.Paths, "replicas") {
 		if s.replicas == uint64(now.Replicas) {
-			fmt.Fprintf(&b, "stream %s already asks for %s of each partition", now.Name, plural(s.replicas, "replica"))
+			fmt.Fprintf(&b, "stream %s already asks for %s of each partition", now.Name, prose.Plural(s.replicas, "replica"))
 		} else {
-			fmt.Fprintf(&b, "stream %s gets %s of each partition instead of %d", now.Name, plural(s.replicas, "replica"), now.Replicas)
+			fmt.Fprintf(&b, "stream %s gets %s of each partition instead of %d", now.Name, prose.Plural(s.replicas, "replica"), now.Replicas)
 		}
 		if work.Replicas > 0 {
 			fmt.Fprintf(&b, ": the nodes copy %s", work.copies())
@@ -86,9 +87,9 @@ func spreadText(now *adminv1.Stream, s *spread, mask *fieldmaskpb.FieldMask, wor
 	}
 	if slices.Contains(mask.Paths, "partitions") {
 		if s.partitions == uint64(now.Partitions) {
-			fmt.Fprintf(&b, "stream %s already has %s\n", now.Name, plural(s.partitions, "partition"))
+			fmt.Fprintf(&b, "stream %s already has %s\n", now.Name, prose.Plural(s.partitions, "partition"))
 		} else {
-			fmt.Fprintf(&b, "stream %s gets %s instead of %s, and can never have fewer again\n", now.Name, plural(s.partitions, "partition"), count(now.Partitions))
+			fmt.Fprintf(&b, "stream %s gets %s instead of %s, and can never have fewer again\n", now.Name, prose.Plural(s.partitions, "partition"), prose.Count(now.Partitions))
 		}
 		if hasRecords && s.partitions > uint64(now.Partitions) {
 			danger = true

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -64,10 +65,10 @@ func (j *streamJSON) setTiering(s *adminv1.Stream) {
 func tierText(t *adminv1.Tiering, separator string) string {
 	var when []string
 	if after := t.GetAfter().AsDuration(); after > 0 {
-		when = append(when, "after "+ageText(after))
+		when = append(when, "after "+prose.Duration(after))
 	}
 	if t.GetLocalBytes() > 0 {
-		when = append(when, "if a partition has more than "+size(t.LocalBytes)+" on disk")
+		when = append(when, "if a partition has more than "+prose.Size(t.LocalBytes)+" on disk")
 	}
 	switch {
 	case t == nil:

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -21,8 +22,8 @@ func unknown(st *client.Stream) (n int) {
 	return n
 }
 
-func recordsOf(st *client.Stream) string { return asKnown(st, count(st.Records())) }
-func bytesOf(st *client.Stream) string   { return asKnown(st, size(st.Bytes())) }
+func recordsOf(st *client.Stream) string { return asKnown(st, prose.Count(st.Records())) }
+func bytesOf(st *client.Stream) string   { return asKnown(st, prose.Size(st.Bytes())) }
 
 // asKnown is the sum of something over all partitions, as far as it is known.
 func asKnown(st *client.Stream, sum string) string {
@@ -32,7 +33,7 @@ func asKnown(st *client.Stream, sum string) string {
 	case len(st.Partitions):
 		return "?"
 	default:
-		return fmt.Sprintf("%s (%s not known)", sum, plural(n, "partition"))
+		return fmt.Sprintf("%s (%s not known)", sum, prose.Plural(n, "partition"))
 	}
 }
 

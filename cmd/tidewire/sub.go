@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -223,7 +224,7 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 		}
 	}
 	if partitions > 1 {
-		return &problem{id: explain.OffsetOfMany, what: fmt.Sprintf("cannot read %s from offset %s", filter, count(offset)),
+		return &problem{id: explain.OffsetOfMany, what: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
 			err:  fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
 			todo: "give --from " + elsewhere + "; an offset goes with a filter that selects one stream of one partition: see `tidewire stream ls`"}
 	}
@@ -235,9 +236,9 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 		return errNotServed(of, &p)
 	}
 	if offset > p.HighWatermark {
-		return &problem{id: explain.OffsetBeyond, what: fmt.Sprintf("cannot read %s from offset %s", filter, count(offset)),
+		return &problem{id: explain.OffsetBeyond, what: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
 			err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", of.Name, p.Number,
-				offsetsText(storage.Offset(p.LogStart), storage.Offset(p.HighWatermark)), count(p.HighWatermark)),
+				offsetsText(storage.Offset(p.LogStart), storage.Offset(p.HighWatermark)), prose.Count(p.HighWatermark)),
 			todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere)}
 	}
 	return nil
@@ -260,7 +261,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	if v.count > 0 && !(v.app.terminal && v.app.width > 0) { // a terminal shows the records themselves
 		bar := v.app.progress("read", int64(v.count), func() (int64, string) {
 			n := read.Load()
-			return int64(n), fmt.Sprintf("%s, %s", plural(n, "record"), rate(float64(n)/time.Since(began).Seconds()))
+			return int64(n), fmt.Sprintf("%s, %s", prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
 		})
 		defer bar.stop()
 	}
@@ -297,9 +298,9 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		took := time.Since(began)
 		of := ""
 		if records < v.count {
-			of = " of " + count(v.count)
+			of = " of " + prose.Count(v.count)
 		}
-		fmt.Fprintf(v.app.err, "%s%s, %s in %s\n", plural(records, "record"), of, size(bytes), span(took))
+		fmt.Fprintf(v.app.err, "%s%s, %s in %s\n", prose.Plural(records, "record"), of, prose.Size(bytes), prose.Span(took))
 	}
 	switch {
 	case failed != nil:
@@ -309,7 +310,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	case ctx.Err() != nil && (records < v.count || v.noFollow):
 		return errSilent(exitInterrupted)
 	case v.noFollow && records < v.count:
-		return &problem{id: explain.TooFew, what: fmt.Sprintf("there are fewer records than asked for: %s of %s", count(records), count(v.count))}
+		return &problem{id: explain.TooFew, what: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
 	}
 	return nil
 }
@@ -329,7 +330,7 @@ func (v *sub) passable(err error) bool {
 	case !ok:
 		return false
 	case errors.Is(err, client.ErrOffsetRange), errors.Is(err, client.ErrDataLoss):
-		fmt.Fprintf(v.app.err, "%s %s; going on at offset %s\n", v.app.red("missing:"), reason(err), count(e.Value))
+		fmt.Fprintf(v.app.err, "%s %s; going on at offset %s\n", v.app.red("missing:"), reason(err), prose.Count(e.Value))
 	case errors.Is(err, client.ErrChecksum):
 		fmt.Fprintf(v.app.err, "%s %s; asking for it again\n", v.app.red("damaged on the way:"), reason(err))
 	default:

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -51,7 +52,7 @@ type createdJSON struct {
 }
 
 func toTokenJSON(t *adminv1.Token) tokenJSON {
-	return tokenJSON{t.Id, t.Who, t.Node, *timeOf(t.CreateTime.AsTime()), *timeOf(t.ExpireTime.AsTime())}
+	return tokenJSON{t.Id, t.Who, t.Node, *prose.TimeOf(t.CreateTime.AsTime()), *prose.TimeOf(t.ExpireTime.AsTime())}
 }
 
 func (t *tokenJSON) holder() string {

@@ -11,6 +11,8 @@ import (
 	"github.com/mattn/go-runewidth"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const topKeys = `  1 2 3, tab     streams, consumers, nodes; also :streams, :consumers, :nodes
@@ -77,7 +79,7 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 		case codes.Unavailable, codes.DeadlineExceeded:
 			t.failure = "no node answers"
 		default:
-			t.failure = printable(status.Convert(msg.err).Message())
+			t.failure = prose.Printable(status.Convert(msg.err).Message())
 		}
 		next = t.takeNext()
 	case tea.KeyPressMsg:
@@ -147,7 +149,7 @@ func (t *topScreen) edit(key tea.KeyPressMsg) (quit bool) {
 		runes := []rune(t.typed)
 		t.typed = string(runes[:max(len(runes)-1, 0)])
 	default:
-		t.typed += printable(key.Text)
+		t.typed += prose.Printable(key.Text)
 	}
 	if prompt == "/" {
 		t.filter, t.page = t.typed, nil

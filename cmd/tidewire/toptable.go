@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const (
@@ -75,7 +77,7 @@ func (s *snapshot) top(order string) *topJSON {
 		kinds[f.About] = append(kinds[f.About], f.Kind)
 	}
 	trouble := func(about string) []string { return append([]string{}, slices.Compact(kinds[about])...) }
-	top := &topJSON{Time: *timeOf(s.now), State: r.Findings.summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}
+	top := &topJSON{Time: *prose.TimeOf(s.now), State: r.Findings.summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}
 	for _, st := range s.streams {
 		a, lag := st.activity, time.Duration(0)
 		for _, c := range st.consumers {
@@ -124,9 +126,9 @@ type topRow struct {
 // table returns the head and the rows of a table.
 func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	add := func(kind, name string, trouble []string, cells ...string) {
-		cells = slices.Concat([]string{name}, cells, []string{orDash(strings.Join(trouble, " "))})
+		cells = slices.Concat([]string{name}, cells, []string{prose.OrDash(strings.Join(trouble, " "))})
 		for i := range cells {
-			cells[i] = printable(cells[i])
+			cells[i] = prose.Printable(cells[i])
 		}
 		rows = append(rows, topRow{target{kind, name}, cells, len(trouble) > 0})
 	}
@@ -134,20 +136,20 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	case topStreams:
 		head = []string{"STREAM", "RATE", "BYTES", "ACK", "SIZE", "READERS", "LAG", "TROUBLE"}
 		for _, r := range t.Streams {
-			add(kindStream, r.Name, r.Trouble, rate(r.Rate), size(uint64(r.ByteRate))+"/s", secondsText(r.Ack, span), size(r.Bytes), count(int(r.Subscriptions)+r.Consumers),
-				secondsText(r.Lag, roughly))
+			add(kindStream, r.Name, r.Trouble, prose.Rate(r.Rate), prose.Size(uint64(r.ByteRate))+"/s", secondsText(r.Ack, prose.Span), prose.Size(r.Bytes), prose.Count(int(r.Subscriptions)+r.Consumers),
+				secondsText(r.Lag, prose.Roughly))
 		}
 	case topConsumers:
 		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LEFT", "LAG", "TROUBLE"}
 		for _, r := range t.Consumers {
-			add(kindConsumer, r.Name, r.Trouble, someNames(r.Streams), count(r.Members), rate(r.Rate), count(r.Left), secondsText(r.Lag, roughly))
+			add(kindConsumer, r.Name, r.Trouble, prose.SomeNames(r.Streams), prose.Count(r.Members), prose.Rate(r.Rate), prose.Count(r.Left), secondsText(r.Lag, prose.Roughly))
 		}
 	case topNodes:
 		head = []string{"NODE", "ADDRESS", "LEADS", "RATE", "STORES", "SYNC", "LAG", "FREE", "TROUBLE"}
 		for _, r := range t.Nodes {
 			cells := []string{r.Address, "-", "-", "-", "-", "-", "-"}
 			if r.Reachable {
-				cells = []string{r.Address, count(r.Leads), rate(r.Rate), size(uint64(r.Stored)) + "/s", secondsText(r.Sync, span), count(r.Lag), size(r.Free)}
+				cells = []string{r.Address, prose.Count(r.Leads), prose.Rate(r.Rate), prose.Size(uint64(r.Stored)) + "/s", secondsText(r.Sync, prose.Span), prose.Count(r.Lag), prose.Size(r.Free)}
 			}
 			add(kindNode, strconv.FormatUint(r.ID, 10), r.Trouble, cells...)
 		}

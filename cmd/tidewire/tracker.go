@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // tracker follows records from the hand-over to the ack.
@@ -117,21 +118,21 @@ func (t *tracker) fate() *fate {
 		stored = linesText(1, before) + " stored"
 	}
 	if t.ackedUpTo > next { // others came after one that failed
-		stored += fmt.Sprintf(", and of the lines from %s to %s some", count(next+1), count(t.ackedUpTo))
+		stored += fmt.Sprintf(", and of the lines from %s to %s some", prose.Count(next+1), prose.Count(t.ackedUpTo))
 	}
 	if t.unknownFrom > 0 {
 		unknown := linesText(t.unknownFrom, t.unknownUpTo)
 		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")
 		return &fate{&before, 0, fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then go on behind what is there", stored, unknown)}
 	}
-	return &fate{&before, next, fmt.Sprintf("%s; go on from line %s", stored, count(next))}
+	return &fate{&before, next, fmt.Sprintf("%s; go on from line %s", stored, prose.Count(next))}
 }
 
 func linesText(from, to int) string {
 	if from == to {
-		return fmt.Sprintf("line %s is", count(from))
+		return fmt.Sprintf("line %s is", prose.Count(from))
 	}
-	return fmt.Sprintf("lines %s-%s are", count(from), count(to))
+	return fmt.Sprintf("lines %s-%s are", prose.Count(from), prose.Count(to))
 }
 
 func (t *tracker) done(f *inFlight, ack client.Ack, err error, cancel context.CancelCauseFunc) {
@@ -175,7 +176,7 @@ func (t *tracker) failure() error {
 func (t *tracker) progress() (done int64, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.read, fmt.Sprintf("%s acknowledged, %s", plural(t.acked, "record"), rate(float64(t.acked)/time.Since(t.began).Seconds()))
+	return t.read, fmt.Sprintf("%s acknowledged, %s", prose.Plural(t.acked, "record"), prose.Rate(float64(t.acked)/time.Since(t.began).Seconds()))
 }
 
 // watch ends everything when something is in flight and no ack has come for so long. The function it
@@ -191,7 +192,9 @@ func (t *tracker) watch(timeout time.Duration, cancel context.CancelCauseFunc) (
 // errNoAck is what unwraps to it that records are on their way, and no ack came.
 var errNoAck = errors.New("no ack came")
 
-func noAck(timeout time.Duration) error { return fmt.Errorf("%w for %s", errNoAck, span(timeout)) }
+func noAck(timeout time.Duration) error {
+	return fmt.Errorf("%w for %s", errNoAck, prose.Span(timeout))
+}
 
 // pubSummary is the result of publishing many records, as --json prints it.
 type pubSummary struct {
@@ -220,11 +223,11 @@ func (s pubSummary) String() string {
 	if s.Records == 0 {
 		return "nothing to publish: the input was empty"
 	}
-	records := plural(s.Records, "record")
+	records := prose.Plural(s.Records, "record")
 	if s.Duplicates > 0 {
-		records += fmt.Sprintf(" (%s stored before)", count(s.Duplicates))
+		records += fmt.Sprintf(" (%s stored before)", prose.Count(s.Duplicates))
 	}
 	return fmt.Sprintf("%s, %s in %s: %s, %s/s; ack p50 %s, p99 %s; every ack: %s",
-		records, size(s.Bytes), span(s.Took), rate(s.PerSecond), size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))),
-		span(s.Latency.P50), span(s.Latency.P99), restsOn(s.Quorum, s.Voters))
+		records, prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond), prose.Size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))),
+		prose.Span(s.Latency.P50), prose.Span(s.Latency.P99), restsOn(s.Quorum, s.Voters))
 }

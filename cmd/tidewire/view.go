@@ -122,3 +122,11 @@ func choose(c *cobra.Command, f *pflag.FlagSet, value *string, name, short strin
 	f.VarP(choice{value, allowed}, name, short, usage)
 	_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp)) // fails for unknown flags alone
 }
+
+// writeJSON writes v as one object, for programs.
+func writeJSON(w io.Writer, v any) error {
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
+}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/spelling"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -65,7 +67,7 @@ func (a *app) whyCommand() *cobra.Command {
 func connectionFlags(c *cobra.Command) (flags [][2]string) {
 	for _, name := range []string{"server", "context", "certs", "token-file"} {
 		if f := c.Flags().Lookup(name); f.Changed {
-			flags = append(flags, [2]string{"--" + name, quoteArg(f.Value.String())})
+			flags = append(flags, [2]string{"--" + name, prose.QuoteArg(f.Value.String())})
 		}
 	}
 	return flags
@@ -110,7 +112,7 @@ func (s *snapshot) why(t target) *report {
 		s.whyCluster(r)
 	}
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
-	r.State, r.Findings = printable(r.State), r.Findings.sorted(r.About)
+	r.State, r.Findings = prose.Printable(r.State), r.Findings.sorted(r.About)
 	r.OK = len(r.Findings.serious()) == 0
 	return r
 }
@@ -132,7 +134,7 @@ func (s *snapshot) whyCluster(r *report) {
 	for _, st := range s.deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
-	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, plural(len(s.nodes), "node"), plural(len(s.streams), "stream"), plural(len(s.consumers), "consumer"), rate(published))
+	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.nodes), "node"), prose.Plural(len(s.streams), "stream"), prose.Plural(len(s.consumers), "consumer"), prose.Rate(published))
 	if s.unanswered {
 		r.State += "; the consumers of partitions without a leader are not known"
 	}
@@ -193,9 +195,9 @@ func (s *snapshot) whySubject(r *report, filter string) {
 			s.examineConsumer(&r.Findings, c)
 		}
 	}
-	r.State = "goes to stream " + someNames(names) + "; no consumer has a filter that matches it"
+	r.State = "goes to stream " + prose.SomeNames(names) + "; no consumer has a filter that matches it"
 	if len(readers) > 0 {
-		r.State = "goes to stream " + someNames(names) + ", and to consumer " + someNames(readers)
+		r.State = "goes to stream " + prose.SomeNames(names) + ", and to consumer " + prose.SomeNames(readers)
 	}
 }
 
@@ -208,10 +210,10 @@ func (s *snapshot) explainUncaptured(found *findings, filter string) {
 	for _, t := range s.targets() {
 		names = append(names, t.name)
 	}
-	if near := nearest(filter, names); near != "" {
+	if near := spelling.Nearest(filter, names); near != "" {
 		f.do("If you meant "+near+":", "why", near)
-	} else if st := s.named[nearest(first, names)]; st != nil {
-		f.because("Stream %s captures %s.", st.Name, someNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", st.Name, "--add-subject", filter)
+	} else if st := s.named[spelling.Nearest(first, names)]; st != nil {
+		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", st.Name, "--add-subject", filter)
 	}
 	f.do("Create a stream for it:", "stream", "create", "NAME", "--subject", filter)
 	for _, st := range s.deleted {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -14,7 +15,7 @@ func aboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
 
 // describeConsumer says what a consumer does at present.
 func (s *snapshot) describeConsumer(c *adminv1.Consumer) string {
-	return fmt.Sprintf("reads %s with %s; finishes %s; %s", someNames(c.Filters), plural(len(c.Members), "member"), rate(c.Speed), s.left(c))
+	return fmt.Sprintf("reads %s with %s; finishes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c))
 }
 
 // left says what a consumer has not finished.
@@ -22,12 +23,12 @@ func (s *snapshot) left(c *adminv1.Consumer) string {
 	if c.Lag.GetRecords() == 0 {
 		return "nothing left"
 	}
-	said := plural(c.Lag.Records, "record") + " left"
+	said := prose.Plural(c.Lag.Records, "record") + " left"
 	if c.Lag.AtMost {
 		said = "at most " + said
 	}
 	if c.Lag.Oldest != nil {
-		said += ", the oldest " + roughly(s.lag(c)) + " old"
+		said += ", the oldest " + prose.Roughly(s.lag(c)) + " old"
 	}
 	return said
 }
@@ -62,17 +63,17 @@ func (s *snapshot) examineConsumer(found *findings, c *adminv1.Consumer) {
 func (s *snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
 	p := c.MostIdle
 	f := found.add(levelProblem, "consumer-stuck", aboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
-		roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
+		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	switch {
 	case c.Queue == nil && p.Owner != "":
 		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, max(p.Position, p.StartOffset))
 	case p.InFlight > 0 || p.Waiting > 0:
-		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", plural(p.InFlight, "record"), numbered(p.Waiting, "is", "are"))
+		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
 		if c.Queue.GetMaxDeliveries() == 0 {
 			f.because("The queue never gives up a record that fails.")
 		}
 	default:
-		f.because("Its programs are connected, but ask for no records: %s.", someNames(c.Members))
+		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
 	f.do("Look at the log of the program, and restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil {
@@ -88,10 +89,10 @@ func (s *snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
 	for _, st := range s.streamsOf(c) {
 		arriving += st.activity.PublishedRecords
 	}
-	f := found.add(levelWarning, "consumer-behind", aboutConsumer(c), "Consumer %s is %s behind.", c.Name, roughly(s.lag(c))).
-		because("It has %s. It finishes %s, and its streams get %s.", s.left(c), rate(c.Speed), rate(arriving))
+	f := found.add(levelWarning, "consumer-behind", aboutConsumer(c), "Consumer %s is %s behind.", c.Name, prose.Roughly(s.lag(c))).
+		because("It has %s. It finishes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(arriving))
 	if gain := c.Speed - arriving; gain > 0 && float64(c.Lag.Records)/gain < fullLater.Seconds() {
-		f.because("At these rates it catches up in %s.", roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
+		f.because("At these rates it catches up in %s.", prose.Roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
 	} else {
 		f.because("At these rates it does not catch up.")
 	}
@@ -112,12 +113,12 @@ func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
 	for _, st := range s.streamsOf(c) {
 		var loses *time.Time
 		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && len(c.Streams) == 1 && s.lag(c) > age/4*3 {
-			loses = timeOf(c.Lag.Oldest.AsTime().Add(age))
+			loses = prose.TimeOf(c.Lag.Oldest.AsTime().Add(age))
 		}
 		for _, n := range s.nodes {
 			for _, f := range n.activity.GetConsumerForecasts() {
 				if f.Consumer == c.Name && f.Stream == st.Name && f.LosesTime != nil && (loses == nil || f.LosesTime.AsTime().Before(*loses)) {
-					loses = timeOf(f.LosesTime.AsTime())
+					loses = prose.TimeOf(f.LosesTime.AsTime())
 				}
 			}
 		}
@@ -130,7 +131,7 @@ func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
 		} else if r.GetMaxAge() == nil {
 			flag, value = "--max-records", "N"
 		}
-		found.add(levelWarning, "consumer-losing", aboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when(loses, s.now)).
+		found.add(levelWarning, "consumer-losing", aboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, prose.When(loses, s.now)).
 			because("The stream %s, whether consumers have finished the records or not.", st.keeps()).
 			do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, flag, value)
 	}
@@ -139,16 +140,16 @@ func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
 // examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.
 func examineMembers(found *findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
-		found.add(levelProblem, "consumer-unserved", aboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, plural(c.UnknownPartitions, "partition")).
+		found.add(levelProblem, "consumer-unserved", aboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
 			do("Look at the whole cluster:", "why")
 		return
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {
-		found.add(levelNote, "consumer-spare", aboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, plural(len(c.Members), "member"), plural(c.Partitions, "partition")).
+		found.add(levelNote, "consumer-spare", aboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
 			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", c.Name)
 	}
 	if c.Lag.GetRecords() == 0 {
-		found.add(levelNote, "consumer-caught-up", aboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, someNames(c.Filters)).
+		found.add(levelNote, "consumer-caught-up", aboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
 			because("Its programs get only new records.").do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
 	}
 }

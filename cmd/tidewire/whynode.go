@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -33,15 +34,15 @@ func (n *nodeState) describe() string {
 	if !n.Reachable {
 		return n.Address + " does not answer"
 	}
-	said := fmt.Sprintf("%s leads %s of its %s", n.Address, count(n.Leads), plural(n.Partitions, "partition"))
+	said := fmt.Sprintf("%s leads %s of its %s", n.Address, prose.Count(n.Leads), prose.Plural(n.Partitions, "partition"))
 	if a := n.activity; a != nil {
-		said += fmt.Sprintf(", stores %s/s", size(uint64(a.StoredBytes)))
+		said += fmt.Sprintf(", stores %s/s", prose.Size(uint64(a.StoredBytes)))
 		if a.Sync != nil {
-			said += ", syncs in " + span(a.Sync.AsDuration())
+			said += ", syncs in " + prose.Span(a.Sync.AsDuration())
 		}
 	}
 	if n.Disk != nil {
-		said += fmt.Sprintf(", and has %s free", size(n.Disk.FreeBytes))
+		said += fmt.Sprintf(", and has %s free", prose.Size(n.Disk.FreeBytes))
 	}
 	return said
 }
@@ -110,10 +111,10 @@ func (s *snapshot) explainDown(f *finding, n *nodeState, advice string) {
 	}
 	f.because("The node is stopped, hangs, or is cut off from the node that was asked.")
 	if len(stopped) > 0 {
-		f.because("These streams have partitions that take no publishes: %s.", someNames(stopped))
+		f.because("These streams have partitions that take no publishes: %s.", prose.SomeNames(stopped))
 	}
 	if len(weakened) > 0 {
-		f.because("These streams work with fewer replicas: %s.", someNames(weakened))
+		f.because("These streams work with fewer replicas: %s.", prose.SomeNames(weakened))
 	}
 	f.do("Ask the node itself:", "health", "--server", n.Address).do(advice)
 }
@@ -131,14 +132,14 @@ func (s *snapshot) examineLeads(found *findings, n *nodeState) {
 		}
 	}
 	if leaders > 1 && int(n.Leads) > leads*3/(2*leaders)+2 {
-		found.add(levelNote, "node-leads-much", n.about(), "Node %d leads %s of %s.", n.Id, count(n.Leads), plural(leads, "partition")).
+		found.add(levelNote, "node-leads-much", n.about(), "Node %d leads %s of %s.", n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
 			because("A leader takes all publishes of its partitions, and serves their consumers.").do("Spread the work:", "cluster", "rebalance")
 	}
 }
 
 // examineSpace finds a disk that is full, or will be.
 func (s *snapshot) examineSpace(found *findings, n *nodeState) {
-	a, free := n.activity, size(n.Disk.GetFreeBytes())
+	a, free := n.activity, prose.Size(n.Disk.GetFreeBytes())
 	forecast, stream := a.DiskForecast, ""
 	var f *finding
 	switch {
@@ -147,15 +148,15 @@ func (s *snapshot) examineSpace(found *findings, n *nodeState) {
 			because("%s are free. Publishing continues by itself when there is space.", free)
 		stream = a.LargestStream
 	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < fullSoon):
-		f = found.add(levelWarning, "disk-filling", n.about(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, roughly(a.FullAfter.AsDuration())).
-			because("The node stores %s/s, and %s are free. It will then refuse publishes.", size(uint64(a.StoredBytes)), free)
+		f = found.add(levelWarning, "disk-filling", n.about(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
+			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free)
 		stream = a.FillingStream
 	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.now) < fullLater:
 		at, will := forecast.FullTime, "will probably be"
 		if at == nil {
 			at, will = forecast.AlarmTime, "may be"
 		}
-		f = found.add(levelWarning, "disk-filling", n.about(), "The disk of node %d %s full %s.", n.Id, will, when(timeOf(at.AsTime()), s.now)).
+		f = found.add(levelWarning, "disk-filling", n.about(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.now)).
 			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
 		stream = forecast.Stream
 	default:
@@ -163,7 +164,7 @@ func (s *snapshot) examineSpace(found *findings, n *nodeState) {
 	}
 	if st := s.named[stream]; st != nil {
 		if a.DiskFull {
-			f.because("Stream %s uses most, %s, and %s.", stream, size(a.LargestBytes), st.keeps())
+			f.because("Stream %s uses most, %s, and %s.", stream, prose.Size(a.LargestBytes), st.keeps())
 		} else {
 			f.because("Stream %s grows most, and %s.", stream, st.keeps())
 		}
@@ -198,11 +199,11 @@ func (s *snapshot) examineSpeed(found *findings, n *nodeState) {
 	var f *finding
 	switch {
 	case a.WriteAge.AsDuration() > hangingWrite:
-		f = found.add(levelProblem, "disk-hangs", n.about(), "The disk of node %d hangs: a write has been running for %s.", n.Id, roughly(a.WriteAge.AsDuration()))
+		f = found.add(levelProblem, "disk-hangs", n.about(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration()))
 	case slower:
-		f = found.add(levelWarning, "disk-slow", n.about(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, span(sync), span(others))
+		f = found.add(levelWarning, "disk-slow", n.about(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
 	case sync >= slowSync:
-		f = found.add(levelWarning, "disk-slow", n.about(), "The disk of node %d is slow: a sync takes %s.", n.Id, span(sync))
+		f = found.add(levelWarning, "disk-slow", n.about(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync))
 	}
 	if f != nil {
 		f.because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another program.").
@@ -241,10 +242,10 @@ func examineDeleting(found *findings, n *nodeState) {
 // examineDeleted adds a deleted stream, which still uses space.
 func (s *snapshot) examineDeleted(found *findings, st *adminv1.Stream) *finding {
 	f := found.add(levelNote, "stream-deleted", "stream "+st.Name, "Stream %s (#%d) was deleted %s ago, and its records are still on disk.", st.Name, st.Id,
-		roughly(max(s.now.Sub(st.DeleteTime.AsTime()), 0)))
+		prose.Roughly(max(s.now.Sub(st.DeleteTime.AsTime()), 0)))
 	if st.DeletedBytes > 0 {
-		f.because("They use %s on the node that was asked.", size(st.DeletedBytes))
+		f.because("They use %s on the node that was asked.", prose.Size(st.DeletedBytes))
 	}
-	return f.because("Nobody can publish to it or read it. It is purged %s.", when(timeOf(st.PurgeTime.AsTime()), s.now)).
+	return f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.now)).
 		do("Bring it back:", "stream", "undelete", "--id", st.Id).do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)
 }

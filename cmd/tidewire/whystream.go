@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const (
@@ -20,11 +22,11 @@ func (st *streamState) about() string { return "stream " + st.Name }
 // describe says what happens in the stream at present.
 func (st *streamState) describe() string {
 	a := st.activity
-	said := fmt.Sprintf("%s (%s) in %s; %s published", plural(a.Records, "record"), size(a.Bytes), plural(st.Partitions, "partition"), rate(a.PublishedRecords))
+	said := fmt.Sprintf("%s (%s) in %s; %s published", prose.Plural(a.Records, "record"), prose.Size(a.Bytes), prose.Plural(st.Partitions, "partition"), prose.Rate(a.PublishedRecords))
 	if a.Ack != nil {
-		said += ", acknowledged after " + span(a.Ack.AsDuration())
+		said += ", acknowledged after " + prose.Span(a.Ack.AsDuration())
 	}
-	said += fmt.Sprintf("; %s, %s", plural(a.Subscriptions, "subscription"), plural(len(st.consumers), "consumer"))
+	said += fmt.Sprintf("; %s, %s", prose.Plural(a.Subscriptions, "subscription"), prose.Plural(len(st.consumers), "consumer"))
 	if !st.served() {
 		said += "; partitions without a leader may not be counted"
 	}
@@ -38,16 +40,16 @@ func (st *streamState) served() bool { return len(st.activity.Stopped)+len(st.ac
 func (st *streamState) limits() (all []string) {
 	r := st.Retention
 	if r.GetMaxAge() != nil {
-		all = append(all, "records for "+ageText(r.MaxAge.AsDuration()))
+		all = append(all, "records for "+prose.Duration(r.MaxAge.AsDuration()))
 	}
 	if r.GetMaxBytes() > 0 {
-		all = append(all, size(r.MaxBytes)+" in each partition")
+		all = append(all, prose.Size(r.MaxBytes)+" in each partition")
 	}
 	if r.GetMaxRecords() > 0 {
-		all = append(all, plural(r.MaxRecords, "record")+" in each partition")
+		all = append(all, prose.Plural(r.MaxRecords, "record")+" in each partition")
 	}
 	if st.KeepLatest > 0 {
-		all = append(all, fmt.Sprintf("the newest %s of each key", plural(st.KeepLatest, "record")))
+		all = append(all, fmt.Sprintf("the newest %s of each key", prose.Plural(st.KeepLatest, "record")))
 	}
 	return all
 }
@@ -68,7 +70,7 @@ func (s *snapshot) examineStream(found *findings, st *streamState) {
 		return
 	}
 	if ack := st.activity.Ack.AsDuration(); ack >= slowAck {
-		s.explainSlow(found.add(levelWarning, "stream-slow", st.about(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, span(ack)), st)
+		s.explainSlow(found.add(levelWarning, "stream-slow", st.about(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, prose.Span(ack)), st)
 	}
 	s.examineReaders(found, st)
 }
@@ -89,7 +91,7 @@ func (s *snapshot) examineLeaders(found *findings, st *streamState) {
 			f.because("A leader needs %d of the %d replicas.", st.Replicas/2+1, st.Replicas)
 		}
 		if len(down) > 0 {
-			f.because("There is no answer from %s.", someNames(down))
+			f.because("There is no answer from %s.", prose.SomeNames(down))
 		}
 		f.do("Start the nodes that do not answer, and see where the replicas are:", "stream", "show", st.Name)
 	}
@@ -108,7 +110,7 @@ func partitionNames(numbers []uint32) string {
 	if len(names) == 1 {
 		return "partition " + names[0]
 	}
-	return "partitions " + someNames(names)
+	return "partitions " + prose.SomeNames(names)
 }
 
 // explainSlow says whether the disks explain slow acknowledgements.
@@ -120,13 +122,13 @@ func (s *snapshot) explainSlow(f *finding, st *streamState) {
 		}
 	}
 	if slowest != nil && 4*slowest.activity.Sync.AsDuration() >= st.activity.Ack.AsDuration() { // a batch also waits for the entries before it
-		f.because("A sync takes %s on node %d.", span(slowest.activity.Sync.AsDuration()), slowest.Id).do("Look at that node:", "why", "node", slowest.Id)
+		f.because("A sync takes %s on node %d.", prose.Span(slowest.activity.Sync.AsDuration()), slowest.Id).do("Look at that node:", "why", "node", slowest.Id)
 		return
 	}
 	if slowest != nil {
-		f.because("The disks do not explain it: a sync takes at most %s.", span(slowest.activity.Sync.AsDuration()))
+		f.because("The disks do not explain it: a sync takes at most %s.", prose.Span(slowest.activity.Sync.AsDuration()))
 	}
-	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", size(uint64(st.activity.PublishedBytes))).
+	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", prose.Size(uint64(st.activity.PublishedBytes))).
 		do("See how the load is spread:", "top", "nodes")
 }
 
@@ -143,14 +145,14 @@ func (s *snapshot) examineReaders(found *findings, st *streamState) {
 		level = levelWarning
 	}
 	f := found.add(level, "stream-unread", st.about(), "Nobody reads stream %s: it has no subscribers and no consumers.", st.Name).
-		because("It has %s and %s.", plural(a.Records, "record"), st.keeps())
+		because("It has %s and %s.", prose.Plural(a.Records, "record"), st.keeps())
 	if a.PublishedRecords > 0 {
-		f.because("Clients publish %s.", rate(a.PublishedRecords))
+		f.because("Clients publish %s.", prose.Rate(a.PublishedRecords))
 	} else if a.SincePublished != nil {
-		f.because("The newest arrived %s ago.", roughly(a.SincePublished.AsDuration()))
+		f.because("The newest arrived %s ago.", prose.Roughly(a.SincePublished.AsDuration()))
 	}
 	if a.SinceRead != nil {
-		f.because("A client last read it %s ago.", roughly(a.SinceRead.AsDuration()))
+		f.because("A client last read it %s ago.", prose.Roughly(a.SinceRead.AsDuration()))
 	}
 	f.do("Start the program that should read it. If that runs, compare its filter with the subjects of the records:",
 		"sub", st.Subjects[len(st.Subjects)-1], "--last", 5, "--no-follow", "-o", "wide")
@@ -163,13 +165,13 @@ func examineArrivals(found *findings, st *streamState) {
 	case !st.served() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
 		return
 	case a.SincePublished != nil:
-		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s for %s.", st.Name, roughly(a.SincePublished.AsDuration()))
+		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s for %s.", st.Name, prose.Roughly(a.SincePublished.AsDuration()))
 	case a.Records == 0:
 		f = found.add(levelNote, "stream-quiet", st.about(), "Stream %s is empty, and nothing is published to it.", st.Name)
 	default:
 		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s since its nodes have started.", st.Name)
 	}
-	f.because("It captures %s.", someNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
+	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
 }
 
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
@@ -178,19 +180,19 @@ func (s *snapshot) examineRetention(found *findings, st *streamState) {
 	switch {
 	case a.Records == 0 || st.Restoring:
 	case len(st.limits()) == 0:
-		found.add(levelNote, "stream-unlimited", st.about(), "Stream %s keeps all records for ever, and uses %s.", st.Name, size(a.Bytes)).
+		found.add(levelNote, "stream-unlimited", st.about(), "Stream %s keeps all records for ever, and uses %s.", st.Name, prose.Size(a.Bytes)).
 			because("Reading or acknowledging a record does not delete it.").do("To free space, set a limit:", "stream", "edit", st.Name, "--max-age", "DURATION")
 	case st.KeepsWhenFull:
 		if r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes {
-			found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s.", st.Name, size(a.Bytes)).
+			found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s.", st.Name, prose.Size(a.Bytes)).
 				because("Its limits by size and number remove only records that newer ones have replaced.").
 				do("To remove records, which cannot be undone:", "stream", "purge", st.Name, "--subject", "FILTER")
 		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
-		f := found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s (%s).", st.Name, plural(a.Records, "record"), size(a.Bytes)).
+		f := found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s (%s).", st.Name, prose.Plural(a.Records, "record"), prose.Size(a.Bytes)).
 			because("It %s, but retention deletes only whole segments.", st.keeps())
 		if i := slices.IndexFunc(s.nodes, func(n *nodeState) bool { return n.activity != nil }); i >= 0 {
-			f.because("So each partition can have up to %s more.", size(s.nodes[i].activity.SegmentBytes))
+			f.because("So each partition can have up to %s more.", prose.Size(s.nodes[i].activity.SegmentBytes))
 		}
 		f.do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
 	}

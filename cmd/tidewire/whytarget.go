@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/spelling"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -96,7 +97,7 @@ func (s *snapshot) unknown(kind, name string, names []string) error {
 	if kind == "" {
 		p.what = fmt.Sprintf("there is no stream, consumer or node %q", name)
 	}
-	if near := nearest(name, names); near != "" {
+	if near := spelling.Nearest(name, names); near != "" {
 		p.todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+near) + "?"
 	}
 	if s.unanswered && (kind == "" || kind == kindConsumer) {

@@ -42,7 +42,11 @@ var rooms = map[string][]string{
 	"docs/examples":         {"client/go", "proto/log/v1"},
 	"deploy":                {}, // the files that `tidewire generate` writes
 	"internal":              {}, // its packages import only the standard library
+	"internal/prose":        {},
 }
+
+// leaves are rooms that import only the standard library. Every room may import them.
+var leaves = []string{"internal", "internal/prose"}
 
 // unimportable are rooms that no other room imports. One exception: cmd imports bench, for the command `tidewire bench`.
 var unimportable = []string{"cmd", "test", "bench", "docs/examples"}
@@ -110,7 +114,7 @@ func TestImports(t *testing.T) {
 			may := rooms[room]
 			switch {
 			case !ours || other == room && room != "internal":
-			case other == "internal":
+			case slices.Contains(leaves, other):
 			case room == "cmd" && other == "bench":
 			case slices.Contains(unimportable, other):
 				t.Errorf("%s imports %s: no other room may import %s", p.ImportPath, imported, strings.Join(unimportable, ", "))
@@ -127,12 +131,15 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// TestInternalIsALeaf: the packages below internal/ serve every room, so they import only the standard library.
+// TestInternalIsALeaf: the leaves serve every room, so they import only the standard library.
 func TestInternalIsALeaf(t *testing.T) {
 	for _, p := range list(t, "./internal/...") {
+		if room, _ := roomOf(p.ImportPath); !slices.Contains(leaves, room) {
+			continue
+		}
 		for _, imported := range p.Imports {
 			if first, _, _ := strings.Cut(imported, "/"); strings.Contains(first, ".") {
-				t.Errorf("%s imports %s: packages below internal/ may import only the standard library", p.ImportPath, imported)
+				t.Errorf("%s imports %s: a package below internal/ without a room of its own may import only the standard library", p.ImportPath, imported)
 			}
 		}
 	}

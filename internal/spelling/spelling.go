@@ -1,6 +1,8 @@
 // Package spelling compares words that a person may have misspelt.
 package spelling
 
+import "strings"
+
 // Distance returns the Levenshtein distance: how many bytes to add, remove or replace to turn a into b.
 func Distance(a, b string) int {
 	row := make([]int, len(b)+1)
@@ -20,4 +22,18 @@ func Distance(a, b string) int {
 		}
 	}
 	return row[len(b)]
+}
+
+// Nearest is the name that was perhaps meant: one that begins so, or differs in at most two letters.
+func Nearest(name string, names []string) string {
+	best, least := "", 3
+	for _, n := range names {
+		if name != "" && strings.HasPrefix(strings.ToLower(n), strings.ToLower(name)) {
+			return n
+		}
+		if d := Distance(name, n); d < least && d < len(n) {
+			best, least = n, d
+		}
+	}
+	return best
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // age is a flag's duration that also knows days and weeks: 36h, 7d, 2w.
@@ -19,18 +20,13 @@ func (a *age) String() string {
 func (a *age) Type() string { return "DURATION" }
 
 func (a *age) Set(s string) error {
-	d, err := parseAge(s)
+	d, err := config.ParseDuration(s)
 	if err == nil && d <= 0 {
 		err = fmt.Errorf("%q is not above 0; to keep records for ever, leave out the flag", s)
 	}
 	*a = age(d)
 	return err
 }
-
-func parseAge(s string) (time.Duration, error) { return config.ParseDuration(s) }
-
-// ageText is d as parseAge would read it, in the largest unit that fits.
-func ageText(d time.Duration) string { return config.DurationText(d) }
 
 // byteCount is a flag's number of bytes: 4096, 64KiB, 10GB.
 type byteCount uint64
@@ -39,14 +35,12 @@ func (b *byteCount) String() string {
 	if *b == 0 {
 		return ""
 	}
-	return size(uint64(*b))
+	return prose.Size(uint64(*b))
 }
 func (b *byteCount) Type() string { return "BYTES" }
 
 func (b *byteCount) Set(s string) error {
-	n, err := parseBytes(s)
+	n, err := config.ParseBytes(s)
 	*b = byteCount(n)
 	return err
 }
-
-func parseBytes(s string) (uint64, error) { return config.ParseBytes(s) }

@@ -1,0 +1,69 @@
+// Package prose writes numbers, times and names as they stand in sentences and tables for people: 1,234 records, 1.50 MiB, in 18h.
+// Its functions do no I/O and cannot fail.
+package prose
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+)
+
+// Count gives n with commas: 1,234,567.
+func Count[N int | int64 | uint64 | uint32](n N) string {
+	s := strconv.FormatUint(uint64(n), 10)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// Size gives bytes as a person says them: 1.5 MiB.
+func Size[N int | int64 | uint64](n N) string {
+	f, unit := float64(n), 0
+	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
+	for f >= 1024 && unit < len(units)-1 {
+		f /= 1024
+		unit++
+	}
+	if unit == 0 {
+		return fmt.Sprintf("%d B", uint64(n))
+	}
+	return fmt.Sprintf("%.*f %s", decimals(f), f, units[unit])
+}
+
+// Rate gives something a second, three digits: 1.25 M/s.
+func Rate(f float64) string {
+	switch {
+	case math.IsInf(f, 0) || math.IsNaN(f):
+		return "-"
+	case f >= 1e6:
+		return fmt.Sprintf("%.*f M/s", decimals(f/1e6), f/1e6)
+	case f >= 1e4:
+		return fmt.Sprintf("%.*f k/s", decimals(f/1e3), f/1e3)
+	}
+	return fmt.Sprintf("%.*f/s", decimals(f), f)
+}
+
+// decimals keeps three digits in sight.
+func decimals(f float64) int {
+	switch {
+	case f >= 100:
+		return 0
+	case f >= 10:
+		return 1
+	}
+	return 2
+}
+
+// Plural gives n with a noun whose plural ends in s: 1 record, 2 records.
+func Plural[N int | int64 | uint64 | uint32](n N, one string) string {
+	return Numbered(n, one, one+"s")
+}
+
+// Numbered gives n with the form that fits it: 1 batch, 2 batches.
+func Numbered[N int | int64 | uint64 | uint32](n N, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Count(n) + " " + many
+}
