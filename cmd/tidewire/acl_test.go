@@ -6,6 +6,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Rules on a node without certificates: they are stored, and the commands say that the node does not use them.
@@ -70,7 +72,7 @@ func TestRuleArguments(t *testing.T) {
 		{"token create billing --expires never", "is not a duration"},
 		{"token revoke " + secret, "not the token itself"},
 	} {
-		c.fails(exitUsage, strings.Fields(x.args), x.says)
+		c.fails(problem.ExitUsage, strings.Fields(x.args), x.says)
 		if r := c.run(strings.Fields(x.args)...); strings.Contains(r.err+r.out, secret[12:20]) {
 			t.Errorf("%s shows the secret: %s", x.args, r.err)
 		}
@@ -97,7 +99,7 @@ func TestNoAnswerIsNotDenied(t *testing.T) {
 	defer l.Close()
 	c := newCLI(t, nil)
 	c.env["TIDEWIRE_SERVER"] = l.Addr().String()
-	c.fails(exitUsage, strings.Fields("acl test billing read orders --timeout 2s"), "no connection")
+	c.fails(problem.ExitUsage, strings.Fields("acl test billing read orders --timeout 2s"), "no connection")
 }
 
 func TestRulesAreCompleted(t *testing.T) {

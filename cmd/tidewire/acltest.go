@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -59,15 +60,15 @@ The exit code is 0 if the rules allow it, 1 if they do not, and 2 if there is no
 		Args:    cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
 			d, err := cn.decide(c, args)
-			if p, ok := errors.AsType[*problem](err); ok {
-				p.code = exitUsage // 1 is an answer
+			if p, ok := errors.AsType[*problem.Error](err); ok {
+				p.Code = problem.ExitUsage // 1 is an answer
 			}
 			if err != nil {
 				return err
 			}
 			err = v.print(d, func() { fmt.Fprintln(a.out, allowedOrDenied(d.Allowed)) })
 			if err == nil && !d.Allowed {
-				return errSilent(exitError)
+				return problem.Silent(problem.ExitError)
 			}
 			return err
 		},

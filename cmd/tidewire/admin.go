@@ -17,6 +17,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -53,7 +54,7 @@ func (cn *connection) adminCall(ctx context.Context, id explain.ID, what string,
 	}
 	if status.Code(err) == codes.DeadlineExceeded {
 		if why := cn.trouble(); why != nil {
-			return &problem{id: id, what: what, err: why}
+			return &problem.Error{ID: id, What: what, Err: why}
 		}
 	}
 	return adminProblem(id, what, err)
@@ -193,26 +194,26 @@ func (p *proof) adminAddress(ctx context.Context, address string) string {
 
 // adminProblem is an error of the admin API as all others are shown: its number stands in the details.
 func adminProblem(id explain.ID, what string, err error) error {
-	if _, ok := errors.AsType[*problem](err); ok {
+	if _, ok := errors.AsType[*problem.Error](err); ok {
 		return err
 	}
 	if _, ok := errors.AsType[*namedError](err); ok {
-		return &problem{id: explain.AdminElsewhere, what: what, err: err}
+		return &problem.Error{ID: explain.AdminElsewhere, What: what, Err: err}
 	}
 	st, _ := status.FromError(err)
-	p := &problem{id: id, what: what, err: errors.New(st.Message())}
+	p := &problem.Error{ID: id, What: what, Err: errors.New(st.Message())}
 	switch st.Code() {
 	case codes.Unimplemented:
-		p.id = explain.NoAdminService
+		p.ID = explain.NoAdminService
 	case codes.DeadlineExceeded:
-		p.id, p.err = explain.Timeout, errors.New("no answer in time")
+		p.ID, p.Err = explain.Timeout, errors.New("no answer in time")
 	case codes.Unavailable:
-		p.id = explain.Disconnected
+		p.ID = explain.Disconnected
 	}
 	for _, d := range st.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
 			if id, err := explain.Parse(info.Metadata["id"]); err == nil && known(id) {
-				p.id = id
+				p.ID = id
 			}
 		}
 	}

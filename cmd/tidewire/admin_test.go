@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -43,8 +44,8 @@ func TestAdminProblem(t *testing.T) {
 		{status.Error(codes.Unavailable, "closing"), explain.Disconnected, "closing"},
 		{errors.New("other"), explain.StreamRequest, "other"},
 	} {
-		p, ok := errors.AsType[*problem](adminProblem(explain.StreamRequest, "not done", x.err))
-		if said := p.said(); !ok || said.ID != x.id.String() || said.Why != x.why || said.What != "not done" || said.Do == "" {
+		p, ok := errors.AsType[*problem.Error](adminProblem(explain.StreamRequest, "not done", x.err))
+		if said := toProblemJSON(p); !ok || said.ID != x.id.String() || said.Why != x.why || said.What != "not done" || said.Do == "" {
 			t.Errorf("%v: %+v", x.err, said)
 		}
 	}
@@ -169,19 +170,19 @@ func TestDeletedOfOneName(t *testing.T) {
 	}
 	first, second := fmt.Sprint(gone[1].ID), fmt.Sprint(gone[0].ID)
 	for _, verb := range []string{"undelete s", "purge s --yes"} {
-		c.fails(exitUsage, append([]string{"stream"}, strings.Fields(verb)...), "TW-4101", "2 deleted streams", "--id "+first+"`", "--id "+second+"`")
+		c.fails(problem.ExitUsage, append([]string{"stream"}, strings.Fields(verb)...), "TW-4101", "2 deleted streams", "--id "+first+"`", "--id "+second+"`")
 	}
-	c.fails(exitUsage, []string{"stream", "purge", "--id", first, "--yes=" + first}, "TW-6015", "--yes names "+first)
+	c.fails(problem.ExitUsage, []string{"stream", "purge", "--id", first, "--yes=" + first}, "TW-6015", "--yes names "+first)
 	c.typed = true
-	c.typing("n\n").fails(exitError, []string{"stream", "purge", "--id", first}, "Purge stream s, number "+first, "was not touched")
+	c.typing("n\n").fails(problem.ExitError, []string{"stream", "purge", "--id", first}, "Purge stream s, number "+first, "was not touched")
 	c.ok("context", "add", "prod", "--server", c.env["TIDEWIRE_SERVER"], "--protected")
-	c.fails(exitUsage, []string{"stream", "purge", "--id", first, "--yes"}, "TW-6030")
-	c.fails(exitUsage, []string{"stream", "purge", "--id", first, "--yes=" + first}, "TW-6030")
+	c.fails(problem.ExitUsage, []string{"stream", "purge", "--id", first, "--yes"}, "TW-6030")
+	c.fails(problem.ExitUsage, []string{"stream", "purge", "--id", first, "--yes=" + first}, "TW-6030")
 	c.ok("stream", "purge", "--id", first, "--yes=s")
-	c.fails(exitError, []string{"stream", "purge", "--id", first, "--yes=s"}, "TW-1020", "stream ls --deleted")
+	c.fails(problem.ExitError, []string{"stream", "purge", "--id", first, "--yes=s"}, "TW-1020", "stream ls --deleted")
 	c.ok("stream", "undelete", "s")
-	c.fails(exitError, []string{"stream", "undelete", "--id", second}, "TW-4104", "nothing: the stream exists")
-	c.fails(exitError, []string{"stream", "purge", "--id", second, "--yes=s"}, "TW-4104", "stream rm s --purge")
+	c.fails(problem.ExitError, []string{"stream", "undelete", "--id", second}, "TW-4104", "nothing: the stream exists")
+	c.fails(problem.ExitError, []string{"stream", "purge", "--id", second, "--yes=s"}, "TW-4104", "stream rm s --purge")
 }
 
 // meanwhile is somebody at a terminal who does something before the answer.

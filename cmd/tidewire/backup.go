@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/backup"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/objects"
 )
@@ -64,21 +65,21 @@ func toBackupJSON(m *backup.Manifest) backupJSON {
 
 // backupProblem returns an error of package backup or objects as one for the user.
 func backupProblem(what string, err error) error {
-	if _, ok := errors.AsType[*problem](err); ok || err == nil {
+	if _, ok := errors.AsType[*problem.Error](err); ok || err == nil {
 		return err
 	}
-	p := &problem{id: explain.BackupFailed, what: what, err: err}
+	p := &problem.Error{ID: explain.BackupFailed, What: what, Err: err}
 	switch {
 	case errors.Is(err, context.Canceled):
-		p.err, p.code = errors.New("interrupted"), exitInterrupted
+		p.Err, p.Code = errors.New("interrupted"), problem.ExitInterrupted
 	case errors.Is(err, backup.ErrNoBackup):
-		p.id = explain.UnknownBackup
+		p.ID = explain.UnknownBackup
 	case errors.Is(err, backup.ErrDamaged):
-		p.id = explain.DamagedBackup
+		p.ID = explain.DamagedBackup
 	case errors.Is(err, backup.ErrLocked):
-		p.id = explain.BackupLocked
+		p.ID = explain.BackupLocked
 	case errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable):
-		p.id = explain.BackupStore
+		p.ID = explain.BackupStore
 	}
 	return p
 }
@@ -164,7 +165,7 @@ func (a *app) backupLsCommand() *cobra.Command {
 				a.headed(rows)
 			})
 			if damaged > 0 && err == nil {
-				err = errSilent(exitError)
+				err = problem.Silent(problem.ExitError)
 			}
 			return err
 		},
@@ -301,7 +302,7 @@ parts by stream, partition and offsets.`,
 				}
 			})
 			if err == nil && len(faults) > 0 {
-				return &problem{id: explain.DamagedBackup, what: fmt.Sprintf("%s of backup %s %s missing or changed", prose.Plural(len(faults), "part"), m.ID, areOf(len(faults)))}
+				return &problem.Error{ID: explain.DamagedBackup, What: fmt.Sprintf("%s of backup %s %s missing or changed", prose.Plural(len(faults), "part"), m.ID, areOf(len(faults)))}
 			}
 			return err
 		},

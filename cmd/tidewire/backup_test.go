@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -138,7 +139,7 @@ func TestBackupWithFewRights(t *testing.T) {
 	if r := admin.run("backup", "create", store); r.code != 0 || r.err != "" {
 		t.Fatalf("%+v", r)
 	}
-	shop.fails(exitError, []string{"backup", "create", store, "--keep", "1"}, "TW-1007", "none of the streams")
+	shop.fails(problem.ExitError, []string{"backup", "create", store, "--keep", "1"}, "TW-1007", "none of the streams")
 	admin.ok("acl", "allow", "shop", "read", "orders")
 	admin.ok("acl", "allow", "shop", "read", "orders.>")
 	for range 2 {

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -155,7 +156,7 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 			_, err = backup.Remove(ctx, store, out.Removed...)
 		}
 		if err != nil {
-			return &problem{id: explain.BackupFailed, what: "backup " + out.ID + " is complete, but older ones were not removed", err: err}
+			return &problem.Error{ID: explain.BackupFailed, What: "backup " + out.ID + " is complete, but older ones were not removed", Err: err}
 		}
 		return nil
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/backup"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -142,8 +143,8 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 	if f.stream != "" {
 		st := m.Stream(f.stream)
 		if st == nil {
-			return out, &problem{id: explain.UnknownBackup, what: "nothing was restored", err: fmt.Errorf("backup %s has no stream %s", m.ID, f.stream),
-				todo: "`tidewire backup show` lists the streams of a backup"}
+			return out, &problem.Error{ID: explain.UnknownBackup, What: "nothing was restored", Err: fmt.Errorf("backup %s has no stream %s", m.ID, f.stream),
+				Todo: "`tidewire backup show` lists the streams of a backup"}
 		}
 		streams = []backup.Stream{*st}
 	}
@@ -258,15 +259,15 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 	if len(taken) > 5 {
 		names = fmt.Sprintf("%s and %d more", strings.Join(taken[:4], ", "), len(taken)-4)
 	}
-	return &problem{id: explain.RestoreOver, what: "nothing was restored", err: fmt.Errorf("the cluster has %s: %s", prose.Plural(len(taken), "stream")+" of the backup", names),
-		todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
+	return &problem.Error{ID: explain.RestoreOver, What: "nothing was restored", Err: fmt.Errorf("the cluster has %s: %s", prose.Plural(len(taken), "stream")+" of the backup", names),
+		Todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
 }
 
 // create creates the stream, unless an interrupted command has done that.
 func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, note func(string, ...any)) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
-		return nil, &problem{id: explain.DamagedBackup, what: "stream " + st.Name + " was not restored", err: err}
+		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
 	}
 	want.Partitions, want.Restoring = uint32(len(st.Partitions)), true
 	if f.as != "" {
@@ -305,7 +306,7 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 		return nil, err
 	}
 	if !out.Restoring || int(out.Partitions) != len(st.Partitions) {
-		return nil, &problem{id: explain.RestoreOver, what: what, err: errors.New("a stream of that name exists")}
+		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
 	}
 	t.warn(st, out, note)
 	return out, nil
@@ -351,7 +352,7 @@ func (t *restoreTarget) finish(ctx context.Context, name string) error {
 
 // incomplete says what to do about a stream that was not restored completely. several means that the command restores other streams too.
 func (t *restoreTarget) incomplete(name string, err error, several bool) error {
-	p, ok := errors.AsType[*problem](backupProblem("stream "+name+" was not restored completely", err))
+	p, ok := errors.AsType[*problem.Error](backupProblem("stream "+name+" was not restored completely", err))
 	if !ok {
 		return err
 	}
@@ -363,7 +364,7 @@ func (t *restoreTarget) incomplete(name string, err error, several bool) error {
 		again += ". To finish one of the other streams alone, add --stream NAME"
 	}
 	q := *p
-	q.todo = again
+	q.Todo = again
 	return &q
 }
 

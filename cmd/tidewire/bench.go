@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -80,7 +81,7 @@ func (r *benchRun) run(c *cobra.Command, expected func(done uint64, took time.Du
 	if r.disk != "" {
 		var err error
 		if disk, err = bench.MeasureDisk(r.disk, 4<<10); err != nil {
-			return &problem{id: explain.DiskNotMeasured, what: "the disk could not be measured", err: err, todo: "give --disk a directory that you may write to"}
+			return &problem.Error{ID: explain.DiskNotMeasured, What: "the disk could not be measured", Err: err, Todo: "give --disk a directory that you may write to"}
 		}
 	}
 	var done atomic.Uint64
@@ -98,7 +99,7 @@ func (r *benchRun) run(c *cobra.Command, expected func(done uint64, took time.Du
 	case interrupted:
 		fmt.Fprintln(r.app.err, "interrupted; this is what was measured until then")
 	case err != nil:
-		return &problem{id: explain.BenchUnfinished, what: "the benchmark did not finish", err: r.blamed(err)}
+		return &problem.Error{ID: explain.BenchUnfinished, What: "the benchmark did not finish", Err: r.blamed(err)}
 	}
 	v := currentVersion()
 	return r.view.print(benchJSON{Result: res, PerSecond: res.PerSecond(), MiBPerSecond: res.BytesPerSecond() / (1 << 20),
@@ -113,14 +114,14 @@ func (r *benchRun) options() []client.Option {
 
 // nothing says why an interrupted run has nothing to show, though records may have been answered.
 func (r *benchRun) nothing(answered uint64, took time.Duration) error {
-	p := &problem{id: explain.BenchInterrupted, what: fmt.Sprintf("interrupted after %s: nothing was measured", prose.Span(took))}
+	p := &problem.Error{ID: explain.BenchInterrupted, What: fmt.Sprintf("interrupted after %s: nothing was measured", prose.Span(took))}
 	if answered > 0 {
-		p.err = fmt.Errorf("%s came back, all of the warm-up", prose.Plural(answered, "record"))
+		p.Err = fmt.Errorf("%s came back, all of the warm-up", prose.Plural(answered, "record"))
 		return p
 	}
-	p.err, p.todo = errors.New("nothing was acknowledged or read"), "if it was longer than --warmup, see with `tidewire health` what keeps the node from it"
+	p.Err, p.Todo = errors.New("nothing was acknowledged or read"), "if it was longer than --warmup, see with `tidewire health` what keeps the node from it"
 	if why := r.trouble(); why != nil {
-		p.err, p.todo = fmt.Errorf("nothing was acknowledged: %w", why), ""
+		p.Err, p.Todo = fmt.Errorf("nothing was acknowledged: %w", why), ""
 	}
 	return p
 }

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestBench(t *testing.T) {
@@ -43,9 +45,9 @@ func TestBench(t *testing.T) {
 
 	golden(t, "bench.txt", benchNumbers(c.ok("bench", "pub", "--records", "100", "--warmup", "0", "--disk", ".")+
 		c.ok("bench", "pub", "--records", "100", "--warmup", "0", "--rate", "5000", "--batch", "1")+c.ok("bench", "sub", "--records", "100")))
-	c.fails(exitError, []string{"bench", "sub", "--subject", "nothing"}, "no records are stored under nothing", "tidewire bench pub")
-	c.fails(exitError, []string{"bench", "pub", "--partitions", "5"}, "has 3 partitions, not 5")
-	c.fails(exitError, []string{"bench", "pub", "--disk", "/nonexistent"}, "the disk could not be measured")
+	c.fails(problem.ExitError, []string{"bench", "sub", "--subject", "nothing"}, "no records are stored under nothing", "tidewire bench pub")
+	c.fails(problem.ExitError, []string{"bench", "pub", "--partitions", "5"}, "has 3 partitions, not 5")
+	c.fails(problem.ExitError, []string{"bench", "pub", "--disk", "/nonexistent"}, "the disk could not be measured")
 }
 
 // bench pub --records stores so many, and no warm-up beside them.

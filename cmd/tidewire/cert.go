@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -74,15 +75,15 @@ func (v *certs) path() string {
 }
 
 // failed returns err as a problem that says what was not done.
-func (v *certs) failed(what string, err error) *problem {
-	p := &problem{id: explain.CertFailed, what: what, err: err}
+func (v *certs) failed(what string, err error) *problem.Error {
+	p := &problem.Error{ID: explain.CertFailed, What: what, Err: err}
 	switch {
 	case errors.Is(err, ca.ErrNoKey):
-		p.id = explain.NoCAKey
+		p.ID = explain.NoCAKey
 	case errors.Is(err, fs.ErrExist):
-		p.id = explain.CertExists
+		p.ID = explain.CertExists
 	case errors.Is(err, fs.ErrPermission):
-		p.todo = "run the command as the user that owns the directory, or name another directory with --certs"
+		p.Todo = "run the command as the user that owns the directory, or name another directory with --certs"
 	}
 	return p
 }
@@ -104,8 +105,8 @@ missing.`,
 				made = "the CA that was there"
 			}
 			if _, err := ca.Init(dir); errors.Is(err, fs.ErrExist) {
-				return &problem{id: explain.CertExists, what: "there is a CA in " + dir + " already",
-					todo: "make certificates with `tidewire cert node NAME` and `tidewire cert client NAME`, " +
+				return &problem.Error{ID: explain.CertExists, What: "there is a CA in " + dir + " already",
+					Todo: "make certificates with `tidewire cert node NAME` and `tidewire cert client NAME`, " +
 						"or choose another directory with --certs for the CA of another cluster"}
 			} else if err != nil {
 				return v.failed("no CA was made", err)
@@ -190,8 +191,8 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	}
 	if err != nil {
 		p := v.failed(fmt.Sprintf("no certificate was made for the %s %s", h.Role, h.Name), err)
-		if p.id == explain.CertExists {
-			p.todo = fmt.Sprintf("use it, or renew it with `tidewire cert renew %s`; for a new private key, first remove %s", h.Name, prose.QuoteArg(dir))
+		if p.ID == explain.CertExists {
+			p.Todo = fmt.Sprintf("use it, or renew it with `tidewire cert renew %s`; for a new private key, first remove %s", h.Name, prose.QuoteArg(dir))
 		}
 		return p
 	}

@@ -93,7 +93,7 @@ of a node or of a client.`,
 			if err != nil {
 				p := v.failed("the certificates cannot be listed", err)
 				if errors.Is(err, fs.ErrNotExist) {
-					p.todo = "name the directory with --certs, or make a CA with `tidewire cert init`"
+					p.Todo = "name the directory with --certs, or make a CA with `tidewire cert init`"
 				}
 				return p
 			}

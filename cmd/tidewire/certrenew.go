@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func (v *certs) renewCommand() *cobra.Command {
@@ -102,7 +103,7 @@ func (v *certs) selected(found []ca.Entry, args []string, all bool) (files []str
 			}
 		}
 		if len(files) == before {
-			return nil, &problem{id: explain.UnknownCert, what: fmt.Sprintf("there is no certificate of %q in %s", arg, v.path()), code: exitUsage}
+			return nil, &problem.Error{ID: explain.UnknownCert, What: fmt.Sprintf("there is no certificate of %q in %s", arg, v.path()), Code: problem.ExitUsage}
 		}
 	}
 	return files, nil

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -96,7 +97,7 @@ fails if that takes longer. A script can use this to know when it may stop the n
 			if len(j.Problems) == 0 {
 				what = "replicas are still moving after %v"
 			}
-			return &problem{id: explain.StillWrong, what: fmt.Sprintf(what, wait)}
+			return &problem.Error{ID: explain.StillWrong, What: fmt.Sprintf(what, wait)}
 		},
 	}
 	cn = a.connection(c)
@@ -247,8 +248,8 @@ become a leader again at any time. Before maintenance, use tidewire cluster drai
 				got, err = adminv1.NewClusterServiceClient(conn).TransferLeadership(ctx, r)
 				return err
 			})
-			if p := new(problem); errors.As(err, &p) && p.id == explain.BadRequest {
-				p.todo = "`tidewire cluster status` shows the nodes, and `tidewire stream show` shows which nodes have replicas"
+			if p := new(problem.Error); errors.As(err, &p) && p.ID == explain.BadRequest {
+				p.Todo = "`tidewire cluster status` shows the nodes, and `tidewire stream show` shows which nodes have replicas"
 			}
 			if err != nil && r.Stream != "" {
 				return cn.noStream(c.Context(), "leadership was not transferred", r.Stream, err)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -78,10 +79,10 @@ func TestTransferred(t *testing.T) {
 
 func TestClusterUsage(t *testing.T) {
 	c := newCLI(t, nil)
-	c.fails(exitUsage, []string{"cluster", "transfer"}, "give a stream")
-	c.fails(exitUsage, []string{"cluster", "transfer", "orders", "one"}, "is not the number of a partition")
-	c.fails(exitUsage, []string{"cluster", "transfer", "--from", "2", "--to", "2"}, "the same node")
-	c.fails(exitUsage, []string{"stream", "create", "orders", "--replicas", "0"}, "--replicas 0 is not 1 to 255")
+	c.fails(problem.ExitUsage, []string{"cluster", "transfer"}, "give a stream")
+	c.fails(problem.ExitUsage, []string{"cluster", "transfer", "orders", "one"}, "is not the number of a partition")
+	c.fails(problem.ExitUsage, []string{"cluster", "transfer", "--from", "2", "--to", "2"}, "the same node")
+	c.fails(problem.ExitUsage, []string{"stream", "create", "orders", "--replicas", "0"}, "--replicas 0 is not 1 to 255")
 }
 
 // A cluster on one machine: every verb works with every node, one is killed and started again as dev says, Ctrl-C ends all.
@@ -149,8 +150,8 @@ func TestDevNodes(t *testing.T) {
 			t.Errorf("after a transfer to node %d: %+v", i+1, at)
 		}
 	}
-	c.fails(exitError, []string{"cluster", "transfer", "orders", "--to", "9"}, "there is no node 9", "tidewire cluster status")
-	c.fails(exitError, []string{"cluster", "transfer", "nothing"}, "there is no stream of that name")
+	c.fails(problem.ExitError, []string{"cluster", "transfer", "orders", "--to", "9"}, "there is no node 9", "tidewire cluster status")
+	c.fails(problem.ExitError, []string{"cluster", "transfer", "nothing"}, "there is no stream of that name")
 	c.ok("stream", "create", "single", "--partitions", "3", "--replicas", "1") // one on each node
 
 	on(0)
@@ -164,19 +165,19 @@ func TestDevNodes(t *testing.T) {
 	await("Node 3 has ended")
 	again := await("TIDEWIRE_CLUSTER_SECRET=")
 	r := c.run("cluster", "status", "--wait", "1ms")
-	if r.code != exitError || !strings.Contains(r.out, "2 of 3 nodes up, ") || !strings.Contains(r.out, "Node 3 at ") {
+	if r.code != problem.ExitError || !strings.Contains(r.out, "2 of 3 nodes up, ") || !strings.Contains(r.out, "Node 3 at ") {
 		t.Errorf("with a dead node: %+v", r)
 	}
 	if got := c.ok("pub", "orders", "hello"); !strings.Contains(got, "fsynced on 2 of 3") {
 		t.Errorf("with a dead node pub says %q", got)
 	}
-	c.fails(exitError, []string{"sub", "single", "--no-follow", "--timeout", "1s"}, "stream single, partition ", "node 3 is down")
+	c.fails(problem.ExitError, []string{"sub", "single", "--no-follow", "--timeout", "1s"}, "stream single, partition ", "node 3 is down")
 	for _, verb := range []string{"ls", "show single"} {
 		if got := c.ok(append([]string{"stream"}, strings.Fields(verb)...)...); !strings.Contains(got, "0 (1 partition not known)") {
 			t.Errorf("with a dead node stream %s says\n%s", verb, got)
 		}
 	}
-	c.fails(exitError, []string{"consumer", "ls"}, "the list may lack consumers", "no leader answers for single/", "TW-6041")
+	c.fails(problem.ExitError, []string{"consumer", "ls"}, "the list may lack consumers", "no leader answers for single/", "TW-6041")
 	revived := exec.Command("sh", "-c", "exec env "+strings.TrimSpace(again))
 	revived.Env = append(os.Environ(), asBinary+"=1")
 	if err := revived.Start(); err != nil {
@@ -200,11 +201,11 @@ func TestDevNodes(t *testing.T) {
 func TestDevNodesRefused(t *testing.T) {
 	c := newCLI(t, nil)
 	dir := t.TempDir()
-	c.fails(exitUsage, []string{"dev", "--nodes", "0", dir}, "--nodes 0 is not 1 to 9")
-	c.fails(exitUsage, []string{"dev", "--nodes", "3", "--join", "127.0.0.1:1", dir}, "--join applies to one node")
-	c.fails(exitError, []string{"dev", "--nodes", "3", "--listen", "127.0.0.1:65534", dir}, "the last port, 65535")
+	c.fails(problem.ExitUsage, []string{"dev", "--nodes", "0", dir}, "--nodes 0 is not 1 to 9")
+	c.fails(problem.ExitUsage, []string{"dev", "--nodes", "3", "--join", "127.0.0.1:1", dir}, "--join applies to one node")
+	c.fails(problem.ExitError, []string{"dev", "--nodes", "3", "--listen", "127.0.0.1:65534", dir}, "the last port, 65535")
 	writeFile(t, filepath.Join(dir, "node.json"), "{}")
-	c.fails(exitDataDir, []string{"dev", "--nodes", "3", dir}, "is the data directory of one node")
+	c.fails(problem.ExitDataDir, []string{"dev", "--nodes", "3", dir}, "is the data directory of one node")
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -213,7 +214,7 @@ func TestDevNodesRefused(t *testing.T) {
 	defer l.Close()
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
-	spawn(t, "", "dev", "--nodes", "3", "--temp", "--listen", l.Addr().String()).ends(exitError,
+	spawn(t, "", "dev", "--nodes", "3", "--temp", "--listen", l.Addr().String()).ends(problem.ExitError,
 		"TW-6037", "node 1 did not start, so the other nodes were stopped", l.Addr().String()+" is in use")
 	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); len(left) > 0 {
 		t.Errorf("it leaves %v behind", left)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -85,15 +86,15 @@ DIR is the data directory. --data names it too.`,
 				case asks && !a.typed:
 					return usage(c, errors.New("there is no terminal to ask on: give --yes to do it without a question"))
 				case asks && a.ask("This cannot be undone. Type recover to go on: ") != "recover":
-					return &problem{id: explain.NotConfirmed, what: "nothing was changed: the answer was not recover"}
+					return &problem.Error{ID: explain.NotConfirmed, What: "nothing was changed: the answer was not recover"}
 				}
 				return nil
 			})
-			if _, ok := errors.AsType[*problem](err); ok {
+			if _, ok := errors.AsType[*problem.Error](err); ok {
 				return err
 			}
 			if err != nil && err != errDryRun {
-				return &problem{id: broker.ErrorID(err), what: "the cluster was not recovered", err: err, code: nodeCode(err)}
+				return &problem.Error{ID: broker.ErrorID(err), What: "the cluster was not recovered", Err: err, Code: nodeCode(err)}
 			}
 			out.Recovered = err == nil
 			return v.print(out, func() {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/broker/config"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 const configLong = `Check, show and reload the configuration of a node. docs/reference/configuration.md
@@ -43,19 +44,19 @@ func wrongConfig(c *cobra.Command, err error) error {
 	if !ok {
 		return err
 	}
-	p := &problem{id: problems[0].ID, what: "the configuration is wrong", err: err, code: exitUsage,
-		todo: fmt.Sprintf("correct the configuration and check it with `tidewire config check FILE`; `tidewire explain %v` says more", problems[0].ID)}
+	p := &problem.Error{ID: problems[0].ID, What: "the configuration is wrong", Err: err, Code: problem.ExitUsage,
+		Todo: fmt.Sprintf("correct the configuration and check it with `tidewire config check FILE`; `tidewire explain %v` says more", problems[0].ID)}
 	wrong := slices.DeleteFunc(slices.Clone(problems), func(one *config.Problem) bool { return one.Warning })
 	if len(wrong) > 1 {
-		p.what = fmt.Sprintf("the configuration is wrong in %d places", len(wrong))
+		p.What = fmt.Sprintf("the configuration is wrong in %d places", len(wrong))
 	}
 	for _, one := range wrong {
 		if !strings.HasPrefix(one.Where, "--") && one.Where != "configuration" {
-			p.code = exitConfig
+			p.Code = problem.ExitConfig
 		}
 	}
-	if p.code == exitUsage {
-		p.todo = "see " + c.CommandPath() + " --help"
+	if p.Code == problem.ExitUsage {
+		p.Todo = "see " + c.CommandPath() + " --help"
 	}
 	return p
 }
@@ -93,15 +94,15 @@ func (a *app) configCheckCommand() *cobra.Command {
 			}
 			if err != nil && (found.OK || v.is(formatText) || v.wide()) {
 				err = wrongConfig(c, err)
-				if p, ok := errors.AsType[*problem](err); ok {
-					p.code = exitConfig
+				if p, ok := errors.AsType[*problem.Error](err); ok {
+					p.Code = problem.ExitConfig
 				}
 				return err
 			}
 			if err := v.print(found, func() { fmt.Fprintln(a.out, "ok") }); err != nil || found.OK {
 				return err
 			}
-			return errSilent(exitConfig)
+			return problem.Silent(problem.ExitConfig)
 		},
 	}
 	v = a.view(c, configChecked{})

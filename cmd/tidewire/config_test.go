@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func writeFile(t *testing.T, path, text string) {
@@ -50,14 +51,14 @@ func TestConfigCommands(t *testing.T) {
 			t.Errorf("%s is %q, want %q", key, got[key], want)
 		}
 	}
-	c.fails(exitUsage, []string{"config", "show", "--output", "xml"}, "it is none of text, wide, json, yaml")
+	c.fails(problem.ExitUsage, []string{"config", "show", "--output", "xml"}, "it is none of text, wide, json, yaml")
 	c.env["TIDEWIRE_LIMITS_MAX_CURSOR"] = "8"
-	c.fails(exitConfig, []string{"config", "check"}, "did you mean TIDEWIRE_LIMITS_MAX_CURSORS?")
+	c.fails(problem.ExitConfig, []string{"config", "check"}, "did you mean TIDEWIRE_LIMITS_MAX_CURSORS?")
 	delete(c.env, "TIDEWIRE_LIMITS_MAX_CURSOR")
 	for name, meant := range map[string]string{"TIDEWIRE_MAX_CURSORS": "TIDEWIRE_LIMITS_MAX_CURSORS", "TIDEWIRE_LOG_LEVL": "TIDEWIRE_LOG_LEVEL", "TIDEWIRE_SERVR": "TIDEWIRE_SERVER",
 		"TIDEWIRE_TIMEOUT_DRAIN": "TIDEWIRE_TIMEOUTS_DRAIN"} {
 		c.env[name] = "1"
-		c.fails(exitConfig, []string{"config", "check"}, name+": it is not a setting: did you mean "+meant+"?")
+		c.fails(problem.ExitConfig, []string{"config", "check"}, name+": it is not a setting: did you mean "+meant+"?")
 		delete(c.env, name)
 	}
 	c.env["TIDEWIRE_FOO"] = "1" // of somebody else
@@ -65,16 +66,16 @@ func TestConfigCommands(t *testing.T) {
 	delete(c.env, "TIDEWIRE_FOO")
 	writeFile(t, file, "limts: {}\nlog: {level: loud}\n")
 	for _, args := range []string{"server --data d", "dev --temp", "config check", "config show"} {
-		c.fails(exitConfig, strings.Fields(args), "wrong in 2 places", file+":1:1", "did you mean limits?", file+":2:7", "TW-2102")
+		c.fails(problem.ExitConfig, strings.Fields(args), "wrong in 2 places", file+":1:1", "did you mean limits?", file+":2:7", "TW-2102")
 	}
 	var found configChecked
 	r := c.run("config", "check", "-o", "json")
-	if err := json.Unmarshal([]byte(r.out), &found); err != nil || r.code != exitConfig || found.OK || len(found.Problems) != 2 ||
+	if err := json.Unmarshal([]byte(r.out), &found); err != nil || r.code != problem.ExitConfig || found.OK || len(found.Problems) != 2 ||
 		found.Problems[0].Where != file+":1:1" || found.Problems[0].ID != "TW-2102" || !strings.Contains(found.Problems[0].What, "did you mean limits?") {
 		t.Errorf("%v: %+v", err, r)
 	}
 	for _, listen := range []string{"127.0.0.1", "21001"} {
-		newCLI(t, nil).fails(exitUsage, []string{"server", "--data", "d", "--listen", listen}, "give host:port, such as 127.0.0.1:7420 (TW-")
+		newCLI(t, nil).fails(problem.ExitUsage, []string{"server", "--data", "d", "--listen", listen}, "give host:port, such as 127.0.0.1:7420 (TW-")
 	}
 	if out := c.ok("config", "example"); !strings.Contains(out, "#  max-requests: 1024") {
 		t.Errorf("example:\n%s", out)

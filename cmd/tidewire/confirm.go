@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // answer is --yes: nothing, yes, or the name of the stream, as a protected context wants it.
@@ -52,22 +53,22 @@ func (cn *connection) confirmChange(c *cobra.Command, kind, thing, question stri
 	}
 	switch {
 	case name == "" && yes != "" && yes != anyStream && string(yes) != thing:
-		return &problem{id: explain.NotConfirmed, what: kind + " " + thing + " was not touched", err: fmt.Errorf("--yes names %s", yes), code: exitUsage,
-			todo: "give --yes=" + thing + ", if that is the one"}
+		return &problem.Error{ID: explain.NotConfirmed, What: kind + " " + thing + " was not touched", Err: fmt.Errorf("--yes names %s", yes), Code: problem.ExitUsage,
+			Todo: "give --yes=" + thing + ", if that is the one"}
 	case name == "" && yes != "" || string(yes) == thing:
 		return nil
 	case name == "" && a.typed:
 		if s := a.ask(question + " [y/N] "); strings.EqualFold(s, "y") || strings.EqualFold(s, "yes") {
 			return nil
 		}
-		return &problem{id: explain.NotConfirmed, what: kind + " " + thing + " was not touched: the answer was not yes"}
+		return &problem.Error{ID: explain.NotConfirmed, What: kind + " " + thing + " was not touched: the answer was not yes"}
 	case name == "":
 		return usage(c, errors.New("there is no terminal to ask on: give --yes to do it without a question"))
 	case yes == "" && a.typed && a.ask(fmt.Sprintf("%s\n%s is a node of the protected context %s. Type the %s's name: ", question, cn.address(), name, kind)) == thing:
 		return nil
 	}
-	return &problem{id: explain.Protected, what: kind + " " + thing + " was not touched", err: fmt.Errorf("%s is a node of the protected context %s", cn.address(), name),
-		todo: "type the " + kind + "'s name when asked, or give --yes=" + thing, code: exitUsage}
+	return &problem.Error{ID: explain.Protected, What: kind + " " + thing + " was not touched", Err: fmt.Errorf("%s is a node of the protected context %s", cn.address(), name),
+		Todo: "type the " + kind + "'s name when asked, or give --yes=" + thing, Code: problem.ExitUsage}
 }
 
 // confirmUnprotected asks for the name of a protected context before the command removes the context.
@@ -76,8 +77,8 @@ func (a *app) confirmUnprotected(e *contextEntry, yes answer) error {
 		yes == "" && a.typed && a.ask(fmt.Sprintf("Context %s is protected. Without it, its nodes (%s) are not protected. Type its name: ", e.Name, e.Server)) == e.Name {
 		return nil
 	}
-	return &problem{id: explain.Protected, what: "context " + e.Name + " was not removed", err: errors.New("the context protects its nodes"),
-		todo: "type its name when asked, or give --yes=" + e.Name, code: exitUsage}
+	return &problem.Error{ID: explain.Protected, What: "context " + e.Name + " was not removed", Err: errors.New("the context protects its nodes"),
+		Todo: "type its name when asked, or give --yes=" + e.Name, Code: problem.ExitUsage}
 }
 
 // ask puts a question on the terminal and gives the answer.

@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -145,7 +146,7 @@ func checkAddress(address string) error {
 // check refuses an address that can be no node's, and certificates or a token that cannot be used.
 func (cn *connection) check() error {
 	bad := func(why string) error {
-		return &problem{id: explain.BadAddress, what: why, code: exitUsage}
+		return &problem.Error{ID: explain.BadAddress, What: why, Code: problem.ExitUsage}
 	}
 	address, err := cn.target()
 	switch {
@@ -194,7 +195,7 @@ func checkServers(addresses string) error {
 // checkFlags is check, and also refuses a timeout that no request can meet.
 func (cn *connection) checkFlags() error {
 	if cn.timeout <= 0 {
-		return &problem{id: explain.Usage, what: fmt.Sprintf("--timeout %v is not above 0", cn.timeout), code: exitUsage}
+		return &problem.Error{ID: explain.Usage, What: fmt.Sprintf("--timeout %v is not above 0", cn.timeout), Code: problem.ExitUsage}
 	}
 	return cn.check()
 }
@@ -255,32 +256,32 @@ const silentAfter = time.Second
 
 // notConnected says why there is no connection. Of a peer that does not speak our protocol it finds out what it is.
 func (cn *connection) notConnected(err error) error {
-	p := &problem{id: explain.NotConnected, what: "no connection to " + cn.address(), err: err}
+	p := &problem.Error{ID: explain.NotConnected, What: "no connection to " + cn.address(), Err: err}
 	address, patience := hostPorts(cn.address())[0], min(cn.timeout, silentAfter)
 	switch {
 	case errors.Is(err, errNotANode):
-		p.id = explain.NotTidewire
+		p.ID = explain.NotTidewire
 	case errors.Is(err, client.ErrUnsupported):
-		p.id = explain.VersionGap
+		p.ID = explain.VersionGap
 	case errors.Is(err, client.ErrAuth) && cn.proof == nil:
-		p.err, p.todo = errWantsTLS, adviseProof()
+		p.Err, p.Todo = errWantsTLS, adviseProof()
 	case errors.Is(err, client.ErrUntrusted):
 	case errors.Is(err, client.ErrNoTLS):
 		if (*proof)(nil).health(context.Background(), address, patience).err == nil {
-			p.err, p.todo = errNoTLS, "give the address of a node with TLS, or leave out the certificates or token, which come from "+cn.proof.origin
+			p.Err, p.Todo = errNoTLS, "give the address of a node with TLS, or leave out the certificates or token, which come from "+cn.proof.origin
 		} else {
-			p.id, p.err = explain.NotTidewire, notANode(saysOf(address, patience))
+			p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience))
 		}
 	case otherProtocol(err):
-		p.id, p.err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
+		p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
 		if cn.proof == nil && speaksTLS(address, patience) {
-			p.id, p.err, p.todo = explain.TLSOnPlain, errors.New("what answers there wants TLS"), adviseProof()
+			p.ID, p.Err, p.Todo = explain.TLSOnPlain, errors.New("what answers there wants TLS"), adviseProof()
 		} else if cn.proof.health(context.Background(), address, patience).err == nil {
-			p.err, p.todo = errAdminPort, "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
+			p.Err, p.Todo = errAdminPort, "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
 		}
 	case errors.Is(err, context.DeadlineExceeded):
 		if said := cn.proof.httpOf(address, patience); said != "" {
-			p.id, p.err = explain.NotTidewire, notANode(said)
+			p.ID, p.Err = explain.NotTidewire, notANode(said)
 		}
 	}
 	return p

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/deaf"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestUnreachable(t *testing.T) {
@@ -17,14 +18,14 @@ func TestUnreachable(t *testing.T) {
 	nobody := deaf.Address(t)
 	c.env["TIDEWIRE_SERVER"] = nobody
 	for _, args := range [][]string{{"pub", "a", "x"}, {"sub", "a"}, {"stream", "ls"}, {"bench", "pub"}, {"bench", "sub"}, {"bench", "rtt"}} {
-		c.fails(exitError, args, "no connection to "+nobody, "connection refused", "TW-5001", "`tidewire dev` starts a node to try things on")
+		c.fails(problem.ExitError, args, "no connection to "+nobody, "connection refused", "TW-5001", "`tidewire dev` starts a node to try things on")
 	}
 	other := deaf.Address(t)
-	c.fails(exitError, []string{"pub", "a", "x", "--server", other}, "no connection to "+other)
-	c.fails(exitUsage, []string{"pub", "a", "x", "--server", "what:is:this"}, "what:is:this", "do:  ")
-	c.fails(exitUsage, []string{"pub", "a", "x", "--server", "localhost:99999"}, "localhost:99999", "1 to 65535", "do:  ")
-	c.fails(exitUsage, []string{"pub", "a", "x", "--server", ""}, "--server is empty", "do:  ")
-	c.fails(exitError, []string{"pub", "a", "x", "--server", "nosuch.invalid"}, "no connection to nosuch.invalid", "TW-5002", "do:  Check the name")
+	c.fails(problem.ExitError, []string{"pub", "a", "x", "--server", other}, "no connection to "+other)
+	c.fails(problem.ExitUsage, []string{"pub", "a", "x", "--server", "what:is:this"}, "what:is:this", "do:  ")
+	c.fails(problem.ExitUsage, []string{"pub", "a", "x", "--server", "localhost:99999"}, "localhost:99999", "1 to 65535", "do:  ")
+	c.fails(problem.ExitUsage, []string{"pub", "a", "x", "--server", ""}, "--server is empty", "do:  ")
+	c.fails(problem.ExitError, []string{"pub", "a", "x", "--server", "nosuch.invalid"}, "no connection to nosuch.invalid", "TW-5002", "do:  Check the name")
 }
 
 // A node that is frozen takes connections and says nothing. Commands go on at the next address.
@@ -59,7 +60,7 @@ func TestRefusalIsTold(t *testing.T) {
 	const advice = "do:  Free space, shorten the retention"
 	var commands sync.WaitGroup // each one waits for its whole timeout
 	refused := func(c *cli, command string, words ...string) {
-		commands.Go(func() { c.fails(exitError, strings.Fields(command+" --timeout 3s"), words...) })
+		commands.Go(func() { c.fails(problem.ExitError, strings.Fields(command+" --timeout 3s"), words...) })
 	}
 	refused(c, "stream create more", "error TW-4010: stream more was not created", "the disk is almost full", advice)
 	refused(c, "pub orders two", "error TW-4010: the record was not stored", "why: no ack came for 3.00 s: the disk is almost full", advice)
@@ -75,7 +76,7 @@ func TestRefusalIsTold(t *testing.T) {
 	<-way.accepted
 	<-way.accepted // the first one only sees whether there is a node
 	p.signal(os.Interrupt)
-	p.ends(exitError, "interrupted after", "nothing was acknowledged: the disk is almost full", advice)
+	p.ends(problem.ExitError, "interrupted after", "nothing was acknowledged: the disk is almost full", advice)
 }
 
 // A record without an ack is said not to be stored only where that is known.
@@ -84,8 +85,8 @@ func TestUnknownOutcomeIsSaid(t *testing.T) {
 	newCLI(t, n).ok("pub", "orders", "one")
 	c := newCLI(t, nil)
 	c.env["TIDEWIRE_SERVER"] = newDetour(t, n.Addr().String(), "swallowed").address
-	c.fails(exitError, []string{"pub", "orders", "swallowed", "--timeout", "2s"}, "error TW-1047: the record may or may not be stored", "no ack came for 2.00 s", "check with `tidewire sub`")
-	c.typing("swallowed\n").fails(exitError, []string{"pub", "orders", "--timeout", "2s"}, "error TW-6008: not every line was stored", "line 1 may or may not be", "Check that the node is running")
+	c.fails(problem.ExitError, []string{"pub", "orders", "swallowed", "--timeout", "2s"}, "error TW-1047: the record may or may not be stored", "no ack came for 2.00 s", "check with `tidewire sub`")
+	c.typing("swallowed\n").fails(problem.ExitError, []string{"pub", "orders", "--timeout", "2s"}, "error TW-6008: not every line was stored", "line 1 may or may not be", "Check that the node is running")
 }
 
 // A lost connection is said once.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -151,7 +152,7 @@ func (a *app) consumerLsCommand() *cobra.Command {
 				}
 			})
 			if err == nil && len(unanswered) > 0 {
-				return &problem{id: explain.SomeConsumers, what: "the list may lack consumers", err: fmt.Errorf("no leader answers for %s", prose.SomeNames(unanswered))}
+				return &problem.Error{ID: explain.SomeConsumers, What: "the list may lack consumers", Err: fmt.Errorf("no leader answers for %s", prose.SomeNames(unanswered))}
 			}
 			return err
 		},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Consumers and queues from the first record to their removal, as it is printed.
@@ -136,7 +137,7 @@ func TestSubSharedWritesFirst(t *testing.T) {
 	for _, flag := range []string{"--as", "--queue"} {
 		out := &brokenAfter{writes: 2}
 		a := &app{in: strings.NewReader(""), out: out, err: new(buffer), getenv: func(k string) string { return c.env[k] }, environ: c.environ}
-		if code := a.run([]string{"sub", "jobs.x", flag, "w" + flag[2:]}); code != exitError {
+		if code := a.run([]string{"sub", "jobs.x", flag, "w" + flag[2:]}); code != problem.ExitError {
 			t.Errorf("%s: exit code %d", flag, code)
 		}
 		if got := out.String() + c.ok("sub", "jobs.x", flag, "w"+flag[2:], "--count", "2", "--quiet"); got != "job 0\njob 1\njob 2\njob 3\n" {

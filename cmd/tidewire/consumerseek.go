@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -76,8 +77,8 @@ WHERE is one of these, as in sub --from:
 					moves = got.GetSeeks()
 					return err
 				})
-				if p, ok := errors.AsType[*problem](err); ok && p.id == explain.BadRequest && stream != "" {
-					p.todo = "see what it reads with `tidewire consumer show " + args[0] + "`"
+				if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest && stream != "" {
+					p.Todo = "see what it reads with `tidewire consumer show " + args[0] + "`"
 				}
 				return err
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -137,7 +138,7 @@ func (a *app) contextAddCommand() *cobra.Command {
 			note := a.identify(c.Context(), &e)
 			err := a.changeContexts(func(all *contexts) error {
 				if all.index(e.Name) >= 0 {
-					return &problem{id: explain.ContextExists, what: "there is a context " + e.Name + " already"}
+					return &problem.Error{ID: explain.ContextExists, What: "there is a context " + e.Name + " already"}
 				}
 				all.Contexts = append(all.Contexts, e)
 				if chosen || len(all.Contexts) == 1 {
@@ -313,7 +314,7 @@ func (a *app) contextShowCommand() *cobra.Command {
 				return nil
 			}
 			if name == "" {
-				return &problem{id: explain.UnknownContext, what: "no context is selected", code: exitUsage, todo: a.inForce(all) + "; select one with `tidewire context select NAME`"}
+				return &problem.Error{ID: explain.UnknownContext, What: "no context is selected", Code: problem.ExitUsage, Todo: a.inForce(all) + "; select one with `tidewire context select NAME`"}
 			}
 			e, err := all.find(name)
 			if err != nil {
@@ -378,7 +379,7 @@ func (a *app) selectContext(name string) error {
 func (a *app) selectPrevious() error {
 	return a.selecting(func(all *contexts) (*contextEntry, error) {
 		if all.Previous == "" {
-			return nil, &problem{id: explain.NoPrevious, what: "there is no context to go back to"}
+			return nil, &problem.Error{ID: explain.NoPrevious, What: "there is no context to go back to"}
 		}
 		return all.find(all.Previous)
 	})
@@ -526,9 +527,9 @@ func (a *app) editContext(c *cobra.Command, name string, with *contextEntry) err
 			}
 			return nil
 		case *now != *before:
-			return &problem{id: explain.ContextExists, what: "context " + name + " was changed meanwhile, and not by this", todo: "edit it again, if that is still wanted"}
+			return &problem.Error{ID: explain.ContextExists, What: "context " + name + " was changed meanwhile, and not by this", Todo: "edit it again, if that is still wanted"}
 		case after.Name != name && all.index(after.Name) >= 0:
-			return &problem{id: explain.ContextExists, what: "there is a context " + after.Name + " already"}
+			return &problem.Error{ID: explain.ContextExists, What: "there is a context " + after.Name + " already"}
 		}
 		for _, of := range []*string{&all.Selected, &all.Previous} {
 			if *of == name {
@@ -584,7 +585,7 @@ func (e *contextEntry) absolute() error {
 // inEditor lets somebody change e as JSON.
 func (a *app) inEditor(e *contextEntry) (out contextEntry, err error) {
 	failed := func(err error) error {
-		return &problem{id: explain.EditorFailed, what: "context " + e.Name + " was not changed", err: err}
+		return &problem.Error{ID: explain.EditorFailed, What: "context " + e.Name + " was not changed", Err: err}
 	}
 	editor := a.getenv("VISUAL")
 	if editor == "" {

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/internal/deaf"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestContexts(t *testing.T) {
@@ -75,7 +76,7 @@ func TestContexts(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, args := range []string{"context ls", "context add x --server y", "context -", "stream ls"} {
-			c.fails(exitError, strings.Fields(args), "TW-6028", file, "mend the file")
+			c.fails(problem.ExitError, strings.Fields(args), "TW-6028", file, "mend the file")
 		}
 		if b, _ := os.ReadFile(file); string(b) != bad {
 			t.Errorf("%q became %q", bad, b)
@@ -102,11 +103,11 @@ func TestContextEditor(t *testing.T) {
 		t.Errorf("after the editor the selected context is\n%s", got)
 	}
 	edit(`sed -i 's/"c"/"b"/' "$1"`)
-	c.fails(exitError, []string{"context", "edit", "c"}, "there is a context b already")
+	c.fails(problem.ExitError, []string{"context", "edit", "c"}, "there is a context b already")
 	edit(`echo nonsense > "$1"`)
-	c.fails(exitError, []string{"context", "edit", "c"}, "TW-6031", "was not changed")
+	c.fails(problem.ExitError, []string{"context", "edit", "c"}, "TW-6031", "was not changed")
 	edit("exit 3")
-	c.fails(exitError, []string{"context", "edit", "c"}, "TW-6031", "exit status 3")
+	c.fails(problem.ExitError, []string{"context", "edit", "c"}, "TW-6031", "exit status 3")
 }
 
 // Processes that change the contexts at once lose nothing of one another.
@@ -141,10 +142,10 @@ func TestWhichNode(t *testing.T) {
 		{"", "", "", "selected.invalid"},
 	} {
 		c.env["TIDEWIRE_SERVER"], c.env["TIDEWIRE_CONTEXT"] = x.server, x.context
-		c.fails(exitError, append([]string{"stream", "ls", "--timeout", "5s"}, strings.Fields(x.args)...), "no connection to "+x.want+"\n")
+		c.fails(problem.ExitError, append([]string{"stream", "ls", "--timeout", "5s"}, strings.Fields(x.args)...), "no connection to "+x.want+"\n")
 	}
 	c.env["TIDEWIRE_CONTEXT"] = "nope"
-	c.fails(exitUsage, []string{"stream", "ls"}, "TW-6026")
+	c.fails(problem.ExitUsage, []string{"stream", "ls"}, "TW-6026")
 }
 
 // The file of contexts may have been saved by an editor that marks it, and a name be typed in another case.
@@ -167,7 +168,7 @@ func TestContextsByHand(t *testing.T) {
 	if got := c.ok("context", "show", "X", "--short"); got != "X\n" {
 		t.Errorf("X is %q", got)
 	}
-	c.fails(exitUsage, []string{"context", "show", "dew"}, "did you mean dev?")
+	c.fails(problem.ExitUsage, []string{"context", "show", "dew"}, "did you mean dev?")
 	if err := os.WriteFile(filepath.Join(dir, "contexts.json"), []byte(strings.Replace(text, " DEV", "gone", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -183,11 +184,11 @@ func TestProtected(t *testing.T) {
 	c.env["TIDEWIRE_SERVER"] = address
 	c.ok("stream", "create", "s")
 	for _, yes := range []string{"", "--yes", "--yes=t"} {
-		c.fails(exitUsage, strings.Fields("stream rm s "+yes), "TW-6030", "protected context prod")
-		c.fails(exitUsage, strings.Fields("stream rm s --server "+address+" "+yes), "TW-6030")
+		c.fails(problem.ExitUsage, strings.Fields("stream rm s "+yes), "TW-6030", "protected context prod")
+		c.fails(problem.ExitUsage, strings.Fields("stream rm s --server "+address+" "+yes), "TW-6030")
 	}
 	c.typed = true
-	c.typing("y\n").fails(exitUsage, []string{"stream", "rm", "s"}, "TW-6030", "Type the stream's name: ")
+	c.typing("y\n").fails(problem.ExitUsage, []string{"stream", "rm", "s"}, "TW-6030", "Type the stream's name: ")
 	c.ok("stream", "show", "s")
 	c.typing("s\n").ok("stream", "rm", "s")
 	c.ok("stream", "create", "t")
@@ -195,10 +196,10 @@ func TestProtected(t *testing.T) {
 
 	c.typed = false
 	for _, yes := range []string{"", "--yes", "--yes=t"} {
-		c.fails(exitUsage, strings.Fields("context rm prod "+yes), "TW-6030", "give --yes=prod")
+		c.fails(problem.ExitUsage, strings.Fields("context rm prod "+yes), "TW-6030", "give --yes=prod")
 	}
 	c.typed = true
-	c.typing("y\n").fails(exitUsage, []string{"context", "rm", "prod"}, "TW-6030", "Type its name: ")
+	c.typing("y\n").fails(problem.ExitUsage, []string{"context", "rm", "prod"}, "TW-6030", "Type its name: ")
 	c.typing("prod\n").ok("context", "rm", "prod")
 }
 
@@ -215,7 +216,7 @@ func TestProtectedElsewhere(t *testing.T) {
 	c.ok("context", "add", "prod", "--server", "localhost:"+port, "--protected")
 	for _, address := range []string{"localhost:" + port, "LocalHost:" + port, direct, other} {
 		for _, verb := range []string{"rm s --yes", "rm s --purge --yes", "edit s --max-records 1 --yes"} {
-			c.fails(exitUsage, append([]string{"stream", "--server", address}, strings.Fields(verb)...), "TW-6030", "protected context prod")
+			c.fails(problem.ExitUsage, append([]string{"stream", "--server", address}, strings.Fields(verb)...), "TW-6030", "protected context prod")
 		}
 	}
 	// Added while nobody answers, the cluster is remembered at the first use.
@@ -227,7 +228,7 @@ func TestProtectedElsewhere(t *testing.T) {
 	c.ok("stream", "rm", "s", "--server", direct, "--yes")
 	c.ok("context", "edit", "prod", "--protected")
 	c.ok("stream", "ls", "--context", "prod")
-	c.fails(exitUsage, []string{"stream", "purge", "s", "--server", direct, "--yes"}, "TW-6030")
+	c.fails(problem.ExitUsage, []string{"stream", "purge", "s", "--server", direct, "--yes"}, "TW-6030")
 	c.ok("stream", "purge", "s", "--server", direct, "--yes=s")
 }
 
@@ -370,7 +371,7 @@ func TestServerBeatsContext(t *testing.T) {
 func TestContextOfVerb(t *testing.T) {
 	c := newCLI(t, nil)
 	for _, name := range []string{"ls", "list", "rm", "select", "use"} {
-		c.fails(exitUsage, []string{"context", "add", name, "--server", "x"}, "is a command of tidewire context")
+		c.fails(problem.ExitUsage, []string{"context", "add", name, "--server", "x"}, "is a command of tidewire context")
 	}
 }
 
@@ -415,13 +416,13 @@ func TestNotANode(t *testing.T) {
 		{deaf.Address(t), "TW-5001", ""},
 		{"nosuch.invalid", "TW-5002", ""},
 	} {
-		c.fails(exitError, []string{"stream", "ls", "--server", x.address, "--timeout", "1s"}, "error "+x.id+": no connection to "+x.address, "do:  ", x.why)
+		c.fails(problem.ExitError, []string{"stream", "ls", "--server", x.address, "--timeout", "1s"}, "error "+x.id+": no connection to "+x.address, "do:  ", x.why)
 		if r := c.run("stream", "ls", "--server", x.address, "--timeout", "1s"); strings.Contains(r.err, "frame") {
 			t.Errorf("words of the protocol about %s: %s", x.address, r.err)
 		}
 	}
-	c.fails(exitUsage, []string{"stream", "ls", "--server", "x:y:z"}, "TW-5009")
-	c.fails(exitUsage, []string{"stream", "ls", "--server", "ftp://x"}, "TW-5009", "leave out ftp://")
+	c.fails(problem.ExitUsage, []string{"stream", "ls", "--server", "x:y:z"}, "TW-5009")
+	c.fails(problem.ExitUsage, []string{"stream", "ls", "--server", "ftp://x"}, "TW-5009", "leave out ftp://")
 	// It is not waited for until the end.
-	c.fails(exitError, []string{"stream", "ls", "--server", plain.Listener.Addr().String(), "--timeout", "10m"}, "TW-5004", "it says \"HTTP/1.0 404 Not Found\"")
+	c.fails(problem.ExitError, []string{"stream", "ls", "--server", plain.Listener.Addr().String(), "--timeout", "10m"}, "TW-5004", "it says \"HTTP/1.0 404 Not Found\"")
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/plaintext"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
 
@@ -55,7 +56,7 @@ func (a *app) contextsPath() (string, error) {
 	if !filepath.IsAbs(dir) { // the XDG specification: others are to be ignored
 		var err error
 		if dir, err = os.UserConfigDir(); err != nil {
-			return "", &problem{id: explain.ContextFile, what: "there is no directory for contexts", err: err, todo: "set HOME or XDG_CONFIG_HOME"}
+			return "", &problem.Error{ID: explain.ContextFile, What: "there is no directory for contexts", Err: err, Todo: "set HOME or XDG_CONFIG_HOME"}
 		}
 	}
 	return filepath.Join(dir, "tidewire", "contexts.json"), nil
@@ -78,8 +79,8 @@ func (a *app) contexts() (*contexts, error) {
 			return all, nil
 		}
 	}
-	return nil, &problem{id: explain.ContextFile, what: "the contexts in " + path + " cannot be read", err: err,
-		todo: "mend the file by hand, or move it away and add the contexts anew: no command changes it as it is; --server ADDRESS does without"}
+	return nil, &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " cannot be read", Err: err,
+		Todo: "mend the file by hand, or move it away and add the contexts anew: no command changes it as it is; --server ADDRESS does without"}
 }
 
 // readText reads a file that may have been edited by hand: also with a byte-order mark, or in UTF-16.
@@ -160,7 +161,7 @@ func (a *app) changeContexts(f func(*contexts) error) error {
 	}
 	unlock, err := lockContexts(path)
 	if err != nil {
-		return &problem{id: explain.ContextFile, what: "the contexts in " + path + " cannot be changed", err: err}
+		return &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " cannot be changed", Err: err}
 	}
 	defer unlock()
 	all, err := a.contexts()
@@ -171,7 +172,7 @@ func (a *app) changeContexts(f func(*contexts) error) error {
 		return err
 	}
 	if err := all.write(); err != nil {
-		return &problem{id: explain.ContextFile, what: "the contexts in " + path + " were not written", err: err}
+		return &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " were not written", Err: err}
 	}
 	return nil
 }
@@ -232,9 +233,9 @@ func (all *contexts) find(name string) (*contextEntry, error) {
 	if i := all.index(all.spelt(name)); i >= 0 {
 		return &all.Contexts[i], nil
 	}
-	p := &problem{id: explain.UnknownContext, what: fmt.Sprintf("there is no context %q", name), code: exitUsage}
+	p := &problem.Error{ID: explain.UnknownContext, What: fmt.Sprintf("there is no context %q", name), Code: problem.ExitUsage}
 	if near := spelling.Nearest(name, all.names()); near != "" {
-		p.todo = "did you mean " + near + "? `tidewire context ls` lists them"
+		p.Todo = "did you mean " + near + "? `tidewire context ls` lists them"
 	}
 	return nil, p
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -85,14 +86,14 @@ func (a *app) demoCommand() *cobra.Command {
 
 func (d *demo) run(ctx context.Context) (err error) {
 	if d.self, err = os.Executable(); err != nil {
-		return &problem{id: explain.DemoFailed, what: "cannot find this program's own file", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "cannot find this program's own file", Err: err}
 	}
 	if d.dir, err = os.MkdirTemp("", "tidewire-demo-*"); err != nil {
-		return &problem{id: explain.NoTemporary, what: "there is no temporary directory", err: err}
+		return &problem.Error{ID: explain.NoTemporary, What: "there is no temporary directory", Err: err}
 	}
 	defer func() { err = errors.Join(err, d.clean()) }()
 	if d.text, err = collectText(d.file, filepath.Join(d.dir, "text")); err != nil {
-		return &problem{id: explain.DemoFailed, what: "there is no text to publish", err: err, todo: "run it in a directory with text files, or name one with --file"}
+		return &problem.Error{ID: explain.DemoFailed, What: "there is no text to publish", Err: err, Todo: "run it in a directory with text files, or name one with --file"}
 	}
 	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN"} { // the child processes use neither: the demo's nodes are only for it
 		if err := os.Unsetenv(name); err != nil {
@@ -107,7 +108,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	for _, step := range steps {
 		err := step(ctx)
 		if ctx.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			return &problem{id: explain.DemoInterrupted, what: "the demo was interrupted", err: d.unheard, todo: "nothing: its node is stopped and its files are removed"}
+			return &problem.Error{ID: explain.DemoInterrupted, What: "the demo was interrupted", Err: d.unheard, Todo: "nothing: its node is stopped and its files are removed"}
 		}
 		if err != nil {
 			return d.failed(err)
@@ -118,7 +119,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 		d.leave()
 	}
 	if d.unheard != nil {
-		return &problem{id: explain.OutputFailed, what: "the output could not be written", err: d.unheard}
+		return &problem.Error{ID: explain.OutputFailed, What: "the output could not be written", Err: d.unheard}
 	}
 	return nil
 }
@@ -144,7 +145,7 @@ func (d *demo) launch(ctx context.Context, listen string) error {
 	d.node, err = startChild(ctx, childConfig{self: d.self, args: []string{"server", "--dev", "--data", data, "--listen", listen},
 		log: filepath.Join(d.dir, "node.log"), outlives: d.keep})
 	if err != nil {
-		return &problem{id: explain.DemoFailed, what: "the node did not start", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "the node did not start", Err: err}
 	}
 	d.say("   ready at %s after %s; process %d\n", d.node.address, prose.Span(time.Since(began)), d.node.pid())
 	return nil
@@ -166,17 +167,17 @@ func (d *demo) publish(ctx context.Context) error {
 	feedErr := d.text.feed(stdin, d.file == "")
 	feedErr = errors.Join(feedErr, stdin.Close())
 	if err := cmd.Wait(); err != nil {
-		return &problem{id: explain.DemoFailed, what: "publishing failed", err: fmt.Errorf("%w\n%s", err, stderr)}
+		return &problem.Error{ID: explain.DemoFailed, What: "publishing failed", Err: fmt.Errorf("%w\n%s", err, stderr)}
 	}
 	if feedErr != nil {
-		return &problem{id: explain.DemoFailed, what: "publishing failed", err: feedErr}
+		return &problem.Error{ID: explain.DemoFailed, What: "publishing failed", Err: feedErr}
 	}
 	var s pubSummary
 	if err := json.Unmarshal([]byte(out.String()), &s); err != nil {
-		return &problem{id: explain.DemoFailed, what: "the summary of pub does not decode", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "the summary of pub does not decode", Err: err}
 	}
 	if want := d.text.records(); s.Records != want {
-		return &problem{id: explain.DemoFailed, what: "not every line was acknowledged", err: fmt.Errorf("%s of %s", prose.Count(s.Records), prose.Count(want))}
+		return &problem.Error{ID: explain.DemoFailed, What: "not every line was acknowledged", Err: fmt.Errorf("%s of %s", prose.Count(s.Records), prose.Count(want))}
 	}
 	d.say("   %s (%s, %s) in %s: %s, %s/s\n", prose.Plural(s.Records, "record"), times(d.text.passes), prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond),
 		prose.Size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))))
@@ -217,7 +218,7 @@ func (d *demo) check(ctx context.Context, address string) (string, error) {
 	var out, stderr tail
 	cmd.Stdout, cmd.Stderr = &out, &stderr
 	if err := cmd.Run(); err != nil {
-		return "", &problem{id: explain.DemoFailed, what: "what came back from " + address + " is not what was acknowledged", err: fmt.Errorf("%w\n%s", err, stderr)}
+		return "", &problem.Error{ID: explain.DemoFailed, What: "what came back from " + address + " is not what was acknowledged", Err: fmt.Errorf("%w\n%s", err, stderr)}
 	}
 	return out.String(), nil
 }
@@ -235,11 +236,11 @@ func (d *demo) failed(err error) error {
 		fmt.Fprintf(d.app.err, "\n%s ends so:\n%s\n", log, lastLines(log, 20))
 	}
 	d.kept = true
-	p := &problem{id: explain.DemoFailed, what: "the demo failed", err: err}
-	if inner, ok := errors.AsType[*problem](err); ok {
+	p := &problem.Error{ID: explain.DemoFailed, What: "the demo failed", Err: err}
+	if inner, ok := errors.AsType[*problem.Error](err); ok {
 		p = inner
 	}
-	p.todo = "this should not happen; data and logs are kept in " + d.dir + ": `tidewire log verify` looks at the data of a node"
+	p.Todo = "this should not happen; data and logs are kept in " + d.dir + ": `tidewire log verify` looks at the data of a node"
 	if d.node != nil {
 		_ = d.node.kill()
 	}
@@ -283,7 +284,7 @@ func (d *demo) clean() error {
 		err = d.nodes.stop()
 	}
 	if err != nil {
-		err = &problem{id: explain.DemoFailed, what: "a node did not stop as it should", err: err}
+		err = &problem.Error{ID: explain.DemoFailed, What: "a node did not stop as it should", Err: err}
 	}
 	return errors.Join(err, os.RemoveAll(d.dir))
 }

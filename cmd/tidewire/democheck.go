@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -53,13 +54,13 @@ func (cn *connection) only(ctx context.Context, address string) (net.Conn, error
 func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, text string, passes uint64) error {
 	st, err := cl.Stream(ctx, "demo")
 	if err != nil {
-		return &problem{id: explain.DemoFailed, what: "cannot see stream demo", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "cannot see stream demo", Err: err}
 	}
 	want := &expectation{path: text, passes: passes}
 	defer want.close()
 	sub, err := cl.Subscribe(ctx, "demo", client.FromFirst())
 	if err != nil {
-		return &problem{id: explain.DemoFailed, what: "cannot read stream demo", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "cannot read stream demo", Err: err}
 	}
 	defer sub.Close()
 	began := time.Now()
@@ -72,7 +73,7 @@ func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, 
 	var records, size uint64
 	for r, err := range sub.All(ctx) {
 		if err != nil {
-			return &problem{id: explain.DemoFailed, what: fmt.Sprintf("reading stopped after %s of %s", prose.Count(records), prose.Plural(end, "record")), err: err}
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("reading stopped after %s of %s", prose.Count(records), prose.Plural(end, "record")), Err: err}
 		}
 		if records%4096 == 0 {
 			watch.Reset(cn.timeout)
@@ -80,13 +81,13 @@ func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, 
 		line, err := want.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return &problem{id: explain.DemoFailed, what: fmt.Sprintf("offset %d holds a record that was never published: %s", r.Offset, quoted(r.Value, false))}
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds a record that was never published: %s", r.Offset, quoted(r.Value, false))}
 		case err != nil:
 			return err
 		case r.Offset != records:
-			return &problem{id: explain.DemoFailed, what: fmt.Sprintf("offset %d came where %d belongs", r.Offset, records)}
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d came where %d belongs", r.Offset, records)}
 		case !bytes.Equal(line, r.Value):
-			return &problem{id: explain.DemoFailed, what: fmt.Sprintf("offset %d holds %s, published was %s", r.Offset, quoted(r.Value, false), quoted(line, false))}
+			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds %s, published was %s", r.Offset, quoted(r.Value, false), quoted(line, false))}
 		}
 		size += uint64(len(r.Value))
 		if records++; records == end {
@@ -94,7 +95,7 @@ func (a *app) checkDemo(ctx context.Context, cn *connection, cl *client.Client, 
 		}
 	}
 	if line, err := want.next(); err == nil {
-		return &problem{id: explain.DemoFailed, what: fmt.Sprintf("the record after offset %d is missing: %s", records, quoted(line, false))}
+		return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("the record after offset %d is missing: %s", records, quoted(line, false))}
 	}
 	took := time.Since(began)
 	fmt.Fprintf(a.out, "%s in %s: %s; each is there once, in order, byte for byte\n", prose.Plural(records, "record"), prose.Span(took), prose.Rate(float64(records)/took.Seconds()))

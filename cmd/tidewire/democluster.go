@@ -12,6 +12,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -33,7 +34,7 @@ func (d *clusterDemo) start(ctx context.Context) (err error) {
 	d.nodes.outlives = d.keep
 	began := time.Now()
 	if err := d.nodes.start(ctx); err != nil {
-		return &problem{id: explain.DemoFailed, what: "the nodes did not start", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "the nodes did not start", Err: err}
 	}
 	for i, n := range d.nodes.nodes {
 		d.say("   node %d at %s, process %d\n", i+1, n.address, n.pid())
@@ -47,21 +48,21 @@ func (d *clusterDemo) publish(ctx context.Context) error {
 	d.say("\n2. Publish every line as a record, and in the middle kill the node that leads.\n")
 	cl, err := client.Connect(ctx, d.nodes.addresses(), client.WithName("tidewire demo"))
 	if err != nil {
-		return &problem{id: explain.DemoFailed, what: "there is no connection to the nodes", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "there is no connection to the nodes", Err: err}
 	}
 	defer cl.Close()
 	st, err := cl.CreateStream(ctx, client.StreamConfig{Name: "demo"})
 	if err != nil {
-		return &problem{id: explain.DemoFailed, what: "stream demo was not created", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "stream demo was not created", Err: err}
 	}
 	run := &failover{cl: cl, quorum: st.Replicas/2 + 1, replicas: st.Replicas}
 	began := time.Now()
 	if err := run.publish(ctx, d.text, d.file == "", d.killLeader); err != nil {
-		return &problem{id: explain.DemoFailed, what: "publishing failed", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "publishing failed", Err: err}
 	}
 	took := time.Since(began)
 	if acked, want := run.acked.Load(), d.text.records(); acked != want {
-		return &problem{id: explain.DemoFailed, what: "not every line was acknowledged", err: fmt.Errorf("%s of %s", prose.Count(acked), prose.Count(want))}
+		return &problem.Error{ID: explain.DemoFailed, What: "not every line was acknowledged", Err: fmt.Errorf("%s of %s", prose.Count(acked), prose.Count(want))}
 	}
 	d.say("   the next ack came %s after that, from the new leader\n", prose.Span(run.gap))
 	d.say("   %s (%s) in %s, all acknowledged; every ack rests on: %s\n", prose.Plural(d.text.records(), "record"), times(d.text.passes), prose.Span(took),
@@ -162,7 +163,7 @@ func (d *clusterDemo) restart(ctx context.Context) error {
 	d.say("\n3. Start the killed node again, on what it had on disk.\n")
 	began := time.Now()
 	if err := d.nodes.launch(ctx, d.killed, true); err != nil {
-		return &problem{id: explain.DemoFailed, what: "the killed node did not start again", err: err}
+		return &problem.Error{ID: explain.DemoFailed, What: "the killed node did not start again", Err: err}
 	}
 	d.say("   node %d is ready after %s; process %d\n", d.killed+1, prose.Span(time.Since(began)), d.nodes.nodes[d.killed].pid())
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 const devLong = `Run a node for experiments. It listens on a loopback address, keeps its data in
@@ -63,7 +64,7 @@ func (a *app) devCommand() *cobra.Command {
 			case temp:
 				dir, err := os.MkdirTemp("", "tidewire-dev-*")
 				if err != nil {
-					return &problem{id: explain.NoTemporary, what: "cannot create a temporary directory", err: err}
+					return &problem.Error{ID: explain.NoTemporary, What: "cannot create a temporary directory", Err: err}
 				}
 				v.fixed = append(v.fixed, config.Given{Key: "data", Value: dir, Origin: "--temp"})
 				defer func() { errOut = errors.Join(errOut, os.RemoveAll(dir)) }()

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -31,7 +32,7 @@ func (v *server) secureDev(c *cobra.Command, wanted bool) error {
 		return usage(c, errors.New("--tls makes certificates, and --certs names some: give one of them"))
 	case wanted:
 		if _, err := ca.Init(own); err != nil && !errors.Is(err, fs.ErrExist) {
-			return &problem{id: explain.Certificates, what: "the certificates were not made", err: err}
+			return &problem.Error{ID: explain.Certificates, What: "the certificates were not made", Err: err}
 		}
 		v.certs = own
 		v.fixed = append(v.fixed, config.Given{Key: "certs", Value: own, Origin: "--tls"}) // goes before TIDEWIRE_CERTS
@@ -43,7 +44,7 @@ func (v *server) secureDev(c *cobra.Command, wanted bool) error {
 		return nil
 	}
 	if err := ca.EnsureNode(v.certs, nil); err != nil {
-		return &problem{id: explain.Certificates, what: "the node has no certificate", err: err}
+		return &problem.Error{ID: explain.Certificates, What: "the node has no certificate", Err: err}
 	}
 	return nil
 }

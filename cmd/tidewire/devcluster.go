@@ -17,6 +17,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -37,8 +38,8 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(v.data, "node.json")); err == nil {
-		return &problem{id: explain.DataDirForeign, what: v.data + " is the data directory of one node", code: exitDataDir,
-			todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + prose.QuoteArg(v.data) + "` runs this node"}
+		return &problem.Error{ID: explain.DataDirForeign, What: v.data + " is the data directory of one node", Code: problem.ExitDataDir,
+			Todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + prose.QuoteArg(v.data) + "` runs this node"}
 	}
 	if err := v.secureDev(c, secure); err != nil {
 		return err
@@ -49,7 +50,7 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	}
 	l, err := newLocalCluster(self, v.data, v.listen, nodes)
 	if err != nil {
-		return &problem{id: explain.NodesNotStarted, what: "the nodes were not started", err: err}
+		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes were not started", Err: err}
 	}
 	for _, g := range config.Flags(c.Flags()) {
 		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" {
@@ -86,15 +87,15 @@ func (v *server) attend(ctx context.Context, l *localCluster, temp bool) error {
 	}
 	stopErr, patient := l.stopUnless(signals)
 	if !patient {
-		return &problem{id: explain.StoppedAtOnce, what: "a second signal stopped the nodes at once"}
+		return &problem.Error{ID: explain.StoppedAtOnce, What: "a second signal stopped the nodes at once"}
 	}
 	why := new(notStartedError)
 	switch {
 	case err != nil && ctx.Err() != nil: // a signal arrived before all nodes were ready
 	case errors.As(err, &why) && why.said != "":
-		return &problem{id: explain.NodesNotStarted, what: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.node), err: errors.New(why.said)}
+		return &problem.Error{ID: explain.NodesNotStarted, What: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.node), Err: errors.New(why.said)}
 	case err != nil:
-		return &problem{id: explain.NodesNotStarted, what: "the nodes did not form a cluster", err: err}
+		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes did not form a cluster", Err: err}
 	}
 	return stoppedBadly(stopErr)
 }
@@ -132,7 +133,7 @@ func (v *server) reportEnds(ctx context.Context, l *localCluster) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.ExitCode() == exitRemoved {
+			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.ExitCode() == problem.ExitRemoved {
 				fmt.Fprintf(v.app.out, "\nNode %d has left the cluster.\n", i+1)
 				return
 			}

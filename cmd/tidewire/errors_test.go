@@ -6,6 +6,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io"
 	"io/fs"
 	"os"
@@ -17,17 +18,22 @@ import (
 
 	"github.com/tidewire/tidewire/internal/deaf"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
-// sources are the files of this package, without its tests.
+// sources are the files of this package and of those that make problems for it, without their tests.
 func sources(t *testing.T) (*token.FileSet, map[string]*ast.File) {
 	t.Helper()
-	names, err := filepath.Glob("*.go")
+	own, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	internal, err := filepath.Glob("../../internal/*/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}
 	set, files := token.NewFileSet(), map[string]*ast.File{}
-	for _, name := range names {
+	for _, name := range slices.Concat(own, internal) {
 		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
@@ -45,7 +51,7 @@ func TestEveryErrorHasAnID(t *testing.T) {
 		ast.Inspect(file, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.CompositeLit:
-				if id, ok := n.Type.(*ast.Ident); ok && id.Name == "problem" && !names(n, "id") {
+				if n.Type != nil && types.ExprString(n.Type) == "problem.Error" && !names(n, "ID") {
 					t.Errorf("%s: a problem without an id", set.Position(n.Pos()))
 				}
 			case *ast.KeyValueExpr:
@@ -185,15 +191,15 @@ func TestExplainByName(t *testing.T) {
 			t.Errorf("%s is explained as %s", name, got)
 		}
 	}
-	c.fails(exitUsage, []string{"explain", "CODE(20)"}, "TW-6002")
-	c.fails(exitUsage, []string{"explain", "UNKNOWN_STREAM", "OVERLOADED"}, "TW-6002")
+	c.fails(problem.ExitUsage, []string{"explain", "CODE(20)"}, "TW-6002")
+	c.fails(problem.ExitUsage, []string{"explain", "UNKNOWN_STREAM", "OVERLOADED"}, "TW-6002")
 }
 
 func TestUnknownErrors(t *testing.T) {
 	for _, err := range []error{errors.New("x"), fs.ErrNotExist, io.ErrUnexpectedEOF} {
 		var stderr buffer
 		a := &app{err: &stderr}
-		if code := a.report(err); code != exitError || !strings.HasPrefix(stderr.String(), "error TW-6000: ") {
+		if code := a.report(err); code != problem.ExitError || !strings.HasPrefix(stderr.String(), "error TW-6000: ") {
 			t.Errorf("%v: exit code %d, %q", err, code, stderr.String())
 		}
 	}

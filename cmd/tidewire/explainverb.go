@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -83,9 +84,9 @@ func unknownID(id explain.ID) error {
 			near, least = e, d
 		}
 	}
-	p := &problem{id: explain.UnknownError, what: "there is no error " + id.String(), code: exitUsage}
+	p := &problem.Error{ID: explain.UnknownError, What: "there is no error " + id.String(), Code: problem.ExitUsage}
 	if near.ID != 0 {
-		p.todo = fmt.Sprintf("did you mean %s (%s)? `tidewire explain ls` lists all", near.ID, near.Name)
+		p.Todo = fmt.Sprintf("did you mean %s (%s)? `tidewire explain ls` lists all", near.ID, near.Name)
 	}
 	return p
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -61,7 +62,7 @@ func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster
 				bar = cn.app.progress(f.verb, at.total, at.look)
 			}
 		case time.Since(answered) > followPatience:
-			return nil, &problem{id: explain.NodeRequest, what: "the progress cannot be shown", err: err, todo: f.goesOn()}
+			return nil, &problem.Error{ID: explain.NodeRequest, What: "the progress cannot be shown", Err: err, Todo: f.goesOn()}
 		default:
 			addresses = append(addresses[1:], addresses[0]) // the first node may hang
 		}
@@ -71,7 +72,7 @@ func (cn *connection) follow(ctx context.Context, f *followed) (*adminv1.Cluster
 			bar.stop()
 			bar = nil
 			fmt.Fprintln(cn.app.err, f.goesOn())
-			return nil, errSilent(exitInterrupted)
+			return nil, problem.Silent(problem.ExitInterrupted)
 		}
 	}
 }

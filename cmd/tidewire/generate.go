@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/deploy/monitoring"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func (a *app) generateCommand() *cobra.Command {
@@ -81,7 +82,7 @@ func (g *generated) write(c *cobra.Command, args []string, files ...monitoring.F
 			err = os.WriteFile(path, []byte(f.Text), 0o644)
 		}
 		if err != nil {
-			return &problem{id: explain.NotWritten, what: path + " was not written", err: err}
+			return &problem.Error{ID: explain.NotWritten, What: path + " was not written", Err: err}
 		}
 		fmt.Fprintln(g.app.out, path)
 	}

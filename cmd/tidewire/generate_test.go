@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestGenerate(t *testing.T) {
@@ -43,10 +45,10 @@ func TestGenerate(t *testing.T) {
 		}
 	}
 
-	c.fails(exitUsage, []string{"generate", "dashboards", "-"}, "directory")
-	c.fails(exitUsage, []string{"generate", "alerts", "--label", "a=b", "-"}, "--format kubernetes")
-	c.fails(exitUsage, []string{"generate", "alerts", "--format", "kubernetes", "--label", "a", "-"}, "NAME=VALUE")
-	c.fails(exitUsage, []string{"generate", "alerts", "--job", "(", "-"}, "regular expression")
-	c.fails(exitUsage, []string{"generate", "alerts", "a", "b"})
+	c.fails(problem.ExitUsage, []string{"generate", "dashboards", "-"}, "directory")
+	c.fails(problem.ExitUsage, []string{"generate", "alerts", "--label", "a=b", "-"}, "--format kubernetes")
+	c.fails(problem.ExitUsage, []string{"generate", "alerts", "--format", "kubernetes", "--label", "a", "-"}, "NAME=VALUE")
+	c.fails(problem.ExitUsage, []string{"generate", "alerts", "--job", "(", "-"}, "regular expression")
+	c.fails(problem.ExitUsage, []string{"generate", "alerts", "a", "b"})
 	c.fails(1, []string{"generate", "alerts", filepath.Join(dir, "tidewire-alerts.yaml")}, "TW-6033")
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 const healthLong = `Show whether a node is ready, with the result of each of its checks. If you give several
@@ -69,7 +70,7 @@ func (a *app) healthCommand() *cobra.Command {
 			nodes, err := cn.proof.waitReady(ctx, hostPorts(cn.address()), cn.timeout, wait)
 			if quiet {
 				if err != nil {
-					return errSilent(exitError)
+					return problem.Silent(problem.ExitError)
 				}
 				return nil
 			}
@@ -116,9 +117,9 @@ func (p *proof) waitReady(ctx context.Context, addresses []string, timeout, wait
 func (h *healthJSON) problem() error {
 	switch {
 	case h.err != nil:
-		p := &problem{id: explain.NotConnected, what: "no answer from " + h.Address, err: h.err}
+		p := &problem.Error{ID: explain.NotConnected, What: "no answer from " + h.Address, Err: h.err}
 		if errors.Is(h.err, errWantsTLS) {
-			p.todo = adviseProof()
+			p.Todo = adviseProof()
 		}
 		return p
 	case h.Ready:
@@ -130,7 +131,7 @@ func (h *healthJSON) problem() error {
 			why = append(why, c.Name+": "+c.Reason)
 		}
 	}
-	return &problem{id: explain.NotReady, what: h.Address + " is not ready", err: errors.New(strings.Join(why, "\n"))}
+	return &problem.Error{ID: explain.NotReady, What: h.Address + " is not ready", Err: errors.New(strings.Join(why, "\n"))}
 }
 
 // errNoHealth is the error for an answer that does not come from a node.

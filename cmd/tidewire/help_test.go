@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Every command has a help of its own, with a summary and examples, kept as a golden file.
@@ -126,12 +128,12 @@ func TestUsageErrors(t *testing.T) {
 		{"dev a --data b", []string{"--data and DIR both name the directory"}},
 		{"version now", []string{"1 argument: the usage is tidewire version"}},
 	} {
-		c.fails(exitUsage, strings.Fields(x.args), x.words...)
+		c.fails(problem.ExitUsage, strings.Fields(x.args), x.words...)
 	}
 	typed := newCLI(t, nil)
 	typed.typed = true
-	typed.fails(exitUsage, []string{"pub", "a"}, "there is nothing to publish")
-	typed.fails(exitUsage, []string{"pub", "--from-json"}, "there is nothing to publish")
+	typed.fails(problem.ExitUsage, []string{"pub", "a"}, "there is nothing to publish")
+	typed.fails(problem.ExitUsage, []string{"pub", "--from-json"}, "there is nothing to publish")
 }
 
 // Every flag that takes a number or a duration reads it as settings are read, whatever its command.

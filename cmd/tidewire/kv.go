@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -71,16 +72,16 @@ func (cn *connection) kvProblem(what string, args []string, err error) error {
 	if err == nil {
 		return nil
 	}
-	store, p := args[0], &problem{id: explain.KVRequest, what: what, err: cn.blamed(err)}
+	store, p := args[0], &problem.Error{ID: explain.KVRequest, What: what, Err: cn.blamed(err)}
 	switch {
 	case errors.Is(err, client.ErrUnknownKey):
-		p.id, p.what, p.err, p.todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
+		p.ID, p.What, p.Err, p.Todo = explain.UnknownKey, "key "+args[1]+" has no value", nil, "`tidewire kv ls "+store+"` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
-		p.id, p.err = explain.KeyChanged, errors.New(strings.TrimPrefix(err.Error(), client.ErrKeyChanged.Error()+": "))
+		p.ID, p.Err = explain.KeyChanged, errors.New(strings.TrimPrefix(err.Error(), client.ErrKeyChanged.Error()+": "))
 	case errors.Is(err, client.ErrUnknownStream):
-		p.todo = "create the store with `tidewire kv create " + store + "`"
+		p.Todo = "create the store with `tidewire kv create " + store + "`"
 	case errors.Is(err, client.ErrUnsupported):
-		p.todo = "create another store with `tidewire kv create NAME`"
+		p.Todo = "create another store with `tidewire kv create NAME`"
 	}
 	return p
 }
@@ -185,7 +186,7 @@ the exit code is 1, and nothing is stored.`,
 			if args[2] == "-" {
 				var err error
 				if value, err = io.ReadAll(io.LimitReader(a.in, wire.MaxBatch+1)); err != nil {
-					return &problem{id: explain.InputFailed, what: failed, err: err}
+					return &problem.Error{ID: explain.InputFailed, What: failed, Err: err}
 				}
 			}
 			return cn.call(c.Context(), func(ctx context.Context, cl *client.Client) (err error) {
@@ -273,7 +274,7 @@ func (a *app) kvLsCommand() *cobra.Command {
 			defer cl.Close()
 			keys, err := cl.KV(args[0]).Keys(ctx) // this may take longer than --timeout
 			if ctx.Err() != nil {
-				return errSilent(exitInterrupted)
+				return problem.Silent(problem.ExitInterrupted)
 			}
 			if err != nil {
 				return cn.kvProblem("the keys of "+args[0]+" cannot be read", args, err)
@@ -374,7 +375,7 @@ print only these.`,
 				}
 			}
 			if changes > 0 {
-				return errSilent(exitInterrupted)
+				return problem.Silent(problem.ExitInterrupted)
 			}
 			return nil
 		},

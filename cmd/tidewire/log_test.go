@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestLog(t *testing.T) {
@@ -17,8 +19,8 @@ func TestLog(t *testing.T) {
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "hello", "--key", "k", "--header", "h=v")
 	c.typing("one\n\xff\n").ok("pub", "orders.new", "-", "--compress")
-	c.fails(exitDataDir, []string{"log", "verify", dir}, "a node runs on "+dir, fmt.Sprintf("process %d", os.Getpid()), "stop that process first")
-	c.fails(exitDataDir, []string{"log", "dump", filepath.Join(dir, "partitions", "1")}, "a node runs on "+dir)
+	c.fails(problem.ExitDataDir, []string{"log", "verify", dir}, "a node runs on "+dir, fmt.Sprintf("process %d", os.Getpid()), "stop that process first")
+	c.fails(problem.ExitDataDir, []string{"log", "dump", filepath.Join(dir, "partitions", "1")}, "a node runs on "+dir)
 	stopNode(t, n)
 
 	before := fingerprint(t, dir)
@@ -31,7 +33,7 @@ func TestLog(t *testing.T) {
 		t.Errorf("--from 2 --limit 1 prints %s", out)
 	}
 	for _, args := range []string{"--from 3", "--from 99 --json"} {
-		c.fails(exitError, append([]string{"log", "dump", dir}, strings.Fields(args)...), "TW-6010", "no record there has the offset", "partitions/1 offsets [0, 3)")
+		c.fails(problem.ExitError, append([]string{"log", "dump", dir}, strings.Fields(args)...), "TW-6010", "no record there has the offset", "partitions/1 offsets [0, 3)")
 	}
 	if out := c.ok("log", "dump", filepath.Join(dir, "catalog")); !strings.Contains(out, `"op":"create-stream"`) {
 		t.Errorf("the catalog is %s", out)
@@ -41,9 +43,9 @@ func TestLog(t *testing.T) {
 	}
 
 	for _, verb := range []string{"verify", "dump"} {
-		c.fails(exitNoInput, []string{"log", verb, filepath.Join(dir, "nope")}, "there is no directory")
-		c.fails(exitNoInput, []string{"log", verb, filepath.Join(dir, "node.json")}, "is a file")
-		c.fails(exitNoInput, []string{"log", verb, t.TempDir()}, "there is no log in")
+		c.fails(problem.ExitNoInput, []string{"log", verb, filepath.Join(dir, "nope")}, "there is no directory")
+		c.fails(problem.ExitNoInput, []string{"log", verb, filepath.Join(dir, "node.json")}, "is a file")
+		c.fails(problem.ExitNoInput, []string{"log", verb, t.TempDir()}, "there is no log in")
 	}
 }
 
@@ -114,7 +116,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 	if err := json.Unmarshal([]byte(c.ok("health", "-o", "json")), &nodes); err != nil || !slices.ContainsFunc(nodes[0].Checks, func(c checkJSON) bool { return c.OK && c.Note == note }) {
 		t.Errorf("health says %+v, %v", nodes, err)
 	}
-	if r := c.run("sub", "d", "--no-follow"); r.code != exitError || r.out != "record 0\nrecord 1\nrecord 3\nrecord 4\n" || !strings.Contains(r.err, "missing: ") {
+	if r := c.run("sub", "d", "--no-follow"); r.code != problem.ExitError || r.out != "record 0\nrecord 1\nrecord 3\nrecord 4\n" || !strings.Contains(r.err, "missing: ") {
 		t.Errorf("%+v", r)
 	}
 	stopNode(t, n)
@@ -199,6 +201,6 @@ func TestLogVerifyFindsMissing(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer os.Chmod(dir, 0o700)
-		c.fails(exitNoInput, []string{"log", "verify", dir}, "permission denied")
+		c.fails(problem.ExitNoInput, []string{"log", "verify", dir}, "permission denied")
 	}
 }

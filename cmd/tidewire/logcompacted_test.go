@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -91,7 +92,7 @@ func TestLogOfNewestRecords(t *testing.T) {
 		if err := os.WriteFile(name, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if r := c.run("log", "verify", dir); r.code != exitError || !strings.Contains(r.out, "the checksum is wrong") {
+		if r := c.run("log", "verify", dir); r.code != problem.ExitError || !strings.Contains(r.out, "the checksum is wrong") {
 			t.Errorf("after damage, verify ends with %d and prints %s", r.code, r.out)
 		}
 		return

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -102,16 +103,16 @@ func (d *dump) run(dir string) error {
 		return nil
 	})
 	if closeErr := d.out.close(); err == nil && closeErr != nil {
-		err = &problem{id: explain.OutputFailed, what: "writing failed", err: closeErr}
+		err = &problem.Error{ID: explain.OutputFailed, What: "writing failed", Err: closeErr}
 	}
 	switch {
 	case err != nil:
 		return err
 	case d.damaged:
-		return errSilent(exitError)
+		return problem.Silent(problem.ExitError)
 	case d.seek && !d.found:
-		return &problem{id: explain.OffsetBeyond, what: fmt.Sprintf("no record there has the offset %d", d.from),
-			err: errors.New("what is there: " + strings.Join(d.held, "; ")), todo: "give --from an offset that is kept, or leave it out"}
+		return &problem.Error{ID: explain.OffsetBeyond, What: fmt.Sprintf("no record there has the offset %d", d.from),
+			Err: errors.New("what is there: " + strings.Join(d.held, "; ")), Todo: "give --from an offset that is kept, or leave it out"}
 	}
 	return nil
 }
@@ -236,7 +237,7 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 			continue
 		}
 		if err != nil {
-			return &problem{id: explain.LookingStopped, what: fmt.Sprintf("entry %d of %s cannot be read", index, head.Name), err: err}
+			return &problem.Error{ID: explain.LookingStopped, What: fmt.Sprintf("entry %d of %s cannot be read", index, head.Name), Err: err}
 		}
 		if err := d.entry(&e); err != nil {
 			return err
@@ -260,7 +261,7 @@ func (d *dump) settled(l *storage.Log, from, end storage.Offset) error {
 			continue
 		}
 		if err != nil {
-			return &problem{id: explain.LookingStopped, what: fmt.Sprintf("the records from offset %d cannot be read", reader.Position()), err: err}
+			return &problem.Error{ID: explain.LookingStopped, What: fmt.Sprintf("the records from offset %d cannot be read", reader.Position()), Err: err}
 		}
 		for i := range entries {
 			if err := d.entry(&entries[i]); err != nil {

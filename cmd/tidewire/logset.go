@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -58,11 +59,11 @@ func findLogs(dir string) (_ *logSet, err error) {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, &problem{id: explain.NoData, what: "there is no directory " + dir, todo: "name a node's data directory, or the directory of one partition in it", code: exitNoInput}
+		return nil, &problem.Error{ID: explain.NoData, What: "there is no directory " + dir, Todo: "name a node's data directory, or the directory of one partition in it", Code: problem.ExitNoInput}
 	case err != nil:
 		return nil, cannotLook(dir, err)
 	case !info.IsDir():
-		return nil, &problem{id: explain.NoData, what: dir + " is a file", todo: "name the directory that contains the file", code: exitNoInput}
+		return nil, &problem.Error{ID: explain.NoData, What: dir + " is a file", Todo: "name the directory that contains the file", Code: problem.ExitNoInput}
 	}
 	files, err := storage.ReadFS(dir)
 	if err != nil {
@@ -103,17 +104,17 @@ func findLogs(dir string) (_ *logSet, err error) {
 	}
 	set.whole = slices.Contains(here, "node.json") || slices.Contains(here, "catalog") || slices.Contains(here, "catalog.db")
 	if len(set.dirs) == 0 && !set.whole {
-		return nil, &problem{id: explain.NoData, what: "there is no log in " + dir, code: exitNoInput,
-			todo: "name a node's data directory, or the directory of one partition in it (DIR/partitions/1)"}
+		return nil, &problem.Error{ID: explain.NoData, What: "there is no log in " + dir, Code: problem.ExitNoInput,
+			Todo: "name a node's data directory, or the directory of one partition in it (DIR/partitions/1)"}
 	}
 	return set, nil
 }
 
 // cannotLook is the error of a directory that cannot be examined, which says nothing of what is in it.
-func cannotLook(name string, err error) *problem {
-	p := &problem{id: explain.CannotLook, what: "cannot look at " + name, err: err, code: exitNoInput}
+func cannotLook(name string, err error) *problem.Error {
+	p := &problem.Error{ID: explain.CannotLook, What: "cannot look at " + name, Err: err, Code: problem.ExitNoInput}
 	if errors.Is(err, fs.ErrPermission) {
-		p.todo = "run the command as the user that runs the node"
+		p.Todo = "run the command as the user that runs the node"
 	}
 	return p
 }
@@ -149,9 +150,9 @@ func (s *logSet) stopped() error {
 			continue // free; closing lets go of it again
 		}
 		pid, _ := io.ReadAll(io.LimitReader(f, 32))
-		return &problem{id: explain.NodeRuns, what: "a node runs on " + filepath.Join(abs, up), code: exitDataDir,
-			err:  fmt.Errorf("process %s holds its lock, and its unfinished writes would look like damage", strings.TrimSpace(string(pid))),
-			todo: "stop that process first, or examine a copy of the directory"}
+		return &problem.Error{ID: explain.NodeRuns, What: "a node runs on " + filepath.Join(abs, up), Code: problem.ExitDataDir,
+			Err:  fmt.Errorf("process %s holds its lock, and its unfinished writes would look like damage", strings.TrimSpace(string(pid))),
+			Todo: "stop that process first, or examine a copy of the directory"}
 	}
 	return nil
 }

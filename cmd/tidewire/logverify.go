@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -97,7 +98,7 @@ func (a *app) logVerifyCommand() *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(reports, func(r *logReport) bool { return r.State != "ok" }) {
-				return errSilent(exitError)
+				return problem.Silent(problem.ExitError)
 			}
 			return nil
 		},
@@ -123,7 +124,7 @@ func (a *app) verifyAll(set *logSet, v *view) ([]*logReport, error) {
 		if err != nil {
 			r.unreadable(err)
 		} else if err := r.verify(l); err != nil {
-			return &problem{id: explain.LookingStopped, what: "verifying " + r.Log + " stopped", err: err}
+			return &problem.Error{ID: explain.LookingStopped, What: "verifying " + r.Log + " stopped", Err: err}
 		}
 		if dir == "catalog" && set.inventory != nil && r.State == "ok" && !errors.Is(err, errEmpty) && set.inventory.catalogErr != nil {
 			r.State, r.Error = "damaged", set.inventory.catalogErr.Error()

@@ -1,6 +1,6 @@
 // Command tidewire runs a node, and has the commands to use and examine one.
 //
-// Each command has its own file. It turns its flags into a Config of the package that does the work. problem.go turns errors into
+// Each command has its own file. It turns its flags into a Config of the package that does the work. errors.go turns errors into
 // messages and exit codes.
 package main
 

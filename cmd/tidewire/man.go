@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // manCommand writes the manual pages, for packages.
@@ -24,7 +25,7 @@ func (a *app) manCommand(root *cobra.Command) *cobra.Command {
 				err = doc.GenManTree(root, &doc.GenManHeader{Title: "TIDEWIRE", Section: "1", Source: "Tidewire " + broker.Built, Manual: "Tidewire"}, args[0])
 			}
 			if err != nil {
-				return &problem{id: explain.NotWritten, what: "the manual pages were not written to " + args[0], err: err}
+				return &problem.Error{ID: explain.NotWritten, What: "the manual pages were not written to " + args[0], Err: err}
 			}
 			return nil
 		},

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // What differs between machines, beside scrubs.
@@ -88,8 +89,8 @@ func TestNodeThatRuns(t *testing.T) {
 	}
 	p.signal(syscall.SIGTERM)
 	p.ends(0)
-	c.fails(exitError, []string{"health", "--timeout", "5s"}, "error TW-5001: no answer from "+c.env["TIDEWIRE_SERVER"])
-	if r := c.run("health", "--quiet", "--wait", "50ms"); r.code != exitError || r.out+r.err != "" {
+	c.fails(problem.ExitError, []string{"health", "--timeout", "5s"}, "error TW-5001: no answer from "+c.env["TIDEWIRE_SERVER"])
+	if r := c.run("health", "--quiet", "--wait", "50ms"); r.code != problem.ExitError || r.out+r.err != "" {
 		t.Errorf("--quiet of a node that is gone: %+v", r)
 	}
 }
@@ -97,8 +98,8 @@ func TestNodeThatRuns(t *testing.T) {
 // A configuration is shown and reloaded by nodes that have one.
 func TestNodeWithoutSettings(t *testing.T) {
 	c := newCLI(t, startNode(t, t.TempDir(), false))
-	c.fails(exitError, []string{"config", "reload"}, "error TW-4105: the configuration was not reloaded")
-	c.fails(exitError, []string{"config", "show", "--node"}, "error TW-4105: ")
+	c.fails(problem.ExitError, []string{"config", "reload"}, "error TW-4105: the configuration was not reloaded")
+	c.fails(problem.ExitError, []string{"config", "show", "--node"}, "error TW-4105: ")
 }
 
 // Where HTTP and the admin API have an address of their own, the verbs find it by that of the clients.
@@ -123,7 +124,7 @@ func TestAdminElsewhere(t *testing.T) {
 	if version.StatusCode != http.StatusMisdirectedRequest || admin == "" {
 		t.Fatalf("%s, %q", version.Status, admin)
 	}
-	c.fails(exitError, []string{"pub", "orders", "x", "--server", admin}, "TW-5004", "that is a node's port for its admin API", "give the address that its clients use")
+	c.fails(problem.ExitError, []string{"pub", "orders", "x", "--server", admin}, "TW-5004", "that is a node's port for its admin API", "give the address that its clients use")
 	c.ok("node", "show", "--server", admin)
 	c.ok("node", "show", "--server", newDetour(t, admin, "").address) // it ends the connection in another way
 
@@ -132,15 +133,15 @@ func TestAdminElsewhere(t *testing.T) {
 	other.ok("stream", "create", "orders")
 	for named, why := range map[string]string{"127.0.0.1:00001": "connection refused", other.env["TIDEWIRE_SERVER"]: "a node of another cluster answers there"} {
 		mapped := newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, named).address
-		c.fails(exitError, []string{"node", "show", "--server", mapped}, "error TW-5012: the node cannot be shown", mapped+" serves only clients, and names "+named, why, "--server ADDRESS")
-		c.fails(exitError, []string{"stream", "rm", "orders", "--yes", "--server", mapped}, "error TW-5012: stream orders was not deleted")
+		c.fails(problem.ExitError, []string{"node", "show", "--server", mapped}, "error TW-5012: the node cannot be shown", mapped+" serves only clients, and names "+named, why, "--server ADDRESS")
+		c.fails(problem.ExitError, []string{"stream", "rm", "orders", "--yes", "--server", mapped}, "error TW-5012: stream orders was not deleted")
 		c.ok("stream", "rm", "orders", "--yes", "--server", mapped+","+admin)
 		c.ok("stream", "undelete", "orders", "--server", admin+","+mapped)
 	}
-	c.fails(exitError, []string{"health", "--server", newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, "127.0.0.1:00001").address}, "error TW-5012: ", "names 127.0.0.1:00001")
+	c.fails(problem.ExitError, []string{"health", "--server", newDetour(t, c.env["TIDEWIRE_SERVER"], "", admin, "127.0.0.1:00001").address}, "error TW-5012: ", "names 127.0.0.1:00001")
 	other.ok("stream", "show", "orders")
 	gone := healthServer(t, func() (int, string) { return http.StatusMisdirectedRequest, "" })
-	c.fails(exitError, []string{"health", "--server", gone}, errNoHealth.Error())
+	c.fails(problem.ExitError, []string{"health", "--server", gone}, errNoHealth.Error())
 }
 
 // healthServer answers what say gives.
@@ -174,20 +175,20 @@ func TestHealth(t *testing.T) {
 	})
 	c := newCLI(t, nil)
 	r := c.run("health", "--server", failing)
-	if r.code != exitError || !strings.Contains(r.out, "  loops  ok\n") || !strings.Contains(r.out, "fails  full: 0 B free") {
+	if r.code != problem.ExitError || !strings.Contains(r.out, "  loops  ok\n") || !strings.Contains(r.out, "fails  full: 0 B free") {
 		t.Errorf("%+v", r)
 	}
 	if !strings.Contains(r.err, "error TW-6035: "+failing+" is not ready\n  why: disk: full: 0 B free\n") {
 		t.Errorf("it says %q", r.err)
 	}
-	c.fails(exitError, []string{"health", "--server", other}, "TW-5010", "no answer from "+other, errNoHealth.Error())
-	c.fails(exitError, []string{"health", "--server", ready + "," + failing}, failing+" is not ready")
+	c.fails(problem.ExitError, []string{"health", "--server", other}, "TW-5010", "no answer from "+other, errNoHealth.Error())
+	c.fails(problem.ExitError, []string{"health", "--server", ready + "," + failing}, failing+" is not ready")
 	if out := c.ok("health", "--server", later, "--wait", "30s"); out != later+" is ready\n  loops  ok\n  disk   ok\n" {
 		t.Errorf("--wait shows %q", out)
 	}
 	var nodes []healthJSON
 	r = c.run("health", "--server", failing+","+ready, "-o", "json")
-	if err := json.Unmarshal([]byte(r.out), &nodes); err != nil || r.code != exitError || len(nodes) != 2 || nodes[0].Ready || !nodes[1].Ready {
+	if err := json.Unmarshal([]byte(r.out), &nodes); err != nil || r.code != problem.ExitError || len(nodes) != 2 || nodes[0].Ready || !nodes[1].Ready {
 		t.Errorf("%+v, %v", r, err)
 	}
 	if got := nodes[0].Checks[1]; got != (checkJSON{Name: "disk", Reason: "full: 0 B free\nof 1 GiB"}) {

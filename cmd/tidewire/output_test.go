@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/tidewire/tidewire/internal/deaf"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // Every verb that shows things, in every format.
@@ -224,7 +225,7 @@ func TestManualPages(t *testing.T) {
 	if err != nil || !strings.Contains(string(b), "List the streams") {
 		t.Errorf("%v: %s", err, b)
 	}
-	c.fails(exitError, []string{"man", "/dev/null/x"}, "TW-6")
+	c.fails(problem.ExitError, []string{"man", "/dev/null/x"}, "TW-6")
 }
 
 func TestPace(t *testing.T) {

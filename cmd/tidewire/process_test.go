@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -209,21 +210,21 @@ func TestPubOutlivesTheNode(t *testing.T) {
 func TestServerRefusedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir, false)
-	spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0").ends(exitDataDir, "the node did not start", fmt.Sprintf("in use by process %d", os.Getpid()))
+	spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "the node did not start", fmt.Sprintf("in use by process %d", os.Getpid()))
 
 	foreign := t.TempDir()
 	if err := os.WriteFile(filepath.Join(foreign, "letter.txt"), []byte("dear"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	spawn(t, "", "server", "--data", foreign, "--listen", "127.0.0.1:0").ends(exitDataDir, "letter.txt", "name an empty directory")
+	spawn(t, "", "server", "--data", foreign, "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "letter.txt", "name an empty directory")
 
 	free := t.TempDir()
-	spawn(t, "", "server", "--data", free, "--listen", n.Addr().String()).ends(exitError, n.Addr().String()+" is in use", "--listen")
+	spawn(t, "", "server", "--data", free, "--listen", n.Addr().String()).ends(problem.ExitError, n.Addr().String()+" is in use", "--listen")
 	letter := filepath.Join(foreign, "letter.txt")
-	spawn(t, "", "server", "--data", letter, "--listen", "127.0.0.1:0").ends(exitDataDir, "the node did not start", "do:  name a directory: "+letter+" is a file")
-	spawn(t, "", "dev", filepath.Join(letter, "below"), "--listen", "127.0.0.1:0").ends(exitDataDir, "do:  name a directory: ")
-	spawn(t, "", "server", "--data", "/proc/x", "--listen", "127.0.0.1:0").ends(exitDataDir, "TW-3006", "cannot create the data directory /proc/x")
-	spawn(t, "", "server", "--data", free, "--listen", "0.0.0.0:0").ends(exitUsage, "can be reached by others", "--insecure")
+	spawn(t, "", "server", "--data", letter, "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "the node did not start", "do:  name a directory: "+letter+" is a file")
+	spawn(t, "", "dev", filepath.Join(letter, "below"), "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "do:  name a directory: ")
+	spawn(t, "", "server", "--data", "/proc/x", "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "TW-3006", "cannot create the data directory /proc/x")
+	spawn(t, "", "server", "--data", free, "--listen", "0.0.0.0:0").ends(problem.ExitUsage, "can be reached by others", "--insecure")
 }
 
 // A write that fails ends the node with its own exit code; what was acknowledged stays.
@@ -234,7 +235,7 @@ func TestServerFailedWrite(t *testing.T) {
 	c.env["TIDEWIRE_SERVER"] = p.ready()
 	c.ok("pub", "s", "before")
 	c.typing(strings.Repeat(strings.Repeat("x", 1000)+"\n", 3000)).run("pub", "s", "-", "--timeout", "2s") // how it ends is not the point
-	p.ends(exitWrite, "a write failed")
+	p.ends(problem.ExitWrite, "a write failed")
 
 	p = spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0")
 	c.env["TIDEWIRE_SERVER"] = p.ready()
@@ -263,7 +264,7 @@ func TestServerRefusedContents(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Log(name)
-		spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0").ends(exitDataDir, "the node did not start", "do:  ", "tidewire log verify "+dir)
+		spawn(t, "", "server", "--data", dir, "--listen", "127.0.0.1:0").ends(problem.ExitDataDir, "the node did not start", "do:  ", "tidewire log verify "+dir)
 	}
 }
 
@@ -336,7 +337,7 @@ func TestDevTLS(t *testing.T) {
 			}
 			c.ok("cluster", "status")
 			delete(c.env, "TIDEWIRE_CERTS")
-			c.fails(exitError, []string{"pub", "orders.new", "hello"}, "TW-5005")
+			c.fails(problem.ExitError, []string{"pub", "orders.new", "hello"}, "TW-5005")
 			p.signal(os.Interrupt)
 			p.ends(0)
 		})
@@ -359,7 +360,7 @@ func TestSubInterrupted(t *testing.T) {
 		t.Fatalf("it printed %q: %s", got, p.err.String())
 	}
 	p.signal(os.Interrupt)
-	p.ends(exitInterrupted, "1 record of 5, 1 B in ")
+	p.ends(problem.ExitInterrupted, "1 record of 5, 1 B in ")
 }
 
 // interrupted runs the binary, gives it an input that does not end, and tells it to stop once meanwhile has returned.
@@ -420,7 +421,7 @@ func TestPubInterruptedWithinALine(t *testing.T) {
 	n := startNode(t, t.TempDir(), true)
 	stored := func() { newCLI(t, n).ok("sub", "s", "--count", "1") }
 	code, said := interrupted(t, []byte("one\ntw"), stored, "pub", "s", "-", "--server", n.Addr().String())
-	if code != exitInterrupted || !strings.Contains(said, "line 1 is stored") {
+	if code != problem.ExitInterrupted || !strings.Contains(said, "line 1 is stored") {
 		t.Errorf("exit code %d: %s", code, said)
 	}
 	if got := newCLI(t, n).ok("sub", "s", "--no-follow", "--quiet"); got != "one\n" {
@@ -443,7 +444,7 @@ func TestPubInterruptedInTheMiddle(t *testing.T) {
 	code, said := interruptedReading(t, in, begun, "pub", "s", "-", "--server", n.Addr().String(), "-o", "json")
 	stored := strings.Count(newCLI(t, n).ok("sub", "s", "--no-follow", "--quiet"), "\n")
 	said = strings.ReplaceAll(said, " ", "")
-	if code != exitInterrupted || !strings.Contains(said, fmt.Sprintf(`"stored_lines":%d`, stored)) ||
+	if code != problem.ExitInterrupted || !strings.Contains(said, fmt.Sprintf(`"stored_lines":%d`, stored)) ||
 		!strings.Contains(said, fmt.Sprintf(`"next_line":%d`, stored+1)) {
 		t.Errorf("exit code %d with %d lines stored: %s", code, stored, said)
 	}
@@ -454,10 +455,10 @@ func TestPubWholeInterrupted(t *testing.T) {
 	n := startNode(t, t.TempDir(), true)
 	input := make([]byte, 512<<10) // more than a pipe holds: when it is written, pub is reading
 	code, said := interrupted(t, input, func() {}, "pub", "s", "--whole", "--server", n.Addr().String())
-	if code != exitInterrupted || !strings.Contains(said, "nothing was stored") {
+	if code != problem.ExitInterrupted || !strings.Contains(said, "nothing was stored") {
 		t.Errorf("exit code %d: %s", code, said)
 	}
-	newCLI(t, n).fails(exitError, []string{"sub", "s", "--no-follow"}, "no stream captures s")
+	newCLI(t, n).fails(problem.ExitError, []string{"sub", "s", "--no-follow"}, "no stream captures s")
 }
 
 func TestDemo(t *testing.T) {
@@ -541,20 +542,20 @@ func TestOutputFails(t *testing.T) {
 	n := startNode(t, t.TempDir(), true)
 	newCLI(t, n).ok("pub", "s", "x")
 	for _, args := range [][]string{{"pub", "s", "x"}, {"stream", "ls"}, {"stream", "show", "s"}, {"sub", "s", "--count", "1"}} {
-		spawn(t, `exec "$@" >/dev/full`, append(args, "--server", n.Addr().String())...).ends(exitError, "error TW-6003: ", "no space left")
+		spawn(t, `exec "$@" >/dev/full`, append(args, "--server", n.Addr().String())...).ends(problem.ExitError, "error TW-6003: ", "no space left")
 	}
-	spawn(t, `exec "$@" >/dev/full`, "version").ends(exitError, "error TW-6003: ", "no space left")
+	spawn(t, `exec "$@" >/dev/full`, "version").ends(problem.ExitError, "error TW-6003: ", "no space left")
 }
 
 func TestDemoRefusesText(t *testing.T) {
 	c := newCLI(t, nil)
 	text := filepath.Join(t.TempDir(), "text")
-	c.fails(exitError, []string{"demo", "--file", text}, "there is no text to publish", "no such file")
+	c.fails(problem.ExitError, []string{"demo", "--file", text}, "there is no text to publish", "no such file")
 	for content, want := range map[string]string{"": "not one line", "short\n" + strings.Repeat("x", 1_000_001): "line 2: it is longer than 1,000,000 bytes"} {
 		if err := os.WriteFile(text, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.fails(exitError, []string{"demo", "--file", text}, want)
+		c.fails(problem.ExitError, []string{"demo", "--file", text}, want)
 	}
 }
 
@@ -568,7 +569,7 @@ func TestDemoCheckFinds(t *testing.T) {
 		if err := os.WriteFile(text, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.fails(exitError, []string{"demo", "check", text, "--passes", passes}, words...)
+		c.fails(problem.ExitError, []string{"demo", "check", text, "--passes", passes}, words...)
 	}
 	c.typing("one\ntwo\n").ok("pub", "demo", "-")
 	check("one\ntoo\n", "1", `offset 1 holds "two", published was "too"`)
@@ -589,7 +590,7 @@ func TestPortInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	spawn(t, "", "server", "--data", t.TempDir(), "--listen", l.Addr().String()).ends(exitError, l.Addr().String()+" is in use")
+	spawn(t, "", "server", "--data", t.TempDir(), "--listen", l.Addr().String()).ends(problem.ExitError, l.Addr().String()+" is in use")
 	if _, err := broker.Start(t.Context(), broker.Config{Address: l.Addr().String(), DataDir: t.TempDir()}); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("error is %v", err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -78,8 +79,8 @@ func commandNames() (names []string) {
 		}
 	}
 	walk(a.root())
-	for name, code := range map[string]int{"error": exitError, "usage": exitUsage, "no input": exitNoInput, "write": exitWrite, "data directory": exitDataDir,
-		"full": exitFull, "read-only": exitReadOnly, "configuration": exitConfig, "lost": exitLost, "removed": exitRemoved, "interrupted": exitInterrupted} {
+	for name, code := range map[string]int{"error": problem.ExitError, "usage": problem.ExitUsage, "no input": problem.ExitNoInput, "write": problem.ExitWrite, "data directory": problem.ExitDataDir,
+		"full": problem.ExitFull, "read-only": problem.ExitReadOnly, "configuration": problem.ExitConfig, "lost": problem.ExitLost, "removed": problem.ExitRemoved, "interrupted": problem.ExitInterrupted} {
 		names = append(names, fmt.Sprintf("exit %d: %s", code, name))
 	}
 	return append(names, fieldNames("of an error", reflect.TypeFor[problemJSON]())...)

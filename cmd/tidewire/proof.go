@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -97,7 +98,7 @@ func (s proofSource) open() (*proof, error) {
 	}
 	p := &proof{origin: s.origin}
 	bad := func(what string, err error) error {
-		return &problem{id: explain.BadProof, what: what + " of " + s.origin + " cannot be used", err: err, code: exitUsage}
+		return &problem.Error{ID: explain.BadProof, What: what + " of " + s.origin + " cannot be used", Err: err, Code: problem.ExitUsage}
 	}
 	if s.certs != "" {
 		dir, err := config.ParsePath(s.certs)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/creds"
 )
 
@@ -119,7 +120,7 @@ func TestExposedSecrets(t *testing.T) {
 // TestTokenNeedsJoin: a node with a token and without --join would begin a new cluster.
 func TestTokenNeedsJoin(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
-	newCLI(t, nil).fails(exitUsage, []string{"server", "--data", data, "--token", "join.token"}, "a token needs --join")
+	newCLI(t, nil).fails(problem.ExitUsage, []string{"server", "--data", data, "--token", "join.token"}, "a token needs --join")
 	if _, err := os.Stat(data); err == nil {
 		t.Error("the node has begun")
 	}
@@ -130,7 +131,7 @@ func TestMistypedTokenIsNotRepeated(t *testing.T) {
 	token := creds.NewToken(creds.Fingerprint{1})
 	for _, command := range []string{"stream ls --token-file", "context add x --server a --token-file"} {
 		r := newCLI(t, nil).run(append(strings.Fields(command), token.String()[1:])...)
-		if r.code != exitUsage || !strings.Contains(r.err, "this is the token itself") || strings.Contains(r.out+r.err, token.Secret) {
+		if r.code != problem.ExitUsage || !strings.Contains(r.err, "this is the token itself") || strings.Contains(r.out+r.err, token.Secret) {
 			t.Errorf("%s: %+v", command, r)
 		}
 	}
@@ -143,8 +144,8 @@ func TestContextProof(t *testing.T) {
 	token := creds.NewToken(creds.FingerprintOf(a.Certificate()))
 	writeFile(t, "token", token.String()+"\n")
 	c := newCLI(t, nil)
-	c.fails(exitUsage, strings.Fields("context add x --server a --certs missing"), "TW-5015", "missing: no such file or directory")
-	c.fails(exitUsage, strings.Fields("context add x --server a --token-file certs/ca.crt"), "TW-5015", "this is not a token")
+	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --certs missing"), "TW-5015", "missing: no such file or directory")
+	c.fails(problem.ExitUsage, strings.Fields("context add x --server a --token-file certs/ca.crt"), "TW-5015", "this is not a token")
 	c.ok("context", "create", "x", "--server", "a", "--certs", "certs")
 	c.ok("context", "edit", "x", "--token-file", "token")
 	if got := c.ok("context", "show"); !strings.Contains(got, "certificates  "+dir+"\n") || !strings.Contains(got, filepath.Join(filepath.Dir(dir), "token")+"\n") {
@@ -154,7 +155,7 @@ func TestContextProof(t *testing.T) {
 	if err != nil || strings.Contains(string(file), token.Secret) {
 		t.Errorf("%v\n%s", err, file)
 	}
-	c.fails(exitUsage, strings.Fields("context edit x --certs ~/certs"), "only a shell replaces")
+	c.fails(problem.ExitUsage, strings.Fields("context edit x --certs ~/certs"), "only a shell replaces")
 }
 
 // TestSecureCommands: every command that talks to a node works with a certificate and with a token, and says without them that the node
@@ -176,8 +177,8 @@ func TestSecureCommands(t *testing.T) {
 			"stream rm s --yes", "stream purge s --yes", "node show", "cluster status", "health", "acl ls", "token ls",
 			"bench pub --records 10", "bench sub", "bench rtt --duration 10ms --warmup 0"} {
 			c.ok(strings.Fields(args)...)
-			c.fails(exitError, append(strings.Fields(args), "--server", plain.Addr().String()), "TW-5013")
-			nothing.fails(exitError, strings.Fields(args), "TW-5005", "wants TLS")
+			c.fails(problem.ExitError, append(strings.Fields(args), "--server", plain.Addr().String()), "TW-5013")
+			nothing.fails(problem.ExitError, strings.Fields(args), "TW-5005", "wants TLS")
 		}
 	}
 
@@ -188,7 +189,7 @@ func TestSecureCommands(t *testing.T) {
 	if got := shop.ok("sub", "orders.>", "--count", "1"); got != "hello\n" {
 		t.Errorf("shop reads %q", got)
 	}
-	shop.fails(exitError, []string{"pub", "orders.new", "hello"}, "TW-1007", "shop may not publish")
+	shop.fails(problem.ExitError, []string{"pub", "orders.new", "hello"}, "TW-1007", "shop may not publish")
 	if r := shop.run("sub", "orders.>", "--no-follow"); r.code != 0 && !strings.Contains(r.err, "leave out --last and --no-follow") {
 		t.Errorf("%+v", r)
 	}

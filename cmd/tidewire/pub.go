@@ -20,6 +20,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/plaintext"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -162,10 +163,10 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 	if v.whole {
 		m.Value, err = v.input(ctx, limit)
 		if errors.Is(err, context.Canceled) {
-			return &problem{id: explain.NotStored, what: "interrupted before the input ended: nothing was stored", todo: "publish it again", code: exitInterrupted}
+			return &problem.Error{ID: explain.NotStored, What: "interrupted before the input ended: nothing was stored", Todo: "publish it again", Code: problem.ExitInterrupted}
 		}
 		if err != nil {
-			return &problem{id: explain.InputFailed, what: "the record was not stored", err: err, todo: "see why the input ended, and publish it again"}
+			return &problem.Error{ID: explain.InputFailed, What: "the record was not stored", Err: err, Todo: "see why the input ended, and publish it again"}
 		}
 		long = "longer"
 	} else {
@@ -174,7 +175,7 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		v.noteFile(args[1])
 	}
 	if len(m.Value) > limit {
-		return &problem{id: explain.Wire(3), what: "the record was not stored", err: fmt.Errorf("it is %s, and %w", long, errTooLong(m.Subject, limit)), todo: splitIt}
+		return &problem.Error{ID: explain.Wire(3), What: "the record was not stored", Err: fmt.Errorf("it is %s, and %w", long, errTooLong(m.Subject, limit)), Todo: splitIt}
 	}
 	return v.one(ctx, cl, m)
 }
@@ -350,13 +351,13 @@ func (v *pub) refused(ctx context.Context, err error) error {
 		err = v.blamed(err)
 	}
 	if ctx.Err() != nil {
-		p := &problem{id: explain.NotStored, what: "interrupted: " + what, todo: "publish it again", code: exitInterrupted}
+		p := &problem.Error{ID: explain.NotStored, What: "interrupted: " + what, Todo: "publish it again", Code: problem.ExitInterrupted}
 		if unknown {
-			p.id, p.todo = explain.Wire(47), ""
+			p.ID, p.Todo = explain.Wire(47), ""
 		}
 		return p
 	}
-	return &problem{id: explain.NotStored, what: what, err: v.worded(err), todo: v.publishAdvice(err)}
+	return &problem.Error{ID: explain.NotStored, What: what, Err: v.worded(err), Todo: v.publishAdvice(err)}
 }
 
 const splitIt = "split it, or store it elsewhere and publish a reference"
@@ -434,7 +435,7 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	bar.stop()
 	if err = v.ended(t, err); err == nil && interrupted && t.refused() {
 		fate := t.fate()
-		return &problem{id: explain.NotAllStored, what: "interrupted: not every line was stored", todo: fate.text, fate: fate, code: exitInterrupted}
+		return &problem.Error{ID: explain.NotAllStored, What: "interrupted: not every line was stored", Todo: fate.Text, Fate: fate, Code: problem.ExitInterrupted}
 	}
 	return err
 }
@@ -454,17 +455,17 @@ func (v *pub) ended(t *tracker, err error) error {
 	fate := t.fate()
 	switch {
 	case errors.Is(err, errLine):
-		return &problem{id: explain.LineTooLong, what: "not every line was stored", err: err, todo: splitIt + "; " + fate.text, fate: fate}
+		return &problem.Error{ID: explain.LineTooLong, What: "not every line was stored", Err: err, Todo: splitIt + "; " + fate.Text, Fate: fate}
 	case errors.Is(err, errNoRecord):
-		return &problem{id: explain.NoRecord, what: "not every line was stored", err: err, todo: "correct the line; " + fate.text, fate: fate}
+		return &problem.Error{ID: explain.NoRecord, What: "not every line was stored", Err: err, Todo: "correct the line; " + fate.Text, Fate: fate}
 	}
-	p := &problem{id: explain.NotAllStored, what: "not every line was stored", err: v.worded(err), fate: fate}
-	if inner, ok := errors.AsType[*problem](err); ok {
-		p.err = errors.New(inner.Error())
+	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.worded(err), Fate: fate}
+	if inner, ok := errors.AsType[*problem.Error](err); ok {
+		p.Err = errors.New(inner.Error())
 	}
-	p.todo = fate.text
+	p.Todo = fate.Text
 	if more := v.publishAdvice(err); more != "" {
-		p.todo += "\n" + more
+		p.Todo += "\n" + more
 	}
 	return p
 }
@@ -529,7 +530,7 @@ func (v *pub) notRead(ctx context.Context, in *lineReader, err error) error {
 	case errors.Is(err, errLongLine):
 		return fmt.Errorf("%s is longer: %w; %w", at, errTooLong(v.subject, in.limit), errLine)
 	}
-	return &problem{id: explain.InputFailed, what: "reading stopped at " + at, err: err}
+	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
 }
 
 func (v *pub) say(s pubSummary) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -75,7 +76,7 @@ func TestPubText(t *testing.T) {
 			t.Errorf("%q came back as %q", x.in, got)
 		}
 	}
-	c.typing("\xff\xfea\x00\n\x00b").fails(exitError, []string{"pub", "t"}, "not every line was stored", "line 2", "UTF-16", "line 1 is stored")
+	c.typing("\xff\xfea\x00\n\x00b").fails(problem.ExitError, []string{"pub", "t"}, "not every line was stored", "line 2", "UTF-16", "line 1 is stored")
 	c.typing("\uFEFF"+`{"subject":"u","value":"v"}`+"\r\n").ok("pub", "--from-json")
 }
 
@@ -114,15 +115,15 @@ func TestPubLines(t *testing.T) {
 func TestPubRefused(t *testing.T) {
 	n := startNode(t, t.TempDir(), true)
 	c := newCLI(t, n)
-	c.fails(exitUsage, []string{"pub", "a b", "x"}, "space")
-	c.fails(exitUsage, []string{"pub", "orders.*", "x"}, "wildcard")
-	c.fails(exitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "room for 1,048,5", "split it")
-	c.fails(exitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject ümlaut.x")
+	c.fails(problem.ExitUsage, []string{"pub", "a b", "x"}, "space")
+	c.fails(problem.ExitUsage, []string{"pub", "orders.*", "x"}, "wildcard")
+	c.fails(problem.ExitError, []string{"pub", "a", strings.Repeat("x", 1<<20)}, "the record was not stored", "room for 1,048,5", "split it")
+	c.fails(problem.ExitError, []string{"pub", "ümlaut.x", "x"}, `"ümlaut", its first token`, "tidewire stream create NAME --subject ümlaut.x")
 	// Far too long for the reader, and just too long with what a record needs besides: it is said in the same words.
 	limit := valueLimit(&client.Message{Subject: "a"}, 1<<20)
 	for _, n := range []int{2 << 20, limit + 1} {
 		over := c.typing("fine\n" + strings.Repeat("x", n) + "\nnever read\n")
-		over.fails(exitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+prose.Count(limit)+" bytes here",
+		over.fails(problem.ExitError, []string{"pub", "a", "-"}, "line 2 is longer: a record on a has room for "+prose.Count(limit)+" bytes here",
 			"the lines behind it were not published", "split it", "line 1 is stored; go on from line 2")
 	}
 	c.typing(strings.Repeat("x", limit)+"\n").ok("pub", "a", "-")
@@ -140,8 +141,8 @@ func TestPubWhole(t *testing.T) {
 	if got := c.ok("sub", "s", "--no-follow", "--format", "<%v>"); got != "<"+in+"><>" {
 		t.Errorf("it came back as %q", got)
 	}
-	c.typing(strings.Repeat("x", 1<<20)).fails(exitError, []string{"pub", "s", "--whole"}, "TW-1003: the record was not stored", "it is longer, and a record on s has room for")
-	c.fails(exitUsage, []string{"pub", "s", "data", "--whole"}, "DATA and --whole exclude each other")
+	c.typing(strings.Repeat("x", 1<<20)).fails(problem.ExitError, []string{"pub", "s", "--whole"}, "TW-1003: the record was not stored", "it is longer, and a record on s has room for")
+	c.fails(problem.ExitUsage, []string{"pub", "s", "data", "--whole"}, "DATA and --whole exclude each other")
 	file := filepath.Join(t.TempDir(), "f.json")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -168,10 +169,10 @@ func TestPubFromJSON(t *testing.T) {
 		t.Errorf("on another subject: %q", got)
 	}
 
-	to.typing(printed+"hello\n"+printed).fails(exitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
+	to.typing(printed+"hello\n"+printed).fails(problem.ExitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
 		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; go on from line 4")
-	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(exitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
-	to.typing(strings.Repeat(" ", jsonLineBytes+1)).fails(exitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
+	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(problem.ExitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
+	to.typing(strings.Repeat(" ", jsonLineBytes+1)).fails(problem.ExitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
 	if got := to.ok("sub", "c", "--no-follow", "--quiet"); got != "\xff\x00\nplain\nold\n" {
 		t.Errorf("stored is %q", got)
 	}
@@ -204,7 +205,7 @@ func TestPubSaysWhatIsStored(t *testing.T) {
 	began := time.Now()
 	code := <-done
 	w.Close() // the reader of lines still waits for one
-	if code != exitError || time.Since(began) > time.Minute {
+	if code != problem.ExitError || time.Since(began) > time.Minute {
 		t.Errorf("exit code %d after %v", code, time.Since(began))
 	}
 	for _, want := range []string{"not every line was stored", "lines 1-3 are stored; go on from line 4", "tidewire stream create NAME --subject s"} {
@@ -212,8 +213,8 @@ func TestPubSaysWhatIsStored(t *testing.T) {
 			t.Errorf("stderr lacks %q:\n%s", want, stderr.String())
 		}
 	}
-	c.typing("1\n").fails(exitError, []string{"pub", "nowhere.x", "-"}, "no line is stored; go on from line 1", "--subject nowhere.x")
-	c.typing("1\n").fails(exitError, []string{"pub", "nowhere.x", "-", "-o", "json"}, `"stored_lines": 0`, `"next_line": 1`)
+	c.typing("1\n").fails(problem.ExitError, []string{"pub", "nowhere.x", "-"}, "no line is stored; go on from line 1", "--subject nowhere.x")
+	c.typing("1\n").fails(problem.ExitError, []string{"pub", "nowhere.x", "-", "-o", "json"}, `"stored_lines": 0`, `"next_line": 1`)
 	c.ok("stream", "create", "t")
-	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(exitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)
+	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(problem.ExitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -100,8 +101,8 @@ func (r *reshaping) run(c *cobra.Command, change *reshape) error {
 // nodeCall is adminCall for a request that names a node.
 func (cn *connection) nodeCall(ctx context.Context, what string, f func(context.Context, *grpc.ClientConn) error) error {
 	err := cn.adminCall(ctx, explain.NodeRequest, what, f)
-	if p, ok := errors.AsType[*problem](err); ok && p.id == explain.BadRequest {
-		p.todo = "`tidewire cluster status` shows the nodes"
+	if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest {
+		p.Todo = "`tidewire cluster status` shows the nodes"
 	}
 	return err
 }

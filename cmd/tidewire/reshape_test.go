@@ -7,19 +7,20 @@ import (
 
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 func TestReshapeUsage(t *testing.T) {
 	c := newCLI(t, nil)
-	c.fails(exitUsage, []string{"cluster", "drain"}, "an argument is missing")
-	c.fails(exitUsage, []string{"cluster", "undrain", "0"}, `"0" is neither the number nor the address of a node`)
-	c.fails(exitUsage, []string{"cluster", "replace", "2"}, "--with is missing")
-	c.fails(exitUsage, []string{"cluster", "replace", "2", "--with", "2"}, "--with names node 2 itself")
-	c.fails(exitUsage, []string{"cluster", "remove", "2", "--dry-run", "--no-wait"}, "--no-wait and --dry-run exclude each other")
-	c.fails(exitUsage, []string{"stream", "edit", "a", "--replicas", "0"}, "--replicas 0 is not 1 to")
-	c.fails(exitUsage, []string{"stream", "edit", "a", "--partitions", "0"}, "--partitions 0 is not 1 to")
-	c.fails(exitUsage, []string{"stream", "edit", "a", "--partitions", "2", "--no-wait"}, "--no-wait needs --replicas")
+	c.fails(problem.ExitUsage, []string{"cluster", "drain"}, "an argument is missing")
+	c.fails(problem.ExitUsage, []string{"cluster", "undrain", "0"}, `"0" is neither the number nor the address of a node`)
+	c.fails(problem.ExitUsage, []string{"cluster", "replace", "2"}, "--with is missing")
+	c.fails(problem.ExitUsage, []string{"cluster", "replace", "2", "--with", "2"}, "--with names node 2 itself")
+	c.fails(problem.ExitUsage, []string{"cluster", "remove", "2", "--dry-run", "--no-wait"}, "--no-wait and --dry-run exclude each other")
+	c.fails(problem.ExitUsage, []string{"stream", "edit", "a", "--replicas", "0"}, "--replicas 0 is not 1 to")
+	c.fails(problem.ExitUsage, []string{"stream", "edit", "a", "--partitions", "0"}, "--partitions 0 is not 1 to")
+	c.fails(problem.ExitUsage, []string{"stream", "edit", "a", "--partitions", "2", "--no-wait"}, "--no-wait needs --replicas")
 }
 
 // What a change of a stream's partitions and replicas means is said before the question.
@@ -71,8 +72,8 @@ func TestNothingToReshape(t *testing.T) {
 	if got := c.ok("cluster", "rebalance", "--cancel"); !strings.Contains(got, "nothing to cancel") {
 		t.Errorf("nothing was cancelled, but: %q", got)
 	}
-	c.fails(exitUsage, []string{"cluster", "drain", "b"}, `"b" is neither the number nor the address of a node`)
-	c.fails(exitError, []string{"cluster", "undrain", "127.0.0.1"}, "node 1 was not undrained")
+	c.fails(problem.ExitUsage, []string{"cluster", "drain", "b"}, `"b" is neither the number nor the address of a node`)
+	c.fails(problem.ExitError, []string{"cluster", "undrain", "127.0.0.1"}, "node 1 was not undrained")
 	if r := c.run("cluster", "rebalance"); r.code != 0 || !strings.Contains(r.err, "the cluster has one node") {
 		t.Errorf("a node that is alone: %+v", r)
 	}

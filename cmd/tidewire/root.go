@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/internal/spelling"
 )
@@ -49,7 +50,7 @@ func (a *app) run(args []string) int {
 	root.SetArgs(append([]string{}, args...)) // not nil: cobra would take the process's own
 	err := root.ExecuteContext(context.Background())
 	if failed := out.failed(); err == nil && failed != nil {
-		err = &problem{id: explain.OutputFailed, what: "the output could not be written", err: failed}
+		err = &problem.Error{ID: explain.OutputFailed, What: "the output could not be written", Err: failed}
 	}
 	return a.report(err)
 }
@@ -207,10 +208,10 @@ func verbs(c *cobra.Command, args []string) error {
 	if c.HasParent() {
 		what = c.Name() + " command"
 	}
-	p := &problem{id: explain.UnknownVerb, what: fmt.Sprintf("there is no %s %q", what, args[0]), code: exitUsage,
-		todo: fmt.Sprintf("see %s --help", c.CommandPath())}
+	p := &problem.Error{ID: explain.UnknownVerb, What: fmt.Sprintf("there is no %s %q", what, args[0]), Code: problem.ExitUsage,
+		Todo: fmt.Sprintf("see %s --help", c.CommandPath())}
 	if near := c.SuggestionsFor(args[0]); len(near) > 0 {
-		p.todo = "did you mean " + c.CommandPath() + " " + strings.Join(near, ", or "+c.CommandPath()+" ") + "?"
+		p.Todo = "did you mean " + c.CommandPath() + " " + strings.Join(near, ", or "+c.CommandPath()+" ") + "?"
 	}
 	return p
 }
@@ -227,7 +228,7 @@ func (a *app) refuseUnknown(c *cobra.Command) {
 		c.Args = func(c *cobra.Command, args []string) error {
 			if v := a.views[c]; v != nil && v.is(formatSchema) {
 				v.printSchema()
-				return errSilent(0)
+				return problem.Silent(0)
 			}
 			switch err := check(c, args); {
 			case err == nil:
@@ -256,9 +257,9 @@ func flagNames(c *cobra.Command) (names []string) {
 
 // usage returns err as a usage error of the command c.
 func usage(c *cobra.Command, err error) error {
-	if p := new(problem); errors.As(err, &p) {
+	if p := new(problem.Error); errors.As(err, &p) {
 		return err
 	}
-	return &problem{id: explain.Usage, what: c.CommandPath() + " was not called right", err: err, code: exitUsage,
-		todo: "see " + c.CommandPath() + " --help"}
+	return &problem.Error{ID: explain.Usage, What: c.CommandPath() + " was not called right", Err: err, Code: problem.ExitUsage,
+		Todo: "see " + c.CommandPath() + " --help"}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -146,7 +147,7 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 	cfg.Logger, cfg.Commit = log, currentVersion().Commit
 	cfg.Fatal = func(err error) { // the node has logged err
 		_ = log.Sync()
-		if nodeCode(err) == exitDataDir { // the node cannot read its catalog
+		if nodeCode(err) == problem.ExitDataDir { // the node cannot read its catalog
 			v.app.exit(v.app.report(v.notStarted(err)))
 		}
 		v.app.exit(nodeCode(err))
@@ -223,14 +224,14 @@ func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os
 
 func (v *server) stoppedAtOnce(log *zap.Logger) error {
 	_ = log.Sync()
-	return &problem{id: explain.StoppedAtOnce, what: "a second signal stopped the node at once"}
+	return &problem.Error{ID: explain.StoppedAtOnce, What: "a second signal stopped the node at once"}
 }
 
 func stoppedBadly(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &problem{id: explain.StoppedBadly, what: "the node did not stop normally", err: err}
+	return &problem.Error{ID: explain.StoppedBadly, What: "the node did not stop normally", Err: err}
 }
 
 // sameSignal is how long after the first signal another one counts as the same. A terminal sends Ctrl-C to a whole process group, and
@@ -246,7 +247,7 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 		tell.send("STOPPING=1")
 		log.Info("draining; the same signal again stops at once", zap.Stringer("signal", s))
 	case <-n.Failed():
-		return &problem{id: broker.ErrorID(n.Err()), what: "the node failed and cannot continue", err: n.Err(), code: nodeCode(n.Err())}
+		return &problem.Error{ID: broker.ErrorID(n.Err()), What: "the node failed and cannot continue", Err: n.Err(), Code: nodeCode(n.Err())}
 	}
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.Stop(context.Background()) }()
@@ -264,25 +265,25 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 }
 
 func (v *server) notStarted(err error) error {
-	p := &problem{id: broker.ErrorID(err), what: "the node did not start", err: err, code: nodeCode(err)}
+	p := &problem.Error{ID: broker.ErrorID(err), What: "the node did not start", Err: err, Code: nodeCode(err)}
 	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "mkdir" && errors.Is(err, fs.ErrNotExist) {
 		// The parent directory exists, so this file system does not support new directories: /proc, say.
-		p.id, p.code, p.what = explain.DataDirNoDir, exitDataDir, "the node cannot create the data directory "+v.data
-		p.todo = "name a directory on a disk: this file system does not allow new directories"
+		p.ID, p.Code, p.What = explain.DataDirNoDir, problem.ExitDataDir, "the node cannot create the data directory "+v.data
+		p.Todo = "name a directory on a disk: this file system does not allow new directories"
 		return p
 	}
 	if info, statErr := os.Stat(v.data); statErr == nil && !info.IsDir() { // checked here, because os.Root has its own error for this
-		p.id, p.code, p.todo = explain.DataDirNoDir, exitDataDir, "name a directory: "+v.data+" is a file"
+		p.ID, p.Code, p.Todo = explain.DataDirNoDir, problem.ExitDataDir, "name a directory: "+v.data+" is a file"
 		return p
 	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		p.what = "the node did not start: " + v.listen + " is in use"
-		p.err = errors.New("another process listens there, perhaps another node")
+		p.What = "the node did not start: " + v.listen + " is in use"
+		p.Err = errors.New("another process listens there, perhaps another node")
 	case strings.Contains(err.Error(), "insecure"):
-		p.todo = "listen on 127.0.0.1, or allow it with --insecure"
-	case p.code == exitDataDir && p.id != explain.ClusterRefused:
-		p.todo = v.refusedAdvice(err)
+		p.Todo = "listen on 127.0.0.1, or allow it with --insecure"
+	case p.Code == problem.ExitDataDir && p.ID != explain.ClusterRefused:
+		p.Todo = v.refusedAdvice(err)
 	}
 	return p
 }
@@ -316,21 +317,21 @@ func nodeCode(err error) int {
 	switch broker.ErrorID(err) {
 	case explain.DataDirInUse, explain.DataDirForeign, explain.DataDirVersion, explain.DataDirDamaged, explain.DataDirReadOnly,
 		explain.DataDirNoDir, explain.DataDirDenied, explain.DataDirUnread, explain.CatalogUnreadable:
-		return exitDataDir
+		return problem.ExitDataDir
 	case explain.ClusterRefused:
-		return exitDataDir
+		return problem.ExitDataDir
 	case explain.ClusterSecret, explain.Certificates, explain.CertsForgotten:
-		return exitConfig
+		return problem.ExitConfig
 	case explain.WriteFailed:
-		return exitWrite
+		return problem.ExitWrite
 	case explain.DiskFull:
-		return exitFull
+		return problem.ExitFull
 	case explain.ReadOnlyDisk:
-		return exitReadOnly
+		return problem.ExitReadOnly
 	case explain.DataDirLost:
-		return exitLost
+		return problem.ExitLost
 	case explain.NodeRemoved:
-		return exitRemoved
+		return problem.ExitRemoved
 	}
-	return exitError
+	return problem.ExitError
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -119,15 +120,15 @@ func (cn *connection) firstSnapshot(ctx context.Context) (*snapshot, error) {
 	cl, unconnected := cn.connect(ctx) // says better what is wrong with a connection
 	if unconnected == nil {
 		_ = cl.Close()
-	} else if p, ok := errors.AsType[*problem](unconnected); ok && !errors.Is(p, errAdminPort) {
-		if p.id == explain.NotConnected && p.todo == "" && unreached(p.err) {
-			p.todo = "start the node, or correct the address. If the node is part of a cluster, ask another one with --server"
+	} else if p, ok := errors.AsType[*problem.Error](unconnected); ok && !errors.Is(p, errAdminPort) {
+		if p.ID == explain.NotConnected && p.Todo == "" && unreached(p.Err) {
+			p.Todo = "start the node, or correct the address. If the node is part of a cluster, ask another one with --server"
 		}
 		return nil, p
 	}
 	failed := adminProblem(explain.NodeRequest, "the state of the cluster is not known", err)
-	if p, ok := errors.AsType[*problem](failed); ok && status.Code(err) == codes.Unimplemented {
-		p.todo = "the node runs an older version: use `tidewire cluster status` and `tidewire consumer ls`, or ask another node with --server"
+	if p, ok := errors.AsType[*problem.Error](failed); ok && status.Code(err) == codes.Unimplemented {
+		p.Todo = "the node runs an older version: use `tidewire cluster status` and `tidewire consumer ls`, or ask another node with --server"
 	}
 	return nil, failed
 }

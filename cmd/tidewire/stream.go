@@ -13,6 +13,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -145,21 +146,21 @@ func keeps(st *client.Stream) string {
 // noStream returns the error for a stream that could not be found. If the stream is deleted, the error says how to bring it back. If
 // err has another cause, noStream reports that cause.
 func (cn *connection) noStream(ctx context.Context, what, name string, err error) error {
-	p := &problem{id: explain.StreamRequest, what: what, err: err}
-	if of, ok := errors.AsType[*problem](err); ok {
+	p := &problem.Error{ID: explain.StreamRequest, What: what, Err: err}
+	if of, ok := errors.AsType[*problem.Error](err); ok {
 		p = of
 	}
-	if !errors.Is(err, client.ErrUnknownStream) && p.id != explain.Wire(20) {
-		p.err = cn.blamed(p.err)
+	if !errors.Is(err, client.ErrUnknownStream) && p.ID != explain.Wire(20) {
+		p.Err = cn.blamed(p.Err)
 		return p
 	}
-	p.id, p.err, p.todo = explain.Wire(20), errors.New("there is no stream of that name"), "list the streams with `tidewire stream ls`"
+	p.ID, p.Err, p.Todo = explain.Wire(20), errors.New("there is no stream of that name"), "list the streams with `tidewire stream ls`"
 	gone := cn.deleted(ctx)
 	if i := slices.IndexFunc(gone, func(st *adminv1.Stream) bool { return st.Name == name }); i >= 0 {
 		st := gone[i] // the newest of that name
-		p.err = fmt.Errorf("the stream was deleted at %s; the node keeps its data (%s) until %s", st.DeleteTime.AsTime().UTC().Format(time.RFC3339),
+		p.Err = fmt.Errorf("the stream was deleted at %s; the node keeps its data (%s) until %s", st.DeleteTime.AsTime().UTC().Format(time.RFC3339),
 			prose.Size(st.DeletedBytes), st.PurgeTime.AsTime().UTC().Format(time.RFC3339))
-		p.todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
+		p.Todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
 			"`tidewire stream ls --deleted` lists all deleted streams", name, name)
 	}
 	return p
@@ -194,7 +195,7 @@ func (a *app) streamLsCommand() *cobra.Command {
 			return cn.call(c.Context(), func(ctx context.Context, cl *client.Client) error {
 				streams, err := cl.Streams(ctx)
 				if err != nil {
-					return &problem{id: explain.StreamRequest, what: "cannot list the streams", err: err}
+					return &problem.Error{ID: explain.StreamRequest, What: "cannot list the streams", Err: err}
 				}
 				return a.printStreams(c.Context(), cn, v, streams, names)
 			})

@@ -11,6 +11,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -115,17 +116,17 @@ func (cn *connection) createStream(ctx context.Context, cl *client.Client, cfg *
 			j, existed = toJSON(&there), true
 			cn.addDetails(ctx, &j)
 			if differs := differences(cfg, &there, j.KeepLatest); len(differs) > 0 {
-				return j, st, true, &problem{id: explain.Wire(21), what: what + " " + cfg.Name + " was not created",
-					err:  fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")),
-					todo: "choose another name, or see the existing stream with `tidewire stream show " + cfg.Name + "`"}
+				return j, st, true, &problem.Error{ID: explain.Wire(21), What: what + " " + cfg.Name + " was not created",
+					Err:  fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; ")),
+					Todo: "choose another name, or see the existing stream with `tidewire stream show " + cfg.Name + "`"}
 			}
 			return j, there, true, nil
 		}
 	}
 	if err != nil {
-		p := &problem{id: explain.StreamRequest, what: what + " " + cfg.Name + " was not created", err: cn.blamed(err)}
+		p := &problem.Error{ID: explain.StreamRequest, What: what + " " + cfg.Name + " was not created", Err: cn.blamed(err)}
 		if errors.Is(err, client.ErrUnsupported) && cfg.Replicas > 1 {
-			p.todo = "give fewer --replicas, or add nodes to the cluster; `tidewire cluster status` shows the nodes"
+			p.Todo = "give fewer --replicas, or add nodes to the cluster; `tidewire cluster status` shows the nodes"
 		}
 		err = p
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -127,8 +128,8 @@ func (cn *connection) erase(c *cobra.Command, v *view, e *erasure, stream string
 				found = got.GetErasures()
 				return err
 			})
-			p, ok := errors.AsType[*problem](err)
-			if !ok || p.id != explain.Wire(uint16(wire.CodeNotLeader)) || time.Since(began) > cn.timeout || c.Context().Err() != nil {
+			p, ok := errors.AsType[*problem.Error](err)
+			if !ok || p.ID != explain.Wire(uint16(wire.CodeNotLeader)) || time.Since(began) > cn.timeout || c.Context().Err() != nil {
 				return err
 			}
 		}
@@ -188,15 +189,15 @@ func (cn *connection) awaitErasure(ctx context.Context, stream, id string) error
 		case err == nil && next.over():
 			return nil
 		case ctx.Err() != nil:
-			return &problem{id: explain.NotErased, what: "interrupted: the nodes go on erasing the records of stream " + stream, code: exitInterrupted,
-				todo: "to see whether all are gone, run the same command again"}
+			return &problem.Error{ID: explain.NotErased, What: "interrupted: the nodes go on erasing the records of stream " + stream, Code: problem.ExitInterrupted,
+				Todo: "to see whether all are gone, run the same command again"}
 		case err == nil && next.moves(&now):
 			went = time.Now()
 		case err == nil && next.stuck() && time.Since(went) > stuckPatience, time.Since(went) > max(cn.timeout, stuckPatience) && err != nil:
 			if err == nil {
 				err = errors.New(next.reason())
 			}
-			return &problem{id: explain.NotErased, what: "records of stream " + stream + " are not erased everywhere yet", err: err}
+			return &problem.Error{ID: explain.NotErased, What: "records of stream " + stream + " are not erased everywhere yet", Err: err}
 		}
 		if err == nil {
 			mu.Lock()

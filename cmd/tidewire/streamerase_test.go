@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -88,7 +89,7 @@ func TestEraseInterrupted(t *testing.T) {
 		}
 	}
 	code, said := interrupted(t, nil, begun, "stream", "purge", "users", "--key", "4711", "--yes", "--server", n.Addr().String())
-	if code != exitInterrupted || !strings.Contains(said, "the nodes go on erasing") {
+	if code != problem.ExitInterrupted || !strings.Contains(said, "the nodes go on erasing") {
 		t.Errorf("exit code %d: %s", code, said)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -51,10 +52,10 @@ func TestEditSaysWhatGoes(t *testing.T) {
 		{"--max-bytes=500", "of 500 records"},
 		{"--max-age=1ms", "about 500 of 500 records"},
 	} {
-		c.fails(exitUsage, edit(x.flag), x.want)
+		c.fails(problem.ExitUsage, edit(x.flag), x.want)
 	}
 	c.typed = true
-	c.typing("n\n").fails(exitError, edit("--max-records=100"), "about 400 of 500 records", "Lower the limits of stream logs?", "was not touched")
+	c.typing("n\n").fails(problem.ExitError, edit("--max-records=100"), "about 400 of 500 records", "Lower the limits of stream logs?", "was not touched")
 	c.typed = false
 	if r := c.run(append(edit("--max-records=100"), "--yes")...); r.code != 0 || !strings.Contains(r.err, "about 400 of 500 records") {
 		t.Errorf("%+v", r)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -87,10 +88,10 @@ func (a *app) streamUndeleteCommand() *cobra.Command {
 // notUndeleted turns err into a problem. If another stream has taken the name or subjects, the problem says what to do.
 func notUndeleted(err error, failed string, st *adminv1.Stream) error {
 	err = adminProblem(explain.StreamRequest, failed, err)
-	if p, ok := errors.AsType[*problem](err); ok && (p.id == explain.Wire(21) || p.id == explain.Wire(22)) {
-		p.todo = "another stream has taken its name or subjects (`tidewire stream ls`): delete that stream first with `tidewire stream rm NAME`"
+	if p, ok := errors.AsType[*problem.Error](err); ok && (p.ID == explain.Wire(21) || p.ID == explain.Wire(22)) {
+		p.Todo = "another stream has taken its name or subjects (`tidewire stream ls`): delete that stream first with `tidewire stream rm NAME`"
 		if st.PurgeTime != nil {
-			p.todo += "; the node purges the deleted one at " + st.PurgeTime.AsTime().UTC().Format(time.RFC3339)
+			p.Todo += "; the node purges the deleted one at " + st.PurgeTime.AsTime().UTC().Format(time.RFC3339)
 		}
 	}
 	return err
@@ -128,25 +129,25 @@ func (b *byNameOrID) find(ctx context.Context, s adminv1.StreamServiceClient, c 
 		which = append(which, fmt.Sprintf("number %d, deleted at %s", st.Id, st.DeleteTime.AsTime().UTC().Format(time.RFC3339)))
 		ids = append(ids, fmt.Sprintf("`%s --id %d`", c.CommandPath(), st.Id))
 	}
-	return nil, &problem{id: explain.BadRequest, what: failed, err: fmt.Errorf("%d deleted streams had that name: %s", len(all), strings.Join(which, "; ")),
-		todo: "choose one: " + strings.Join(ids, " or ") + "; `tidewire stream ls --deleted` shows more about them", code: exitUsage}
+	return nil, &problem.Error{ID: explain.BadRequest, What: failed, Err: fmt.Errorf("%d deleted streams had that name: %s", len(all), strings.Join(which, "; ")),
+		Todo: "choose one: " + strings.Join(ids, " or ") + "; `tidewire stream ls --deleted` shows more about them", Code: problem.ExitUsage}
 }
 
 // notDeleted returns the error of undelete and purge for a stream that is not deleted.
 func notDeleted(c *cobra.Command, failed, name string) error {
-	p := &problem{id: explain.NotDeleted, what: failed, err: fmt.Errorf("stream %s is not deleted", name),
-		todo: "nothing: the stream exists, and `tidewire stream show " + name + "` shows it"}
+	p := &problem.Error{ID: explain.NotDeleted, What: failed, Err: fmt.Errorf("stream %s is not deleted", name),
+		Todo: "nothing: the stream exists, and `tidewire stream show " + name + "` shows it"}
 	if c.Name() == "purge" {
-		p.todo = "to delete the stream and remove its data now, use `tidewire stream rm " + name + " --purge`"
+		p.Todo = "to delete the stream and remove its data now, use `tidewire stream rm " + name + " --purge`"
 	}
 	return p
 }
 
 // noneDeleted adds advice to err if err says that the stream does not exist.
 func noneDeleted(err error) error {
-	if p, ok := errors.AsType[*problem](err); ok && p.id == explain.Wire(20) {
-		p.err = errors.New("there is no such deleted stream: it may have been purged, which is permanent")
-		p.todo = "list the deleted streams with `tidewire stream ls --deleted`"
+	if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.Wire(20) {
+		p.Err = errors.New("there is no such deleted stream: it may have been purged, which is permanent")
+		p.Todo = "list the deleted streams with `tidewire stream ls --deleted`"
 	}
 	return err
 }

@@ -15,6 +15,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -164,11 +165,11 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 // follow prints the records of before, if there are any, and then those of a subscription.
 func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption, before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
 	s, err := v.subscribe(ctx, cl, filter, start)
-	if _, worded := errors.AsType[*problem](err); worded {
+	if _, worded := errors.AsType[*problem.Error](err); worded {
 		return err
 	}
 	if err != nil {
-		return &problem{id: explain.ReadingStopped, what: fmt.Sprintf("cannot read %s", filter), err: err}
+		return &problem.Error{ID: explain.ReadingStopped, What: fmt.Sprintf("cannot read %s", filter), Err: err}
 	}
 	defer s.Close()
 	return v.read(ctx, filter, func(yield func(client.Record, error) bool) {
@@ -224,9 +225,9 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 		}
 	}
 	if partitions > 1 {
-		return &problem{id: explain.OffsetOfMany, what: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
-			err:  fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
-			todo: "give --from " + elsewhere + "; an offset goes with a filter that selects one stream of one partition: see `tidewire stream ls`"}
+		return &problem.Error{ID: explain.OffsetOfMany, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
+			Err:  fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
+			Todo: "give --from " + elsewhere + "; an offset goes with a filter that selects one stream of one partition: see `tidewire stream ls`"}
 	}
 	if of == nil || len(of.Partitions) == 0 {
 		return nil
@@ -236,10 +237,10 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 		return errNotServed(of, &p)
 	}
 	if offset > p.HighWatermark {
-		return &problem{id: explain.OffsetBeyond, what: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
-			err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", of.Name, p.Number,
+		return &problem.Error{ID: explain.OffsetBeyond, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
+			Err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", of.Name, p.Number,
 				offsetsText(storage.Offset(p.LogStart), storage.Offset(p.HighWatermark)), prose.Count(p.HighWatermark)),
-			todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere)}
+			Todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere)}
 	}
 	return nil
 }
@@ -292,7 +293,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		}
 	}
 	if err := out.close(); failed == nil && err != nil {
-		failed = &problem{id: explain.OutputFailed, what: "writing the records failed", err: err}
+		failed = &problem.Error{ID: explain.OutputFailed, What: "writing the records failed", Err: err}
 	}
 	if !v.quiet && (ctx.Err() != nil || v.app.terminal) {
 		took := time.Since(began)
@@ -306,11 +307,11 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	case failed != nil:
 		return failed
 	case damaged:
-		return errSilent(exitError)
+		return problem.Silent(problem.ExitError)
 	case ctx.Err() != nil && (records < v.count || v.noFollow):
-		return errSilent(exitInterrupted)
+		return problem.Silent(problem.ExitInterrupted)
 	case v.noFollow && records < v.count:
-		return &problem{id: explain.TooFew, what: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
+		return &problem.Error{ID: explain.TooFew, What: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
 	}
 	return nil
 }
@@ -318,9 +319,9 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 // stopped words why reading ended. Of a stream that was deleted a subscription says that it goes on, as one with wildcards does.
 func stopped(err error, filter string) error {
 	if errors.Is(err, client.ErrUnknownStream) {
-		return &problem{id: explain.Wire(20), what: "reading stopped", err: fmt.Errorf("the stream that captures %s was deleted", filter)}
+		return &problem.Error{ID: explain.Wire(20), What: "reading stopped", Err: fmt.Errorf("the stream that captures %s was deleted", filter)}
 	}
-	return &problem{id: explain.ReadingStopped, what: "reading stopped", err: err}
+	return &problem.Error{ID: explain.ReadingStopped, What: "reading stopped", Err: err}
 }
 
 // passable says what is missing and reports whether reading goes on behind it.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 func TestSubFrom(t *testing.T) {
@@ -23,13 +24,13 @@ func TestSubFrom(t *testing.T) {
 			t.Errorf("--from %s begins with %q, not %s", from, got, want)
 		}
 	}
-	c.fails(exitUsage, []string{"sub", "a..b"}, "empty token")
+	c.fails(problem.ExitUsage, []string{"sub", "a..b"}, "empty token")
 
 	// A person is asked what a year is, and told the time zone; a program is not.
-	c.fails(exitError, []string{"sub", "s", "--from", "2026"}, "cannot read s from offset 2,026")
+	c.fails(problem.ExitError, []string{"sub", "s", "--from", "2026"}, "cannot read s from offset 2,026")
 	c.watched, c.width = true, 80
-	c.fails(exitUsage, []string{"sub", "s", "--from", "2026"}, "--from 2026 may be an offset or a year: write offset:2026 or 2026-01-01")
-	c.fails(exitError, []string{"sub", "s", "--from", "offset:2026"}, "cannot read s from offset 2,026")
+	c.fails(problem.ExitUsage, []string{"sub", "s", "--from", "2026"}, "--from 2026 may be an offset or a year: write offset:2026 or 2026-01-01")
+	c.fails(problem.ExitError, []string{"sub", "s", "--from", "offset:2026"}, "cannot read s from offset 2,026")
 	c.fails(0, []string{"sub", "s", "--count", "1", "--from", "2020-01-01 10:00"}, "reading from 2020-01-01T10:00:00", "in this machine's time zone")
 }
 
@@ -43,7 +44,7 @@ func TestSubPresentFromWhatIsGone(t *testing.T) {
 		r = c.run("sub", "s", "--no-follow", "--from", "5", "--format", "%o\\n")
 		return strings.Contains(r.err, "missing: ")
 	})
-	if r.code != exitError || !strings.HasSuffix(r.out, "\n4999\n") {
+	if r.code != problem.ExitError || !strings.HasSuffix(r.out, "\n4999\n") {
 		t.Errorf("exit code %d: %s", r.code, r.err)
 	}
 }
@@ -175,13 +176,13 @@ func TestSubPresent(t *testing.T) {
 			t.Errorf("sub --no-follow %s: %q, want %q", args, got, want)
 		}
 	}
-	c.fails(exitError, []string{"sub", "none", "--no-follow"}, "error TW-1020: cannot read none", "no stream captures none")
-	c.fails(exitError, []string{"sub", "none.*", "--no-follow", "--quiet"}, "error TW-1020: ")
-	if r := c.run("sub", "s.>", "--no-follow", "--count", "9"); r.code != exitError || r.out != "0\n1\n2\n3\n4\n" || !strings.Contains(r.err, "error TW-6036: there are fewer records than asked for: 5 of 9") {
+	c.fails(problem.ExitError, []string{"sub", "none", "--no-follow"}, "error TW-1020: cannot read none", "no stream captures none")
+	c.fails(problem.ExitError, []string{"sub", "none.*", "--no-follow", "--quiet"}, "error TW-1020: ")
+	if r := c.run("sub", "s.>", "--no-follow", "--count", "9"); r.code != problem.ExitError || r.out != "0\n1\n2\n3\n4\n" || !strings.Contains(r.err, "error TW-6036: there are fewer records than asked for: 5 of 9") {
 		t.Errorf("of too few: %+v", r)
 	}
-	c.fails(exitUsage, []string{"sub", "s.>", "--no-follow", "--from", "next"}, "--no-follow would print nothing")
-	c.fails(exitError, []string{"sub", "s.>", "--no-follow", "--from", "6"}, "TW-6010", "give --from 0 to 5")
+	c.fails(problem.ExitUsage, []string{"sub", "s.>", "--no-follow", "--from", "next"}, "--no-follow would print nothing")
+	c.fails(problem.ExitError, []string{"sub", "s.>", "--no-follow", "--from", "6"}, "TW-6010", "give --from 0 to 5")
 
 	c.ok("stream", "create", "wide", "--partitions", "3")
 	var in strings.Builder
@@ -229,10 +230,10 @@ func TestSubLast(t *testing.T) {
 func TestSubFromOffset(t *testing.T) {
 	c := newCLI(t, startNode(t, t.TempDir(), true))
 	c.typing("0\n1\n2\n").ok("pub", "s", "-")
-	c.fails(exitError, []string{"sub", "s", "--from", "99999999"}, "TW-6010: cannot read s from offset 99,999,999", "has offsets [0, 3)", "give --from 0 to 3")
+	c.fails(problem.ExitError, []string{"sub", "s", "--from", "99999999"}, "TW-6010: cannot read s from offset 99,999,999", "has offsets [0, 3)", "give --from 0 to 3")
 	c.ok("stream", "create", "k", "--partitions", "2")
 	for _, filter := range []string{">", "k"} {
-		c.fails(exitError, []string{"sub", filter, "--from", "3"}, "partitions, and each has offsets of its own", "give --from first, last, next, or a time")
+		c.fails(problem.ExitError, []string{"sub", filter, "--from", "3"}, "partitions, and each has offsets of its own", "give --from first, last, next, or a time")
 	}
 }
 
@@ -270,7 +271,7 @@ func TestSubOfDeletedStream(t *testing.T) {
 		waitFor(t, "the record", func() bool { return out.String() == "one\n" })
 		c.ok("stream", "rm", "g", "--purge", "--yes")
 		if ends {
-			if code := <-done; code != exitError || stderr.String() != "error TW-1020: reading stopped\n  why: the stream that captures gone.a was deleted\n  do:  "+advice(client.ErrUnknownStream)+"\n" {
+			if code := <-done; code != problem.ExitError || stderr.String() != "error TW-1020: reading stopped\n  why: the stream that captures gone.a was deleted\n  do:  "+advice(client.ErrUnknownStream)+"\n" {
 				t.Errorf("exit code %d: %s", code, stderr.String())
 			}
 			continue

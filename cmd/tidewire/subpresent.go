@@ -12,6 +12,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -32,14 +33,14 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if offset, number := strconv.ParseUint(v.from, 10, 64); err == nil && number == nil {
 		err = checkOffset(streams, filter, offset)
 	}
-	if _, worded := errors.AsType[*problem](err); worded {
+	if _, worded := errors.AsType[*problem.Error](err); worded {
 		return err
 	}
 	if err != nil {
-		return &problem{id: explain.ReadingStopped, what: "cannot read " + filter, err: err}
+		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
 	}
 	if v.noFollow && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
-		return &problem{id: explain.Wire(20), what: "cannot read " + filter, err: fmt.Errorf("no stream captures %s", filter)}
+		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter, Err: fmt.Errorf("no stream captures %s", filter)}
 	}
 	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
 	if v.noFollow {

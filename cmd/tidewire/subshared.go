@@ -14,6 +14,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -61,16 +62,16 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 			records, leave = v.consumed(ctx, of), of.Close
 		}
 	}
-	if _, worded := errors.AsType[*problem](err); worded {
+	if _, worded := errors.AsType[*problem.Error](err); worded {
 		return err
 	}
 	if err != nil {
-		return &problem{id: explain.ReadingStopped, what: "cannot read " + filter, err: err}
+		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
 	}
 	v.sayIfNone(asking, cl, filter)
 	err = v.read(ctx, filter, records, write)
 	if left := leave(); err == nil && left != nil {
-		return &problem{id: explain.ReadingStopped, what: "some of these records may come again", err: left}
+		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may come again", Err: left}
 	}
 	return err
 }
@@ -83,8 +84,8 @@ func (v *sub) checkFilter(ctx context.Context, filter string) error {
 		return nil // the node says what else is wrong
 	}
 	reads := strings.Join(one.Filters, " and ")
-	return &problem{id: explain.ConsumerRequest, what: "cannot read " + filter, err: fmt.Errorf("the %s %s reads %s, also for other programs", kindNames[one.Kind], name, reads),
-		todo: "give " + reads + ", or another name"}
+	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + filter, Err: fmt.Errorf("the %s %s reads %s, also for other programs", kindNames[one.Kind], name, reads),
+		Todo: "give " + reads + ", or another name"}
 }
 
 var kindNames = map[string]string{"positions": "consumer", "queue": "queue"}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -209,7 +210,7 @@ ID is the one that tidewire token ls shows, not the token itself.`,
 				return err
 			}
 			if got.Token == nil {
-				return &problem{id: explain.UnknownToken, what: "no token was revoked", err: fmt.Errorf("there is no token %s", args[0])}
+				return &problem.Error{ID: explain.UnknownToken, What: "no token was revoked", Err: fmt.Errorf("there is no token %s", args[0])}
 			}
 			out := toTokenJSON(got.Token)
 			return v.print(out, func() { fmt.Fprintf(a.out, "token %s for %s is revoked\n", out.ID, out.holder()) })

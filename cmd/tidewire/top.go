@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 const topLong = `Show streams, consumers and nodes with their rates, their lag and what is wrong with them, and
@@ -111,7 +112,7 @@ func (a *app) runScreen(screen *topScreen) error {
 	}
 	_, err := tea.NewProgram(screen, tea.WithInput(a.in), tea.WithOutput(out)).Run()
 	if err != nil && !errors.Is(err, tea.ErrInterrupted) {
-		return &problem{id: explain.OutputFailed, what: "the terminal cannot show the screen", err: err, todo: "`tidewire top --once` needs no terminal"}
+		return &problem.Error{ID: explain.OutputFailed, What: "the terminal cannot show the screen", Err: err, Todo: "`tidewire top --once` needs no terminal"}
 	}
 	return nil
 }

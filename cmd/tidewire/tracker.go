@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -97,15 +98,8 @@ func (t *tracker) failedLocked(line int) {
 	}
 }
 
-// fate says which lines of an input are stored, if not all of them are.
-type fate struct {
-	StoredLines *int   `json:"stored_lines,omitempty" doc:"how many lines from the beginning of the input are stored"`
-	NextLine    int    `json:"next_line,omitempty" doc:"line to continue with; missing if it is not known whether some lines are stored"`
-	text        string // the same in words
-}
-
 // fate says which lines are stored. Call it after every record has been acknowledged or has failed.
-func (t *tracker) fate() *fate {
+func (t *tracker) fate() *problem.Fate {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	next := t.ackedUpTo + 1
@@ -123,9 +117,9 @@ func (t *tracker) fate() *fate {
 	if t.unknownFrom > 0 {
 		unknown := linesText(t.unknownFrom, t.unknownUpTo)
 		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")
-		return &fate{&before, 0, fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then go on behind what is there", stored, unknown)}
+		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then go on behind what is there", stored, unknown)}
 	}
-	return &fate{&before, next, fmt.Sprintf("%s; go on from line %s", stored, prose.Count(next))}
+	return &problem.Fate{StoredLines: &before, NextLine: next, Text: fmt.Sprintf("%s; go on from line %s", stored, prose.Count(next))}
 }
 
 func linesText(from, to int) string {

@@ -13,6 +13,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/deaf"
+	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // why runs the command. On a busy machine it also finds a slow disk, so tests look only for the findings that they have caused.
@@ -174,17 +175,17 @@ func TestWhyNames(t *testing.T) {
 			t.Errorf("why %s: %+v", args, r)
 		}
 	}
-	c.fails(exitUsage, []string{"why", "jobs"}, "TW-6043", `"jobs" is a stream and a consumer`, "tidewire why stream jobs, or tidewire why consumer jobs")
-	c.fails(exitError, []string{"why", "ordres"}, "TW-6042", "did you mean tidewire why orders?")
-	c.fails(exitError, []string{"why", "node", "orders"}, `there is no node "orders"`)
-	c.fails(exitError, []string{"why", "a\x1b[2J.b"}, `"a\x1b[2J.b"`)
-	c.fails(exitUsage, []string{"why", "topic", "orders"}, `the kind "topic" is none of`)
-	c.fails(exitUsage, []string{"why", "subject", "a..b"}, "empty token")
-	c.fails(exitUsage, []string{"top", "topics"}, `"topics" is none of streams, consumers, nodes`)
-	c.fails(exitUsage, []string{"top", "--interval", "1ms"}, "is below 500ms")
+	c.fails(problem.ExitUsage, []string{"why", "jobs"}, "TW-6043", `"jobs" is a stream and a consumer`, "tidewire why stream jobs, or tidewire why consumer jobs")
+	c.fails(problem.ExitError, []string{"why", "ordres"}, "TW-6042", "did you mean tidewire why orders?")
+	c.fails(problem.ExitError, []string{"why", "node", "orders"}, `there is no node "orders"`)
+	c.fails(problem.ExitError, []string{"why", "a\x1b[2J.b"}, `"a\x1b[2J.b"`)
+	c.fails(problem.ExitUsage, []string{"why", "topic", "orders"}, `the kind "topic" is none of`)
+	c.fails(problem.ExitUsage, []string{"why", "subject", "a..b"}, "empty token")
+	c.fails(problem.ExitUsage, []string{"top", "topics"}, `"topics" is none of streams, consumers, nodes`)
+	c.fails(problem.ExitUsage, []string{"top", "--interval", "1ms"}, "is below 500ms")
 
 	gone := deaf.Address(t)
-	c.fails(exitError, []string{"why", "--server", gone}, "TW-5001", "ask another one with --server")
+	c.fails(problem.ExitError, []string{"why", "--server", gone}, "TW-5001", "ask another one with --server")
 	servers := fmt.Sprintf("%s,%s", gone, n.Addr())
 	r := c.why("old", "--server", servers)
 	if f := r.find("stream-deleted", "stream old"); r.OK || f == nil || !strings.HasSuffix(f.Do[0].Command, " --server "+servers) {

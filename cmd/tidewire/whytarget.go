@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/spelling"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -81,10 +82,10 @@ func (s *snapshot) resolve(kind, name string) (target, error) {
 		for _, t := range found {
 			kinds, commands = append(kinds, "a "+t.kind), append(commands, "tidewire why "+t.String())
 		}
-		return target{}, &problem{id: explain.AmbiguousName, what: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")), code: exitUsage,
-			todo: "say which: " + strings.Join(commands, ", or ")}
+		return target{}, &problem.Error{ID: explain.AmbiguousName, What: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")), Code: problem.ExitUsage,
+			Todo: "say which: " + strings.Join(commands, ", or ")}
 	case kind == kindSubject && invalid != nil:
-		return target{}, &problem{id: explain.Usage, what: "that is no subject", err: invalid, code: exitUsage, todo: "see tidewire why --help"}
+		return target{}, &problem.Error{ID: explain.Usage, What: "that is no subject", Err: invalid, Code: problem.ExitUsage, Todo: "see tidewire why --help"}
 	case kind == kindSubject, kind == "" && invalid == nil && (len(s.capturing(name)) > 0 || strings.ContainsAny(name, ".*>") && !strings.Contains(name, ":")):
 		return target{kindSubject, name}, nil
 	}
@@ -93,17 +94,17 @@ func (s *snapshot) resolve(kind, name string) (target, error) {
 
 // unknown is the error for a name that is not among names.
 func (s *snapshot) unknown(kind, name string, names []string) error {
-	p := &problem{id: explain.UnknownName, what: fmt.Sprintf("there is no %s %q", kind, name)}
+	p := &problem.Error{ID: explain.UnknownName, What: fmt.Sprintf("there is no %s %q", kind, name)}
 	if kind == "" {
-		p.what = fmt.Sprintf("there is no stream, consumer or node %q", name)
+		p.What = fmt.Sprintf("there is no stream, consumer or node %q", name)
 	}
 	if near := spelling.Nearest(name, names); near != "" {
-		p.todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+near) + "?"
+		p.Todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+near) + "?"
 	}
 	if s.unanswered && (kind == "" || kind == kindConsumer) {
-		p.what = fmt.Sprintf("%q was not found", name)
-		p.err = errors.New("some partitions have no leader, and only a leader knows the consumers of a partition")
-		p.todo = "`tidewire why` without a name says why there is no leader"
+		p.What = fmt.Sprintf("%q was not found", name)
+		p.Err = errors.New("some partitions have no leader, and only a leader knows the consumers of a partition")
+		p.Todo = "`tidewire why` without a name says why there is no leader"
 	}
 	return p
 }

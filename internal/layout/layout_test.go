@@ -43,6 +43,7 @@ var rooms = map[string][]string{
 	"deploy":                {}, // the files that `tidewire generate` writes
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},
+	"internal/problem":      {},
 }
 
 // leaves are rooms that import only the standard library. Every room may import them.

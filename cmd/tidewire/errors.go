@@ -12,64 +12,25 @@ import (
 	"github.com/tidewire/tidewire/bench"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
 )
-
-// Exit codes; server --help documents them.
-const (
-	exitError    = 1
-	exitUsage    = 2
-	exitNoInput  = 66 // EX_NOINPUT: log verify and dump could not look
-	exitWrite    = 74 // EX_IOERR: a write to disk failed
-	exitDataDir  = 75 // data directory refused
-	exitFull     = 76 // the disk is full
-	exitReadOnly = 77 // the file system became read-only
-	exitConfig   = 78 // EX_CONFIG: the configuration is wrong
-	exitLost     = 79 // the data directory is gone
-	exitRemoved  = 80 // the node was removed from its cluster
-
-	exitInterrupted = 130 // as a shell says it of Ctrl-C
-)
-
-// problem is an error for the user: what happened, why, and what to do.
-type problem struct {
-	id   explain.ID // error number; a more specific number in err takes precedence
-	what string
-	err  error  // why; may be nil
-	todo string // default: the advice of internal/explain
-	code int    // exit code; default exitError
-	fate *fate  // which published lines are stored; may be nil
-}
-
-func (p *problem) Error() string {
-	if p.err == nil {
-		return p.what
-	}
-	return p.what + ": " + p.err.Error()
-}
-
-func (p *problem) Unwrap() error { return p.err }
-
-// errSilent ends with a code; everything was said.
-type errSilent int
-
-func (e errSilent) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 
 // report says err on stderr and returns the exit code.
 func (a *app) report(err error) int {
 	if err == nil {
 		return 0
 	}
-	if code, ok := errors.AsType[errSilent](err); ok {
+	if code, ok := errors.AsType[problem.Silent](err); ok {
 		return int(code)
 	}
-	p, ok := errors.AsType[*problem](err)
+	p, ok := errors.AsType[*problem.Error](err)
 	if !ok {
-		p = &problem{id: explain.Unexpected, what: err.Error()}
+		p = &problem.Error{ID: explain.Unexpected, What: err.Error()}
 	}
-	said := p.said()
+	said := toProblemJSON(p)
 	if a.format == formatJSON {
 		_ = writeJSON(a.err, said)
-		return cmp.Or(p.code, exitError)
+		return cmp.Or(p.Code, problem.ExitError)
 	}
 	label := "error:"
 	if said.ID != "" {
@@ -82,7 +43,7 @@ func (a *app) report(err error) int {
 	if said.Do != "" {
 		fmt.Fprintf(a.err, "  do:  %s\n", indent(said.Do))
 	}
-	return cmp.Or(p.code, exitError)
+	return cmp.Or(p.Code, problem.ExitError)
 }
 
 // problemJSON is an error as -o json prints it to stderr.
@@ -93,21 +54,21 @@ type problemJSON struct {
 	Why  string `json:"why,omitempty" doc:"the cause, if it is known"`
 	Do   string `json:"do,omitempty" doc:"what to do"`
 
-	*fate
+	*problem.Fate
 }
 
-// said returns p as text. If p has no advice of its own, said takes it from internal/explain.
-func (p *problem) said() problemJSON {
-	id := p.id
-	if narrower, ok := causeID(p.err); ok {
+// toProblemJSON returns p as text. If p has no advice of its own, it takes it from internal/explain.
+func toProblemJSON(p *problem.Error) problemJSON {
+	id := p.ID
+	if narrower, ok := causeID(p.Err); ok {
 		id = narrower
 	}
-	out := problemJSON{What: p.what, Do: p.todo, fate: p.fate}
-	if p.err != nil {
-		out.Why = strings.TrimSpace(reason(p.err))
+	out := problemJSON{What: p.What, Do: p.Todo, Fate: p.Fate}
+	if p.Err != nil {
+		out.Why = strings.TrimSpace(reason(p.Err))
 	}
 	if e, ok := explain.Lookup(id); ok {
-		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.todo, e.Remedy)
+		out.ID, out.Name, out.Do = id.String(), e.Name, cmp.Or(p.Todo, e.Remedy)
 	}
 	return out
 }
