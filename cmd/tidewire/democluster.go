@@ -28,7 +28,7 @@ func (d *clusterDemo) steps() []func(context.Context) error {
 
 func (d *clusterDemo) start(ctx context.Context) (err error) {
 	d.say("\n1. Start %d nodes, which become one cluster.\n", d.count)
-	if d.nodes, err = newLocalCluster(d.self, d.dir, "127.0.0.1:0", d.count); err != nil {
+	if d.nodes, err = newLocalCluster(d.self, d.dir, "127.0.0.1:0", d.count, (*proof)(nil).clusterAt); err != nil {
 		return err
 	}
 	d.nodes.outlives = d.keep
@@ -83,7 +83,7 @@ func (d *clusterDemo) killLeader(ctx context.Context, cl *client.Client) (at tim
 		}
 		d.killed = i
 		at = time.Now()
-		err := n.cmd.Process.Kill()
+		err := n.kill()
 		d.say("   $ kill -9 %d     node %d, the leader\n", n.pid(), i+1)
 		return at, p.Epoch, err
 	}

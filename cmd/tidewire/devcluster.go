@@ -48,7 +48,13 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	if err != nil {
 		return err
 	}
-	l, err := newLocalCluster(self, v.data, v.listen, nodes)
+	var user *proof // nil without TLS
+	if v.certs != "" {
+		if user, err = (proofSource{certs: v.certs, origin: "the nodes"}).open(); err != nil {
+			return err
+		}
+	}
+	l, err := newLocalCluster(self, v.data, v.listen, nodes, user.clusterAt)
 	if err != nil {
 		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes were not started", Err: err}
 	}
@@ -59,9 +65,6 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	}
 	if v.certs != "" {
 		l.flags = append(l.flags, "--certs="+v.certs)
-		if l.proof, err = (proofSource{certs: v.certs, origin: "the nodes"}).open(); err != nil {
-			return err
-		}
 	}
 	return v.attend(c.Context(), l, temp)
 }

@@ -27,9 +27,12 @@ type localCluster struct {
 	flags    []string // flags for every node, in addition to those of arguments
 	outlives bool     // the nodes continue to run after this process ends
 	secret   string
-	proof    *proof // of this user; nil without TLS
+	ask      Asker
 	nodes    []*localNode
 }
+
+// Asker asks the node at an address for the state of its cluster.
+type Asker func(ctx context.Context, address string) (*adminv1.Cluster, error)
 
 // localNode is one node of a localCluster. childNode is nil until the node has been started.
 type localNode struct {
@@ -53,8 +56,8 @@ func (e *notStartedError) Unwrap() error { return e.err }
 
 // newLocalCluster prepares the directory dir for nodes that listen on consecutive ports, beginning with listen. It stores the secret of
 // the cluster there, because a user who restarts a node needs the secret.
-func newLocalCluster(self, dir, listen string, nodes int) (*localCluster, error) {
-	l := &localCluster{self: self, dir: dir}
+func newLocalCluster(self, dir, listen string, nodes int, ask Asker) (*localCluster, error) {
+	l := &localCluster{self: self, dir: dir, ask: ask}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
@@ -209,7 +212,7 @@ func (l *localCluster) unite(ctx context.Context) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if c, err := l.proof.clusterAt(ctx, l.nodes[0].address); err == nil && int(c.Quorum) > voters/2 && allReachable(c, len(l.nodes)) {
+		if c, err := l.ask(ctx, l.nodes[0].address); err == nil && int(c.Quorum) > voters/2 && allReachable(c, len(l.nodes)) {
 			return nil
 		}
 		select {
