@@ -9,12 +9,14 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -46,9 +48,9 @@ type demo struct {
 	self  string // this binary
 	dir   string // temporary
 	text  *demoText
-	node  *childNode    // if there is one
-	nodes *localCluster // if there are several
-	kept  bool          // the nodes and dir stay
+	node  *localcluster.Child   // if there is one
+	nodes *localcluster.Cluster // if there are several
+	kept  bool                  // the nodes and dir stay
 
 	cancel  context.CancelFunc // ends all of it
 	unheard error              // why stdout could not be written
@@ -142,19 +144,19 @@ func (d *demo) launch(ctx context.Context, listen string) error {
 	d.say("   $ tidewire server --dev --data %s --listen %s\n", data, listen)
 	began := time.Now()
 	var err error
-	d.node, err = startChild(ctx, childConfig{self: d.self, args: []string{"server", "--dev", "--data", data, "--listen", listen},
-		log: filepath.Join(d.dir, "node.log"), outlives: d.keep})
+	d.node, err = localcluster.StartChild(ctx, localcluster.ChildConfig{Self: d.self, Args: []string{"server", "--dev", "--data", data, "--listen", listen},
+		Log: filepath.Join(d.dir, "node.log"), Outlives: d.keep})
 	if err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "the node did not start", Err: err}
 	}
-	d.say("   ready at %s after %s; process %d\n", d.node.address, prose.Span(time.Since(began)), d.node.pid())
+	d.say("   ready at %s after %s; process %d\n", d.node.Address, prose.Span(time.Since(began)), d.node.PID())
 	return nil
 }
 
 // publish feeds the text to the pub verb, pass after pass.
 func (d *demo) publish(ctx context.Context) error {
 	d.say("\n2. Publish every line as a record.\n   $ cat text | tidewire pub demo -\n")
-	cmd := d.command(ctx, "pub", "demo", "-", "--json", "--server", d.node.address)
+	cmd := d.command(ctx, "pub", "demo", "-", "--json", "--server", d.node.Address)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
@@ -193,19 +195,19 @@ func times(n uint64) string {
 }
 
 func (d *demo) kill(context.Context) error {
-	d.say("\n3. Kill the node: no warning, no clean stop.\n   $ kill -9 %d\n", d.node.pid())
-	return d.node.kill()
+	d.say("\n3. Kill the node: no warning, no clean stop.\n   $ kill -9 %d\n", d.node.PID())
+	return d.node.Kill()
 }
 
 func (d *demo) restart(ctx context.Context) error {
 	d.say("\n4. Start it again on the same directory.\n")
-	return d.launch(ctx, d.node.address)
+	return d.launch(ctx, d.node.Address)
 }
 
 // compare reads everything back in a process of its own.
 func (d *demo) compare(ctx context.Context) error {
 	d.say("\n5. Read everything back, in another process, and compare.\n")
-	said, err := d.check(ctx, d.node.address)
+	said, err := d.check(ctx, d.node.Address)
 	if err == nil {
 		d.say("   %s", said)
 	}
@@ -242,10 +244,10 @@ func (d *demo) failed(err error) error {
 	}
 	p.Todo = "this should not happen; data and logs are kept in " + d.dir + ": `tidewire log verify` looks at the data of a node"
 	if d.node != nil {
-		_ = d.node.kill()
+		_ = d.node.Kill()
 	}
 	if d.nodes != nil {
-		_ = d.nodes.kill()
+		_ = d.nodes.Kill()
 	}
 	return p
 }
@@ -267,7 +269,7 @@ The node is still running at %[1]s, process %[2]d. Try:
 
 Stop it with:            kill %[2]d
 Then its data can go:    rm -r %[3]s
-`, d.node.address, d.node.pid(), d.dir, d.app.self)
+`, d.node.Address, d.node.PID(), d.dir, d.app.self)
 	d.kept = d.unheard == nil // else nobody knows how to stop it
 }
 
@@ -278,10 +280,10 @@ func (d *demo) clean() error {
 	}
 	var err error
 	if d.node != nil {
-		err = d.node.stop()
+		err = d.node.Stop()
 	}
 	if d.nodes != nil {
-		err = d.nodes.stop()
+		err = d.nodes.Stop()
 	}
 	if err != nil {
 		err = &problem.Error{ID: explain.DemoFailed, What: "a node did not stop as it should", Err: err}
@@ -301,3 +303,13 @@ func (t *tail) Write(p []byte) (int, error) {
 }
 
 func (t tail) String() string { return string(t.b) }
+
+// lastLines is the end of a file.
+func lastLines(path string, n int) string {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err.Error()
+	}
+	lines := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "\n")
+}

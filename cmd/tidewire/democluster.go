@@ -12,6 +12,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -28,16 +29,16 @@ func (d *clusterDemo) steps() []func(context.Context) error {
 
 func (d *clusterDemo) start(ctx context.Context) (err error) {
 	d.say("\n1. Start %d nodes, which become one cluster.\n", d.count)
-	if d.nodes, err = newLocalCluster(d.self, d.dir, "127.0.0.1:0", d.count, (*proof)(nil).clusterAt); err != nil {
+	if d.nodes, err = localcluster.New(d.self, d.dir, "127.0.0.1:0", d.count, (*proof)(nil).clusterAt); err != nil {
 		return err
 	}
-	d.nodes.outlives = d.keep
+	d.nodes.Outlives = d.keep
 	began := time.Now()
-	if err := d.nodes.start(ctx); err != nil {
+	if err := d.nodes.Start(ctx); err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "the nodes did not start", Err: err}
 	}
-	for i, n := range d.nodes.nodes {
-		d.say("   node %d at %s, process %d\n", i+1, n.address, n.pid())
+	for i, n := range d.nodes.Nodes {
+		d.say("   node %d at %s, process %d\n", i+1, n.Address, n.PID())
 	}
 	d.say("   one cluster after %s\n", prose.Span(time.Since(began)))
 	return nil
@@ -46,7 +47,7 @@ func (d *clusterDemo) start(ctx context.Context) (err error) {
 // publish publishes the text, kills the leader in the middle of it, and goes on.
 func (d *clusterDemo) publish(ctx context.Context) error {
 	d.say("\n2. Publish every line as a record, and in the middle kill the node that leads.\n")
-	cl, err := client.Connect(ctx, d.nodes.addresses(), client.WithName("tidewire demo"))
+	cl, err := client.Connect(ctx, d.nodes.Addresses(), client.WithName("tidewire demo"))
 	if err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "there is no connection to the nodes", Err: err}
 	}
@@ -77,14 +78,14 @@ func (d *clusterDemo) killLeader(ctx context.Context, cl *client.Client) (at tim
 		return at, 0, err
 	}
 	p := st.Partitions[0]
-	for i, n := range d.nodes.nodes {
-		if n.address != p.LeaderAddress {
+	for i, n := range d.nodes.Nodes {
+		if n.Address != p.LeaderAddress {
 			continue
 		}
 		d.killed = i
 		at = time.Now()
-		err := n.kill()
-		d.say("   $ kill -9 %d     node %d, the leader\n", n.pid(), i+1)
+		err := n.Kill()
+		d.say("   $ kill -9 %d     node %d, the leader\n", n.PID(), i+1)
 		return at, p.Epoch, err
 	}
 	return at, 0, fmt.Errorf("node %d at %q leads, which is none of ours", p.Leader, p.LeaderAddress)
@@ -162,18 +163,18 @@ func (f *failover) done(ack client.Ack, err error) {
 func (d *clusterDemo) restart(ctx context.Context) error {
 	d.say("\n3. Start the killed node again, on what it had on disk.\n")
 	began := time.Now()
-	if err := d.nodes.launch(ctx, d.killed, true); err != nil {
+	if err := d.nodes.Launch(ctx, d.killed, true); err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "the killed node did not start again", Err: err}
 	}
-	d.say("   node %d is ready after %s; process %d\n", d.killed+1, prose.Span(time.Since(began)), d.nodes.nodes[d.killed].pid())
+	d.say("   node %d is ready after %s; process %d\n", d.killed+1, prose.Span(time.Since(began)), d.nodes.Nodes[d.killed].PID())
 	return nil
 }
 
 // compare reads everything back from each node, in a process of its own.
 func (d *clusterDemo) compare(ctx context.Context) error {
 	d.say("\n4. Read everything back from each node, in other processes, and compare.\n")
-	for i, n := range d.nodes.nodes {
-		said, err := d.check(ctx, n.address)
+	for i, n := range d.nodes.Nodes {
+		said, err := d.check(ctx, n.Address)
 		if err != nil {
 			return err
 		}
@@ -185,8 +186,8 @@ func (d *clusterDemo) compare(ctx context.Context) error {
 // leaveNodes lets the nodes run on.
 func (d *demo) leaveNodes() {
 	var pids []string
-	for _, n := range d.nodes.nodes {
-		pids = append(pids, strconv.Itoa(n.pid()))
+	for _, n := range d.nodes.Nodes {
+		pids = append(pids, strconv.Itoa(n.PID()))
 	}
 	d.say(`
 The nodes are still running. Try:
@@ -198,6 +199,6 @@ The nodes are still running. Try:
 
 Stop them with:          kill %[2]s
 Then their data can go:  rm -r %[3]s
-`, d.nodes.addresses(), strings.Join(pids, " "), d.dir, d.app.self)
+`, d.nodes.Addresses(), strings.Join(pids, " "), d.dir, d.app.self)
 	d.kept = d.unheard == nil // else nobody knows how to stop them
 }

@@ -11,14 +11,16 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // maxDevNodes is how many nodes tidewire dev runs at most. At most five nodes of a cluster vote, and all share one machine.
@@ -54,23 +56,23 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 			return err
 		}
 	}
-	l, err := newLocalCluster(self, v.data, v.listen, nodes, user.clusterAt)
+	l, err := localcluster.New(self, v.data, v.listen, nodes, user.clusterAt)
 	if err != nil {
 		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes were not started", Err: err}
 	}
 	for _, g := range config.Flags(c.Flags()) {
 		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" {
-			l.flags = append(l.flags, g.Origin+"="+g.Value)
+			l.Flags = append(l.Flags, g.Origin+"="+g.Value)
 		}
 	}
 	if v.certs != "" {
-		l.flags = append(l.flags, "--certs="+v.certs)
+		l.Flags = append(l.Flags, "--certs="+v.certs)
 	}
 	return v.attend(c.Context(), l, temp)
 }
 
 // attend starts the nodes, reports each node that ends, and stops the nodes at a signal. A second signal kills them.
-func (v *server) attend(ctx context.Context, l *localCluster, temp bool) error {
+func (v *server) attend(ctx context.Context, l *localcluster.Cluster, temp bool) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
@@ -83,89 +85,69 @@ func (v *server) attend(ctx context.Context, l *localCluster, temp bool) error {
 		case <-ctx.Done():
 		}
 	}()
-	err := l.start(ctx)
+	err := l.Start(ctx)
 	if err == nil {
 		v.welcomeNodes(l, temp)
 		v.reportEnds(ctx, l)
 	}
-	stopErr, patient := l.stopUnless(signals)
+	stopErr, patient := l.StopUnless(signals)
 	if !patient {
 		return &problem.Error{ID: explain.StoppedAtOnce, What: "a second signal stopped the nodes at once"}
 	}
-	why := new(notStartedError)
+	why := new(localcluster.NotStartedError)
 	switch {
 	case err != nil && ctx.Err() != nil: // a signal arrived before all nodes were ready
-	case errors.As(err, &why) && why.said != "":
-		return &problem.Error{ID: explain.NodesNotStarted, What: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.node), Err: errors.New(why.said)}
+	case errors.As(err, &why) && why.Said != "":
+		return &problem.Error{ID: explain.NodesNotStarted, What: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.Node), Err: errors.New(why.Said)}
 	case err != nil:
 		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes did not form a cluster", Err: err}
 	}
 	return stoppedBadly(stopErr)
 }
 
-// stopUnless stops all nodes normally. If another signal arrives meanwhile, it kills them and returns false.
-func (l *localCluster) stopUnless(signals <-chan os.Signal) (err error, patient bool) {
-	began := time.Now()
-	stopped := make(chan error, 1)
-	go func() { stopped <- l.stop() }()
-	for {
-		select {
-		case err := <-stopped:
-			return err, true
-		case <-signals:
-			if time.Since(began) < sameSignal {
-				continue
-			}
-			_ = l.kill()
-			<-stopped
-			return nil, false
-		}
-	}
-}
-
 // reportEnds prints a message for each node that ends. It returns when ctx ends or no node runs.
-func (v *server) reportEnds(ctx context.Context, l *localCluster) {
+func (v *server) reportEnds(ctx context.Context, l *localcluster.Cluster) {
 	var watching sync.WaitGroup
 	var mu sync.Mutex // held while printing
-	for i, n := range l.nodes {
+	for i, n := range l.Nodes {
 		watching.Go(func() {
 			select {
 			case <-ctx.Done():
 				return
-			case <-n.ended:
+			case <-n.Ended:
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if exit, ok := errors.AsType[*exec.ExitError](n.err); ok && exit.ExitCode() == problem.ExitRemoved {
+			if exit, ok := errors.AsType[*exec.ExitError](n.Err); ok && exit.ExitCode() == problem.ExitRemoved {
 				fmt.Fprintf(v.app.out, "\nNode %d has left the cluster.\n", i+1)
 				return
 			}
 			how := "it stopped normally"
-			if n.err != nil {
-				how = n.err.Error()
+			if n.Err != nil {
+				how = n.Err.Error()
 			}
-			fmt.Fprintf(v.app.out, "\nNode %d has ended: %s. To start it again, run this in another terminal:\n\n  %s\n", i+1, how, l.command(v.app.self, n))
+			fmt.Fprintf(v.app.out, "\nNode %d has ended: %s. To start it again, run this in another terminal:\n\n  %s\n", i+1, how, l.Command(v.app.self, n))
 		})
 	}
 	watching.Wait()
 }
 
 // welcomeNodes prints the addresses and data directory of the nodes, and commands to try.
-func (v *server) welcomeNodes(l *localCluster, temp bool) {
+func (v *server) welcomeNodes(l *localcluster.Cluster, temp bool) {
 	fate := "kept"
 	if temp {
 		fate = "removed at the end"
 	}
 	var nodes strings.Builder
-	for i, n := range l.nodes {
-		fmt.Fprintf(&nodes, "  node %d   %s   process %d\n", i+1, n.address, n.pid())
+	for i, n := range l.Nodes {
+		fmt.Fprintf(&nodes, "  node %d   %s   process %d\n", i+1, n.Address, n.PID())
 	}
 	at := v.app.self
-	if l.nodes[0].address != defaultServer {
-		at += " --server " + l.addresses()
+	if l.Nodes[0].Address != defaultServer {
+		at += " --server " + l.Addresses()
 	}
-	last := l.nodes[len(l.nodes)-1]
-	replicas := min(len(l.nodes), 3)
+	last := l.Nodes[len(l.Nodes)-1]
+	replicas := min(len(l.Nodes), 3)
 	fmt.Fprintf(v.app.out, `Tidewire is ready: %d nodes, one cluster.
 
 %s
@@ -184,6 +166,15 @@ To start that node again, run:
   %[9]s
 
 Ctrl-C stops all nodes that run in this terminal.
-`, len(l.nodes), nodes.String(), l.dir, fate, replicas/2+1, replicas, at, last.pid(), l.command(v.app.self, last), v.certsAdvice(),
-		v.consoleLine(l.nodes[0].address))
+`, len(l.Nodes), nodes.String(), l.Dir, fate, replicas/2+1, replicas, at, last.PID(), l.Command(v.app.self, last), v.certsAdvice(),
+		v.consoleLine(l.Nodes[0].Address))
+}
+
+func (p *proof) clusterAt(ctx context.Context, address string) (c *adminv1.Cluster, err error) {
+	err = p.admin(ctx, address, func(ctx context.Context, conn *grpc.ClientConn) error {
+		r, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+		c = r.GetCluster()
+		return err
+	})
+	return c, err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/localcluster"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -215,7 +216,7 @@ func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os
 				began = time.Now()
 				log.Info("stopping before the node is ready; the same signal again stops at once", zap.Stringer("signal", s))
 				cancel()
-			case time.Since(began) >= sameSignal:
+			case time.Since(began) >= localcluster.SameSignal:
 				return nil, v.stoppedAtOnce(log)
 			}
 		}
@@ -233,10 +234,6 @@ func stoppedBadly(err error) error {
 	}
 	return &problem.Error{ID: explain.StoppedBadly, What: "the node did not stop normally", Err: err}
 }
-
-// sameSignal is how long after the first signal another one counts as the same. A terminal sends Ctrl-C to a whole process group, and
-// the parent process may forward it too.
-const sameSignal = 200 * time.Millisecond
 
 // wait drains the node at the first signal, and returns at once at the second.
 func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger, tell *supervisor) error {
@@ -256,7 +253,7 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 		case err := <-stopped:
 			return stoppedBadly(err)
 		case <-signals:
-			if time.Since(began) < sameSignal {
+			if time.Since(began) < localcluster.SameSignal {
 				continue
 			}
 		}

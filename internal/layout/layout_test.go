@@ -44,6 +44,7 @@ var rooms = map[string][]string{
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},
 	"internal/problem":      {},
+	"internal/localcluster": {"proto/admin/v1"},
 }
 
 // leaves are rooms that import only the standard library. Every room may import them.

@@ -1,4 +1,8 @@
-package main
+// Package localcluster runs nodes in child processes on this machine, for tidewire dev and tidewire demo.
+//
+// A cluster has one directory. It holds the file secret, and for each node the data directory nodeN and the log nodeN.log. A node that
+// does not start gives a *NotStartedError with the end of its log. The caller stops the nodes, also after an error.
+package localcluster
 
 import (
 	"context"
@@ -14,50 +18,49 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// localCluster is a cluster of several nodes on this machine, each in a child process.
-type localCluster struct {
+// Cluster is a cluster of several nodes on this machine, each in a child process.
+type Cluster struct {
 	self     string // path of this program
-	dir      string
-	flags    []string // flags for every node, in addition to those of arguments
-	outlives bool     // the nodes continue to run after this process ends
+	Dir      string
+	Flags    []string // flags for every node, in addition to those of arguments
+	Outlives bool     // the nodes continue to run after this process ends
 	secret   string
 	ask      Asker
-	nodes    []*localNode
+	Nodes    []*Node
 }
 
 // Asker asks the node at an address for the state of its cluster.
 type Asker func(ctx context.Context, address string) (*adminv1.Cluster, error)
 
-// localNode is one node of a localCluster. childNode is nil until the node has been started.
-type localNode struct {
+// Node is one node of a Cluster. Child is nil until the node has been started.
+type Node struct {
 	listen string
 	data   string
 	log    string
-	*childNode
+	*Child
 }
 
-// notStartedError says why a node did not start, with the end of the node's log.
-type notStartedError struct {
-	node int
-	said string // the end of its log
+// NotStartedError says why a node did not start, with the end of the node's log.
+type NotStartedError struct {
+	Node int
+	Said string // the end of its log
 	err  error
 }
 
-func (e *notStartedError) Error() string {
-	return fmt.Sprintf("node %d did not start: %v", e.node, e.err)
+func (e *NotStartedError) Error() string {
+	return fmt.Sprintf("node %d did not start: %v", e.Node, e.err)
 }
-func (e *notStartedError) Unwrap() error { return e.err }
 
-// newLocalCluster prepares the directory dir for nodes that listen on consecutive ports, beginning with listen. It stores the secret of
+func (e *NotStartedError) Unwrap() error { return e.err }
+
+// New prepares the directory dir for nodes that listen on consecutive ports, beginning with listen. It stores the secret of
 // the cluster there, because a user who restarts a node needs the secret.
-func newLocalCluster(self, dir, listen string, nodes int, ask Asker) (*localCluster, error) {
-	l := &localCluster{self: self, dir: dir, ask: ask}
+func New(self, dir, listen string, nodes int, ask Asker) (*Cluster, error) {
+	l := &Cluster{self: self, Dir: dir, ask: ask}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
@@ -67,7 +70,7 @@ func newLocalCluster(self, dir, listen string, nodes int, ask Asker) (*localClus
 	}
 	for i, address := range addresses {
 		name := filepath.Join(dir, "node"+strconv.Itoa(i+1))
-		l.nodes = append(l.nodes, &localNode{listen: address, data: name, log: name + ".log"})
+		l.Nodes = append(l.Nodes, &Node{listen: address, data: name, log: name + ".log"})
 	}
 	b, err := os.ReadFile(l.secretFile())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +81,7 @@ func newLocalCluster(self, dir, listen string, nodes int, ask Asker) (*localClus
 	return l, err
 }
 
-func (l *localCluster) secretFile() string { return filepath.Join(l.dir, "secret") }
+func (l *Cluster) secretFile() string { return filepath.Join(l.Dir, "secret") }
 
 // addressesFrom returns addresses with consecutive ports, beginning with listen. For port 0 it returns addresses whose ports are free.
 //
@@ -116,16 +119,16 @@ func addressesFrom(listen string, nodes int) (all []string, err error) {
 }
 
 // arguments returns the arguments that start n. joins is false only for the first node of a new cluster.
-func (l *localCluster) arguments(n *localNode, joins bool) []string {
-	args := append([]string{"server", "--dev", "--data", n.data, "--listen", n.listen}, l.flags...)
+func (l *Cluster) arguments(n *Node, joins bool) []string {
+	args := append([]string{"server", "--dev", "--data", n.data, "--listen", n.listen}, l.Flags...)
 	if joins {
 		args = append(args, "--join", strings.Join(l.others(n), ","))
 	}
 	return args
 }
 
-func (l *localCluster) others(than *localNode) (all []string) {
-	for _, n := range l.nodes {
+func (l *Cluster) others(than *Node) (all []string) {
+	for _, n := range l.Nodes {
 		if n != than {
 			all = append(all, n.listen)
 		}
@@ -133,8 +136,8 @@ func (l *localCluster) others(than *localNode) (all []string) {
 	return all
 }
 
-// command returns the shell command that starts n again.
-func (l *localCluster) command(name string, n *localNode) string {
+// Command returns the shell command that starts n again.
+func (l *Cluster) Command(name string, n *Node) string {
 	words := []string{"TIDEWIRE_CLUSTER_SECRET=$(cat " + prose.QuoteArg(l.secretFile()) + ")", name}
 	for _, arg := range l.arguments(n, true) {
 		words = append(words, prose.QuoteArg(arg))
@@ -142,13 +145,13 @@ func (l *localCluster) command(name string, n *localNode) string {
 	return strings.Join(words, " ")
 }
 
-// addresses returns the addresses of all nodes, separated by commas.
-func (l *localCluster) addresses() string { return strings.Join(l.others(nil), ",") }
+// Addresses returns the addresses of all nodes, separated by commas.
+func (l *Cluster) Addresses() string { return strings.Join(l.others(nil), ",") }
 
-// start starts all nodes and waits until they are one cluster.
-func (l *localCluster) start(ctx context.Context) error {
+// Start starts all nodes and waits until they are one cluster.
+func (l *Cluster) Start(ctx context.Context) error {
 	var known, fresh []int
-	for i, n := range l.nodes {
+	for i, n := range l.Nodes {
 		if _, err := os.Stat(filepath.Join(n.data, "node.json")); err == nil {
 			known = append(known, i)
 		} else {
@@ -157,36 +160,36 @@ func (l *localCluster) start(ctx context.Context) error {
 	}
 	// Nodes that already form a cluster start together, because they become ready only together. New nodes join one after the other, so
 	// that each gets its own number.
-	errs := make([]error, len(l.nodes))
+	errs := make([]error, len(l.Nodes))
 	var starting sync.WaitGroup
 	for _, i := range known {
-		starting.Go(func() { errs[i] = l.launch(ctx, i, true) })
+		starting.Go(func() { errs[i] = l.Launch(ctx, i, true) })
 	}
 	starting.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	for at, i := range fresh {
-		if err := l.launch(ctx, i, at > 0 || len(known) > 0); err != nil {
+		if err := l.Launch(ctx, i, at > 0 || len(known) > 0); err != nil {
 			return err
 		}
 	}
 	return l.unite(ctx)
 }
 
-// launch starts one node and waits until it is ready.
-func (l *localCluster) launch(ctx context.Context, i int, joins bool) error {
-	n := l.nodes[i]
+// Launch starts one node and waits until it is ready.
+func (l *Cluster) Launch(ctx context.Context, i int, joins bool) error {
+	n := l.Nodes[i]
 	before := int64(0)
 	if info, err := os.Stat(n.log); err == nil {
 		before = info.Size()
 	}
-	child, err := startChild(ctx, childConfig{self: l.self, args: l.arguments(n, joins), env: []string{"TIDEWIRE_CLUSTER_SECRET=" + l.secret, "TIDEWIRE_TOKEN="},
-		log: n.log, outlives: l.outlives})
+	child, err := StartChild(ctx, ChildConfig{Self: l.self, Args: l.arguments(n, joins), env: []string{"TIDEWIRE_CLUSTER_SECRET=" + l.secret, "TIDEWIRE_TOKEN="},
+		Log: n.log, Outlives: l.Outlives})
 	if err != nil {
-		return &notStartedError{i + 1, logEnd(n.log, before), err}
+		return &NotStartedError{i + 1, logEnd(n.log, before), err}
 	}
-	n.childNode = child
+	n.Child = child
 	return nil
 }
 
@@ -205,14 +208,14 @@ func logEnd(log string, from int64) string {
 }
 
 // unite waits until every node answers and the final number of nodes vote: 1, 3 or 5.
-func (l *localCluster) unite(ctx context.Context) error {
+func (l *Cluster) unite(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, childPatience, fmt.Errorf("the nodes did not form a cluster within %v", childPatience))
 	defer cancel()
-	voters := min(len(l.nodes)-1+len(l.nodes)%2, 5)
+	voters := min(len(l.Nodes)-1+len(l.Nodes)%2, 5)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if c, err := l.ask(ctx, l.nodes[0].address); err == nil && int(c.Quorum) > voters/2 && allReachable(c, len(l.nodes)) {
+		if c, err := l.ask(ctx, l.Nodes[0].Address); err == nil && int(c.Quorum) > voters/2 && allReachable(c, len(l.Nodes)) {
 			return nil
 		}
 		select {
@@ -221,15 +224,6 @@ func (l *localCluster) unite(ctx context.Context) error {
 			return context.Cause(ctx)
 		}
 	}
-}
-
-func (p *proof) clusterAt(ctx context.Context, address string) (c *adminv1.Cluster, err error) {
-	err = p.admin(ctx, address, func(ctx context.Context, conn *grpc.ClientConn) error {
-		r, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
-		c = r.GetCluster()
-		return err
-	})
-	return c, err
 }
 
 func allReachable(c *adminv1.Cluster, nodes int) bool {
@@ -242,11 +236,11 @@ func allReachable(c *adminv1.Cluster, nodes int) bool {
 }
 
 // each calls f for all started nodes at the same time.
-func (l *localCluster) each(f func(*localNode) error) error {
-	errs := make([]error, len(l.nodes))
+func (l *Cluster) each(f func(*Node) error) error {
+	errs := make([]error, len(l.Nodes))
 	var all sync.WaitGroup
-	for i, n := range l.nodes {
-		if n.childNode != nil {
+	for i, n := range l.Nodes {
+		if n.Child != nil {
 			all.Go(func() { errs[i] = f(n) })
 		}
 	}
@@ -254,6 +248,32 @@ func (l *localCluster) each(f func(*localNode) error) error {
 	return errors.Join(errs...)
 }
 
-// stop ends all nodes normally, and kill ends them at once.
-func (l *localCluster) stop() error { return l.each(func(n *localNode) error { return n.stop() }) }
-func (l *localCluster) kill() error { return l.each(func(n *localNode) error { return n.kill() }) }
+// Stop ends all nodes normally.
+func (l *Cluster) Stop() error { return l.each(func(n *Node) error { return n.Stop() }) }
+
+// Kill ends all nodes at once.
+func (l *Cluster) Kill() error { return l.each(func(n *Node) error { return n.Kill() }) }
+
+// SameSignal is how long after the first signal another one counts as the same. A terminal sends Ctrl-C to a whole process group, and
+// the parent process may forward it too.
+const SameSignal = 200 * time.Millisecond
+
+// StopUnless stops all nodes normally. If another signal arrives meanwhile, it kills them and returns false.
+func (l *Cluster) StopUnless(signals <-chan os.Signal) (err error, patient bool) {
+	began := time.Now()
+	stopped := make(chan error, 1)
+	go func() { stopped <- l.Stop() }()
+	for {
+		select {
+		case err := <-stopped:
+			return err, true
+		case <-signals:
+			if time.Since(began) < SameSignal {
+				continue
+			}
+			_ = l.Kill()
+			<-stopped
+			return nil, false
+		}
+	}
+}

@@ -1,4 +1,4 @@
-package main
+package localcluster
 
 import (
 	"bufio"
@@ -13,38 +13,38 @@ import (
 	"time"
 )
 
-// childNode is a node that runs in a child process.
-type childNode struct {
+// Child is a node that runs in a child process.
+type Child struct {
 	cmd     *exec.Cmd
-	address string
-	ended   chan struct{} // closed when the process has ended
-	err     error         // the result of Wait; read it only after ended is closed
+	Address string
+	Ended   chan struct{} // closed when the process has ended
+	Err     error         // the result of Wait; read it only after Ended is closed
 }
 
-// childConfig says how to start a childNode.
-type childConfig struct {
-	self     string   // path of this program
-	args     []string // arguments of the child
+// ChildConfig says how to start a Child.
+type ChildConfig struct {
+	Self     string   // path of this program
+	Args     []string // arguments of the child
 	env      []string // variables in addition to the environment of this process
-	log      string   // the node appends its log to this file
-	outlives bool     // if false, the kernel ends the child when this process is killed
+	Log      string   // the node appends its log to this file
+	Outlives bool     // if false, the kernel ends the child when this process is killed
 }
 
 // childPatience is how long a node may take to start or to stop.
 const childPatience = 30 * time.Second
 
-// startChild starts a node and waits until it is ready.
-func startChild(ctx context.Context, cfg childConfig) (*childNode, error) {
-	f, err := os.OpenFile(cfg.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
+// StartChild starts a node and waits until it is ready.
+func StartChild(ctx context.Context, cfg ChildConfig) (*Child, error) {
+	f, err := os.OpenFile(cfg.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close() // the child has its own
-	n := &childNode{cmd: exec.Command(cfg.self, cfg.args...), ended: make(chan struct{})}
+	n := &Child{cmd: exec.Command(cfg.Self, cfg.Args...), Ended: make(chan struct{})}
 	n.cmd.Env = append(os.Environ(), cfg.env...)
 	n.cmd.Stderr = f
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C reaches only this process, which then stops the child
-	if !cfg.outlives {
+	if !cfg.Outlives {
 		dieWithUs(n.cmd.SysProcAttr)
 	}
 	stdout, err := n.cmd.StdoutPipe()
@@ -61,8 +61,8 @@ func startChild(ctx context.Context, cfg childConfig) (*childNode, error) {
 		}
 		line, _ := bufio.NewReader(stdout).ReadString('\n') // empty if the child ended before it was ready
 		lines <- strings.TrimSpace(line)
-		n.err = n.cmd.Wait()
-		close(n.ended)
+		n.Err = n.cmd.Wait()
+		close(n.Ended)
 	}()
 	if err := <-started; err != nil {
 		return nil, err
@@ -70,36 +70,37 @@ func startChild(ctx context.Context, cfg childConfig) (*childNode, error) {
 	select {
 	case line := <-lines:
 		if address, ok := strings.CutPrefix(line, "ready "); ok {
-			n.address = address
+			n.Address = address
 			return n, nil
 		}
-		_ = n.kill()
+		_ = n.Kill()
 		if line == "" {
-			return nil, n.err
+			return nil, n.Err
 		}
 		return nil, fmt.Errorf("it said %q instead of ready", line)
 	case <-time.After(childPatience):
-		_ = n.kill()
+		_ = n.Kill()
 		return nil, fmt.Errorf("it was not ready within %v", childPatience)
 	case <-ctx.Done():
-		_ = n.kill()
+		_ = n.Kill()
 		return nil, context.Cause(ctx)
 	}
 }
 
-func (n *childNode) pid() int { return n.cmd.Process.Pid }
+// PID returns the id of the process.
+func (n *Child) PID() int { return n.cmd.Process.Pid }
 
-// kill ends the process with SIGKILL and waits until it is gone.
-func (n *childNode) kill() error {
+// Kill ends the process with SIGKILL and waits until it is gone.
+func (n *Child) Kill() error {
 	if err := n.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	<-n.ended
+	<-n.Ended
 	return nil
 }
 
-// stop ends the process normally. It returns nil if the process has already ended.
-func (n *childNode) stop() error {
+// Stop ends the process normally. It returns nil if the process has already ended.
+func (n *Child) Stop() error {
 	if err := n.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		if errors.Is(err, os.ErrProcessDone) {
 			return nil
@@ -107,23 +108,13 @@ func (n *childNode) stop() error {
 		return err
 	}
 	select {
-	case <-n.ended:
-		if n.err != nil {
-			return fmt.Errorf("the node at %s did not stop in good order: %w", n.address, n.err)
+	case <-n.Ended:
+		if n.Err != nil {
+			return fmt.Errorf("the node at %s did not stop in good order: %w", n.Address, n.Err)
 		}
 		return nil
 	case <-time.After(childPatience):
-		_ = n.kill()
-		return fmt.Errorf("the node at %s did not stop within %v", n.address, childPatience)
+		_ = n.Kill()
+		return fmt.Errorf("the node at %s did not stop within %v", n.Address, childPatience)
 	}
-}
-
-// lastLines is the end of a file.
-func lastLines(path string, n int) string {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return err.Error()
-	}
-	lines := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
-	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
