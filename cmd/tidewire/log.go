@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -141,4 +142,13 @@ func unreadable(err error) string {
 		return "MISSING: " + err.Error()
 	}
 	return err.Error()
+}
+
+// readProgress shows how much is read, in bytes with their rate.
+func (a *app) readProgress(r *reading, verb string) *progress {
+	began := time.Now()
+	return a.progress(verb, r.total, func() (int64, string) {
+		n := r.done()
+		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.total), prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
+	})
 }

@@ -75,11 +75,11 @@ func (d *dump) run(dir string) error {
 	if err != nil {
 		return err
 	}
-	defer set.fs.Close()
+	defer set.close()
 	d.out = newOutput(d.app.out)
 	read := set.readings(1)
 	if d.app.width == 0 { // a terminal shows what is printed, which is progress enough
-		bar := read.progress(d.app, "read")
+		bar := d.app.readProgress(read, "read")
 		defer bar.stop()
 	}
 	err = set.each(func(dir string, l *storage.Log, err error) error {
@@ -286,7 +286,7 @@ func (d *dump) find(l *storage.Log, o storage.Offset) (storage.Index, error) {
 
 func (d *dump) damage(c *storage.CorruptError) error {
 	d.damaged = true
-	return d.print(dumpItem{Damage: &damageItem{c.Path, c.Position, uint64(c.Start), uint64(c.End), c.Reason}},
+	return d.print(dumpItem{Damage: new(damageOf(c))},
 		"DAMAGE: entries [%d, %d), %s: %s (%s, byte %d)\n", c.FirstIndex, c.EndIndex, offsetsText(c.Start, c.End), c.Reason, c.Path, c.Position)
 }
 

@@ -191,3 +191,6 @@ func (s *logSet) open(dir string) (*storage.Log, error) {
 	}
 	return l, nil
 }
+
+// close releases the directory.
+func (s *logSet) close() { s.fs.Close() }

@@ -55,7 +55,7 @@ type logReport struct {
 	Torn     *tornTail    `json:"torn_tail,omitempty" doc:"an incomplete write after a crash; the node removes it at the next start"`
 	Damage   []damageItem `json:"damage,omitempty" doc:"ranges that cannot be read"`
 
-	owner *owner
+	owner *owner `json:"-"`
 }
 
 type tornTail struct {
@@ -86,7 +86,7 @@ func (a *app) logVerifyCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			defer set.fs.Close()
+			defer set.close()
 			reports, err := a.verifyAll(set, v)
 			if err != nil {
 				return err
@@ -110,29 +110,15 @@ func (a *app) logVerifyCommand() *cobra.Command {
 
 func (a *app) verifyAll(set *logSet, v *view) ([]*logReport, error) {
 	reports := []*logReport{}
-	read := set.readings(2) // see logReport.verify
-	bar := read.progress(a, "verified")
+	read := set.readings(verifyPasses)
+	bar := a.readProgress(read, "verified")
 	text := v.is(formatText) || v.wide()
 	later := a.terminal && a.width > 0 // lines would stand in the middle of the bar
-	err := set.each(func(dir string, l *storage.Log, err error) error {
-		r := &logReport{Log: set.name(dir), Stray: set.stray(dir) && !errors.Is(err, storage.ErrRemoved)}
-		if r.owner = set.owner(dir); r.owner != nil {
-			r.Stream, r.Number = r.owner.stream, &r.owner.partition
-		}
+	err := set.verify(read, func(r *logReport) {
 		reports = append(reports, r)
-		defer read.past(dir)
-		if err != nil {
-			r.unreadable(err)
-		} else if err := r.verify(l); err != nil {
-			return &problem.Error{ID: explain.LookingStopped, What: "verifying " + r.Log + " stopped", Err: err}
-		}
-		if dir == "catalog" && set.inventory != nil && r.State == "ok" && !errors.Is(err, errEmpty) && set.inventory.catalogErr != nil {
-			r.State, r.Error = "damaged", set.inventory.catalogErr.Error()
-		}
 		if text && !later {
 			a.sayVerified(r)
 		}
-		return nil
 	})
 	bar.stop()
 	for _, r := range reports {
@@ -141,6 +127,30 @@ func (a *app) verifyAll(set *logSet, v *view) ([]*logReport, error) {
 		}
 	}
 	return reports, err
+}
+
+// verifyPasses is how often Verify reads each byte.
+const verifyPasses = 2
+
+// verify checks one log after the other, and calls done with the report of each. It keeps read up to date.
+func (s *logSet) verify(read *reading, done func(*logReport)) error {
+	return s.each(func(dir string, l *storage.Log, err error) error {
+		r := &logReport{Log: s.name(dir), Stray: s.stray(dir) && !errors.Is(err, storage.ErrRemoved)}
+		if r.owner = s.owner(dir); r.owner != nil {
+			r.Stream, r.Number = r.owner.stream, &r.owner.partition
+		}
+		defer read.past(dir)
+		if err != nil {
+			r.unreadable(err)
+		} else if err := r.verify(l); err != nil {
+			return &problem.Error{ID: explain.LookingStopped, What: "verifying " + r.Log + " stopped", Err: err}
+		}
+		if dir == "catalog" && s.inventory != nil && r.State == "ok" && !errors.Is(err, errEmpty) && s.inventory.catalogErr != nil {
+			r.State, r.Error = "damaged", s.inventory.catalogErr.Error()
+		}
+		done(r)
+		return nil
+	})
 }
 
 func (r *logReport) unreadable(err error) {
@@ -167,7 +177,7 @@ func (r *logReport) verify(l *storage.Log) error {
 		return err
 	}
 	for _, c := range append(found.Damaged, damage...) {
-		r.damaged(damageItem{c.Path, c.Position, uint64(c.Start), uint64(c.End), c.Reason})
+		r.damaged(damageOf(c))
 	}
 	if isCatalog(l) {
 		r.Next = r.First // its entries are commands, no records
@@ -201,7 +211,7 @@ func (r *logReport) batches(l *storage.Log, bounds storage.Bounds) error {
 	for next < bounds.End {
 		entries, err := reader.Next(bounds.End, 4<<20)
 		if c, ok := errors.AsType[*storage.CorruptError](err); ok && c.End > next {
-			r.damaged(damageItem{c.Path, c.Position, uint64(c.Start), uint64(c.End), c.Reason})
+			r.damaged(damageOf(c))
 			next = c.End
 			reader.Seek(next)
 			continue
@@ -317,4 +327,9 @@ func (a *app) sumUp(reports []*logReport) {
 		verdict += ", " + prose.Plural(strays, "stray")
 	}
 	fmt.Fprintf(a.out, "%s, %s: %s\n", prose.Plural(len(reports), "log"), prose.Plural(records, "record"), verdict)
+}
+
+// damageOf describes a range that storage cannot read.
+func damageOf(c *storage.CorruptError) damageItem {
+	return damageItem{c.Path, c.Position, uint64(c.Start), uint64(c.End), c.Reason}
 }

@@ -1,13 +1,9 @@
 package main
 
 import (
-	"fmt"
 	"path"
 	"slices"
 	"sync"
-	"time"
-
-	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // sizes are the bytes of the files of each log, and of all.
@@ -64,13 +60,4 @@ func (r *reading) done() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.before + min((r.set.fs.read.Load()-r.at)/r.times, r.size)
-}
-
-// progress shows how far it is, in bytes with their rate.
-func (r *reading) progress(a *app, verb string) *progress {
-	began := time.Now()
-	return a.progress(verb, r.total, func() (int64, string) {
-		n := r.done()
-		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.total), prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
-	})
 }

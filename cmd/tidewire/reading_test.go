@@ -1,28 +1,25 @@
 package main
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/broker"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // What is read is told in bytes: it grows with what verify reads, never goes back, and comes to everything in the end.
 func TestReading(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir, true)
-	c := newCLI(t, n)
-	for _, s := range []string{"a", "b"} {
-		c.in = strings.NewReader(strings.Repeat(strings.Repeat("x", 999)+"\n", 2000))
-		c.ok("pub", s, "-")
-	}
-	stopNode(t, n)
+	fill(t, dir)
 	set, err := openLogs(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer set.fs.Close()
-	r := set.readings(2)
+	defer set.close()
+	r := set.readings(verifyPasses)
 	var last int64
 	grows := func(when string) {
 		now := r.done()
@@ -51,5 +48,28 @@ func TestReading(t *testing.T) {
 	})
 	if err != nil || last != r.total {
 		t.Errorf("%v; %d of %d bytes in the end", err, last, r.total)
+	}
+}
+
+// fill makes dir the data directory of a stopped node with two streams of 2 MB each.
+func fill(t *testing.T, dir string) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true})
+	must(err)
+	defer func() { must(n.Stop(t.Context())) }()
+	cl, err := client.Connect(t.Context(), n.Addr().String())
+	must(err)
+	defer cl.Close()
+	for _, subject := range []string{"a", "b"} {
+		for range 20 {
+			_, err := cl.Publish(t.Context(), client.Message{Subject: subject, Value: bytes.Repeat([]byte("x"), 100_000)})
+			must(err)
+		}
 	}
 }
