@@ -1,17 +1,14 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -39,87 +36,6 @@ func (a *app) logCommand() *cobra.Command {
 	return c
 }
 
-// openLogs finds the logs below dir, unless a node runs on them.
-func openLogs(dir string) (*logSet, error) {
-	set, err := findLogs(dir)
-	if err != nil {
-		return nil, err
-	}
-	if err := set.stopped(); err != nil {
-		set.fs.Close()
-		return nil, err
-	}
-	if set.whole {
-		set.takeInventory()
-	}
-	return set, nil
-}
-
-// isCatalog reports whether l is the catalog's log, whose entries are commands, not records.
-func isCatalog(l *storage.Log) bool {
-	_, partition := l.Identity()
-	return partition == cluster.CatalogGroup
-}
-
-// entryKind names an entry by Raft's type of it.
-func entryKind(e *storage.Entry, catalog bool) string {
-	switch e.Type {
-	case 0:
-		if e.Records > 0 && !catalog {
-			return "records"
-		}
-		return "command"
-	case 1:
-		return "no-op"
-	case 4:
-		return "barrier"
-	case 5:
-		return "configuration"
-	}
-	return fmt.Sprintf("type %d", e.Type)
-}
-
-// eachBatch calls visit for each batch of an entry. Before that, it checks the CRC and the records of the batch, and that the entry
-// describes the batch correctly. An error says what is wrong.
-func eachBatch(e *storage.Entry, visit func(d raft.Descriptor, b *wire.Batch, raw []byte) error) error {
-	descriptors, err := raft.Descriptors(*e)
-	if err != nil {
-		return err
-	}
-	rest := raft.Batches(*e)
-	for d := range descriptors {
-		b, err := wire.ParseBatch(rest)
-		if err != nil {
-			return fmt.Errorf("batch at offset %d: %w", d.Offset, err)
-		}
-		rest = rest[len(b.Bytes):]
-		raw, err := checkBatch(&b)
-		if err == nil && (b.Span != d.Count || d.Producer != 0 && b.Sequence != d.Sequence) {
-			err = fmt.Errorf("it holds %d records from sequence %d, its entry tells %d from %d", b.Count, b.Sequence, d.Count, d.Sequence)
-		}
-		if err != nil {
-			return fmt.Errorf("batch at offset %d: %w", d.Offset, err)
-		}
-		if err := visit(d, &b, raw); err != nil {
-			return err
-		}
-	}
-	if len(rest) > 0 {
-		return fmt.Errorf("%d bytes follow the last batch", len(rest))
-	}
-	return nil
-}
-
-func checkBatch(b *wire.Batch) (raw []byte, err error) {
-	if err := b.Verify(); err != nil {
-		return nil, err
-	}
-	if raw, err = b.Raw(nil); err != nil {
-		return nil, err
-	}
-	return raw, b.Check(raw)
-}
-
 // offsetsText is a half-open range of offsets.
 func offsetsText(start, end storage.Offset) string {
 	switch {
@@ -131,24 +47,11 @@ func offsetsText(start, end storage.Offset) string {
 	return fmt.Sprintf("offsets [%s, %s)", prose.Count(uint64(start)), prose.Count(uint64(end)))
 }
 
-// unreadable describes why a log could not be opened.
-func unreadable(err error) string {
-	switch {
-	case errors.Is(err, storage.ErrRemoved):
-		return "was deleted; its files are being given away"
-	case errors.Is(err, storage.ErrNoManifest):
-		return "has segments but no manifest"
-	case errors.Is(err, errMissing):
-		return "MISSING: " + err.Error()
-	}
-	return err.Error()
-}
-
 // readProgress shows how much is read, in bytes with their rate.
-func (a *app) readProgress(r *reading, verb string) *progress {
+func (a *app) readProgress(r *inspect.Progress, verb string) *progress {
 	began := time.Now()
-	return a.progress(verb, r.total, func() (int64, string) {
-		n := r.done()
-		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.total), prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
+	return a.progress(verb, r.Total, func() (int64, string) {
+		n := r.Done()
+		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.Total), prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
@@ -97,7 +98,7 @@ func TestLogVerifyFindsDamage(t *testing.T) {
 		t.Errorf("exit code %d\n%s%s", r.code, r.out, r.err)
 	}
 	r = c.run("log", "verify", part, "--json")
-	var reports []logReport
+	var reports []inspect.Report
 	if err := json.Unmarshal([]byte(r.out), &reports); err != nil || r.code != 1 || len(reports) != 1 || len(reports[0].Damage) != 1 ||
 		reports[0].Damage[0].Start != 2 || reports[0].Damage[0].End != 3 || reports[0].State != "damaged" {
 		t.Errorf("exit code %d, %v: %s", r.code, err, r.out)
@@ -171,7 +172,7 @@ func TestLogVerifyFindsMissing(t *testing.T) {
 		t.Fatal(err)
 	}
 	verify(1, "partitions/1 (stream kk, partition 0): MISSING, the directory holds nothing")
-	var reports []logReport
+	var reports []inspect.Report
 	r := c.run("log", "verify", dir, "--json")
 	if err := json.Unmarshal([]byte(r.out), &reports); err != nil || r.code != 1 || len(reports) != 4 || reports[1].State != "missing" || reports[1].Stream != "kk" {
 		t.Errorf("exit code %d, %v: %s", r.code, err, r.out)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -71,30 +72,30 @@ type dump struct {
 var errEnough = errors.New("limit reached")
 
 func (d *dump) run(dir string) error {
-	set, err := openLogs(dir)
+	set, err := inspect.Open(dir)
 	if err != nil {
 		return err
 	}
-	defer set.close()
+	defer set.Close()
 	d.out = newOutput(d.app.out)
-	read := set.readings(1)
+	read := set.Progress(1)
 	if d.app.width == 0 { // a terminal shows what is printed, which is progress enough
 		bar := d.app.readProgress(read, "read")
 		defer bar.stop()
 	}
-	err = set.each(func(dir string, l *storage.Log, err error) error {
-		defer read.past(dir)
+	err = set.Each(func(dir string, l *storage.Log, err error) error {
+		defer read.Past(dir)
 		d.printed = 0
-		head, name := &dumpLog{Name: set.name(dir)}, set.name(dir)
-		if o := set.owner(dir); o != nil {
-			head.Stream, head.Number = o.stream, &o.partition
+		head, name := &dumpLog{Name: set.Name(dir)}, set.Name(dir)
+		if o := set.Owner(dir); o != nil {
+			head.Stream, head.Number = o.Stream, &o.Partition
 			name += " " + o.String()
-		} else if set.stray(dir) {
+		} else if set.Stray(dir) {
 			name += " (a stray)"
 		}
 		if err != nil {
-			d.damaged = d.damaged || !errors.Is(err, storage.ErrRemoved) && !errors.Is(err, errEmpty)
-			head.Error = unreadable(err)
+			d.damaged = d.damaged || !errors.Is(err, storage.ErrRemoved) && !errors.Is(err, inspect.ErrEmpty)
+			head.Error = inspect.Unreadable(err)
 			return d.print(dumpItem{Log: head}, "%s: %s\n", name, head.Error)
 		}
 		if err := d.log(head, name, l); !errors.Is(err, errEnough) {
@@ -119,11 +120,11 @@ func (d *dump) run(dir string) error {
 
 // dumpItem is one line of JSON.
 type dumpItem struct {
-	Log    *dumpLog    `json:"log,omitempty" doc:"a log; the lines after it describe its content"`
-	Entry  *dumpEntry  `json:"entry,omitempty" doc:"a Raft entry of the log"`
-	Batch  *dumpBatch  `json:"batch,omitempty" doc:"a batch of the entry"`
-	Record *dumpRecord `json:"record,omitempty" doc:"a record of the batch"`
-	Damage *damageItem `json:"damage,omitempty" doc:"a range that cannot be read"`
+	Log    *dumpLog        `json:"log,omitempty" doc:"a log; the lines after it describe its content"`
+	Entry  *dumpEntry      `json:"entry,omitempty" doc:"a Raft entry of the log"`
+	Batch  *dumpBatch      `json:"batch,omitempty" doc:"a batch of the entry"`
+	Record *dumpRecord     `json:"record,omitempty" doc:"a record of the batch"`
+	Damage *inspect.Damage `json:"damage,omitempty" doc:"a range that cannot be read"`
 }
 
 type dumpLog struct {
@@ -203,7 +204,7 @@ func (d *dump) print(item dumpItem, format string, args ...any) error {
 func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 	b, found := l.Bounds(), l.Recovered()
 	cluster, partition := l.Identity()
-	d.catalog = isCatalog(l)
+	d.catalog = inspect.IsCatalog(l)
 	head.Cluster, head.Partition, head.First, head.Next = fmt.Sprintf("%x", cluster), partition, uint64(b.Start), uint64(b.End)
 	head.Segments, head.Bytes, head.Clean = b.Segments, b.Bytes, found.Clean
 	err := d.print(dumpItem{Log: head}, "%s: cluster %x, log %d, entries [%d, %d), %s, %s, %s\n", name, cluster, partition, b.First, b.Last+1,
@@ -286,7 +287,7 @@ func (d *dump) find(l *storage.Log, o storage.Offset) (storage.Index, error) {
 
 func (d *dump) damage(c *storage.CorruptError) error {
 	d.damaged = true
-	return d.print(dumpItem{Damage: new(damageOf(c))},
+	return d.print(dumpItem{Damage: new(inspect.DamageOf(c))},
 		"DAMAGE: entries [%d, %d), %s: %s (%s, byte %d)\n", c.FirstIndex, c.EndIndex, offsetsText(c.Start, c.End), c.Reason, c.Path, c.Position)
 }
 
@@ -299,7 +300,7 @@ func (d *dump) count() error {
 }
 
 func (d *dump) entry(e *storage.Entry) error {
-	item := &dumpEntry{Index: uint64(e.Index), Term: uint64(e.Term), Kind: entryKind(e, d.catalog), Base: uint64(e.Base), Records: e.Records,
+	item := &dumpEntry{Index: uint64(e.Index), Term: uint64(e.Term), Kind: inspect.EntryKind(e, d.catalog), Base: uint64(e.Base), Records: e.Records,
 		Time: unixMilli(e.Time), Bytes: len(e.Payload)}
 	text := ""
 	if e.Records > 0 && !d.catalog {
@@ -317,12 +318,12 @@ func (d *dump) entry(e *storage.Entry) error {
 	if e.Records == 0 || d.catalog {
 		return d.count()
 	}
-	err := eachBatch(e, d.batch)
+	err := inspect.EachBatch(e, d.batch)
 	if err == nil || errors.Is(err, errEnough) || d.out.failed() != nil {
 		return err
 	}
 	d.damaged = true
-	return d.print(dumpItem{Damage: &damageItem{Start: uint64(e.Base), End: uint64(e.Base) + uint64(e.Records), Reason: err.Error()}},
+	return d.print(dumpItem{Damage: &inspect.Damage{Start: uint64(e.Base), End: uint64(e.Base) + uint64(e.Records), Reason: err.Error()}},
 		"DAMAGE: %s: %v\n", offsetsText(e.Base, e.Base+storage.Offset(e.Records)), err)
 }
 

@@ -45,6 +45,7 @@ var rooms = map[string][]string{
 	"internal/prose":        {},
 	"internal/problem":      {},
 	"internal/localcluster": {"proto/admin/v1"},
+	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 }
 
 // leaves are rooms that import only the standard library. Every room may import them.

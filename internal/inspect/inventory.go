@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"errors"
@@ -25,13 +25,13 @@ type inventory struct {
 
 // owner is whose a partition's directory is.
 type owner struct {
-	stream    string
-	partition uint32
+	Stream    string
+	Partition uint32
 	fate      string // "deleted" or "purged", of a stream that does not live
 }
 
 func (o owner) String() string {
-	s := o.stream + "/" + strconv.FormatUint(uint64(o.partition), 10)
+	s := o.Stream + "/" + strconv.FormatUint(uint64(o.Partition), 10)
 	if o.fate != "" {
 		s += " (" + o.fate + ")"
 	}
@@ -41,17 +41,18 @@ func (o owner) String() string {
 // Why there is nothing to read in a directory.
 var (
 	errMissing = errors.New("missing")                // though there was something
-	errEmpty   = errors.New("nothing was stored yet") // nor ever
+	ErrEmpty   = errors.New("nothing was stored yet") // nor ever
 )
 
 // missingError says what is missing. It unwraps to errMissing.
 type missingError struct{ detail string }
 
 func (e *missingError) Error() string { return e.detail }
+
 func (e *missingError) Unwrap() error { return errMissing }
 
 // takeInventory reads the catalog and the votes, and adds what they name to the set.
-func (s *logSet) takeInventory() {
+func (s *Logs) takeInventory() {
 	inv := &inventory{owners: map[string]owner{}, held: map[uint64]bool{}}
 	s.inventory = inv
 	for _, file := range []string{"stable.db", "catalog.db"} {
@@ -95,8 +96,8 @@ func (s *logSet) takeInventory() {
 	slices.SortFunc(s.dirs, byNumber) // the catalog's is the shortest
 }
 
-// stray reports whether dir holds a partition that the catalog does not know.
-func (s *logSet) stray(dir string) bool {
+// Stray reports whether dir holds a partition that the catalog does not know.
+func (s *Logs) Stray(dir string) bool {
 	if s.inventory == nil || s.inventory.catalogErr != nil || dir == "catalog" {
 		return false
 	}
@@ -104,8 +105,8 @@ func (s *logSet) stray(dir string) bool {
 	return !known
 }
 
-// owner tells whose directory it is, if the catalog says so.
-func (s *logSet) owner(dir string) *owner {
+// Owner tells whose directory it is, if the catalog says so.
+func (s *Logs) Owner(dir string) *owner {
 	if s.inventory == nil {
 		return nil
 	}
@@ -116,7 +117,7 @@ func (s *logSet) owner(dir string) *owner {
 }
 
 // lacking words why a directory has no manifest, or a log no entries; nil if that is as it should be.
-func (s *logSet) lacking(dir string) error {
+func (s *Logs) lacking(dir string) error {
 	names, err := s.fs.List(dir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -133,15 +134,15 @@ func (s *logSet) lacking(dir string) error {
 	}
 	inv := s.inventory
 	if inv == nil {
-		return errEmpty
+		return ErrEmpty
 	}
 	group := uint64(cluster.CatalogGroup)
 	if dir != "catalog" {
-		if o := s.owner(dir); o == nil || o.fate != "" {
-			return errEmpty
+		if o := s.Owner(dir); o == nil || o.fate != "" {
+			return ErrEmpty
 		}
 		if group, err = strconv.ParseUint(filepath.Base(dir), 10, 64); err != nil {
-			return errEmpty
+			return ErrEmpty
 		}
 	}
 	switch {
@@ -152,5 +153,5 @@ func (s *logSet) lacking(dir string) error {
 	case inv.heldErr != nil && !(dir == "catalog" && len(s.dirs) == 1):
 		return &missingError{how + fmt.Sprintf(", and whether it held entries is not known (%v)", inv.heldErr)}
 	}
-	return errEmpty
+	return ErrEmpty
 }

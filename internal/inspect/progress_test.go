@@ -1,4 +1,4 @@
-package main
+package inspect
 
 import (
 	"bytes"
@@ -14,40 +14,40 @@ import (
 func TestReading(t *testing.T) {
 	dir := t.TempDir()
 	fill(t, dir)
-	set, err := openLogs(dir)
+	set, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer set.close()
-	r := set.readings(verifyPasses)
+	defer set.Close()
+	r := set.Progress(VerifyPasses)
 	var last int64
 	grows := func(when string) {
-		now := r.done()
-		if now < last || now > r.total {
-			t.Errorf("%s: %d bytes of %d are read, after %d", when, now, r.total, last)
+		now := r.Done()
+		if now < last || now > r.Total {
+			t.Errorf("%s: %d bytes of %d are read, after %d", when, now, r.Total, last)
 		}
 		last = now
 	}
 	grows("before")
-	err = set.each(func(dir string, l *storage.Log, err error) error {
+	err = set.Each(func(dir string, l *storage.Log, err error) error {
 		if err != nil {
 			return err
 		}
 		before := last
 		grows(dir + " opened")
-		if err := new(logReport).verify(l); err != nil {
+		if err := new(Report).verify(l); err != nil {
 			return err
 		}
 		grows(dir + " verified")
 		if read, size := last-before, r.sizes[dir]; strings.HasPrefix(dir, "partitions/") && (size < 1<<20 || read < size/2) {
 			t.Errorf("verifying %s of %d bytes counts as %d", dir, size, read)
 		}
-		r.past(dir)
+		r.Past(dir)
 		grows(dir + " done")
 		return nil
 	})
-	if err != nil || last != r.total {
-		t.Errorf("%v; %d of %d bytes in the end", err, last, r.total)
+	if err != nil || last != r.Total {
+		t.Errorf("%v; %d of %d bytes in the end", err, last, r.Total)
 	}
 }
 

@@ -1,4 +1,8 @@
-package main
+// Package inspect reads and checks the logs in the data directory of a stopped node, for tidewire log. It writes nothing.
+//
+// Open refuses a directory that it cannot read, or on which a node runs, with a *problem.Error. Damage is no error: Verify reports it
+// for each log. Only Progress is safe for concurrent use.
+package inspect
 
 import (
 	"errors"
@@ -19,33 +23,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// countedFS counts the bytes that are read from its files.
-type countedFS struct {
-	storage.FS
-	read *atomic.Int64
-}
-
-func (c countedFS) Open(name string) (storage.File, error) {
-	f, err := c.FS.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	return countedFile{f, c.read}, nil
-}
-
-type countedFile struct {
-	storage.File
-	read *atomic.Int64
-}
-
-func (f countedFile) ReadAt(b []byte, at int64) (int, error) {
-	n, err := f.File.ReadAt(b, at)
-	f.read.Add(int64(n))
-	return n, err
-}
-
-// logSet is the logs below a directory that a user named.
-type logSet struct {
+// Logs is the logs below a directory that a user named.
+type Logs struct {
 	fs   countedFS
 	base string   // where fs is rooted
 	dirs []string // below base: "catalog", "partitions/1", …; "." for one log
@@ -54,8 +33,24 @@ type logSet struct {
 	inventory *inventory // of a whole data directory; otherwise nil
 }
 
+// Open finds the logs below dir, unless a node runs on them.
+func Open(dir string) (*Logs, error) {
+	set, err := findLogs(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := set.CheckStopped(); err != nil {
+		set.fs.Close()
+		return nil, err
+	}
+	if set.whole {
+		set.takeInventory()
+	}
+	return set, nil
+}
+
 // findLogs takes a data directory, or the directory of one log.
-func findLogs(dir string) (_ *logSet, err error) {
+func findLogs(dir string) (_ *Logs, err error) {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -70,7 +65,7 @@ func findLogs(dir string) (_ *logSet, err error) {
 		return nil, cannotLook(dir, err)
 	}
 	fsys := countedFS{files, new(atomic.Int64)}
-	set := &logSet{fs: fsys, base: dir}
+	set := &Logs{fs: fsys, base: dir}
 	defer func() {
 		if err != nil {
 			fsys.Close()
@@ -126,16 +121,16 @@ func byNumber(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// name is how a log is called in what is printed.
-func (s *logSet) name(dir string) string {
+// Name is how a log is called in what is printed.
+func (s *Logs) Name(dir string) string {
 	if dir == "." {
 		return filepath.Clean(s.base)
 	}
 	return dir
 }
 
-// stopped reports a node that runs on the directory: what it is writing would look like damage.
-func (s *logSet) stopped() error {
+// CheckStopped reports a node that runs on the directory: what it is writing would look like damage.
+func (s *Logs) CheckStopped() error {
 	abs, err := filepath.Abs(s.base)
 	if err != nil {
 		return cannotLook(s.base, err)
@@ -157,12 +152,12 @@ func (s *logSet) stopped() error {
 	return nil
 }
 
-// each opens one log after the other.
-func (s *logSet) each(f func(dir string, l *storage.Log, err error) error) error {
+// Each opens one log after the other.
+func (s *Logs) Each(f func(dir string, l *storage.Log, err error) error) error {
 	for _, dir := range s.dirs {
 		l, err := s.open(dir)
 		if errors.Is(err, fs.ErrPermission) {
-			return cannotLook(s.name(dir), err)
+			return cannotLook(s.Name(dir), err)
 		}
 		if err = f(dir, l, err); l != nil {
 			_ = l.Close() // writes nothing, and says so
@@ -174,7 +169,7 @@ func (s *logSet) each(f func(dir string, l *storage.Log, err error) error) error
 	return nil
 }
 
-func (s *logSet) open(dir string) (*storage.Log, error) {
+func (s *Logs) open(dir string) (*storage.Log, error) {
 	l, err := storage.Inspect(s.fs, dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -192,5 +187,18 @@ func (s *logSet) open(dir string) (*storage.Log, error) {
 	return l, nil
 }
 
-// close releases the directory.
-func (s *logSet) close() { s.fs.Close() }
+// Close releases the directory.
+func (s *Logs) Close() { s.fs.Close() }
+
+// Unreadable describes why a log could not be opened.
+func Unreadable(err error) string {
+	switch {
+	case errors.Is(err, storage.ErrRemoved):
+		return "was deleted; its files are being given away"
+	case errors.Is(err, storage.ErrNoManifest):
+		return "has segments but no manifest"
+	case errors.Is(err, errMissing):
+		return "MISSING: " + err.Error()
+	}
+	return err.Error()
+}

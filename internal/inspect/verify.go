@@ -1,0 +1,182 @@
+package inspect
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Report is the result of verify for one log, as --json prints it.
+type Report struct {
+	Log      string    `json:"log" doc:"directory of the log"`
+	Stream   string    `json:"stream,omitempty" doc:"stream that the log belongs to"`
+	Number   *uint32   `json:"stream_partition,omitempty" doc:"number of the partition in its stream"`
+	Stray    bool      `json:"stray,omitempty" doc:"the catalog does not know the log"`
+	State    string    `json:"state" doc:"ok, damaged, unreadable or missing"`
+	Error    string    `json:"error,omitempty" doc:"why the log cannot be read, or has nothing to read"`
+	Clean    bool      `json:"closed_in_good_order" doc:"the node closed the log; false after a crash"`
+	Segments int       `json:"segments" doc:"number of segment files"`
+	Bytes    int64     `json:"bytes" doc:"size of the log"`
+	First    uint64    `json:"first_offset" doc:"offset of the oldest record"`
+	Next     uint64    `json:"next_offset" doc:"offset that the next record would get"`
+	Entries  uint64    `json:"entries" doc:"number of Raft entries"`
+	Batches  uint64    `json:"batches" doc:"number of readable batches"`
+	Records  uint64    `json:"records" doc:"number of readable records"`
+	Torn     *TornTail `json:"torn_tail,omitempty" doc:"an incomplete write after a crash; the node removes it at the next start"`
+	Damage   []Damage  `json:"damage,omitempty" doc:"ranges that cannot be read"`
+
+	Owner *owner `json:"-"`
+}
+
+type TornTail struct {
+	Path     string `json:"path" doc:"file"`
+	Position int64  `json:"position" doc:"byte in the file"`
+	Bytes    int64  `json:"bytes" doc:"size of the incomplete write"`
+	Offset   uint64 `json:"offset" doc:"offset that the next record would get"`
+}
+
+type Damage struct {
+	Path     string `json:"path,omitempty" doc:"file"`
+	Position int64  `json:"position" doc:"byte in the file"`
+	Start    uint64 `json:"start_offset" doc:"first offset that cannot be read"`
+	End      uint64 `json:"end_offset" doc:"first offset after the damage"`
+	Reason   string `json:"reason" doc:"what is wrong"`
+}
+
+// DamageOf describes a range that storage cannot read.
+func DamageOf(c *storage.CorruptError) Damage {
+	return Damage{c.Path, c.Position, uint64(c.Start), uint64(c.End), c.Reason}
+}
+
+// VerifyPasses is how often Verify reads each byte.
+const VerifyPasses = 2
+
+// Verify checks one log after the other, and calls done with the report of each. It keeps read up to date.
+func (s *Logs) Verify(read *Progress, done func(*Report)) error {
+	return s.Each(func(dir string, l *storage.Log, err error) error {
+		r := &Report{Log: s.Name(dir), Stray: s.Stray(dir) && !errors.Is(err, storage.ErrRemoved)}
+		if r.Owner = s.Owner(dir); r.Owner != nil {
+			r.Stream, r.Number = r.Owner.Stream, &r.Owner.Partition
+		}
+		defer read.Past(dir)
+		if err != nil {
+			r.unreadable(err)
+		} else if err := r.verify(l); err != nil {
+			return &problem.Error{ID: explain.LookingStopped, What: "verifying " + r.Log + " stopped", Err: err}
+		}
+		if dir == "catalog" && s.inventory != nil && r.State == "ok" && !errors.Is(err, ErrEmpty) && s.inventory.catalogErr != nil {
+			r.State, r.Error = "damaged", s.inventory.catalogErr.Error()
+		}
+		done(r)
+		return nil
+	})
+}
+
+func (r *Report) unreadable(err error) {
+	r.State, r.Error = "unreadable", Unreadable(err)
+	switch {
+	case errors.Is(err, storage.ErrRemoved), errors.Is(err, ErrEmpty):
+		r.State = "ok"
+	case errors.Is(err, errMissing):
+		r.State, r.Error = "missing", err.Error()
+	}
+}
+
+// verify reads the log twice: frames and snapshots as storage checks them, then the batches within.
+func (r *Report) verify(l *storage.Log) error {
+	found, bounds := l.Recovered(), l.Bounds()
+	r.Clean, r.Segments, r.Bytes = found.Clean, bounds.Segments, bounds.Bytes
+	r.First, r.Next = uint64(bounds.Start), uint64(bounds.End)
+	r.Entries = uint64(bounds.Last + 1 - bounds.First)
+	if found.CutNonZero {
+		r.Torn = &TornTail{found.CutPath, found.CutPosition, found.CutBytes, uint64(found.CutOffset)}
+	}
+	damage, err := l.Verify()
+	if err != nil {
+		return err
+	}
+	for _, c := range append(found.Damaged, damage...) {
+		r.damaged(DamageOf(c))
+	}
+	if IsCatalog(l) {
+		r.Next = r.First // its entries are commands, no records
+	} else if err := r.batches(l, bounds); err != nil {
+		return err
+	}
+	r.State = "ok"
+	if len(r.Damage) > 0 {
+		r.State = "damaged"
+	}
+	return nil
+}
+
+// damaged adds what is not known yet: the active segment is looked at twice.
+func (r *Report) damaged(d Damage) {
+	if !slices.Contains(r.Damage, d) {
+		r.Damage = append(r.Damage, d)
+	}
+}
+
+// batches checks what is in the frames, and that nothing is missing between them.
+func (r *Report) batches(l *storage.Log, bounds storage.Bounds) error {
+	reader := l.Reader(bounds.Start)
+	defer reader.Close()
+	next, compacted := bounds.Start, l.Settled()
+	missing := func(end storage.Offset, reason string) {
+		if !compactedAway(compacted, next, end) {
+			r.damaged(Damage{Start: uint64(next), End: uint64(end), Reason: reason})
+		}
+	}
+	for next < bounds.End {
+		entries, err := reader.Next(bounds.End, 4<<20)
+		if c, ok := errors.AsType[*storage.CorruptError](err); ok && c.End > next {
+			r.damaged(DamageOf(c))
+			next = c.End
+			reader.Seek(next)
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if len(entries) == 0 {
+			missing(bounds.End, "nothing is stored here")
+			return nil
+		}
+		for i := range entries {
+			e := &entries[i]
+			if e.Base > next {
+				missing(e.Base, "offsets are missing")
+			}
+			end := e.Base + storage.Offset(e.Records)
+			var records uint64
+			err := EachBatch(e, func(_ raft.Descriptor, b *wire.Batch, _ []byte) error {
+				r.Batches++
+				records += uint64(b.Count)
+				return nil
+			})
+			if err != nil {
+				r.damaged(Damage{Start: uint64(e.Base), End: uint64(end), Reason: fmt.Sprintf("entry %d: %v", e.Index, err)})
+			} else {
+				r.Records += min(records, uint64(end-max(e.Base, bounds.Start)))
+			}
+			next = end
+		}
+	}
+	return nil
+}
+
+// compactedAway reports whether all offsets of [from, to) lie in segments from which the node removes records that are not the newest of their key.
+func compactedAway(settled []storage.SettledSegment, from, to storage.Offset) bool {
+	for _, s := range settled {
+		if s.Compacted && s.Base <= from && from < s.End {
+			from = s.End
+		}
+	}
+	return from >= to
+}
