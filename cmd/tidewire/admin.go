@@ -238,15 +238,6 @@ func deletedStreams(ctx context.Context, s adminv1.StreamServiceClient) (out []*
 	}
 }
 
-// withPartitions asks for the state of st's partitions, which answers to changes do not have.
-func withPartitions(ctx context.Context, s adminv1.StreamServiceClient, st *adminv1.Stream) *adminv1.Stream {
-	got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.Id})
-	if err != nil {
-		return st // the change is made all the same
-	}
-	return got.Stream
-}
-
 // fromAdmin is a stream of the admin API as the client's.
 func fromAdmin(s *adminv1.Stream) client.Stream {
 	st := client.Stream{Name: s.Name, ID: s.Id, Subjects: s.Subjects, Created: s.CreateTime.AsTime(), Replicas: int(s.Replicas),

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -83,9 +83,6 @@ type consumerPartitionJSON struct {
 	Lag       lagJSON `json:"lag" doc:"how far the consumer is behind in this partition"`
 }
 
-// shortStall is how long a program may work on a record before consumer show mentions it.
-const shortStall = 30 * time.Second
-
 func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
 	out := lagJSON{Records: l.GetRecords(), AtMost: l.GetAtMost(), Bytes: l.GetBytes()}
 	if l.GetOldest() != nil {
@@ -134,7 +131,7 @@ func (a *app) consumerLsCommand() *cobra.Command {
 			out := []consumerJSON{}
 			var unanswered []string
 			err := cn.consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				all, silent, err := listConsumers(ctx, s)
+				all, silent, err := diagnose.ListConsumers(ctx, s)
 				unanswered = silent
 				now := time.Now()
 				out = out[:0]
@@ -161,28 +158,6 @@ func (a *app) consumerLsCommand() *cobra.Command {
 	v = a.view(c, []consumerJSON{})
 	c.Flags().BoolVarP(&names, "names", "n", false, "print only the names, one on each line")
 	return c
-}
-
-// listConsumers returns all consumers, and the names of the partitions that did not answer.
-func listConsumers(ctx context.Context, s adminv1.ConsumerServiceClient) (all []*adminv1.Consumer, unanswered []string, err error) {
-	known := make(map[string]bool)
-	for token := ""; ; {
-		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token})
-		if err != nil {
-			return nil, nil, err
-		}
-		all = append(all, page.Consumers...)
-		for _, u := range page.Unanswered {
-			for _, partition := range u.Partitions {
-				if name := fmt.Sprintf("%s/%d", u.Stream, partition); !known[name] {
-					known[name], unanswered = true, append(unanswered, name)
-				}
-			}
-		}
-		if token = page.NextPageToken; token == "" {
-			return all, unanswered, nil
-		}
-	}
 }
 
 func (a *app) listConsumers(all []consumerJSON, names, wide bool) {
@@ -285,7 +260,7 @@ func (a *app) showConsumer(one *consumerJSON) {
 	for i := range one.Partitions {
 		if p := &one.Partitions[i]; p.Full {
 			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d gives out no later records until the one at offset %d or others are finished (%s)",
-				p.Stream, p.Partition, p.Position, queueLimits())})
+				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
 		}
 	}
 	a.details(rows)
@@ -300,7 +275,7 @@ func (a *app) showConsumer(one *consumerJSON) {
 			row = append(row, prose.Count(p.InFlight), prose.Count(p.Waiting))
 		} else {
 			owner := prose.OrDash(prose.Printable(p.Owner))
-			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > shortStall {
+			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > diagnose.ShortStall {
 				owner += " (finished nothing for " + prose.Duration(stalled.Truncate(time.Second)) + ")"
 			}
 			row = append(row, owner)
@@ -309,11 +284,6 @@ func (a *app) showConsumer(one *consumerJSON) {
 	}
 	fmt.Fprintln(a.out)
 	a.headed(table)
-}
-
-// queueLimits says when a queue is full.
-func queueLimits() string {
-	return fmt.Sprintf("limits: %s records with workers or waiting for a retry, %s runs of records waiting for their key", prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
 }
 
 // completeConsumers completes the first argument of c with the names of the consumers.
@@ -325,7 +295,7 @@ func (cn *connection) completeConsumers(c *cobra.Command) {
 		ctx, cancel := context.WithTimeout(c.Context(), completePatience)
 		defer cancel()
 		_ = cn.consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
-			all, _, err := listConsumers(ctx, s)
+			all, _, err := diagnose.ListConsumers(ctx, s)
 			for _, one := range all {
 				out = append(out, one.Name)
 			}

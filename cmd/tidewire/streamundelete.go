@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -69,7 +70,7 @@ func (a *app) streamUndeleteCommand() *cobra.Command {
 				if err != nil {
 					return notUndeleted(err, failed, st)
 				}
-				now = withPartitions(ctx, s, got.Stream)
+				now = diagnose.WithPartitions(ctx, s, got.Stream)
 				return nil
 			})
 			if err != nil {

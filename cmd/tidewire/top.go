@@ -10,6 +10,7 @@ import (
 	tea "charm.land/bubbletea/v2"
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 )
@@ -56,11 +57,13 @@ func (a *app) topCommand() *cobra.Command {
 				return err
 			}
 			if once || !v.is(formatText) || !a.typed || a.width == 0 || a.getenv("TERM") == "dumb" {
-				top := s.top(order)
+				top := topOf(s, order)
 				return v.print(top, func() { a.showTop(top, tables) })
 			}
 			screen := &topScreen{interval: interval, table: tables[0], order: order, color: a.outColor, flags: connectionFlags(c)}
-			screen.take = func(last *snapshot) (*snapshot, error) { return cn.snapshot(c.Context(), cn.topAddresses(last)) }
+			screen.take = func(last *diagnose.Snapshot) (*diagnose.Snapshot, error) {
+				return cn.snapshot(c.Context(), cn.topAddresses(last))
+			}
 			screen.show(s)
 			return a.runScreen(screen)
 		},
@@ -82,8 +85,8 @@ func tableNamed(prefix string) string {
 }
 
 // topAddresses are the addresses at which top asks next: the one that has answered, those that the user gave, and those of all nodes.
-func (cn *connection) topAddresses(last *snapshot) (all []string) {
-	for _, address := range slices.Concat([]string{last.from}, hostPorts(cn.address()), last.addresses()) {
+func (cn *connection) topAddresses(last *diagnose.Snapshot) (all []string) {
+	for _, address := range slices.Concat([]string{last.From}, hostPorts(cn.address()), last.Addresses()) {
 		if !slices.Contains(all, address) {
 			all = append(all, address)
 		}

@@ -12,10 +12,12 @@ import (
 	"github.com/mattn/go-runewidth"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/diagnose/diagnosetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-func newScreen(s *snapshot, width, height int) *topScreen {
+func newScreen(s *diagnose.Snapshot, width, height int) *topScreen {
 	screen := &topScreen{table: topStreams, order: byRate, interval: time.Hour}
 	screen.show(s)
 	screen.Update(tea.WindowSizeMsg{Width: width, Height: height})
@@ -38,11 +40,11 @@ func (t *topScreen) keys(names string) (quit bool) {
 }
 
 func TestTopScreen(t *testing.T) {
-	s := healthy()
-	s.behind(50*time.Second, 45*time.Second)
-	s.nodes[1].activity.Sync = durationpb.New(300 * time.Millisecond)
-	s.streams[0].activity.Subscriptions, s.streams[0].activity.PublishedRecords = 0, 900
-	s.lose(3)
+	s := diagnosetest.Healthy()
+	diagnosetest.Behind(s, 50*time.Second, 45*time.Second)
+	s.Nodes[1].Activity.Sync = durationpb.New(300 * time.Millisecond)
+	s.Streams[0].Activity.Subscriptions, s.Streams[0].Activity.PublishedRecords = 0, 900
+	diagnosetest.Lose(s, 3)
 	screen := newScreen(s, 80, 9)
 	var story strings.Builder
 	for _, keys := range []string{"", "L", "N j", "/ C L x backspace", "enter esc", "tab", "enter", "G", "esc : n o enter", ": x enter", "/ z enter", "w", "?"} {
@@ -54,7 +56,7 @@ func TestTopScreen(t *testing.T) {
 			story.WriteString(strings.TrimRight(line, " \n") + "\n")
 		}
 	}
-	story.WriteString("# --once\n" + printed(func(a *app) { a.showTop(s.top(byRate), topTables) }))
+	story.WriteString("# --once\n" + printed(func(a *app) { a.showTop(topOf(s, byRate), topTables) }))
 	golden(t, "top.txt", story.String())
 	for keys, want := range map[string]bool{"q": true, ": q enter": true, "/ ctrl+c": true, "/ q": false} {
 		if got := newScreen(s, 80, 9).keys(keys); got != want {
@@ -65,10 +67,10 @@ func TestTopScreen(t *testing.T) {
 
 // The cursor stays on its row when an update changes the order. After a failed update, the screen keeps its rows and says that they are old.
 func TestTopUpdates(t *testing.T) {
-	screen := newScreen(healthy(), 80, 9)
+	screen := newScreen(diagnosetest.Healthy(), 80, 9)
 	screen.keys("j")
-	next := healthy()
-	next.streams[0].activity.PublishedRecords = 1e6
+	next := diagnosetest.Healthy()
+	next.Streams[0].Activity.PublishedRecords = 1e6
 	for _, x := range []struct {
 		update taken
 		first  string
@@ -80,8 +82,8 @@ func TestTopUpdates(t *testing.T) {
 		}
 	}
 	screen.keys("enter")
-	next = healthy()
-	next.streams, next.named = nil, nil
+	next = diagnosetest.Healthy()
+	next.Streams, next.Named = nil, nil
 	if screen.Update(taken{snapshot: next}); !strings.Contains(screen.View().Content, "it does not exist") {
 		t.Errorf("a stream that is gone:\n%s", screen.View().Content)
 	}
@@ -89,12 +91,12 @@ func TestTopUpdates(t *testing.T) {
 
 // Many rows scroll, and no screen is wider than its terminal or has escapes from names.
 func TestTopFits(t *testing.T) {
-	s := healthy()
+	s := diagnosetest.Healthy()
 	for i := range 1000 {
 		name := fmt.Sprintf("s%04d", i)
-		s.streams = append(s.streams, &streamState{Stream: &adminv1.Stream{Name: name}, activity: &adminv1.StreamActivity{Name: name}})
+		s.Streams = append(s.Streams, &diagnose.Stream{Stream: &adminv1.Stream{Name: name}, Activity: &adminv1.StreamActivity{Name: name}})
 	}
-	s.nodes[0].Address, s.consumers[0].Filters = "日本\x1b]0;x\a", []string{"a.\u202e\x1b[2J"}
+	s.Nodes[0].Address, s.Consumers[0].Filters = "日本\x1b]0;x\a", []string{"a.\u202e\x1b[2J"}
 	screen := newScreen(s, 80, 9)
 	for _, x := range [][2]string{{"ctrl+f", "> s0004"}, {"G", "> s0999"}, {"k", "> s0998"}, {"g", "> orders"}} {
 		if screen.keys(x[0]); !strings.Contains(screen.View().Content, x[1]) {

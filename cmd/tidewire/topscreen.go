@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -27,19 +28,19 @@ const topKeys = `  1 2 3, tab     streams, consumers, nodes; also :streams, :con
 
 // topScreen is the screen of top (tea.Model).
 type topScreen struct {
-	take     func(last *snapshot) (*snapshot, error) // runs on another goroutine, one call at a time
+	take     func(last *diagnose.Snapshot) (*diagnose.Snapshot, error) // runs on another goroutine, one call at a time
 	interval time.Duration
 	flags    [][2]string // for the commands that explanations suggest
 	color    bool
 
 	width, height int
-	snapshot      *snapshot
+	snapshot      *diagnose.Snapshot
 	top           *topJSON
 	failure       string // why the latest update has failed
 
 	table, order, filter string
-	selected             target // the row with the cursor, wherever it moves; zero: the first row
-	scrolled             int    // rows of the table above the screen
+	selected             diagnose.Target // the row with the cursor, wherever it moves; zero: the first row
+	scrolled             int             // rows of the table above the screen
 
 	prompt, typed string // while the user types a command or a filter, prompt is ":" or "/"
 	mistake       string // what was wrong with the last command
@@ -50,11 +51,13 @@ type topScreen struct {
 
 // taken is the result of an update.
 type taken struct {
-	snapshot *snapshot
+	snapshot *diagnose.Snapshot
 	err      error
 }
 
-func (t *topScreen) show(s *snapshot) { t.snapshot, t.top, t.failure = s, s.top(t.order), "" }
+func (t *topScreen) show(s *diagnose.Snapshot) {
+	t.snapshot, t.top, t.failure = s, topOf(s, t.order), ""
+}
 
 // Init implements tea.Model.
 func (t *topScreen) Init() tea.Cmd { return t.takeNext() }
@@ -109,7 +112,7 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 		t.open(topTables[(slices.Index(topTables, t.table)+1)%len(topTables)])
 	case "R", "L", "N":
 		t.order = map[string]string{"R": byRate, "L": byLag, "N": byName}[name]
-		t.top, t.selected = t.snapshot.top(t.order), target{}
+		t.top, t.selected = topOf(t.snapshot, t.order), diagnose.Target{}
 	case ":", "/":
 		t.prompt, t.typed = name, ""
 	case "enter", "d":
@@ -118,7 +121,7 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 			t.explain(t.selected)
 		}
 	case "w":
-		t.explain(target{})
+		t.explain(diagnose.Target{})
 	case "?":
 		t.page, t.pageLine = func() []string { return strings.Split(topKeys, "\n") }, 0
 	case "esc":
@@ -170,16 +173,16 @@ func (t *topScreen) command(word string) (quit bool) {
 }
 
 func (t *topScreen) open(table string) {
-	t.table, t.filter, t.selected, t.page = table, "", target{}, nil
+	t.table, t.filter, t.selected, t.page = table, "", diagnose.Target{}, nil
 }
 
 // explain covers the table with the report of why, which follows the updates.
-func (t *topScreen) explain(about target) {
+func (t *topScreen) explain(about diagnose.Target) {
 	t.pageLine = 0
 	t.page = func() []string {
 		var text strings.Builder
-		r := t.snapshot.why(about)
-		r.addFlags(t.flags)
+		r := t.snapshot.Why(about)
+		r.AddFlags(t.flags)
 		(&app{out: &text, width: t.width}).showReport(r, false)
 		return strings.Split(runewidth.Wrap(strings.TrimSpace(text.String()), max(t.width, 1)), "\n") // also commands must be shown in full
 	}
@@ -225,7 +228,7 @@ func (t *topScreen) styled(style, line string) string {
 func (t *topScreen) View() tea.View {
 	state := t.styled(styleBold, t.top.State)
 	if t.failure != "" {
-		state = t.styled(styleRed, fmt.Sprintf("not updated since %s, trying again: %s", t.snapshot.now.Local().Format(time.TimeOnly), t.failure))
+		state = t.styled(styleRed, fmt.Sprintf("not updated since %s, trying again: %s", t.snapshot.Now.Local().Format(time.TimeOnly), t.failure))
 	}
 	body, hint := t.tableLines, "enter why  w cluster  / filter  R L N sort  ? keys  q quit"
 	if t.page != nil {

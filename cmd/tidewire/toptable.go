@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/prose"
 )
 
@@ -69,31 +70,31 @@ type topNodeJSON struct {
 	Trouble     []string `json:"trouble" doc:"as for streams"`
 }
 
-// top returns the tables in an order. Rows that it does not tell apart keep the order of their names.
-func (s *snapshot) top(order string) *topJSON {
-	r := s.why(target{})
+// topOf returns the tables in an order. Rows that it does not tell apart keep the order of their names.
+func topOf(s *diagnose.Snapshot, order string) *topJSON {
+	r := s.Why(diagnose.Target{})
 	kinds := make(map[string][]string)
-	for _, f := range r.Findings.serious() {
+	for _, f := range r.Findings.Serious() {
 		kinds[f.About] = append(kinds[f.About], f.Kind)
 	}
 	trouble := func(about string) []string { return append([]string{}, slices.Compact(kinds[about])...) }
-	top := &topJSON{Time: *prose.TimeOf(s.now), State: r.Findings.summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}
-	for _, st := range s.streams {
-		a, lag := st.activity, time.Duration(0)
-		for _, c := range st.consumers {
-			lag = max(lag, s.lag(c))
+	top := &topJSON{Time: *prose.TimeOf(s.Now), State: r.Findings.Summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}
+	for _, st := range s.Streams {
+		a, lag := st.Activity, time.Duration(0)
+		for _, c := range st.Consumers {
+			lag = max(lag, s.Lag(c))
 		}
 		top.Streams = append(top.Streams, topStreamJSON{Name: st.Name, Rate: a.PublishedRecords, ByteRate: a.PublishedBytes, Ack: a.Ack.AsDuration().Seconds(),
-			Records: a.Records, Bytes: a.Bytes, Subscriptions: a.Subscriptions, Consumers: len(st.consumers), Lag: lag.Truncate(time.Millisecond).Seconds(), Trouble: trouble(st.about())})
+			Records: a.Records, Bytes: a.Bytes, Subscriptions: a.Subscriptions, Consumers: len(st.Consumers), Lag: lag.Truncate(time.Millisecond).Seconds(), Trouble: trouble(st.About())})
 	}
-	for _, c := range s.consumers {
+	for _, c := range s.Consumers {
 		top.Consumers = append(top.Consumers, topConsumerJSON{Name: c.Name, Kind: c.Kind, Streams: append([]string{}, c.Streams...), Members: len(c.Members), Rate: c.Speed,
-			Left: c.Lag.GetRecords(), Lag: s.lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(aboutConsumer(c))})
+			Left: c.Lag.GetRecords(), Lag: s.Lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(diagnose.AboutConsumer(c))})
 	}
-	for _, n := range s.nodes {
-		a := n.activity
+	for _, n := range s.Nodes {
+		a := n.Activity
 		top.Nodes = append(top.Nodes, topNodeJSON{ID: n.Id, Address: n.Address, Reachable: n.Reachable, Leads: n.Leads, Connections: a.GetConnections(),
-			Rate: a.GetPublishedRecords(), Stored: a.GetStoredBytes(), Sync: a.GetSync().AsDuration().Seconds(), Lag: n.Lag, Free: n.Disk.GetFreeBytes(), Trouble: trouble(n.about())})
+			Rate: a.GetPublishedRecords(), Stored: a.GetStoredBytes(), Sync: a.GetSync().AsDuration().Seconds(), Lag: n.Lag, Free: n.Disk.GetFreeBytes(), Trouble: trouble(n.About())})
 	}
 	sortTop(top.Streams, order, func(r *topStreamJSON) (rate, lag float64) { return r.Rate, r.Lag })
 	sortTop(top.Consumers, order, func(r *topConsumerJSON) (rate, lag float64) { return r.Rate, r.Lag })
@@ -118,7 +119,7 @@ func sortTop[R any](rows []R, order string, of func(*R) (rate, lag float64)) {
 
 // topRow is a row of a table, as text.
 type topRow struct {
-	target  target
+	target  diagnose.Target
 	cells   []string
 	trouble bool
 }
@@ -130,19 +131,19 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 		for i := range cells {
 			cells[i] = prose.Printable(cells[i])
 		}
-		rows = append(rows, topRow{target{kind, name}, cells, len(trouble) > 0})
+		rows = append(rows, topRow{diagnose.Target{Kind: kind, Name: name}, cells, len(trouble) > 0})
 	}
 	switch name {
 	case topStreams:
 		head = []string{"STREAM", "RATE", "BYTES", "ACK", "SIZE", "READERS", "LAG", "TROUBLE"}
 		for _, r := range t.Streams {
-			add(kindStream, r.Name, r.Trouble, prose.Rate(r.Rate), prose.Size(uint64(r.ByteRate))+"/s", secondsText(r.Ack, prose.Span), prose.Size(r.Bytes), prose.Count(int(r.Subscriptions)+r.Consumers),
+			add(diagnose.KindStream, r.Name, r.Trouble, prose.Rate(r.Rate), prose.Size(uint64(r.ByteRate))+"/s", secondsText(r.Ack, prose.Span), prose.Size(r.Bytes), prose.Count(int(r.Subscriptions)+r.Consumers),
 				secondsText(r.Lag, prose.Roughly))
 		}
 	case topConsumers:
 		head = []string{"CONSUMER", "STREAMS", "MEMBERS", "RATE", "LEFT", "LAG", "TROUBLE"}
 		for _, r := range t.Consumers {
-			add(kindConsumer, r.Name, r.Trouble, prose.SomeNames(r.Streams), prose.Count(r.Members), prose.Rate(r.Rate), prose.Count(r.Left), secondsText(r.Lag, prose.Roughly))
+			add(diagnose.KindConsumer, r.Name, r.Trouble, prose.SomeNames(r.Streams), prose.Count(r.Members), prose.Rate(r.Rate), prose.Count(r.Left), secondsText(r.Lag, prose.Roughly))
 		}
 	case topNodes:
 		head = []string{"NODE", "ADDRESS", "LEADS", "RATE", "STORES", "SYNC", "LAG", "FREE", "TROUBLE"}
@@ -151,7 +152,7 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 			if r.Reachable {
 				cells = []string{r.Address, prose.Count(r.Leads), prose.Rate(r.Rate), prose.Size(uint64(r.Stored)) + "/s", secondsText(r.Sync, prose.Span), prose.Count(r.Lag), prose.Size(r.Free)}
 			}
-			add(kindNode, strconv.FormatUint(r.ID, 10), r.Trouble, cells...)
+			add(diagnose.KindNode, strconv.FormatUint(r.ID, 10), r.Trouble, cells...)
 		}
 	}
 	return head, rows

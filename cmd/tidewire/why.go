@@ -1,15 +1,16 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/mattn/go-runewidth"
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/prose"
-	"github.com/tidewire/tidewire/internal/spelling"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const whyLong = `Explain why nothing arrives, why there is no leader, why something is slow, or why disk space
@@ -38,28 +39,28 @@ func (a *app) whyCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			kind := ""
 			if len(args) == 2 {
-				if kind = args[0]; !slices.Contains(targetKinds, kind) {
-					return usage(c, fmt.Errorf("the kind %q is none of %s", kind, strings.Join(targetKinds, ", ")))
+				if kind = args[0]; !slices.Contains(diagnose.TargetKinds, kind) {
+					return usage(c, fmt.Errorf("the kind %q is none of %s", kind, strings.Join(diagnose.TargetKinds, ", ")))
 				}
 			}
 			s, err := cn.firstSnapshot(c.Context())
 			if err != nil {
 				return err
 			}
-			var t target
+			var t diagnose.Target
 			if len(args) > 0 {
-				if t, err = s.resolve(kind, args[len(args)-1]); err != nil {
+				if t, err = s.Resolve(kind, args[len(args)-1]); err != nil {
 					return err
 				}
 			}
-			r := s.why(t)
-			r.addFlags(connectionFlags(c))
+			r := s.Why(t)
+			r.AddFlags(connectionFlags(c))
 			return v.print(r, func() { a.showReport(r, v.wide()) })
 		},
 	}
 	cn = a.connection(c)
 	c.ValidArgsFunction = cn.completeTargets
-	v = a.view(c, report{})
+	v = a.view(c, diagnose.Report{})
 	return c
 }
 
@@ -73,165 +74,101 @@ func connectionFlags(c *cobra.Command) (flags [][2]string) {
 	return flags
 }
 
-// addFlags adds flags to the commands that lack them. Otherwise a command that the user copies could change another cluster.
-func (r *report) addFlags(flags [][2]string) {
+// mostOfKind is how many findings of one kind the text has, unless it is wide.
+const mostOfKind = 5
+
+// showReport prints a report as text. With all, it leaves out no findings.
+func (a *app) showReport(r *diagnose.Report, all bool) {
+	fmt.Fprintf(a.out, "%s: %s\n", prose.Printable(r.About), r.Findings.Summary())
+	a.paragraph("", r.State)
+	shown, more := make(map[string]int), 0
 	for i := range r.Findings {
-		for j := range r.Findings[i].Do {
-			do := &r.Findings[i].Do[j]
-			for _, flag := range flags {
-				if do.Command != "" && !strings.Contains(do.Command, " "+flag[0]+" ") {
-					do.Command += " " + flag[0] + " " + flag[1]
-				}
+		f := &r.Findings[i]
+		if shown[f.Kind]++; shown[f.Kind] > mostOfKind && !all {
+			more++
+			continue
+		}
+		fmt.Fprintln(a.out)
+		a.paragraph(f.Level+":", f.What)
+		a.paragraph("  why:", f.Why)
+		if i > 0 && len(f.Do) > 0 && r.Findings[i-1].Kind == f.Kind && slices.Equal(r.Findings[i-1].Do, f.Do) {
+			a.paragraph("  do:", "The same as above.")
+			continue
+		}
+		for _, do := range f.Do {
+			a.paragraph("  do:", do.Text)
+			if do.Command != "" { // on one line, so that it can be copied
+				fmt.Fprintf(a.out, "%*s%s\n", labelWidth+2, "", do.Command)
 			}
 		}
 	}
-}
-
-// why examines a target, and everything on which it depends.
-func (s *snapshot) why(t target) *report {
-	r := &report{About: t.String(), State: "it does not exist", Checked: slices.Concat(streamChecks, consumerChecks, nodeChecks)}
-	found := &r.Findings
-	s.examineCluster(found)
-	switch t.kind {
-	case kindStream:
-		s.whyStream(r, t.name)
-	case kindSubject:
-		s.whySubject(r, t.name)
-	case kindConsumer:
-		if i := slices.IndexFunc(s.consumers, func(c *adminv1.Consumer) bool { return c.Name == t.name }); i >= 0 {
-			r.State = s.describeConsumer(s.consumers[i])
-			s.examineConsumer(found, s.consumers[i])
-			examineMembers(found, s.consumers[i])
-			s.examineStreams(found, s.streamsOf(s.consumers[i]))
+	if more > 0 {
+		fmt.Fprintf(a.out, "\nand %s of the same kinds; tidewire why -o wide shows all\n", prose.Numbered(more, "more finding", "more findings"))
+	}
+	if len(r.Findings.Serious()) == 0 || all {
+		fmt.Fprintln(a.out)
+		label := "checked:"
+		for _, check := range r.Checked {
+			a.paragraph(label, check)
+			label = " "
 		}
-	case kindNode:
-		if i := slices.IndexFunc(s.nodes, func(n *nodeState) bool { return n.about() == t.String() }); i >= 0 {
-			s.whyNode(r, s.nodes[i])
-		}
-	default:
-		s.whyCluster(r)
-	}
-	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
-	r.State, r.Findings = prose.Printable(r.State), r.Findings.sorted(r.About)
-	r.OK = len(r.Findings.serious()) == 0
-	return r
-}
-
-func (s *snapshot) whyCluster(r *report) {
-	up, published := 0, 0.0
-	for _, n := range s.nodes {
-		s.examineNode(&r.Findings, n)
-		if published += n.activity.GetPublishedRecords(); n.Reachable {
-			up++
-		}
-	}
-	for _, st := range s.streams {
-		s.examineStream(&r.Findings, st)
-	}
-	for _, c := range s.consumers {
-		s.examineConsumer(&r.Findings, c)
-	}
-	for _, st := range s.deleted {
-		s.examineDeleted(&r.Findings, st)
-	}
-	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.nodes), "node"), prose.Plural(len(s.streams), "stream"), prose.Plural(len(s.consumers), "consumer"), prose.Rate(published))
-	if s.unanswered {
-		r.State += "; the consumers of partitions without a leader are not known"
 	}
 }
 
-func (s *snapshot) whyNode(r *report, n *nodeState) {
-	r.State, r.Checked = n.describe(), slices.Concat(nodeChecks, []string{"streams: those with replicas on the node have leaders"})
-	s.examineNode(&r.Findings, n)
-	for _, st := range s.streams {
-		if slices.Contains(st.activity.Nodes, n.Id) {
-			s.examineLeaders(&r.Findings, st)
-		}
-	}
-	if st := s.named[n.activity.GetLargestStream()]; st != nil {
-		s.examineRetention(&r.Findings, st)
-	}
-	for _, st := range s.deleted {
-		s.examineDeleted(&r.Findings, st)
-	}
-}
+// labelWidth is the column in which the text after a label begins.
+const labelWidth = len("problem: ")
 
-func (s *snapshot) whyStream(r *report, name string) {
-	for _, st := range s.deleted {
-		if st.Name == name {
-			r.State = "it is deleted"
-			if f := s.examineDeleted(&r.Findings, st); s.named[name] == nil {
-				f.Level = levelProblem // the user expects the stream
-			}
-		}
-	}
-	st := s.named[name]
-	if st == nil {
+// paragraph prints text after a label, if there is one. On a terminal it breaks lines between words.
+func (a *app) paragraph(label, text string) {
+	if text == "" {
 		return
 	}
-	r.State = st.describe()
-	s.examineStreams(&r.Findings, []*streamState{st})
-	s.examineRetention(&r.Findings, st)
-	for _, c := range st.consumers {
-		s.examineConsumer(&r.Findings, c)
+	margin := ""
+	if label != "" {
+		margin = strings.Repeat(" ", labelWidth)
 	}
+	line := label + margin[len(label):]
+	if label == diagnose.LevelProblem+":" {
+		line = a.bad(line)
+	}
+	used := len(margin)
+	for i, word := range strings.Fields(text) {
+		width := runewidth.StringWidth(word)
+		switch {
+		case i == 0:
+		case a.width > 0 && used+1+width > a.width:
+			line, used = line+"\n"+margin, len(margin)
+		default:
+			line, used = line+" ", used+1
+		}
+		line, used = line+word, used+width
+	}
+	fmt.Fprintln(a.out, line)
 }
 
-func (s *snapshot) whySubject(r *report, filter string) {
-	streams := s.capturing(filter)
-	if len(streams) == 0 {
-		r.State = "no stream captures it"
-		s.explainUncaptured(&r.Findings, filter)
-		return
+// completeTargets completes the arguments of why.
+func (cn *connection) completeTargets(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
+	if len(args) > 1 || cn.checkFlags() != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	s.examineStreams(&r.Findings, streams)
-	var names, readers []string
-	for _, st := range streams {
-		names = append(names, st.Name)
+	if len(args) == 0 {
+		out = slices.Clone(diagnose.TargetKinds)
 	}
-	for _, c := range s.consumers {
-		if overlap(c.Filters, filter) {
-			readers = append(readers, c.Name)
-			s.examineConsumer(&r.Findings, c)
+	ctx, cancel := context.WithTimeout(c.Context(), 3*completePatience) // the cluster waits two seconds for a node that hangs
+	defer cancel()
+	s, err := cn.snapshot(ctx, hostPorts(cn.address()))
+	if err != nil { // an error is no completion
+		return out, cobra.ShellCompDirectiveNoFileComp
+	}
+	for _, t := range s.Targets() {
+		if len(args) == 0 || args[0] == t.Kind {
+			out = append(out, cobra.CompletionWithDesc(t.Name, t.Kind))
 		}
 	}
-	r.State = "goes to stream " + prose.SomeNames(names) + "; no consumer has a filter that matches it"
-	if len(readers) > 0 {
-		r.State = "goes to stream " + prose.SomeNames(names) + ", and to consumer " + prose.SomeNames(readers)
-	}
-}
-
-// explainUncaptured adds a subject or filter that no stream captures.
-func (s *snapshot) explainUncaptured(found *findings, filter string) {
-	f := found.add(levelProblem, "subject-uncaptured", "subject "+filter, "No stream captures %s.", filter).
-		because("Readers get nothing, and only a node for experiments (tidewire dev) creates a stream for a publish.")
-	first, _, _ := strings.Cut(filter, ".")
-	var names []string
-	for _, t := range s.targets() {
-		names = append(names, t.name)
-	}
-	if near := spelling.Nearest(filter, names); near != "" {
-		f.do("If you meant "+near+":", "why", near)
-	} else if st := s.named[spelling.Nearest(first, names)]; st != nil {
-		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", st.Name, "--add-subject", filter)
-	}
-	f.do("Create a stream for it:", "stream", "create", "NAME", "--subject", filter)
-	for _, st := range s.deleted {
-		if overlap(st.Subjects, filter) {
-			s.examineDeleted(found, st)
+	if len(args) == 1 && args[0] == diagnose.KindSubject {
+		for _, st := range s.Streams {
+			out = append(out, st.Subjects...)
 		}
 	}
-}
-
-// examineStreams examines streams that the user has asked about, and their nodes.
-func (s *snapshot) examineStreams(found *findings, streams []*streamState) {
-	for _, n := range s.nodes {
-		if slices.ContainsFunc(streams, func(st *streamState) bool { return slices.Contains(st.activity.Nodes, n.Id) }) {
-			s.examineNode(found, n)
-		}
-	}
-	for _, st := range streams {
-		s.examineStream(found, st)
-		examineArrivals(found, st)
-	}
+	return out, cobra.ShellCompDirectiveNoFileComp
 }

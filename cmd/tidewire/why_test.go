@@ -13,11 +13,12 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/forecast"
 	"github.com/tidewire/tidewire/internal/deaf"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/problem"
 )
 
 // why runs the command. On a busy machine it also finds a slow disk, so tests look only for the findings that they have caused.
-func (c *cli) why(args ...string) (r report) {
+func (c *cli) why(args ...string) (r diagnose.Report) {
 	c.t.Helper()
 	if err := json.Unmarshal([]byte(c.ok(append([]string{"why", "-o", "json", "--timeout", "1m"}, args...)...)), &r); err != nil {
 		c.t.Fatal(err)
@@ -25,8 +26,8 @@ func (c *cli) why(args ...string) (r report) {
 	return r
 }
 
-func (r report) find(kind, about string) *finding {
-	if i := slices.IndexFunc(r.Findings, func(f finding) bool { return f.Kind == kind && f.About == about }); i >= 0 {
+func find(r diagnose.Report, kind, about string) *diagnose.Finding {
+	if i := slices.IndexFunc(r.Findings, func(f diagnose.Finding) bool { return f.Kind == kind && f.About == about }); i >= 0 {
 		return &r.Findings[i]
 	}
 	return nil
@@ -40,9 +41,9 @@ func TestWhyReaders(t *testing.T) {
 		c.ok("pub", subject, "x")
 	}
 	c.ok("sub", "orders.>", "--as", "billing", "--count", "1")
-	waitFor(t, "the end of the consumer's program", func() bool { return c.why().find("consumer-absent", "consumer billing") != nil })
+	waitFor(t, "the end of the consumer's program", func() bool { return find(c.why(), "consumer-absent", "consumer billing") != nil })
 	for _, args := range [][]string{{"billing"}, {"consumer", "billing"}, {"orders"}, {"orders.new"}, {"*.new"}} {
-		if r := c.why(args...); r.OK || r.find("consumer-absent", "consumer billing") == nil || r.find("stream-unread", "stream orders") != nil {
+		if r := c.why(args...); r.OK || find(r, "consumer-absent", "consumer billing") == nil || find(r, "stream-unread", "stream orders") != nil {
 			t.Errorf("why %v: %+v", args, r)
 		}
 	}
@@ -59,7 +60,7 @@ func TestWhyReaders(t *testing.T) {
 	}
 
 	for _, x := range [][2]string{{"consumer-absent", "consumer billing"}, {"stream-unread", "stream clicks"}} {
-		f := c.why().find(x[0], x[1])
+		f := find(c.why(), x[0], x[1])
 		if f == nil {
 			t.Fatalf("why does not find %v", x)
 		}
@@ -68,7 +69,7 @@ func TestWhyReaders(t *testing.T) {
 			args = append(args, "--yes")
 		}
 		c.ok(args...)
-		if c.why().find(x[0], x[1]) != nil {
+		if find(c.why(), x[0], x[1]) != nil {
 			t.Errorf("after tidewire %v, why still finds %v", args, x)
 		}
 	}
@@ -89,15 +90,15 @@ func TestWhyStuckProgram(t *testing.T) {
 	}
 	a := &app{getenv: func(k string) string { return c.env[k] }, err: new(buffer)}
 	cn := a.connection(a.versionCommand())
-	var s *snapshot
+	var s *diagnose.Snapshot
 	waitFor(t, "an owner", func() bool {
 		if s, err = cn.firstSnapshot(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		return len(s.consumers) == 1 && s.consumers[0].MostIdle.GetOwner() != ""
+		return len(s.Consumers) == 1 && s.Consumers[0].MostIdle.GetOwner() != ""
 	})
-	s.consumers[0].MostIdle.Idle.Seconds = 45 // the broker's tests show that it counts this time
-	f := s.why(target{}).find("consumer-stuck", "consumer billing")
+	s.Consumers[0].MostIdle.Idle.Seconds = 45 // the broker's tests show that it counts this time
+	f := find(*s.Why(diagnose.Target{}), "consumer-stuck", "consumer billing")
 	if f == nil || !strings.Contains(f.What, "in orders/0 for 45s") || !strings.Contains(f.Why, `bill\x1b[2J\u009bing`) {
 		t.Errorf("why finds %+v", f)
 	}
@@ -134,12 +135,12 @@ func TestWhyDiskFills(t *testing.T) {
 		t.Fatal(err)
 	}
 	c = newCLI(t, startNode(t, dir, true))
-	var f *finding
+	var f *diagnose.Finding
 	waitFor(t, "the forecast", func() bool {
-		f = c.why().find("disk-filling", "node 1")
+		f = find(c.why(), "disk-filling", "node 1")
 		return f != nil
 	})
-	if !strings.Contains(f.Why, "Stream orders grows most") || !slices.ContainsFunc(f.Do, func(r remedy) bool { return strings.HasPrefix(r.Command, "tidewire stream edit orders ") }) {
+	if !strings.Contains(f.Why, "Stream orders grows most") || !slices.ContainsFunc(f.Do, func(r diagnose.Remedy) bool { return strings.HasPrefix(r.Command, "tidewire stream edit orders ") }) {
 		t.Errorf("why finds %+v", f)
 	}
 }
@@ -150,7 +151,7 @@ func TestWhyDiskFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stopNode(t, n)
-	if r := newCLI(t, n).why(n.Addr().String()); r.OK || r.About != "node 1" || r.find("disk-full", "node 1") == nil {
+	if r := newCLI(t, n).why(n.Addr().String()); r.OK || r.About != "node 1" || find(r, "disk-full", "node 1") == nil {
 		t.Errorf("why says %+v", r)
 	}
 }
@@ -171,7 +172,7 @@ func TestWhyNames(t *testing.T) {
 		"ordres.new":    {"subject ordres.new", "subject-uncaptured"},
 		"subject x":     {"subject x", "subject-uncaptured"},
 	} {
-		if r := c.why(strings.Fields(args)...); r.About != want[0] || r.find(want[1], want[0]) == nil {
+		if r := c.why(strings.Fields(args)...); r.About != want[0] || find(r, want[1], want[0]) == nil {
 			t.Errorf("why %s: %+v", args, r)
 		}
 	}
@@ -188,7 +189,7 @@ func TestWhyNames(t *testing.T) {
 	c.fails(problem.ExitError, []string{"why", "--server", gone}, "TW-5001", "ask another one with --server")
 	servers := fmt.Sprintf("%s,%s", gone, n.Addr())
 	r := c.why("old", "--server", servers)
-	if f := r.find("stream-deleted", "stream old"); r.OK || f == nil || !strings.HasSuffix(f.Do[0].Command, " --server "+servers) {
+	if f := find(r, "stream-deleted", "stream old"); r.OK || f == nil || !strings.HasSuffix(f.Do[0].Command, " --server "+servers) {
 		t.Errorf("with --server: %+v", r)
 	}
 

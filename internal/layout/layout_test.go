@@ -46,6 +46,7 @@ var rooms = map[string][]string{
 	"internal/problem":      {},
 	"internal/localcluster": {"proto/admin/v1"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
+	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},
 }
 
 // leaves are rooms that import only the standard library. Every room may import them.

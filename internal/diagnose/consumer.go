@@ -1,25 +1,30 @@
-package main
+package diagnose
 
 import (
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// ShortStall is how long a program may work on a record before consumer show mentions it.
+const ShortStall = 30 * time.Second
+
 var consumerChecks = []string{"consumers: a program uses them, they finish records, keep up, and lose nothing to retention"}
 
-func aboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
+// AboutConsumer is the name by which findings refer to the consumer.
+func AboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
 
 // describeConsumer says what a consumer does at present.
-func (s *snapshot) describeConsumer(c *adminv1.Consumer) string {
+func (s *Snapshot) describeConsumer(c *adminv1.Consumer) string {
 	return fmt.Sprintf("reads %s with %s; finishes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c))
 }
 
 // left says what a consumer has not finished.
-func (s *snapshot) left(c *adminv1.Consumer) string {
+func (s *Snapshot) left(c *adminv1.Consumer) string {
 	if c.Lag.GetRecords() == 0 {
 		return "nothing left"
 	}
@@ -28,41 +33,41 @@ func (s *snapshot) left(c *adminv1.Consumer) string {
 		said = "at most " + said
 	}
 	if c.Lag.Oldest != nil {
-		said += ", the oldest " + prose.Roughly(s.lag(c)) + " old"
+		said += ", the oldest " + prose.Roughly(s.Lag(c)) + " old"
 	}
 	return said
 }
 
 // examineConsumer adds what is wrong with a consumer.
-func (s *snapshot) examineConsumer(found *findings, c *adminv1.Consumer) {
+func (s *Snapshot) examineConsumer(found *findings, c *adminv1.Consumer) {
 	if c.Lag.GetRecords() == 0 {
 		return
 	}
 	idle := c.MostIdle.GetIdle().AsDuration()
-	patience := max(shortStall, c.Queue.GetAckWait().AsDuration())
+	patience := max(ShortStall, c.Queue.GetAckWait().AsDuration())
 	// NATS clients are no members, but count as subscriptions.
-	otherClients := slices.ContainsFunc(s.streamsOf(c), func(st *streamState) bool { return st.activity.Subscriptions > 0 })
+	otherClients := slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool { return st.Activity.Subscriptions > 0 })
 	switch {
-	case len(c.Members) == 0 && (!otherClients || idle >= shortStall):
-		found.add(levelProblem, "consumer-absent", aboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
+	case len(c.Members) == 0 && (!otherClients || idle >= ShortStall):
+		found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
 			because("It has %s.", s.left(c)).do("Start its program, or look in the program's log why it cannot connect.").
 			do("If the consumer is not needed any more:", "consumer", "rm", c.Name)
 	case c.Full:
-		found.add(levelProblem, "consumer-full", aboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
-			because("Each partition has %s.", queueLimits()).do("See where it is full, and the oldest record that is not finished:", "consumer", "show", c.Name).
+		found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
+			because("Each partition has %s.", QueueLimits()).do("See where it is full, and the oldest record that is not finished:", "consumer", "show", c.Name).
 			do("If that record always fails, make it a dead letter:", "consumer", "reject", c.Name, "OFFSET")
 	case idle >= patience:
 		s.explainStuck(found, c)
-	case s.lag(c) >= 2*patience:
+	case s.Lag(c) >= 2*patience:
 		s.explainBehind(found, c)
 	}
 	s.examineLoss(found, c)
 }
 
 // explainStuck adds a consumer whose members finish nothing in a partition.
-func (s *snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
+func (s *Snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
 	p := c.MostIdle
-	f := found.add(levelProblem, "consumer-stuck", aboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
+	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
 	switch {
 	case c.Queue == nil && p.Owner != "":
@@ -84,12 +89,12 @@ func (s *snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
 }
 
 // explainBehind adds a consumer that works, but has old records left.
-func (s *snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
+func (s *Snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
 	arriving := 0.0
 	for _, st := range s.streamsOf(c) {
-		arriving += st.activity.PublishedRecords
+		arriving += st.Activity.PublishedRecords
 	}
-	f := found.add(levelWarning, "consumer-behind", aboutConsumer(c), "Consumer %s is %s behind.", c.Name, prose.Roughly(s.lag(c))).
+	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s is %s behind.", c.Name, prose.Roughly(s.Lag(c))).
 		because("It has %s. It finishes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(arriving))
 	if gain := c.Speed - arriving; gain > 0 && float64(c.Lag.Records)/gain < fullLater.Seconds() {
 		f.because("At these rates it catches up in %s.", prose.Roughly(time.Duration(float64(c.Lag.Records)/gain*float64(time.Second))))
@@ -109,14 +114,14 @@ func (s *snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
 }
 
 // examineLoss finds a consumer whose unfinished records retention will delete.
-func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
+func (s *Snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
 	for _, st := range s.streamsOf(c) {
 		var loses *time.Time
-		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && len(c.Streams) == 1 && s.lag(c) > age/4*3 {
+		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && len(c.Streams) == 1 && s.Lag(c) > age/4*3 {
 			loses = prose.TimeOf(c.Lag.Oldest.AsTime().Add(age))
 		}
-		for _, n := range s.nodes {
-			for _, f := range n.activity.GetConsumerForecasts() {
+		for _, n := range s.Nodes {
+			for _, f := range n.Activity.GetConsumerForecasts() {
 				if f.Consumer == c.Name && f.Stream == st.Name && f.LosesTime != nil && (loses == nil || f.LosesTime.AsTime().Before(*loses)) {
 					loses = prose.TimeOf(f.LosesTime.AsTime())
 				}
@@ -131,7 +136,7 @@ func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
 		} else if r.GetMaxAge() == nil {
 			flag, value = "--max-records", "N"
 		}
-		found.add(levelWarning, "consumer-losing", aboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, prose.When(loses, s.now)).
+		found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, prose.When(loses, s.Now)).
 			because("The stream %s, whether consumers have finished the records or not.", st.keeps()).
 			do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, flag, value)
 	}
@@ -140,16 +145,21 @@ func (s *snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
 // examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.
 func examineMembers(found *findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
-		found.add(levelProblem, "consumer-unserved", aboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
+		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
 			do("Look at the whole cluster:", "why")
 		return
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {
-		found.add(levelNote, "consumer-spare", aboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
+		found.add(levelNote, "consumer-spare", AboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
 			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", c.Name)
 	}
 	if c.Lag.GetRecords() == 0 {
-		found.add(levelNote, "consumer-caught-up", aboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
+		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
 			because("Its programs get only new records.").do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
 	}
+}
+
+// QueueLimits says when a queue is full.
+func QueueLimits() string {
+	return fmt.Sprintf("limits: %s records with workers or waiting for a retry, %s runs of records waiting for their key", prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
 }

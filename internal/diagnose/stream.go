@@ -1,4 +1,4 @@
-package main
+package diagnose
 
 import (
 	"fmt"
@@ -17,16 +17,17 @@ const (
 
 var streamChecks = []string{"streams: each partition has a leader, publishes are acknowledged fast, and a client reads the records"}
 
-func (st *streamState) about() string { return "stream " + st.Name }
+// About is the name by which findings refer to the stream.
+func (st *Stream) About() string { return "stream " + st.Name }
 
 // describe says what happens in the stream at present.
-func (st *streamState) describe() string {
-	a := st.activity
+func (st *Stream) describe() string {
+	a := st.Activity
 	said := fmt.Sprintf("%s (%s) in %s; %s published", prose.Plural(a.Records, "record"), prose.Size(a.Bytes), prose.Plural(st.Partitions, "partition"), prose.Rate(a.PublishedRecords))
 	if a.Ack != nil {
 		said += ", acknowledged after " + prose.Span(a.Ack.AsDuration())
 	}
-	said += fmt.Sprintf("; %s, %s", prose.Plural(a.Subscriptions, "subscription"), prose.Plural(len(st.consumers), "consumer"))
+	said += fmt.Sprintf("; %s, %s", prose.Plural(a.Subscriptions, "subscription"), prose.Plural(len(st.Consumers), "consumer"))
 	if !st.served() {
 		said += "; partitions without a leader may not be counted"
 	}
@@ -34,10 +35,10 @@ func (st *streamState) describe() string {
 }
 
 // served reports whether all partitions have a leader.
-func (st *streamState) served() bool { return len(st.activity.Stopped)+len(st.activity.Electing) == 0 }
+func (st *Stream) served() bool { return len(st.Activity.Stopped)+len(st.Activity.Electing) == 0 }
 
 // limits are the limits of the stream's retention, in words.
-func (st *streamState) limits() (all []string) {
+func (st *Stream) limits() (all []string) {
 	r := st.Retention
 	if r.GetMaxAge() != nil {
 		all = append(all, "records for "+prose.Duration(r.MaxAge.AsDuration()))
@@ -54,7 +55,7 @@ func (st *streamState) limits() (all []string) {
 	return all
 }
 
-func (st *streamState) keeps() string {
+func (st *Stream) keeps() string {
 	if limits := st.limits(); len(limits) > 0 {
 		return "keeps " + strings.Join(limits, ", or ")
 	}
@@ -62,29 +63,29 @@ func (st *streamState) keeps() string {
 }
 
 // examineStream adds what is wrong with a stream.
-func (s *snapshot) examineStream(found *findings, st *streamState) {
+func (s *Snapshot) examineStream(found *findings, st *Stream) {
 	s.examineLeaders(found, st)
 	if st.Restoring {
-		found.add(levelWarning, "stream-restoring", st.about(), "Stream %s is being restored, so it takes no publishes and deletes nothing.", st.Name).
+		found.add(levelWarning, "stream-restoring", st.About(), "Stream %s is being restored, so it takes no publishes and deletes nothing.", st.Name).
 			do("If the restore was interrupted, run the same tidewire backup restore again.")
 		return
 	}
-	if ack := st.activity.Ack.AsDuration(); ack >= slowAck {
-		s.explainSlow(found.add(levelWarning, "stream-slow", st.about(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, prose.Span(ack)), st)
+	if ack := st.Activity.Ack.AsDuration(); ack >= slowAck {
+		s.explainSlow(found.add(levelWarning, "stream-slow", st.About(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, prose.Span(ack)), st)
 	}
 	s.examineReaders(found, st)
 }
 
 // examineLeaders says why partitions have no leader.
-func (s *snapshot) examineLeaders(found *findings, st *streamState) {
-	if stopped := st.activity.Stopped; len(stopped) > 0 {
+func (s *Snapshot) examineLeaders(found *findings, st *Stream) {
+	if stopped := st.Activity.Stopped; len(stopped) > 0 {
 		var down []string
 		for _, n := range s.nodesOf(st) {
 			if !n.Reachable {
-				down = append(down, n.about())
+				down = append(down, n.About())
 			}
 		}
-		f := found.add(levelProblem, "stream-stopped", st.about(), "Stream %s has no leader for %s, so publishes and consumers wait.", st.Name, partitionNames(stopped))
+		f := found.add(LevelProblem, "stream-stopped", st.About(), "Stream %s has no leader for %s, so publishes and consumers wait.", st.Name, partitionNames(stopped))
 		if st.Replicas == 1 {
 			f.because("Each partition has only one replica.")
 		} else {
@@ -95,8 +96,8 @@ func (s *snapshot) examineLeaders(found *findings, st *streamState) {
 		}
 		f.do("Start the nodes that do not answer, and see where the replicas are:", "stream", "show", st.Name)
 	}
-	if electing := st.activity.Electing; len(electing) > 0 {
-		found.add(levelProblem, "stream-electing", st.about(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).
+	if electing := st.Activity.Electing; len(electing) > 0 {
+		found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).
 			because("Enough replicas answer, and usually elect one within seconds. If they do not, they cannot reach each other or cannot write; their logs say why.").
 			do("Wait for the election:", "cluster", "status", "--wait", "30s")
 	}
@@ -114,29 +115,29 @@ func partitionNames(numbers []uint32) string {
 }
 
 // explainSlow says whether the disks explain slow acknowledgements.
-func (s *snapshot) explainSlow(f *finding, st *streamState) {
-	var slowest *nodeState
+func (s *Snapshot) explainSlow(f *Finding, st *Stream) {
+	var slowest *Node
 	for _, n := range s.nodesOf(st) {
-		if n.activity.GetSync() != nil && (slowest == nil || n.activity.Sync.AsDuration() > slowest.activity.Sync.AsDuration()) {
+		if n.Activity.GetSync() != nil && (slowest == nil || n.Activity.Sync.AsDuration() > slowest.Activity.Sync.AsDuration()) {
 			slowest = n
 		}
 	}
-	if slowest != nil && 4*slowest.activity.Sync.AsDuration() >= st.activity.Ack.AsDuration() { // a batch also waits for the entries before it
-		f.because("A sync takes %s on node %d.", prose.Span(slowest.activity.Sync.AsDuration()), slowest.Id).do("Look at that node:", "why", "node", slowest.Id)
+	if slowest != nil && 4*slowest.Activity.Sync.AsDuration() >= st.Activity.Ack.AsDuration() { // a batch also waits for the entries before it
+		f.because("A sync takes %s on node %d.", prose.Span(slowest.Activity.Sync.AsDuration()), slowest.Id).do("Look at that node:", "why", "node", slowest.Id)
 		return
 	}
 	if slowest != nil {
-		f.because("The disks do not explain it: a sync takes at most %s.", prose.Span(slowest.activity.Sync.AsDuration()))
+		f.because("The disks do not explain it: a sync takes at most %s.", prose.Span(slowest.Activity.Sync.AsDuration()))
 	}
-	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", prose.Size(uint64(st.activity.PublishedBytes))).
+	f.because("The stream gets %s/s. That may be more than its leaders can take, or their processors or the network are busy.", prose.Size(uint64(st.Activity.PublishedBytes))).
 		do("See how the load is spread:", "top", "nodes")
 }
 
 // examineReaders finds a stream that no client reads. A stream that keeps the newest records of each key is there to be read at any time.
-func (s *snapshot) examineReaders(found *findings, st *streamState) {
-	a := st.activity
-	read := a.Subscriptions > 0 || len(st.consumers) > 0 || a.SinceRead != nil && a.SinceRead.AsDuration() < lately
-	unknown := !st.served() || slices.ContainsFunc(s.nodesOf(st), func(n *nodeState) bool { return n.Reachable && n.activity == nil })
+func (s *Snapshot) examineReaders(found *findings, st *Stream) {
+	a := st.Activity
+	read := a.Subscriptions > 0 || len(st.Consumers) > 0 || a.SinceRead != nil && a.SinceRead.AsDuration() < lately
+	unknown := !st.served() || slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Reachable && n.Activity == nil })
 	if read || unknown || a.Records == 0 || st.KeepLatest > 0 {
 		return
 	}
@@ -144,7 +145,7 @@ func (s *snapshot) examineReaders(found *findings, st *streamState) {
 	if a.SincePublished != nil && a.SincePublished.AsDuration() < 10*lately {
 		level = levelWarning
 	}
-	f := found.add(level, "stream-unread", st.about(), "Nobody reads stream %s: it has no subscribers and no consumers.", st.Name).
+	f := found.add(level, "stream-unread", st.About(), "Nobody reads stream %s: it has no subscribers and no consumers.", st.Name).
 		because("It has %s and %s.", prose.Plural(a.Records, "record"), st.keeps())
 	if a.PublishedRecords > 0 {
 		f.because("Clients publish %s.", prose.Rate(a.PublishedRecords))
@@ -159,40 +160,40 @@ func (s *snapshot) examineReaders(found *findings, st *streamState) {
 }
 
 // examineArrivals says that no records arrive. That is often intended, so only a question about the stream or its consumers leads here.
-func examineArrivals(found *findings, st *streamState) {
-	var f *finding
-	switch a := st.activity; {
+func examineArrivals(found *findings, st *Stream) {
+	var f *Finding
+	switch a := st.Activity; {
 	case !st.served() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
 		return
 	case a.SincePublished != nil:
-		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s for %s.", st.Name, prose.Roughly(a.SincePublished.AsDuration()))
+		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s for %s.", st.Name, prose.Roughly(a.SincePublished.AsDuration()))
 	case a.Records == 0:
-		f = found.add(levelNote, "stream-quiet", st.about(), "Stream %s is empty, and nothing is published to it.", st.Name)
+		f = found.add(levelNote, "stream-quiet", st.About(), "Stream %s is empty, and nothing is published to it.", st.Name)
 	default:
-		f = found.add(levelNote, "stream-quiet", st.about(), "Nothing was published to stream %s since its nodes have started.", st.Name)
+		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s since its nodes have started.", st.Name)
 	}
 	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
 }
 
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
-func (s *snapshot) examineRetention(found *findings, st *streamState) {
-	a, r, partitions := st.activity, st.Retention, uint64(st.Partitions)
+func (s *Snapshot) examineRetention(found *findings, st *Stream) {
+	a, r, partitions := st.Activity, st.Retention, uint64(st.Partitions)
 	switch {
 	case a.Records == 0 || st.Restoring:
 	case len(st.limits()) == 0:
-		found.add(levelNote, "stream-unlimited", st.about(), "Stream %s keeps all records for ever, and uses %s.", st.Name, prose.Size(a.Bytes)).
+		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s keeps all records for ever, and uses %s.", st.Name, prose.Size(a.Bytes)).
 			because("Reading or acknowledging a record does not delete it.").do("To free space, set a limit:", "stream", "edit", st.Name, "--max-age", "DURATION")
 	case st.KeepsWhenFull:
 		if r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes {
-			found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s.", st.Name, prose.Size(a.Bytes)).
+			found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s.", st.Name, prose.Size(a.Bytes)).
 				because("Its limits by size and number remove only records that newer ones have replaced.").
 				do("To remove records, which cannot be undone:", "stream", "purge", st.Name, "--subject", "FILTER")
 		}
 	case r.GetMaxBytes() > 0 && a.Bytes/partitions > r.MaxBytes, r.GetMaxRecords() > 0 && a.Records/partitions > r.MaxRecords:
-		f := found.add(levelNote, "stream-over-limit", st.about(), "Stream %s has more than its limit: %s (%s).", st.Name, prose.Plural(a.Records, "record"), prose.Size(a.Bytes)).
+		f := found.add(levelNote, "stream-over-limit", st.About(), "Stream %s has more than its limit: %s (%s).", st.Name, prose.Plural(a.Records, "record"), prose.Size(a.Bytes)).
 			because("It %s, but retention deletes only whole segments.", st.keeps())
-		if i := slices.IndexFunc(s.nodes, func(n *nodeState) bool { return n.activity != nil }); i >= 0 {
-			f.because("So each partition can have up to %s more.", prose.Size(s.nodes[i].activity.SegmentBytes))
+		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Activity != nil }); i >= 0 {
+			f.because("So each partition can have up to %s more.", prose.Size(s.Nodes[i].Activity.SegmentBytes))
 		}
 		f.do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
 	}

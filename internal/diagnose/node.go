@@ -1,4 +1,4 @@
-package main
+package diagnose
 
 import (
 	"fmt"
@@ -27,15 +27,16 @@ var nodeChecks = []string{
 	"disks: free space, when they are full, and how long syncs take",
 }
 
-func (n *nodeState) about() string { return fmt.Sprintf("node %d", n.Id) }
+// About is the name by which findings refer to the node.
+func (n *Node) About() string { return fmt.Sprintf("node %d", n.Id) }
 
 // describe says what the node does at present.
-func (n *nodeState) describe() string {
+func (n *Node) describe() string {
 	if !n.Reachable {
 		return n.Address + " does not answer"
 	}
 	said := fmt.Sprintf("%s leads %s of its %s", n.Address, prose.Count(n.Leads), prose.Plural(n.Partitions, "partition"))
-	if a := n.activity; a != nil {
+	if a := n.Activity; a != nil {
 		said += fmt.Sprintf(", stores %s/s", prose.Size(uint64(a.StoredBytes)))
 		if a.Sync != nil {
 			said += ", syncs in " + prose.Span(a.Sync.AsDuration())
@@ -48,14 +49,14 @@ func (n *nodeState) describe() string {
 }
 
 // examineCluster adds the problems that belong to no single node or stream.
-func (s *snapshot) examineCluster(found *findings) {
-	for _, p := range s.problems {
+func (s *Snapshot) examineCluster(found *findings) {
+	for _, p := range s.Problems {
 		level := levelWarning
 		switch p.Kind {
 		case "node-down", "node-behind", "streams-stopped", "streams-electing":
 			continue // examineNode and examineStream say more about them
 		case "no-quorum":
-			level = levelProblem
+			level = LevelProblem
 		}
 		what, rest := firstSentence(p.Text)
 		found.add(level, p.Kind, "cluster", "%s", what).because("%s", rest).do("See the state of all nodes:", "cluster", "status")
@@ -70,25 +71,25 @@ func firstSentence(text string) (first, rest string) {
 }
 
 // examineNode adds what is wrong with a node.
-func (s *snapshot) examineNode(found *findings, n *nodeState) {
-	for _, p := range s.problems {
+func (s *Snapshot) examineNode(found *findings, n *Node) {
+	for _, p := range s.Problems {
 		if p.Node != n.Id {
 			continue
 		}
 		what, rest := firstSentence(p.Text)
 		switch p.Kind {
 		case "node-down":
-			s.explainDown(found.add(levelProblem, p.Kind, n.about(), "%s", what), n, rest)
+			s.explainDown(found.add(LevelProblem, p.Kind, n.About(), "%s", what), n, rest)
 		case "node-behind":
-			found.add(levelWarning, p.Kind, n.about(), "%s", what).because("%s", rest).do("Wait until it has caught up:", "cluster", "status", "--wait", "1h")
+			found.add(levelWarning, p.Kind, n.About(), "%s", what).because("%s", rest).do("Wait until it has caught up:", "cluster", "status", "--wait", "1h")
 		}
 	}
 	if !n.Reachable {
 		return
 	}
 	s.examineLeads(found, n)
-	if n.activity == nil {
-		found.add(levelNote, "node-unmeasured", n.about(), "Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
+	if n.Activity == nil {
+		found.add(levelNote, "node-unmeasured", n.About(), "Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
 			because("It runs an older version, or was slow to answer.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
 		return
 	}
@@ -98,12 +99,12 @@ func (s *snapshot) examineNode(found *findings, n *nodeState) {
 }
 
 // explainDown says what depends on a node that does not answer. advice is that of the cluster.
-func (s *snapshot) explainDown(f *finding, n *nodeState, advice string) {
+func (s *Snapshot) explainDown(f *Finding, n *Node, advice string) {
 	var stopped, weakened []string
-	for _, st := range s.streams {
+	for _, st := range s.Streams {
 		switch {
-		case !slices.Contains(st.activity.Nodes, n.Id):
-		case len(st.activity.Stopped) > 0:
+		case !slices.Contains(st.Activity.Nodes, n.Id):
+		case len(st.Activity.Stopped) > 0:
 			stopped = append(stopped, st.Name)
 		default:
 			weakened = append(weakened, st.Name)
@@ -120,49 +121,49 @@ func (s *snapshot) explainDown(f *finding, n *nodeState, advice string) {
 }
 
 // examineLeads finds a node that leads nothing, or much more than its share.
-func (s *snapshot) examineLeads(found *findings, n *nodeState) {
+func (s *Snapshot) examineLeads(found *findings, n *Node) {
 	if n.Drained && !n.Removing {
-		found.add(levelNote, "node-drained", n.about(), "Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
+		found.add(levelNote, "node-drained", n.About(), "Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
 			do("When its maintenance is over:", "cluster", "undrain", n.Id)
 	}
 	leads, leaders := 0, 0
-	for _, other := range s.nodes {
+	for _, other := range s.Nodes {
 		if other.Reachable && !other.Drained && !other.Removing {
 			leads, leaders = leads+int(other.Leads), leaders+1
 		}
 	}
 	if leaders > 1 && int(n.Leads) > leads*3/(2*leaders)+2 {
-		found.add(levelNote, "node-leads-much", n.about(), "Node %d leads %s of %s.", n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
+		found.add(levelNote, "node-leads-much", n.About(), "Node %d leads %s of %s.", n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
 			because("A leader takes all publishes of its partitions, and serves their consumers.").do("Spread the work:", "cluster", "rebalance")
 	}
 }
 
 // examineSpace finds a disk that is full, or will be.
-func (s *snapshot) examineSpace(found *findings, n *nodeState) {
-	a, free := n.activity, prose.Size(n.Disk.GetFreeBytes())
+func (s *Snapshot) examineSpace(found *findings, n *Node) {
+	a, free := n.Activity, prose.Size(n.Disk.GetFreeBytes())
 	forecast, stream := a.DiskForecast, ""
-	var f *finding
+	var f *Finding
 	switch {
 	case a.DiskFull:
-		f = found.add(levelProblem, "disk-full", n.about(), "The disk of node %d is almost full, so the node refuses publishes.", n.Id).
+		f = found.add(LevelProblem, "disk-full", n.About(), "The disk of node %d is almost full, so the node refuses publishes.", n.Id).
 			because("%s are free. Publishing continues by itself when there is space.", free)
 		stream = a.LargestStream
 	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < fullSoon):
-		f = found.add(levelWarning, "disk-filling", n.about(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
+		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free)
 		stream = a.FillingStream
-	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.now) < fullLater:
+	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
 		at, will := forecast.FullTime, "will probably be"
 		if at == nil {
 			at, will = forecast.AlarmTime, "may be"
 		}
-		f = found.add(levelWarning, "disk-filling", n.about(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.now)).
+		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.Now)).
 			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
 		stream = forecast.Stream
 	default:
 		return
 	}
-	if st := s.named[stream]; st != nil {
+	if st := s.Named[stream]; st != nil {
 		if a.DiskFull {
 			f.because("Stream %s uses most, %s, and %s.", stream, prose.Size(a.LargestBytes), st.keeps())
 		} else {
@@ -170,18 +171,18 @@ func (s *snapshot) examineSpace(found *findings, n *nodeState) {
 		}
 		f.do("Keep less of the stream, which deletes its oldest records:", "stream", "edit", stream, "--max-bytes", "SIZE")
 	}
-	if len(s.deleted) > 0 {
+	if len(s.Deleted) > 0 {
 		f.do("See the deleted streams, whose records stay on disk until they are purged:", "stream", "ls", "--deleted")
 	}
 	f.do("Enlarge the disk, or remove other files from it.")
 }
 
 // othersSync is the median of the sync times of the other nodes, or the shorter of two. It is 0 if none is known.
-func (s *snapshot) othersSync(n *nodeState) time.Duration {
+func (s *Snapshot) othersSync(n *Node) time.Duration {
 	var all []time.Duration
-	for _, other := range s.nodes {
-		if other != n && other.activity.GetSync() != nil {
-			all = append(all, other.activity.Sync.AsDuration())
+	for _, other := range s.Nodes {
+		if other != n && other.Activity.GetSync() != nil {
+			all = append(all, other.Activity.Sync.AsDuration())
 		}
 	}
 	if len(all) == 0 {
@@ -192,60 +193,60 @@ func (s *snapshot) othersSync(n *nodeState) time.Duration {
 }
 
 // examineSpeed finds a disk that hangs or is slow, and a node that gets more than it can store.
-func (s *snapshot) examineSpeed(found *findings, n *nodeState) {
-	a := n.activity
+func (s *Snapshot) examineSpeed(found *findings, n *Node) {
+	a := n.Activity
 	sync, others := a.Sync.AsDuration(), s.othersSync(n)
 	slower := others > 0 && sync >= noticeableSync && sync >= slowerSync*others
-	var f *finding
+	var f *Finding
 	switch {
 	case a.WriteAge.AsDuration() > hangingWrite:
-		f = found.add(levelProblem, "disk-hangs", n.about(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration()))
+		f = found.add(LevelProblem, "disk-hangs", n.About(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration()))
 	case slower:
-		f = found.add(levelWarning, "disk-slow", n.about(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
+		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
 	case sync >= slowSync:
-		f = found.add(levelWarning, "disk-slow", n.about(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync))
+		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync))
 	}
 	if f != nil {
 		f.because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another program.").
 			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
-		if lost := slices.IndexFunc(s.nodes, func(other *nodeState) bool { return !other.Reachable }); slower && lost >= 0 {
-			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.nodes[lost].Id))
+		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
+			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
 		} else if slower && !n.Drained && s.othersCanLead(n) {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 		}
 	}
 	if a.PublishMemory >= busyMemory {
-		found.add(levelWarning, "node-overloaded", n.about(), "Node %d gets publishes faster than it can store them.", n.Id).
+		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.", n.Id).
 			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
 			do("See which streams get most:", "top", "streams")
 	}
 }
 
-func (s *snapshot) othersCanLead(n *nodeState) bool {
-	return slices.ContainsFunc(s.nodes, func(other *nodeState) bool { return other != n && other.Reachable && !other.Drained })
+func (s *Snapshot) othersCanLead(n *Node) bool {
+	return slices.ContainsFunc(s.Nodes, func(other *Node) bool { return other != n && other.Reachable && !other.Drained })
 }
 
 // examineDeleting finds why a node does not free space.
-func examineDeleting(found *findings, n *nodeState) {
-	if n.activity.CatalogOlder {
-		found.add(levelWarning, "catalog-older", n.about(), "Node %d deletes nothing, neither by retention nor by purging.", n.Id).
+func examineDeleting(found *findings, n *Node) {
+	if n.Activity.CatalogOlder {
+		found.add(levelWarning, "catalog-older", n.About(), "Node %d deletes nothing, neither by retention nor by purging.", n.Id).
 			because("Its catalog of streams is older than its data, for example after a restore.").
 			do("Check what the streams keep:", "stream", "ls").do("Then remove the file catalog.older from the node's data directory.")
 	}
-	if n.activity.ClockDistrusted {
-		found.add(levelWarning, "clock-distrusted", n.about(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
+	if n.Activity.ClockDistrusted {
+		found.add(levelWarning, "clock-distrusted", n.About(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
 			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node goes on when the clocks agree and have been steady for a while.").
 			do("Correct the clocks if they are wrong.")
 	}
 }
 
 // examineDeleted adds a deleted stream, which still uses space.
-func (s *snapshot) examineDeleted(found *findings, st *adminv1.Stream) *finding {
+func (s *Snapshot) examineDeleted(found *findings, st *adminv1.Stream) *Finding {
 	f := found.add(levelNote, "stream-deleted", "stream "+st.Name, "Stream %s (#%d) was deleted %s ago, and its records are still on disk.", st.Name, st.Id,
-		prose.Roughly(max(s.now.Sub(st.DeleteTime.AsTime()), 0)))
+		prose.Roughly(max(s.Now.Sub(st.DeleteTime.AsTime()), 0)))
 	if st.DeletedBytes > 0 {
 		f.because("They use %s on the node that was asked.", prose.Size(st.DeletedBytes))
 	}
-	return f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.now)).
+	return f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.Now)).
 		do("Bring it back:", "stream", "undelete", "--id", st.Id).do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)
 }

@@ -1,0 +1,126 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// The levels of a finding.
+const (
+	LevelProblem = "problem" // something does not work
+	levelWarning = "warning" // something works badly, or will stop working
+	levelNote    = "note"    // something may explain what the user sees, and may be intended
+)
+
+var levels = []string{LevelProblem, levelWarning, levelNote}
+
+// Finding is one thing that why has noticed.
+type Finding struct {
+	Level string   `json:"level" doc:"problem: something does not work; warning: it works badly, or will stop working; note: it may be intended"`
+	Kind  string   `json:"kind" doc:"what was found, such as consumer-stuck; the guide 'When something is wrong' lists all kinds"`
+	About string   `json:"about" doc:"cluster, or a kind and a name, such as 'node 2' or 'stream orders'"`
+	What  string   `json:"what" doc:"what was found, in a sentence"`
+	Why   string   `json:"why,omitempty" doc:"the cause and the consequences, as far as they are known"`
+	Do    []Remedy `json:"do" doc:"what helps; often these are alternatives"`
+}
+
+// Remedy is one thing that helps against a finding.
+type Remedy struct {
+	Text    string `json:"text" doc:"what to do"`
+	Command string `json:"command,omitempty" doc:"a command that does it; words in capitals stand for values that you choose"`
+}
+
+// findings are the results of an examination.
+type findings []Finding
+
+// add adds a finding, and returns it so that the caller can complete it before the next add.
+func (all *findings) add(level, kind, about, format string, args ...any) *Finding {
+	*all = append(*all, Finding{Level: level, Kind: kind, About: about, What: prose.Printable(fmt.Sprintf(format, args...)), Do: []Remedy{}})
+	return &(*all)[len(*all)-1]
+}
+
+// because adds sentences to the explanation.
+func (f *Finding) because(format string, args ...any) *Finding {
+	f.Why = strings.TrimSpace(f.Why + " " + prose.Printable(fmt.Sprintf(format, args...)))
+	return f
+}
+
+// do adds a remedy. args are those of a tidewire command, if there is one for it.
+func (f *Finding) do(text string, args ...any) *Finding {
+	r := Remedy{Text: prose.Printable(text)}
+	if len(args) > 0 {
+		r.Command = "tidewire"
+		for _, arg := range args {
+			r.Command += " " + prose.QuoteArg(prose.Printable(fmt.Sprint(arg)))
+		}
+	}
+	f.Do = append(f.Do, r)
+	return f
+}
+
+// sorted returns the findings, the most serious first. Within a level, those about first come first, and those of a kind stay together.
+func (all findings) sorted(first string) findings {
+	place := make(map[string]int) // of the first finding of each kind
+	for i, f := range slices.Backward(all) {
+		place[f.Kind] = i
+	}
+	rank := func(f *Finding) []int {
+		other := 1
+		if f.About == first {
+			other = 0
+		}
+		return []int{slices.Index(levels, f.Level), other, place[f.Kind]}
+	}
+	out := append(findings{}, all...)
+	slices.SortStableFunc(out, func(a, b Finding) int { return slices.Compare(rank(&a), rank(&b)) })
+	return out
+}
+
+// Serious returns the findings that are more than notes.
+func (all findings) Serious() findings {
+	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool { return f.Level == levelNote })
+}
+
+// Summary counts the problems and warnings.
+func (all findings) Summary() string {
+	var parts []string
+	for _, level := range []string{LevelProblem, levelWarning} {
+		n := 0
+		for i := range all {
+			if all[i].Level == level {
+				n++
+			}
+		}
+		if n > 0 {
+			parts = append(parts, prose.Plural(n, level))
+		}
+	}
+	return cmp.Or(strings.Join(parts, ", "), "nothing is wrong")
+}
+
+// Report is the answer of why, as --json prints it.
+type Report struct {
+	About    string   `json:"about" doc:"what was examined: cluster, or a kind and a name"`
+	OK       bool     `json:"ok" doc:"there is no problem and no warning"`
+	State    string   `json:"state" doc:"what it does at present, in a line"`
+	Findings findings `json:"findings" doc:"what was found, the most serious first"`
+	Checked  []string `json:"checked" doc:"what the command has looked at"`
+}
+
+// AddFlags adds flags to the commands that lack them. Otherwise a command that the user copies could change another cluster.
+func (r *Report) AddFlags(flags [][2]string) {
+	for i := range r.Findings {
+		for j := range r.Findings[i].Do {
+			do := &r.Findings[i].Do[j]
+			for _, flag := range flags {
+				if do.Command != "" && !strings.Contains(do.Command, " "+flag[0]+" ") {
+					do.Command += " " + flag[0] + " " + flag[1]
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/spelling"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Why examines a target, and everything on which it depends.
+func (s *Snapshot) Why(t Target) *Report {
+	r := &Report{About: t.String(), State: "it does not exist", Checked: slices.Concat(streamChecks, consumerChecks, nodeChecks)}
+	found := &r.Findings
+	s.examineCluster(found)
+	switch t.Kind {
+	case KindStream:
+		s.whyStream(r, t.Name)
+	case KindSubject:
+		s.whySubject(r, t.Name)
+	case KindConsumer:
+		if i := slices.IndexFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name }); i >= 0 {
+			r.State = s.describeConsumer(s.Consumers[i])
+			s.examineConsumer(found, s.Consumers[i])
+			examineMembers(found, s.Consumers[i])
+			s.examineStreams(found, s.streamsOf(s.Consumers[i]))
+		}
+	case KindNode:
+		if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.About() == t.String() }); i >= 0 {
+			s.whyNode(r, s.Nodes[i])
+		}
+	default:
+		s.whyCluster(r)
+	}
+	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
+	r.State, r.Findings = prose.Printable(r.State), r.Findings.sorted(r.About)
+	r.OK = len(r.Findings.Serious()) == 0
+	return r
+}
+
+func (s *Snapshot) whyCluster(r *Report) {
+	up, published := 0, 0.0
+	for _, n := range s.Nodes {
+		s.examineNode(&r.Findings, n)
+		if published += n.Activity.GetPublishedRecords(); n.Reachable {
+			up++
+		}
+	}
+	for _, st := range s.Streams {
+		s.examineStream(&r.Findings, st)
+	}
+	for _, c := range s.Consumers {
+		s.examineConsumer(&r.Findings, c)
+	}
+	for _, st := range s.Deleted {
+		s.examineDeleted(&r.Findings, st)
+	}
+	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"), prose.Plural(len(s.Consumers), "consumer"), prose.Rate(published))
+	if s.unanswered {
+		r.State += "; the consumers of partitions without a leader are not known"
+	}
+}
+
+func (s *Snapshot) whyNode(r *Report, n *Node) {
+	r.State, r.Checked = n.describe(), slices.Concat(nodeChecks, []string{"streams: those with replicas on the node have leaders"})
+	s.examineNode(&r.Findings, n)
+	for _, st := range s.Streams {
+		if slices.Contains(st.Activity.Nodes, n.Id) {
+			s.examineLeaders(&r.Findings, st)
+		}
+	}
+	if st := s.Named[n.Activity.GetLargestStream()]; st != nil {
+		s.examineRetention(&r.Findings, st)
+	}
+	for _, st := range s.Deleted {
+		s.examineDeleted(&r.Findings, st)
+	}
+}
+
+func (s *Snapshot) whyStream(r *Report, name string) {
+	for _, st := range s.Deleted {
+		if st.Name == name {
+			r.State = "it is deleted"
+			if f := s.examineDeleted(&r.Findings, st); s.Named[name] == nil {
+				f.Level = LevelProblem // the user expects the stream
+			}
+		}
+	}
+	st := s.Named[name]
+	if st == nil {
+		return
+	}
+	r.State = st.describe()
+	s.examineStreams(&r.Findings, []*Stream{st})
+	s.examineRetention(&r.Findings, st)
+	for _, c := range st.Consumers {
+		s.examineConsumer(&r.Findings, c)
+	}
+}
+
+func (s *Snapshot) whySubject(r *Report, filter string) {
+	streams := s.capturing(filter)
+	if len(streams) == 0 {
+		r.State = "no stream captures it"
+		s.explainUncaptured(&r.Findings, filter)
+		return
+	}
+	s.examineStreams(&r.Findings, streams)
+	var names, readers []string
+	for _, st := range streams {
+		names = append(names, st.Name)
+	}
+	for _, c := range s.Consumers {
+		if overlap(c.Filters, filter) {
+			readers = append(readers, c.Name)
+			s.examineConsumer(&r.Findings, c)
+		}
+	}
+	r.State = "goes to stream " + prose.SomeNames(names) + "; no consumer has a filter that matches it"
+	if len(readers) > 0 {
+		r.State = "goes to stream " + prose.SomeNames(names) + ", and to consumer " + prose.SomeNames(readers)
+	}
+}
+
+// explainUncaptured adds a subject or filter that no stream captures.
+func (s *Snapshot) explainUncaptured(found *findings, filter string) {
+	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream captures %s.", filter).
+		because("Readers get nothing, and only a node for experiments (tidewire dev) creates a stream for a publish.")
+	first, _, _ := strings.Cut(filter, ".")
+	var names []string
+	for _, t := range s.Targets() {
+		names = append(names, t.Name)
+	}
+	if near := spelling.Nearest(filter, names); near != "" {
+		f.do("If you meant "+near+":", "why", near)
+	} else if st := s.Named[spelling.Nearest(first, names)]; st != nil {
+		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", st.Name, "--add-subject", filter)
+	}
+	f.do("Create a stream for it:", "stream", "create", "NAME", "--subject", filter)
+	for _, st := range s.Deleted {
+		if overlap(st.Subjects, filter) {
+			s.examineDeleted(found, st)
+		}
+	}
+}
+
+// examineStreams examines streams that the user has asked about, and their nodes.
+func (s *Snapshot) examineStreams(found *findings, streams []*Stream) {
+	for _, n := range s.Nodes {
+		if slices.ContainsFunc(streams, func(st *Stream) bool { return slices.Contains(st.Activity.Nodes, n.Id) }) {
+			s.examineNode(found, n)
+		}
+	}
+	for _, st := range streams {
+		s.examineStream(found, st)
+		examineArrivals(found, st)
+	}
+}
