@@ -17,20 +17,20 @@ import (
 
 // inventory is what a whole data directory should hold: what its catalog says, and which logs have votes.
 type inventory struct {
-	owners     map[string]owner // by directory: "partitions/1"
+	owners     map[string]Owner // by directory: "partitions/1"
 	catalogErr error            // why owners are not known
 	held       map[uint64]bool  // Raft groups that elected somebody: their logs hold entries
 	heldErr    error            // why held is not known
 }
 
-// owner is whose a partition's directory is.
-type owner struct {
+// Owner is whose a partition's directory is.
+type Owner struct {
 	Stream    string
 	Partition uint32
 	fate      string // "deleted" or "purged", of a stream that does not live
 }
 
-func (o owner) String() string {
+func (o Owner) String() string {
 	s := o.Stream + "/" + strconv.FormatUint(uint64(o.Partition), 10)
 	if o.fate != "" {
 		s += " (" + o.fate + ")"
@@ -53,7 +53,7 @@ func (e *missingError) Unwrap() error { return errMissing }
 
 // takeInventory reads the catalog and the votes, and adds what they name to the set.
 func (s *Logs) takeInventory() {
-	inv := &inventory{owners: map[string]owner{}, held: map[uint64]bool{}}
+	inv := &inventory{owners: map[string]Owner{}, held: map[uint64]bool{}}
 	s.inventory = inv
 	for _, file := range []string{"stable.db", "catalog.db"} {
 		groups, err := raft.Elected(filepath.Join(s.base, file))
@@ -77,7 +77,7 @@ func (s *Logs) takeInventory() {
 	own := func(st *cluster.Stream, fate string) {
 		for i, p := range st.Partitions {
 			dir := "partitions/" + strconv.FormatUint(p.Group, 10)
-			inv.owners[dir] = owner{st.Name, uint32(i), fate}
+			inv.owners[dir] = Owner{st.Name, uint32(i), fate}
 			if fate == "" && !slices.Contains(s.dirs, dir) {
 				s.dirs = append(s.dirs, dir)
 			}
@@ -106,7 +106,7 @@ func (s *Logs) Stray(dir string) bool {
 }
 
 // Owner tells whose directory it is, if the catalog says so.
-func (s *Logs) Owner(dir string) *owner {
+func (s *Logs) Owner(dir string) *Owner {
 	if s.inventory == nil {
 		return nil
 	}

@@ -31,9 +31,10 @@ type Report struct {
 	Torn     *TornTail `json:"torn_tail,omitempty" doc:"an incomplete write after a crash; the node removes it at the next start"`
 	Damage   []Damage  `json:"damage,omitempty" doc:"ranges that cannot be read"`
 
-	Owner *owner `json:"-"`
+	Owner *Owner `json:"-"`
 }
 
+// TornTail is an incomplete write at the end of a log.
 type TornTail struct {
 	Path     string `json:"path" doc:"file"`
 	Position int64  `json:"position" doc:"byte in the file"`
@@ -41,6 +42,7 @@ type TornTail struct {
 	Offset   uint64 `json:"offset" doc:"offset that the next record would get"`
 }
 
+// Damage is a range of offsets that cannot be read.
 type Damage struct {
 	Path     string `json:"path,omitempty" doc:"file"`
 	Position int64  `json:"position" doc:"byte in the file"`
