@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -117,7 +118,7 @@ func (d *decisionJSON) why(who, right, subject string) string {
 			all = " for all of " + subject
 		}
 		return fmt.Sprintf("denied: no rule gives %s the right %s%s\nto allow it: tidewire acl allow %s %s %s\n",
-			who, right, all, shellWord(who), right, shellWord(subject))
+			who, right, all, prose.QuoteArg(who), right, prose.QuoteArg(subject))
 	}
 	role := ""
 	if d.Rule.Who != who && d.Rule.Who != auth.Everyone {
@@ -127,11 +128,3 @@ func (d *decisionJSON) why(who, right, subject string) string {
 }
 
 func isFilter(subject string) bool { return strings.ContainsAny(subject, "*>") }
-
-// shellWord returns an argument as a user must type it in a shell.
-func shellWord(arg string) string {
-	if isFilter(arg) {
-		return "'" + arg + "'"
-	}
-	return arg
-}
