@@ -114,7 +114,7 @@ func (x *GetConfigResponse) GetSettings() []*Setting {
 // Setting describes one setting.
 type Setting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Key in the configuration file, such as limits.connections.
+	// Key in the configuration file, such as limits.max-connections.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// Current value, written as in the configuration file. Empty for a secret.
 	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
