@@ -2,9 +2,9 @@
 // again. Several copystreams share the work.
 //
 // It commits how far it is each second. So after a crash it publishes the records since then again. Each copy has an ID made of the place of
-// the original, by which the other cluster recognises the copies that it has. A partition remembers the last 262,144 of them, each for at
-// least two minutes, not counting pauses in which nobody publishes there. So copystream may be down for any time, unless other programs
-// publish to the same stream, or it gets more partitions.
+// the original, by which the other cluster recognises the copies that it has. client.Message.ID says how long a partition remembers them.
+// Pauses in which nobody publishes there do not count. So copystream may be down for any time, unless other programs publish to the same
+// stream, or it gets more partitions.
 package main
 
 import (
