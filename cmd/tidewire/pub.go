@@ -25,27 +25,26 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-const pubLong = `Publish DATA as one record, or each line of standard input as a record of its own; with
---whole all of standard input as one.
+const pubLong = `Publish DATA as one record. Without DATA, each line of standard input becomes a record.
+With --whole, all of standard input becomes one record.
 
-A record counts as published when it is acknowledged: fsynced on a majority of its
-replicas. Lines go out as they are read, in batches made of whatever came while the
-last batch was on its way; their order is kept. The newline that ends a line is not
-part of the record; everything else is, to the byte. Input that begins with a byte-order
-mark is text: it is stored in UTF-8, without the mark.
+A record counts as published when a majority of its replicas have fsynced it. The command
+sends lines in order, as it reads them. Lines that arrive while a batch is in flight form
+the next batch. A record has every byte of its line, except the newline. If the input begins
+with a byte-order mark, the command stores the text in UTF-8, without the mark.
 
-A record has room in 1 MiB, with its subject, key, headers and some 50 bytes around it.
-A line that is longer ends it: the lines before it are stored, no line behind it is.
-Whatever else ends it early, it says which lines are stored. Ctrl-C while it waits for a
-line ends it as the end of the input does, but for a line that has not ended: all others are stored.
+A record can have up to 1 MiB, including its subject, key, headers and about 50 more bytes.
+Publishing stops at the first oversized line; earlier lines are stored. If it stops early
+for another reason, the command says which lines are stored. If you press Ctrl-C while the
+command waits for input, it stores all complete lines and ends.
 
 --from-json publishes the records that "tidewire sub --json" printed, with their subjects,
 keys, headers and times. SUBJECT and --key replace those of the records, and --header adds a
 header. Publishing stops at a line that is not such a record; earlier lines are stored.
 
-With --id, you can publish the same again after a failure: what is stored already is not stored
-twice. Each partition remembers an id for two minutes or longer. Use the same subject and key. A
-line has the id ID-N, where N is its number.`
+With --id, you can repeat the command after a failure, and no record is stored twice. Use the
+same subject and key. Each partition remembers an id for two minutes or longer. Line number N
+has the id ID-N.`
 
 const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub orders.new '{"id": 7}' --key customer-9 --header trace=4bf92f

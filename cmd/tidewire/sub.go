@@ -21,15 +21,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-const subLong = `Read the records whose subject FILTER matches, from the first one kept, and go on with
-what is published, until Ctrl-C or --count. --no-follow ends with what there is now; that
-no stream captures FILTER, or that there are fewer records than --count, is then an error.
+const subLong = `Read the records whose subject matches FILTER, beginning with the oldest. Then wait for new
+records, until Ctrl-C or --count. With --no-follow, the command ends after the records that
+exist now. It then fails if no stream captures FILTER, or if there are fewer than --count.
 
-A filter is a subject in which a token may be *, which stands for any one token, and
-the last may be >, which stands for one or more. It selects from every stream and
-partition, also from those that come later. Records of one partition come in order.
-A stream that is deleted meanwhile is named on stderr, and ends the reading of a FILTER
-without wildcards.
+In a filter, * stands for any one token of a subject, and > at the end for one or more. A
+filter applies to all streams and partitions, including those that are created later. The
+records of one partition come in order. If a stream is deleted meanwhile, the command says
+so on stderr. If FILTER has no wildcards, the command then ends.
 
 --from says where to begin:
   first       the oldest record kept (default)
@@ -43,15 +42,17 @@ without wildcards.
 --last 10 begins with the last ten records that match, from all partitions together, the
 oldest first.
 
---as NAME lets the cluster remember how far this command is, under that name. The next sub
---as NAME goes on there, on any machine. Several at a time share the partitions. --queue
-NAME shares the records of a work queue: each goes to one reader, and is acknowledged when
-it is written to the output. --from then says where a new consumer or queue begins. See
-tidewire consumer --help.
+--as NAME lets the cluster remember how far this command has read. The next sub --as NAME
+continues there, on any machine. Commands that run at the same time share the partitions.
+--queue NAME shares the records of a work queue. Each record goes to one reader, which
+acknowledges it after printing it. With both flags, --from applies only to a new consumer
+or queue. See tidewire consumer --help.
 
-Exit codes: 0 all that was asked for was read, or Ctrl-C of what has no end; 1 it could
-not be read, is not there, or records are missing, as stderr says; 2 wrong usage; 130 Ctrl-C
-before --count or --no-follow was at its end.
+Exit codes:
+  0    the command has read all that you asked for, or you ended an endless read with Ctrl-C
+  1    reading failed, or the stream or some records are missing; stderr says which
+  2    wrong usage
+  130  you pressed Ctrl-C before --count or --no-follow was done
 
 --format says what is printed of each record, as kcat does; default '%v\n':
 ` + formatHelp
