@@ -1,9 +1,11 @@
 // Package raft replicates data. A Group is one hashicorp/raft group that stores its entries in one storage.Log. A Partition is a group
 // whose log is the data log of one partition of a stream. No other package imports hashicorp/raft.
 //
+// The name of a file begins with its owner: group, partition, mux (the connections between nodes) or stable (terms and votes).
+//
 // # Single write
 //
-// The Raft log is the data log. StoreLogs (logstore.go) writes each entry once, with one pwritev and one fdatasync, and assigns offsets as
+// The Raft log is the data log. StoreLogs (group_logstore.go) writes each entry once, with one pwritev and one fdatasync, and assigns offsets as
 // it writes. Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same offsets.
 // The state machine reads headers and descriptors and never copies payload. Consumers read from the log itself, below the high watermark.
 //
@@ -24,8 +26,8 @@
 //	+--------------------------------------------------------------------------------------+
 //
 //	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6; a reader refuses higher versions (ErrFormat)
-//	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (kept.go), 5 data with ids,
-//	                   6 records with the offsets of another log (restored.go); 0 is invalid, so zeroed bytes never decode
+//	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (partition_kept.go), 5 data with ids,
+//	                   6 records with the offsets of another log (partition_restored.go); 0 is invalid, so zeroed bytes never decode
 //	ProposerTerm  u64  the term in which the proposer was leader when it sealed the entry
 //	Number        u64  counts the data entries that the proposer sealed in that term, from 1
 //	Follows       u64  Number of the entry that must come directly before this one; 0 for the first of its term
@@ -36,7 +38,7 @@
 //
 // A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with every number zero.
 // In place of the batches it has an offset (u64): the offset at which the log now starts. A control entry also has a header of zeros. The
-// rest of it belongs to the partition's Attachment (attachment.go).
+// rest of it belongs to the partition's Attachment (partition_attachment.go).
 //
 // An entry has no checksum of its own, because the storage frame around it has one, and so has each batch.
 //
@@ -47,7 +49,7 @@
 //
 // So StoreLogs makes such an entry void: it gives the entry zero records, in the same way on every replica. An entry is valid only if
 // ProposerTerm is the term of the log entry, and Follows is the Number of the last valid entry of that term (0 if there is none). The
-// leader proposes a void entry again, with the same bytes (flight.go).
+// leader proposes a void entry again, with the same bytes (partition_flight.go).
 //
 // # Contents of a snapshot
 //
@@ -61,32 +63,32 @@
 //
 // # Start
 //
-// Before it starts raft, a group applies all entries that the log itself proves to be committed. It reads them in one pass (replay.go).
+// Before it starts raft, a group applies all entries that the log itself proves to be committed. It reads them in one pass (group_replay.go).
 // raft then restores that state as if it were a snapshot, and replays only the rest, which is the last write. The pass starts at the newest
 // snapshot, so it normally reads at most about one segment.
 //
 // The first entry of a new group names its voters. Each voter writes that entry from its own configuration, so no leader is needed for it.
-// A group of one server leads at once, and uses no timers until another server is added (members.go).
+// A group of one server leads at once, and uses no timers until another server is added (group_members.go).
 //
 // # Several replicas
 //
-//	early.go     the leader sends entries to followers while it syncs them itself
-//	push.go      the leader tells followers at once which entries are committed
-//	confirm.go   a replica waits until it has everything that was acknowledged
-//	forward.go   a replica sends a request to the leader
-//	members.go   adds and removes servers, and transfers leadership
-//	damage.go    handles damaged entries
-//	repair.go    fetches damaged entries again from other replicas
-//	install.go   replaces the log of a follower that lacks entries which the leader has deleted
-//	records.go   lets a follower fetch records whose entries the leader has settled (settle.go)
-//	seed.go      lets a new replica take the batches of its entries from a backup
+//	group_early.go       the leader sends entries to followers while it syncs them itself
+//	group_push.go        the leader tells followers at once which entries are committed
+//	group_confirm.go     a replica waits until it has everything that was acknowledged
+//	group_forward.go     a replica sends a request to the leader
+//	group_members.go     adds and removes servers, and transfers leadership
+//	group_damage.go      handles damaged entries
+//	group_repair.go      fetches damaged entries again from other replicas
+//	group_install.go     replaces the log of a follower that lacks entries which the leader has deleted
+//	group_records.go     lets a follower fetch records whose entries the leader has settled (partition_settle.go)
+//	group_seed.go        lets a new replica take the batches of its entries from a backup
 //
 // # Goroutines
 //
 //	raft's main goroutine       StoreLogs and every vote; blocked while fdatasync runs
 //	raft's FSM goroutine        Apply, Committed, Advanced; seals and submits the next entry
 //	any event loop              Publish: copies the batch; if nothing is in flight, also seals and submits. Never blocks
-//	a timer                     seals and submits an entry whose wait for more batches has ended (producer_wait.go)
+//	a timer                     seals and submits an entry whose wait for more batches has ended (partition_producerwait.go)
 //	the group's resolver        waits for raft's futures, so that refused entries are noticed
 //	the group's leadership      handles each gain and loss of leadership, one after the other
 //	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
@@ -96,13 +98,13 @@
 //
 // Version 1.7.3 has open reports about safety and liveness. This package works around each of them, and has a test that names it:
 //
-//   - A follower commits more entries than the leader's request covers. serve.go lowers the commit index.
-//   - Heartbeats change term and state while the main goroutine writes, #695. Here they take the same path as other requests (transport.go).
-//   - installSnapshot leaves a stale last entry, #697. It never runs (install.go).
+//   - A follower commits more entries than the leader's request covers. group_serve.go lowers the commit index.
+//   - Heartbeats change term and state while the main goroutine writes, #695. Here they take the same path as other requests (group_transport.go).
+//   - installSnapshot leaves a stale last entry, #697. It never runs (group_install.go).
 //   - The term and the candidate of a vote are two writes, #661. Here they are one write (stable.go).
-//   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (transport.go).
-//   - A leadership transfer may never end, #696. The group then restarts raft (flight.go).
-//   - A pipeline may wait for ever, #612. Here there is no pipeline (transport.go).
-//   - If the transport lacks one method, raft silently disables pre-vote. The transport has it (transport.go).
+//   - A leader with a hung disk continues to send heartbeats, #666. Here it stops (group_transport.go).
+//   - A leadership transfer may never end, #696. The group then restarts raft (partition_flight.go).
+//   - A pipeline may wait for ever, #612. Here there is no pipeline (group_transport.go).
+//   - If the transport lacks one method, raft silently disables pre-vote. The transport has it (group_transport.go).
 //   - raft continues after a failed write. The group stops (group.go).
 package raft

@@ -52,7 +52,7 @@ const (
 )
 
 // Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair of nodes has one
-// connection in each direction. codec.go defines the messages. A Mux is safe for concurrent use.
+// connection in each direction. mux_codec.go defines the messages. A Mux is safe for concurrent use.
 type Mux struct {
 	cfg    MuxConfig
 	ctx    context.Context // ends with Close

@@ -31,7 +31,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | MissingTerm u64 | MissingIndex u64 | CRC-32C u32
 //
 // Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the one with the higher
-// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (damage.go).
+// revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack acknowledged entries (group_damage.go).
 //
 // Version 3 means that the two copies are in two files (ballotFiles). A program that reads only up to version 2 would write only one of
 // them. Version 2 has the same fields. Version 1 has no MissingTerm and MissingIndex.

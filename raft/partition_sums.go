@@ -11,7 +11,7 @@ const (
 	// remembers. It is the number of batches that a producer may have in flight.
 	maxSums = wire.MaxInFlightBatches
 	// maxSummed is the number of producers with remembered checksums: those that published last. That needs at most 16 MiB. Like the limits
-	// in producers.go, it is part of the state machine.
+	// in partition_producers.go, it is part of the state machine.
 	maxSummed = 4096
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// These limits are part of the state machine, like those in producers.go.
+// These limits are part of the state machine, like those in partition_producers.go.
 const (
 	// maxIDs is how many ids of records a partition remembers. They need at most 20 MiB of memory, and 5 MiB in a snapshot.
 	maxIDs = 1 << 18

@@ -42,7 +42,7 @@ type follower struct {
 	contact       time.Time    // when it last answered
 	written       int64        // logStore.written at the last append; only slowDown uses it, without the lock
 
-	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (seed.go)
+	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (group_seed.go)
 }
 
 // get returns the follower, and the context for calls to it. It returns nil if this node no longer leads in that term.

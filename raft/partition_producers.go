@@ -17,7 +17,7 @@ const (
 	// maxTotalRanges limits the memory that malicious producers can use in a partition, to about 40 MiB. At least 4096 producers can have
 	// all their ranges; ordinary producers need one or two.
 	maxTotalRanges = 1 << 20
-	// producerRetention is how long a partition remembers an idle producer, in elapsed time (state.go).
+	// producerRetention is how long a partition remembers an idle producer, in elapsed time (partition_state.go).
 	producerRetention = 7 * 24 * time.Hour
 )
 

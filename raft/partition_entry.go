@@ -34,7 +34,7 @@ const (
 	kindLogStart entryKind = 2
 	kindControl  entryKind = 3
 	kindIDs      entryKind = 5 // data, and some records have ids; 4 is kindKept
-	kindRestored entryKind = 6 // records with the offsets of another log (restored.go)
+	kindRestored entryKind = 6 // records with the offsets of another log (partition_restored.go)
 )
 
 // hasRecords reports whether entries of this kind have records.

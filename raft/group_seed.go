@@ -61,7 +61,7 @@ type seeding struct {
 	seed Seed
 
 	asked    atomic.Bool  // the leader has sent an outline
-	settled  atomic.Bool  // the leader has sent settled records, which have no outlines (records.go)
+	settled  atomic.Bool  // the leader has sent settled records, which have no outlines (group_records.go)
 	seeded   atomic.Int64 // bytes that came from seed
 	appended atomic.Int64 // bytes of all entries that the replica has got
 }

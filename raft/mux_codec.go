@@ -33,9 +33,9 @@ import (
 //	8     ask (of no group): Kind u8 | the request                  the answer
 //	9     install of a leader with settled records:                 as install
 //	      LogStart u64 | Since i64 | as install
-//	10    records: From u64 | To u64                                Next u64 | entries (records.go)
-//	11    entries: From u64 | To u64                                Next u64 | entries, as for records (repair.go)
-//	12    outline of an append (seed.go): From u64 | To u64 |       Resume u64 | as append
+//	10    records: From u64 | To u64                                Next u64 | entries (group_records.go)
+//	11    entries: From u64 | To u64                                Next u64 | entries, as for records (group_repair.go)
+//	12    outline of an append (group_seed.go): From u64 | To u64 |       Resume u64 | as append
 //	      SHA-256, 32 bytes | Count u32 | Count times Cut u32 |
 //	      as append, without Cut bytes after each entry's header
 //	255   -                                                         error: Code u8 | text; for "not leader"
