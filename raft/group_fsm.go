@@ -26,6 +26,20 @@ type StateMachine interface {
 	Restore(data []byte) error
 }
 
+// recordMachine is a StateMachine whose entries hold records. Only a group with such a machine sends outlines (group_seed.go).
+type recordMachine interface {
+	StateMachine
+
+	// HighWatermark returns the first offset that is not committed yet.
+	HighWatermark() storage.Offset
+
+	// LastTime returns the time of the last applied record, Unix milliseconds.
+	LastTime() int64
+
+	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps its log.
+	release(to storage.Offset, leader ServerID) error
+}
+
 // fsm gives committed entries to a StateMachine (hraft.BatchingFSM). It does not copy their payload. On the leader, that is the slice that
 // was proposed; on other replicas it is mostly in the log's memory.
 //

@@ -185,7 +185,7 @@ func TestInstalledPartitionContinuesOffsetsAndChain(t *testing.T) {
 	n.open()
 	g, _, err := n.startGroup(func(c *GroupConfig) {
 		c.Server, c.Join, c.rule = "2.1", true, partitionRule{}
-		c.Machine = (*partitionMachine)(newPartition(PartitionConfig{Log: n.log}))
+		c.Machine = partitionMachine{newPartition(PartitionConfig{Log: n.log})}
 	})
 	must(t, err)
 	defer g.Stop()

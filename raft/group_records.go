@@ -28,8 +28,8 @@ type InstallRecordsRequest struct {
 
 // lastTime returns the time of the last record, if the group is that of a partition.
 func (g *Group) lastTime() int64 {
-	if m, ok := g.cfg.Machine.(*partitionMachine); ok {
-		return (*Partition)(m).LastTime()
+	if m, ok := g.cfg.Machine.(recordMachine); ok {
+		return m.LastTime()
 	}
 	return 0
 }
@@ -50,7 +50,7 @@ const recordsBytes = 1 << 20
 
 // recordsHere answers a RecordsRequest.
 func (g *Group) recordsHere(r *RecordsRequest) (*RecordsResponse, error) {
-	if m, ok := g.cfg.Machine.(*partitionMachine); ok && r.To > (*Partition)(m).HighWatermark() { // what it has there may never be committed
+	if m, ok := g.cfg.Machine.(recordMachine); ok && r.To > m.HighWatermark() { // what it has there may never be committed
 		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
 	}
 	reader := g.cfg.Log.Reader(r.From)

@@ -73,7 +73,7 @@ func (p *Partition) UseSeed(s Seed) { p.group.seeding.Store(&seeding{seed: s}) }
 // sendOutline sends the outline of req, if f may have the batches. If sent is false, the caller must send req itself.
 func (t *transport) sendOutline(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) (sent bool, err error) {
 	g := t.group
-	if _, partition := g.cfg.Machine.(*partitionMachine); !partition || !g.isLearner(ServerID(f.id)) {
+	if _, partition := g.cfg.Machine.(recordMachine); !partition || !g.isLearner(ServerID(f.id)) {
 		return false, nil
 	}
 	t.followers.mu.Lock()

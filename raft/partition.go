@@ -204,7 +204,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 	}
 	p := newPartition(cfg)
 	_, err := StartGroup(GroupConfig{
-		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: (*partitionMachine)(p),
+		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: partitionMachine{p},
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
 		Learners:         cfg.Learners,
 		Leadership:       p.leadership,

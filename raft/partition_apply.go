@@ -10,11 +10,13 @@ import (
 func storageOffset(n uint64) storage.Offset { return storage.Offset(n) }
 
 // partitionMachine is the StateMachine of a Partition's group. raft's FSM goroutine calls it.
-type partitionMachine Partition
+type partitionMachine struct{ *Partition }
+
+var _ recordMachine = partitionMachine{}
 
 // Apply applies one committed entry. It reads the header, the descriptors, and the size and checksum of each batch.
-func (m *partitionMachine) Apply(e storage.Entry) any {
-	p := (*Partition)(m)
+func (m partitionMachine) Apply(e storage.Entry) any {
+	p := m.Partition
 	if e.Payload == nil {
 		// The entry is damaged and there is no other copy. Its offsets stay. Its producers will get a sequence gap.
 		p.mu.Lock()
@@ -186,15 +188,15 @@ func (p *Partition) addRun(d Descriptor, offset storage.Offset, term storage.Ter
 }
 
 // Snapshot encodes the state. It needs no lock, because only this goroutine changes the state.
-func (m *partitionMachine) Snapshot() ([]byte, error) {
+func (m partitionMachine) Snapshot() ([]byte, error) {
 	m.state.attached = m.cfg.Attachment.Snapshot()
 	defer func() { m.state.attached = nil }()
 	return m.state.encode(), nil
 }
 
 // Restore replaces the state.
-func (m *partitionMachine) Restore(data []byte) error {
-	p := (*Partition)(m)
+func (m partitionMachine) Restore(data []byte) error {
+	p := m.Partition
 	state, err := decodeState(data, defaultLimits)
 	if err != nil {
 		return err

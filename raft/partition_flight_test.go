@@ -77,7 +77,7 @@ func (s *scriptedRaft) commit(a attempt, term storage.Term) storage.Entry {
 	must(s.t, err)
 	s.log = append(s.log, e)
 	s.next = storage.Entry{Index: e.Index, Base: e.Base + storage.Offset(e.Records)}
-	(*partitionMachine)(s.p).Apply(e)
+	partitionMachine{s.p}.Apply(e)
 	a.waiter.resolved(nil, nil)
 	return e
 }

@@ -139,7 +139,7 @@ func (w *publishTest) loseLeadership(t *rapid.T) {
 
 // restore encodes and decodes the state, as a snapshot does.
 func (w *publishTest) restore(*rapid.T) {
-	b, err := (*partitionMachine)(w.s.p).Snapshot()
+	b, err := partitionMachine{w.s.p}.Snapshot()
 	must(w.t, err)
 	state, err := decodeState(b, defaultLimits)
 	must(w.t, err)

@@ -58,7 +58,7 @@ func TestOtherRecordsUnderOneSequence(t *testing.T) {
 	again(2)
 	s.restore(nil)
 	for _, e := range s.log {
-		(*partitionMachine)(s.p).Apply(e)
+		partitionMachine{s.p}.Apply(e)
 	}
 	if !slices.Equal(s.p.state.encode(), state) {
 		t.Error("the replay leads to a different state")
