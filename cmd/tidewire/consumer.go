@@ -182,7 +182,7 @@ func (a *app) listConsumers(all []consumerJSON, names, wide bool) {
 			row[4] += fmt.Sprintf(" (%s not known)", prose.Plural(one.Unknown, "partition"))
 		}
 		if wide {
-			row = append(row, prose.OrDash(prose.Printable(strings.Join(one.Members, " "))))
+			row = append(row, prose.OrDash(strings.Join(one.Members, " ")))
 		}
 		rows = append(rows, row)
 	}
@@ -228,7 +228,7 @@ func (cn *connection) consumer(ctx context.Context, what, name string) (one *adm
 
 func (a *app) showConsumer(one *consumerJSON) {
 	seconds := func(s float64) string { return prose.Duration(time.Duration(s * float64(time.Second))) }
-	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(prose.Printable(strings.Join(one.Members, " ")))}}
+	rows := [][]string{{"name", one.Name}, {"kind", one.Kind}, {"reads", strings.Join(one.Filters, " ")}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
 	if one.Kind == "queue" {
 		rows = append(rows, []string{"ack wait", seconds(one.AckWait)})
 		gives := "never"
@@ -274,7 +274,7 @@ func (a *app) showConsumer(one *consumerJSON) {
 		if one.Kind == "queue" {
 			row = append(row, prose.Count(p.InFlight), prose.Count(p.Waiting))
 		} else {
-			owner := prose.OrDash(prose.Printable(p.Owner))
+			owner := prose.OrDash(p.Owner)
 			if stalled := time.Duration(p.Stalled * float64(time.Second)); stalled > diagnose.ShortStall {
 				owner += " (finished nothing for " + prose.Duration(stalled.Truncate(time.Second)) + ")"
 			}

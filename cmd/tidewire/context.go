@@ -604,10 +604,7 @@ func (a *app) inEditor(e *contextEntry) (out contextEntry, err error) {
 	}
 	words := append(strings.Fields(editor), f.Name())
 	cmd := exec.Command(words[0], words[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.in, a.out, a.err
-	if out, ok := a.out.(*checkedOutput); ok {
-		cmd.Stdout = out.w // the terminal itself, not a pipe
-	}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.in, unescaped(a.out), unescaped(a.err) // the terminal itself, not a pipe
 	if err := cmd.Run(); err != nil {
 		return out, failed(fmt.Errorf("%s: %w", editor, err))
 	}

@@ -112,7 +112,7 @@ func TestExposedSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if err := onlyForMe(&checkedOutput{w: f}); err != nil || exposed() != 0 {
+	if err := onlyForMe(&safeOutput{w: f}); err != nil || exposed() != 0 {
 		t.Errorf("after token create: %v, %d files", err, exposed())
 	}
 }

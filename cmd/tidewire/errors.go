@@ -73,21 +73,6 @@ func toProblemJSON(p *problem.Error) problemJSON {
 	return out
 }
 
-func (a *app) red(s string) string {
-	if !a.color {
-		return s
-	}
-	return "\x1b[31m" + s + "\x1b[0m"
-}
-
-// bad is s in red on standard output.
-func (a *app) bad(s string) string {
-	if !a.outColor {
-		return s
-	}
-	return "\x1b[31m" + s + "\x1b[0m"
-}
-
 func indent(s string) string { return strings.ReplaceAll(strings.TrimSpace(s), "\n", "\n       ") }
 
 // reason is err in words, without what every error of the client begins with.

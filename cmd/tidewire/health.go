@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -204,7 +205,7 @@ func (a *app) showHealth(nodes []healthJSON) {
 			if !c.OK {
 				state = "fails"
 			}
-			rows = append(rows, []string{"  " + c.Name, state, c.Reason + a.bad(c.Note)})
+			rows = append(rows, []string{"  " + c.Name, state, cmp.Or(c.Reason, a.bad(c.Note))})
 		}
 		a.table(rows)
 	}

@@ -198,6 +198,9 @@ func TestOutputDocument(t *testing.T) {
 		"`sub` and `log dump`, whose output may have no end, have no YAML: their JSON is an object a line.\n\n" +
 		"Results go to standard output, everything else to standard error. A list without anything in it is `[]`.\n" +
 		"Colour and the width of the terminal matter on a terminal alone: `--color auto|always|never`, `NO_COLOR`, `TERM=dumb`.\n\n" +
+		"Commands and the log of a node print control characters other than newline and tab, bidirectional controls and invalid UTF-8 as escapes,\n" +
+		"such as `\\x1b`; JSON and YAML keep their values. Only `sub`, `kv get`, `kv ls` and `kv watch` write the exact bytes, if their output is a pipe\n" +
+		"or a file and its format is not `wide`.\n\n" +
 		"With `-o json` an error is an object on standard error too:\n\n")
 	fields := func(of reflect.Type) {
 		b.WriteString("| field | type | what it is |\n|---|---|---|\n")

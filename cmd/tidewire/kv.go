@@ -143,7 +143,10 @@ func (a *app) kvGetCommand() *cobra.Command {
 				if err != nil {
 					return cn.kvProblem("key "+args[1]+" cannot be read", args, err)
 				}
-				return v.print(kvOf(&e), func() { fmt.Fprintf(a.out, "%s\n", e.Value) })
+				return v.print(kvOf(&e), func() {
+					a.exactIfPiped()
+					fmt.Fprintf(a.out, "%s\n", e.Value)
+				})
 			})
 		},
 	}
@@ -285,6 +288,7 @@ func (a *app) kvLsCommand() *cobra.Command {
 				out[i] = keyJSON{e.Key, e.KeyBase64}
 			}
 			return v.print(out, func() {
+				a.exactIfPiped()
 				for _, key := range keys {
 					fmt.Fprintln(a.out, key)
 				}
@@ -352,6 +356,7 @@ print only these.`,
 				return err
 			}
 			defer cl.Close()
+			a.exactIfPiped()
 			lines := json.NewEncoder(a.out)
 			lines.SetEscapeHTML(false)
 			left := changes

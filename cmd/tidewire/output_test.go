@@ -4,10 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"go/ast"
+	"go/types"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -244,5 +247,28 @@ func TestPace(t *testing.T) {
 		if got := pace(x.done, x.total, x.took); got != x.want {
 			t.Errorf("%d of %d after %v: %q, want %q", x.done, x.total, x.took, got, x.want)
 		}
+	}
+}
+
+// Only main knows the files of the process. All other code prints through a safeOutput.
+func TestNothingPrintsPastTheApp(t *testing.T) {
+	set, files := sources(t)
+	delete(files, "main.go")
+	for _, file := range files {
+		for n := range ast.Preorder(file) {
+			if sel, ok := n.(*ast.SelectorExpr); ok && slices.Contains([]string{"os.Stdout", "os.Stderr", "fmt.Print", "fmt.Printf", "fmt.Println"}, types.ExprString(sel)) {
+				t.Errorf("%s: print to app.out or app.err, which escape control characters", set.Position(n.Pos()))
+			}
+		}
+	}
+}
+
+// Escapes count toward the width of a column, and colour does not.
+func TestTableEscapes(t *testing.T) {
+	var out strings.Builder
+	a := &app{out: &safeOutput{w: &out}, outColor: true}
+	a.table([][]string{{"a\n\x1b", "1"}, {a.bad("b\t"), "2"}})
+	if want := `a\n\x1b  1` + "\n\x1b[31m" + `b\t` + "\x1b[0m      2\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -12,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 // The formats of --output. JSON and YAML are one schema (docs/reference/output.md); text is for people and may change.
@@ -77,7 +80,7 @@ func writeYAML(w io.Writer, v any) error {
 		return err
 	}
 	var n yaml.Node
-	if err := yaml.Unmarshal(b, &n); err != nil { // JSON is YAML, in its flow style
+	if err := yaml.Unmarshal(prose.PrintableLines(b), &n); err != nil { // JSON is YAML, in its flow style
 		return err
 	}
 	unflow(&n)
@@ -93,6 +96,9 @@ func writeYAML(w io.Writer, v any) error {
 func unflow(n *yaml.Node) {
 	if n.Kind == yaml.ScalarNode || len(n.Content) > 0 {
 		n.Style = 0
+	}
+	if value := []byte(n.Value); !bytes.Equal(prose.PrintableLines(value), value) {
+		n.Style = yaml.DoubleQuotedStyle // only in this style do the escapes of safeOutput keep the value
 	}
 	for _, c := range n.Content {
 		unflow(c)

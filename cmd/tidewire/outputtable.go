@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/mattn/go-runewidth"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const (
@@ -28,18 +30,28 @@ func (a *app) columns(rows [][]string, head bool) {
 	for i, row := range rows {
 		var line strings.Builder
 		for j, cell := range row {
-			cell = runewidth.Truncate(cell, widths[j], "…")
-			line.WriteString(cell)
+			style, cell := cellText(cell)
+			if cell = runewidth.Truncate(cell, widths[j], "…"); style != "" {
+				line.WriteString(paint(style, cell))
+			} else {
+				line.WriteString(cell)
+			}
 			if j+1 < len(row) {
 				line.WriteString(strings.Repeat(" ", widths[j]-runewidth.StringWidth(cell)+columnGap))
 			}
 		}
 		text := strings.TrimRight(line.String(), " ")
 		if i == 0 && head && a.outColor {
-			text = "\x1b[1m" + text + "\x1b[0m"
+			text = paint(styleBold, text)
 		}
 		fmt.Fprintln(a.out, text)
 	}
+}
+
+// cellText returns a cell as the table shows it. Escapes count toward its width, and a newline must not begin another row.
+func cellText(cell string) (style, text string) {
+	style, text = unpaint(cell)
+	return style, prose.Printable(text)
 }
 
 func columnWidths(rows [][]string) []int {
@@ -49,7 +61,8 @@ func columnWidths(rows [][]string) []int {
 			if j == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[j] = max(widths[j], runewidth.StringWidth(cell))
+			_, text := cellText(cell)
+			widths[j] = max(widths[j], runewidth.StringWidth(text))
 		}
 	}
 	return widths
@@ -83,7 +96,7 @@ func wrapValues(rows [][]string, total int) (out [][]string) {
 	for _, row := range rows {
 		name := row[0]
 		line := ""
-		for word := range strings.FieldsSeq(row[1]) {
+		for word := range strings.FieldsSeq(prose.Printable(row[1])) {
 			if line != "" && runewidth.StringWidth(line)+1+runewidth.StringWidth(word) > room {
 				out = append(out, []string{name, line})
 				name, line = "", ""

@@ -7,6 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
+
+	"github.com/tidewire/tidewire/internal/prose"
 )
 
 const (
@@ -50,7 +52,8 @@ func (a *app) progress(verb string, total int64, look func() (done int64, text s
 		go p.every(lineInterval, func() { fmt.Fprintf(a.err, "%s %s%s\n", verb, share(look, total), words()) })
 		return p
 	}
-	text := decor.Any(func(decor.Statistics) string { return "  " + words() })
+	verb = prose.Printable(verb) // the bar moves the cursor, so it passes no safeOutput
+	text := decor.Any(func(decor.Statistics) string { return "  " + prose.Printable(words()) })
 	go p.every(barInterval, func() {
 		switch {
 		case p.bar == nil && time.Since(began) < barPatience:
@@ -67,7 +70,7 @@ func (a *app) progress(verb string, total int64, look func() (done int64, text s
 
 // draw begins the bar.
 func (p *progress) draw(a *app, verb string, total int64, text decor.Decorator) {
-	p.all = mpb.New(mpb.WithOutput(a.err), mpb.WithWidth(30), mpb.WithRefreshRate(120*time.Millisecond))
+	p.all = mpb.New(mpb.WithOutput(unescaped(a.err)), mpb.WithWidth(30), mpb.WithRefreshRate(120*time.Millisecond))
 	if total > 0 {
 		p.bar = p.all.New(total, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
 			mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name(verb+" "), decor.Percentage(decor.WC{W: 5})),

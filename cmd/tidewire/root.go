@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -41,8 +40,8 @@ type app struct {
 
 // run does what args say and returns the exit code.
 func (a *app) run(args []string) int {
-	out := &checkedOutput{w: a.out}
-	a.out = out
+	out := &safeOutput{w: a.out}
+	a.out, a.err = out, &safeOutput{w: a.err}
 	root := a.root()
 	if len(args) > 0 && strings.HasPrefix(args[0], "__complete") {
 		plainUsage(root)
@@ -63,29 +62,6 @@ func plainUsage(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		plainUsage(sub)
 	}
-}
-
-// checkedOutput remembers the last failed write, so that commands need not check every write.
-type checkedOutput struct {
-	w   io.Writer
-	mu  sync.Mutex
-	err error
-}
-
-func (o *checkedOutput) Write(b []byte) (int, error) {
-	n, err := o.w.Write(b)
-	if err != nil {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.err = err
-	}
-	return n, err
-}
-
-func (o *checkedOutput) failed() error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.err
 }
 
 const rootLong = `Tidewire is a durable streaming broker. A node acknowledges a record after a majority of its

@@ -39,7 +39,7 @@ func (a *app) logger(level, format string) (*zap.Logger, zap.AtomicLevel, error)
 		cfg.EncodeTime = func(t time.Time, to zapcore.PrimitiveArrayEncoder) { to.AppendString(t.UTC().Format(timeLayout)) }
 		cfg.EncodeLevel = zapcore.LowercaseLevelEncoder
 		if a.color {
-			cfg.EncodeLevel = zapcore.LowercaseColorLevelEncoder
+			cfg.EncodeLevel = paintLevel
 		}
 		enc = zapcore.NewConsoleEncoder(cfg)
 	case "json":
@@ -50,6 +50,19 @@ func (a *app) logger(level, format string) (*zap.Logger, zap.AtomicLevel, error)
 	}
 	f := &flood{}
 	return zap.New(bounded(zapcore.NewCore(enc, &lines{out: a.err, dropped: &f.dropped}, at), f)), at, nil
+}
+
+func paintLevel(l zapcore.Level, to zapcore.PrimitiveArrayEncoder) {
+	style := styleRed
+	switch l {
+	case zapcore.DebugLevel:
+		style = styleMagenta
+	case zapcore.InfoLevel:
+		style = styleBlue
+	case zapcore.WarnLevel:
+		style = styleYellow
+	}
+	to.AppendString(paint(style, l.String()))
 }
 
 const (

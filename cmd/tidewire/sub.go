@@ -253,6 +253,7 @@ func captures(st *client.Stream, filter string) bool {
 
 // read prints records until there are enough or no more, or ctx ends.
 func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
+	v.app.exactIfPiped()
 	out := newOutput(v.app.out)
 	out.direct = v.as != "" || v.queue != "" // a record counts as processed only when it is written
 	began := time.Now()

@@ -92,7 +92,7 @@ var kindNames = map[string]string{"positions": "consumer", "queue": "queue"}
 
 // written reports whether everything was written to the output so far.
 func (v *sub) written() bool {
-	out, ok := v.app.out.(*checkedOutput)
+	out, ok := v.app.out.(*safeOutput)
 	return !ok || out.failed() == nil
 }
 

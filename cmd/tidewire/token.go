@@ -131,10 +131,7 @@ tidewire acl --help.`,
 
 // onlyForMe takes the rights to a file from all other users, if out is one. A shell creates files that everybody can read.
 func onlyForMe(out io.Writer) error {
-	if checked, ok := out.(*checkedOutput); ok {
-		out = checked.w
-	}
-	f, ok := out.(*os.File)
+	f, ok := unescaped(out).(*os.File)
 	if !ok {
 		return nil
 	}

@@ -109,11 +109,7 @@ func (a *app) showTop(top *topJSON, tables []string) {
 
 // runScreen shows the screen until the user ends it.
 func (a *app) runScreen(screen *topScreen) error {
-	out := a.out
-	if checked, ok := out.(*checkedOutput); ok {
-		out = checked.w // the library needs the file of the terminal
-	}
-	_, err := tea.NewProgram(screen, tea.WithInput(a.in), tea.WithOutput(out)).Run()
+	_, err := tea.NewProgram(screen, tea.WithInput(a.in), tea.WithOutput(unescaped(a.out))).Run()
 	if err != nil && !errors.Is(err, tea.ErrInterrupted) {
 		return &problem.Error{ID: explain.OutputFailed, What: "the terminal cannot show the screen", Err: err, Todo: "`tidewire top --once` needs no terminal"}
 	}

@@ -82,7 +82,7 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 		case codes.Unavailable, codes.DeadlineExceeded:
 			t.failure = "no node answers"
 		default:
-			t.failure = prose.Printable(status.Convert(msg.err).Message())
+			t.failure = status.Convert(msg.err).Message()
 		}
 		next = t.takeNext()
 	case tea.KeyPressMsg:
@@ -152,7 +152,7 @@ func (t *topScreen) edit(key tea.KeyPressMsg) (quit bool) {
 		runes := []rune(t.typed)
 		t.typed = string(runes[:max(len(runes)-1, 0)])
 	default:
-		t.typed += prose.Printable(key.Text)
+		t.typed += key.Text
 	}
 	if prompt == "/" {
 		t.filter, t.page = t.typed, nil
@@ -208,16 +208,9 @@ func (t *topScreen) rows() (head []string, rows []topRow, selected int) {
 // room is the number of lines between the two at the top of the screen and the one at its bottom.
 func (t *topScreen) room() int { return max(t.height-3, 2) }
 
-// Attributes of text on a terminal.
-const (
-	styleBold    = "1"
-	styleReverse = "7"
-	styleRed     = "31"
-)
-
-// styled cuts a line to the width of the screen, and gives it an attribute.
+// styled escapes a line, cuts it to the width of the screen, and gives it an attribute. Every line of the screen passes it.
 func (t *topScreen) styled(style, line string) string {
-	line = runewidth.Truncate(line, t.width, "…")
+	line = runewidth.Truncate(prose.Printable(line), t.width, "…")
 	if !t.color || style == "" {
 		return line
 	}
@@ -264,7 +257,11 @@ func (t *topScreen) tabs() (line string) {
 func (t *topScreen) pageLines() []string {
 	lines := t.page()
 	first := max(min(t.pageLine, len(lines)-t.room()), 0)
-	return lines[first:min(first+t.room(), len(lines))]
+	lines = lines[first:min(first+t.room(), len(lines))]
+	for i, line := range lines {
+		lines[i] = t.styled("", line)
+	}
+	return lines
 }
 
 // tableLines returns the head and the rows around the selected one.

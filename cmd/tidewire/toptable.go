@@ -128,9 +128,6 @@ type topRow struct {
 func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	add := func(kind, name string, trouble []string, cells ...string) {
 		cells = slices.Concat([]string{name}, cells, []string{prose.OrDash(strings.Join(trouble, " "))})
-		for i := range cells {
-			cells[i] = prose.Printable(cells[i])
-		}
 		rows = append(rows, topRow{diagnose.Target{Kind: kind, Name: name}, cells, len(trouble) > 0})
 	}
 	switch name {

@@ -79,7 +79,7 @@ const mostOfKind = 5
 
 // showReport prints a report as text. With all, it leaves out no findings.
 func (a *app) showReport(r *diagnose.Report, all bool) {
-	fmt.Fprintf(a.out, "%s: %s\n", prose.Printable(r.About), r.Findings.Summary())
+	fmt.Fprintf(a.out, "%s: %s\n", r.About, r.Findings.Summary())
 	a.paragraph("", r.State)
 	shown, more := make(map[string]int), 0
 	for i := range r.Findings {

@@ -1,8 +1,12 @@
 package prose
 
 import (
+	"encoding/json"
+	"strings"
 	"testing"
 	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
 func TestText(t *testing.T) {
@@ -26,4 +30,39 @@ func TestDuration(t *testing.T) {
 			t.Errorf("%v: %q, want %q", d, got, want)
 		}
 	}
+}
+
+func TestPrintable(t *testing.T) {
+	for text, want := range map[string]string{
+		"":                               "",
+		`grün 日本 "a\b"`:                  `grün 日本 "a\b"`,
+		"👩\u200d🔧 \u00a0\ufffd":          "👩\u200d🔧 \u00a0\ufffd",
+		"\x00\a\b\r\x1b[2J":              `\x00\a\b\r\x1b[2J`,
+		"a\x7fb\u0080\u009b\u009fc":      `a\u007fb\u0080\u009b\u009fc`,
+		"\u202a\u202e\u2066\u2069\u200f": `\u202a\u202e\u2066\u2069\u200f`,
+		"\x9b2J\xff\xe6\x97":             `\x9b2J\xff\xe6\x97`,
+	} {
+		if got := string(PrintableLines([]byte(text + "\t\n"))); got != want+"\t\n" {
+			t.Errorf("PrintableLines(%q) = %q, want %q", text, got, want)
+		}
+		if got := Printable("\n" + text + "\t"); got != `\n`+want+`\t` {
+			t.Errorf("Printable(%q) = %q, want %q", text, got, want)
+		}
+	}
+}
+
+// No text keeps a control character, and JSON keeps its value.
+func FuzzPrintable(f *testing.F) {
+	f.Add("a\\\x7f\x1b\u009b\u202e\"\n")
+	f.Add("\xc2\xc2\x9b")
+	f.Fuzz(func(t *testing.T, text string) {
+		if got := Printable(text); !utf8.ValidString(got) || strings.ContainsFunc(got, func(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Bidi_Control) }) {
+			t.Errorf("%q gives %q", text, got)
+		}
+		var back string
+		encoded, _ := json.Marshal(text)
+		if err := json.Unmarshal(PrintableLines(encoded), &back); err != nil || utf8.ValidString(text) && back != text {
+			t.Errorf("%q comes back from JSON as %q, %v", text, back, err)
+		}
+	})
 }
