@@ -11,8 +11,6 @@ import (
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
@@ -226,22 +224,12 @@ func (s *Server) subjects(request any) (all []string) {
 // newSubjects is what a new stream captures by default.
 func newSubjects(name string) []string { return []string{name, name + ".>"} }
 
-// mostDetails is how many bytes of a request the audit log keeps.
-const mostDetails = 1 << 10
-
 // acted notes a call that changes something in the audit log.
 func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
 	if _, restores := request.(*adminv1.RestoreRecordsRequest); onlyLooks(access[method]) || restores && err == nil { // the log has the stream's creation
 		return
 	}
-	details := ""
-	if m, ok := request.(proto.Message); ok {
-		details = protojson.MarshalOptions{}.Format(m)
-	}
-	if len(details) > mostDetails {
-		details = strings.ToValidUTF8(details[:mostDetails], "") + "…"
-	}
-	s.cfg.Callers.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), details, err)
+	s.cfg.Callers.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), detailsOf(request), err)
 }
 
 // recheckInterval is how often a call that goes on is checked again.

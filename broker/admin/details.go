@@ -1,0 +1,63 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// shown lists the names of the fields with text that the audit log may have. It never has other text, nor bytes: they may be a part of a
+// record, or a secret.
+var shown = []protoreflect.Name{
+	"name", "stream", "consumer", "subject", "subjects", "reason", "nats_settings", "paths", "etag", "request_id",
+	"effect", "who", "rights", "role", "token_id",
+}
+
+// mostDetails is how many bytes of a request the audit log keeps.
+const mostDetails = 1 << 10
+
+// detailsOf returns a request for the audit log, as JSON. The names of the fields that it leaves out are in the member "hidden".
+func detailsOf(request any) string {
+	m, ok := request.(proto.Message)
+	if !ok {
+		return ""
+	}
+	m = proto.Clone(m)
+	hidden := hide(m.ProtoReflect())
+	details := protojson.MarshalOptions{}.Format(m)
+	if len(hidden) > 0 {
+		slices.Sort(hidden)
+		rest := strings.TrimPrefix(details, "{")
+		if rest != "}" {
+			rest = "," + rest
+		}
+		details = `{"hidden":["` + strings.Join(slices.Compact(hidden), `","`) + `"]` + rest
+	}
+	if len(details) > mostDetails {
+		details = strings.ToValidUTF8(details[:mostDetails], "") + "…"
+	}
+	return details
+}
+
+// hide clears the fields that the audit log may not have, and returns their names.
+func hide(m protoreflect.Message) (hidden []string) {
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		switch {
+		case f.IsMap(), f.Kind() == protoreflect.BytesKind, f.Kind() == protoreflect.StringKind && !slices.Contains(shown, f.Name()):
+			m.Clear(f)
+			hidden = append(hidden, f.JSONName())
+		case f.Message() == nil:
+		case f.IsList():
+			for i := range v.List().Len() {
+				hidden = append(hidden, hide(v.List().Get(i).Message())...)
+			}
+		default:
+			hidden = append(hidden, hide(v.Message())...)
+		}
+		return true
+	})
+	return hidden
+}
