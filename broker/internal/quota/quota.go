@@ -63,36 +63,26 @@ func (b *Budget) Used() int64 { return b.used.Load() }
 func (b *Budget) Add(bytes int64) { b.used.Add(bytes) }
 
 // Take counts bytes if there is room for them. Taking 0 bytes tells whether the budget is exceeded. Error: *FullError.
-func (b *Budget) Take(bytes int64) error {
-	if !b.takeUpTo(bytes, b.limit) {
-		return &FullError{Purpose: b.purpose, Limit: b.limit}
-	}
-	return nil
-}
+func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.limit) }
 
-func (b *Budget) takeUpTo(bytes, most int64) bool {
+func (b *Budget) takeUpTo(bytes, most int64) error {
 	for {
 		used := b.used.Load()
 		if used+bytes > most {
-			return false
+			return &FullError{Purpose: b.purpose, Limit: b.limit}
 		}
 		if b.used.CompareAndSwap(used, used+bytes) {
-			return true
+			return nil
 		}
 	}
 }
 
 // FullError says that there is no room.
 type FullError struct {
-	Purpose    string
-	Limit      int64 // bytes
-	Connection bool  // the limit is that of one connection, not that of the node
+	Purpose string
+	Limit   int64 // of the budget, in bytes
 }
 
 func (e *FullError) Error() string {
-	who := "this node"
-	if e.Connection {
-		who = "this connection"
-	}
-	return fmt.Sprintf("%s has used up its %d bytes of memory for %s: try again later, or raise memory.limit", who, e.Limit, e.Purpose)
+	return fmt.Sprintf("this node has too little left of its %d bytes of memory for %s: try again later, or raise memory.limit", e.Limit, e.Purpose)
 }
