@@ -37,7 +37,7 @@ func (c *conn) ack(o *operation) error {
 	word, argument, _ := bytes.Cut(bytes.TrimSpace(o.data), []byte(" "))
 	verb, argument := string(word), bytes.Clone(argument)
 	offset := seq - 1
-	taken := k.do(func() {
+	taken := c.tell(k, len(o.data)+len(reply), func() {
 		k.used = time.Now()
 		switch verb {
 		case "-NAK":
@@ -50,7 +50,12 @@ func (c *conn) ack(o *operation) error {
 			k.acknowledge(offset)
 		}
 		if reply != "" && verb != "+NXT" {
-			k.progress.whenKept(func() { c.send(reply, nil, nil) })
+			size := int64(workBytes + len(reply))
+			if len(k.progress.answers) > 0 && k.state.Take(size) != nil {
+				c.send(reply, status("503"), nil)
+				return
+			}
+			k.progress.whenKept(size, func() { c.send(reply, nil, nil) })
 		}
 	})
 	if !taken {

@@ -112,7 +112,7 @@ func (c *conn) api(o *operation) {
 		case passed:
 			return
 		case err != nil && bytes.HasPrefix(o.subject, []byte(nextPrefix)):
-			c.later(q.askAgain)
+			q.later(0, q.askAgain)
 			return
 		case err != nil && f.answer == "": // the client would take JSON for a record
 			c.noResponders(o)
@@ -129,7 +129,7 @@ func (c *conn) api(o *operation) {
 		return
 	}
 	q.body = bytes.Clone(o.data)
-	c.later(q.run)
+	q.later(len(q.body), q.run)
 }
 
 func (q *call) run() {
@@ -244,11 +244,20 @@ func refuse(code, number int, format string, args ...any) *apiError {
 // mostCalls is how many requests of one client run at a time. The next one waits, and so does what the client sends after it.
 const mostCalls = 64
 
-// later runs f in another goroutine.
-func (c *conn) later(f func()) {
-	c.calls <- struct{}{}
-	c.server.done.Go(func() {
-		defer func() { <-c.calls }()
+// later runs f in another goroutine, or refuses the request if there is no room for it. f decodes so many bytes of JSON.
+func (q *call) later(bytes int, f func()) {
+	size := int64(callBytes + jsonFactor*bytes)
+	if err := q.transit.Take(size); err != nil {
+		if q.function.answer == "" { // the client would take JSON for a record
+			q.send(q.reply, status("500 "+err.Error()), nil)
+		} else {
+			q.respond(nil, err)
+		}
+		return
+	}
+	q.calls <- struct{}{}
+	q.server.done.Go(func() {
+		defer func() { q.transit.Add(-size); <-q.calls }()
 		f()
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -29,7 +30,13 @@ type conn struct {
 	route    *route // nil: it is a client's
 	open     bool   // the client may do everything
 
+	state   *quota.Account // subscriptions and links
+	transit *quota.Account // messages to streams, and requests
+	spare   *quota.Account // larger buffers, and capturing
+
 	// Only the reading goroutine uses these.
+	usual     int  // size of the buffer between large messages
+	crowded   bool // the last message to a stream found no room
 	options   options
 	unserved  int64 // bytes that the node counts for this connection
 	capturing capturing
@@ -74,6 +81,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
 		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
+	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
 	c.options = options{Verbose: true, Echo: true}
 	c.heard.Store(c.since.UnixNano())
 	c.outbox.init()
@@ -85,8 +93,10 @@ func (c *conn) read() {
 	defer c.end()
 	buf, have, need, filled := make([]byte, smallBuffer), 0, 1, false
 	for {
-		if need > len(buf) || filled && len(buf) < largeBuffer {
-			size := min(max(2*len(buf), need), max(need, largeBuffer))
+		if filled && c.usual < largeBuffer && (c.route != nil || c.spare.TakeSpare(int64(c.usual))) {
+			c.usual *= 2
+		}
+		if size := max(need, c.usual); size > len(buf) {
 			if !c.countUnserved(int64(size)) {
 				c.log.Info("connection closed: too many bytes of unfinished messages wait in this node")
 				return
@@ -114,8 +124,8 @@ func (c *conn) read() {
 			time.Sleep(pause)
 		}
 		have = copy(buf, buf[used:have])
-		if len(buf) > largeBuffer && need <= largeBuffer { // after a large message
-			buf = append(make([]byte, 0, largeBuffer), buf[:have]...)[:largeBuffer]
+		if len(buf) > c.usual && need <= c.usual { // after a large message
+			buf = append(make([]byte, 0, c.usual), buf[:have]...)[:c.usual]
 			c.countUnserved(0)
 		}
 		switch {
@@ -127,9 +137,9 @@ func (c *conn) read() {
 	}
 }
 
-// countUnserved tells the node how large the buffer of this connection is. Small ones do not count.
+// countUnserved tells the node how large the buffer of this connection is. One of the usual size does not count.
 func (c *conn) countUnserved(size int64) bool {
-	if size <= largeBuffer {
+	if size <= int64(c.usual) {
 		size = 0
 	}
 	more := size - c.unserved
@@ -281,6 +291,7 @@ func (c *conn) end() {
 	c.mu.Unlock()
 	for _, s := range subs {
 		c.server.drop(s)
+		c.state.Add(-s.size())
 	}
 	c.countUnserved(0)
 	c.eachLink((*link).finish)

@@ -2,6 +2,7 @@ package nats
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -23,6 +25,7 @@ type fakeNode struct {
 	secure   bool
 	most     int64 // bytes that may wait for a client
 	tight    bool  // no operation may be larger than a buffer
+	memory   int64 // limit of the node; 0: a GiB
 	limits   Limits
 	unsent   atomic.Int64
 	unserved atomic.Int64
@@ -33,7 +36,8 @@ type fakeNode struct {
 	may      func(action auth.Action, subjects []string) error
 }
 
-func (n *fakeNode) Limits() Limits { return n.limits }
+func (n *fakeNode) Memory() *quota.Memory { return quota.New(cmp.Or(n.memory, 1<<30)) }
+func (n *fakeNode) Limits() Limits        { return n.limits }
 func (n *fakeNode) Unsent(more int64) int64 {
 	n.unsent.Add(more)
 	return n.most
@@ -78,6 +82,11 @@ func serve(t *testing.T, n *fakeNode) *Server {
 	s := New(n, "test", zap.NewNop())
 	t.Cleanup(func() {
 		s.Close(t.Context())
+		for _, b := range s.memory.Budgets() {
+			if b.Used() != 0 {
+				t.Errorf("the node still counts %d bytes in %s", b.Used(), b.Name())
+			}
+		}
 		if left := n.unsent.Load(); left != 0 {
 			t.Errorf("the node still counts %d unsent bytes", left)
 		}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/quota"
 )
 
 // consumer delivers the records of a stream. One goroutine does all its work; others give it things to do with do.
@@ -19,6 +21,8 @@ type consumer struct {
 	shown   atomic.Pointer[consumerConfig] // config, for other goroutines
 	removed atomic.Bool                    // somebody has removed it, or it has expired
 	stopped chan struct{}                  // closed when it has ended
+	state   *quota.Account
+	transit *quota.Account // ahead and reader
 
 	inbox struct {
 		sync.Mutex
@@ -46,6 +50,9 @@ type consumer struct {
 	untold   Loss // no client knows of it yet
 	over     bool
 	resumed  uint64 // an earlier leader may have delivered the records below this offset
+
+	baseBytes  int64 // of the consumer with its settings
+	aheadBytes int64 // of ahead when it was read
 }
 
 // place is a position, for a client.
@@ -66,6 +73,7 @@ type delivery struct {
 func newConsumer(s *stream, c *consumerConfig, created time.Time) *consumer {
 	k := &consumer{stream: s, name: c.Name, config: c, created: created, pending: make(map[uint64]*delivery), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", s.log.Stream().Name), zap.String("consumer", c.Name))}
+	k.state, k.transit, k.baseBytes = s.server.consumers.Part(), s.server.memory.Transit.Open(), consumerBytes+c.size()
 	k.inbox.wake = make(chan struct{}, 1)
 	return k
 }
@@ -121,6 +129,7 @@ func (k *consumer) run() {
 			return
 		}
 		next := k.serve()
+		k.count()
 		timer.Reset(max(time.Until(next), 0))
 		select {
 		case <-k.inbox.wake:
@@ -148,6 +157,8 @@ func (k *consumer) stop() {
 		p.end(k.whyEnded())
 	}
 	k.waiting = nil
+	k.state.Close()
+	k.transit.Close()
 	if k.reader != nil {
 		k.reader.Close()
 	}
@@ -298,7 +309,7 @@ func (k *consumer) next() (r *record, left uint64) {
 			}
 			left = k.left()
 		} else {
-			if k.full() {
+			if k.full() || len(k.pending) > 0 && k.state.Take(deliveryBytes) != nil { // an ack makes room
 				return nil, 0
 			}
 			k.stream.mu.Lock()
@@ -412,12 +423,13 @@ func (k *consumer) fill(offset uint64) error {
 		k.reader.Seek(offset)
 		k.through = offset
 	}
-	k.ahead = nil
+	k.ahead, k.aheadBytes = nil, 0
 	for k.through <= offset {
 		before := k.through
 		next, err := k.reader.Next(func(r *Record) {
 			if r.Offset >= offset && k.cursor.want.matches(string(r.Subject)) {
 				k.ahead = append(k.ahead, copyOf(r))
+				k.aheadBytes += recordBytes + int64(sizeOf(r.Record))
 			}
 		})
 		if err != nil {

@@ -163,6 +163,9 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 	if err != nil {
 		return nil, err
 	}
+	if err := k.state.Take(k.baseBytes); err != nil {
+		return nil, err
+	}
 	err = s.look(func(x *index) {
 		k.cursor.want = newSelection(c.filters()...)
 		switch {
@@ -188,6 +191,7 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 		x.open(&k.cursor)
 	})
 	if err != nil {
+		k.state.Close()
 		return nil, err
 	}
 	s.mu.Lock()
@@ -404,6 +408,9 @@ func (k *consumer) reconfigure(c *consumerConfig) error {
 	if err := has.changes(c); err != nil {
 		return err
 	}
+	if err := k.state.Take(c.size() - has.size()); err != nil {
+		return err
+	}
 	if c.Durable != "" {
 		if _, err := k.stream.log.KeepConsumer(keptName(k.stream.log.Stream().Name, c.Name), 0, c.kept()); err != nil {
 			return err
@@ -413,7 +420,7 @@ func (k *consumer) reconfigure(c *consumerConfig) error {
 		}
 	}
 	if !k.ask(func() {
-		k.config = c
+		k.config, k.baseBytes = c, consumerBytes+c.size()
 		k.shown.Store(c)
 		k.stream.mu.Lock()
 		defer k.stream.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 )
 
 // index knows the subject of every record that clients of a stream can see. It needs about 4 bytes for a record, or none if thousands in a row have
-// the same subject, and 150 bytes for a subject. The caller guards it.
+// the same subject, and subjectBytes for a subject. The caller guards it.
 type index struct {
 	first  uint64 // offset of the first record of blocks[0]
 	next   uint64 // offset of the next record
@@ -18,6 +18,9 @@ type index struct {
 	seen   uint64   // records that clients can see
 	bytes  uint64   // their size
 	per    int      // how many records of each subject they can see; 0: all
+
+	nameBytes int64 // of the names of all subjects
+	mixed     int   // blocks that have each
 
 	deleted uint64 // retention has deleted or hidden all records below this offset
 
@@ -97,6 +100,7 @@ func (x *index) number(name string) (id uint32) {
 	}
 	x.names[id].name = name
 	x.byName[name] = id
+	x.nameBytes += int64(len(name))
 	return id
 }
 
@@ -114,11 +118,13 @@ func (x *index) put(id uint32) {
 		x.blocks = append(x.blocks, block{all: id})
 		if id == 0 {
 			x.blocks[len(x.blocks)-1].each = make([]uint32, 0, blockSize)
+			x.mixed++
 		}
 	}
 	b := &x.blocks[len(x.blocks)-1]
 	if b.each == nil && id != b.all {
 		b.open(at)
+		x.mixed++
 	}
 	if b.each != nil {
 		b.each = append(b.each, id)
@@ -160,6 +166,7 @@ func (x *index) hide(offset uint64) {
 	b := &x.blocks[i]
 	if b.each == nil {
 		b.open(int(min(x.next-x.first-i*blockSize, blockSize)))
+		x.mixed++
 	}
 	b.each[(offset-x.first)%blockSize] = 0
 	b.seen--
@@ -179,6 +186,7 @@ func (x *index) hide(offset uint64) {
 	switch {
 	case s.count == 0:
 		delete(x.byName, s.name)
+		x.nameBytes -= int64(len(s.name))
 		*s = subject{}
 		x.free = append(x.free, id)
 	case s.last == offset:
@@ -231,6 +239,9 @@ func (x *index) trim(to uint64) {
 		x.hide(at)
 	}
 	for len(x.blocks) > 1 && x.first+blockSize <= to {
+		if x.blocks[0].each != nil {
+			x.mixed--
+		}
 		x.blocks = slices.Delete(x.blocks, 0, 1)
 		x.first += blockSize
 	}

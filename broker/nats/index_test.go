@@ -99,6 +99,18 @@ func TestIndex(t *testing.T) {
 			if x.seen != uint64(len(all)) || len(all) > 0 && x.oldest() != all[0] {
 				t.Fatalf("seed %d: %d records from %d on, want %d", seed, x.seen, x.oldest(), len(all))
 			}
+			mixed, nameBytes := 0, 0
+			for _, b := range x.blocks {
+				if b.each != nil {
+					mixed++
+				}
+			}
+			for name := range x.byName {
+				nameBytes += len(name)
+			}
+			if x.mixed != mixed || x.nameBytes != int64(nameBytes) {
+				t.Fatalf("seed %d: %d blocks and %d bytes of names count, want %d and %d", seed, x.mixed, x.nameBytes, mixed, nameBytes)
+			}
 			count := uint64(0)
 			x.each(newSelection("a.*"), func(s *subject) { count += s.count })
 			some := m.matching(0, "a.*")

@@ -3,6 +3,7 @@ package nats
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/quota"
 )
 
 // link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
@@ -52,7 +55,7 @@ const (
 
 // elsewhere passes an operation on if another node leads its stream. It returns false if this node has to serve it. During an election it waits.
 //
-// Errors: *apiError if no leader can be reached.
+// Errors: *apiError if no leader can be reached; *quota.FullError.
 func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
 	for began := time.Now(); ; time.Sleep(leaderTime / 200) {
 		st := c.server.node.Catalog().Stream(stream)
@@ -71,6 +74,9 @@ func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
 			if l, err = c.link(address); err == nil {
 				l.pass(c, o)
 				return true, nil
+			}
+			if _, full := errors.AsType[*quota.FullError](err); full {
+				return false, err
 			}
 		}
 		if began.Sub(c.leaderless) < leaderTime || c.server.ctx.Err() != nil { // many operations may be behind this one: they do not all wait
@@ -102,6 +108,9 @@ func (c *conn) link(address string) (*link, error) {
 	if l != nil {
 		return l, nil
 	}
+	if err := c.state.Take(linkBytes); err != nil {
+		return nil, err
+	}
 	ctx, cancel := c.server.bounded()
 	defer cancel()
 	c.linking.Lock()
@@ -109,6 +118,7 @@ func (c *conn) link(address string) (*link, error) {
 	c.linking.Unlock()
 	socket, err := c.server.node.Dial(ctx, address, c.identity)
 	if err != nil {
+		c.state.Add(-linkBytes)
 		return nil, err
 	}
 	l = &link{socket: socket, mirrors: make(map[*subscription]*mirror), bySID: make(map[string]*mirror),
@@ -127,6 +137,7 @@ func (c *conn) link(address string) (*link, error) {
 		delete(c.to, address)
 		c.linking.Unlock()
 		l.endPulls()
+		c.state.Add(-linkBytes)
 	})
 	return l, nil
 }
@@ -238,11 +249,11 @@ func (c *conn) relay(l *link) error {
 			l.mu.Unlock()
 			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
 		case "MSG", "HMSG":
+			c.awaitRoom()
 			sid, m, err := readMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))
 			if err != nil {
 				return err
 			}
-			c.awaitRoom()
 			l.mu.Lock()
 			to := l.bySID[string(sid)]
 			l.mu.Unlock()

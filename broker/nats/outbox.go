@@ -55,6 +55,8 @@ func (c *conn) add(ahead *bool, put func([]byte) []byte) bool {
 	if c.ended {
 		return false
 	}
+	before := len(c.bytes)
+	c.bytes = put(c.bytes)
 	waits := int64(len(c.bytes) + c.writing)
 	more := waits - c.counted
 	if more < countStep && more > -countStep {
@@ -62,18 +64,17 @@ func (c *conn) add(ahead *bool, put func([]byte) []byte) bool {
 	}
 	c.counted += more
 	most := max(c.server.node.Unsent(more), c.least)
-	if waits > most {
-		c.ended = true
+	if waits > most && (most < maxPayload || int64(before+c.writing) > most) { // one message may exceed the limit, unless memory is short
+		c.bytes, c.ended = nil, true
 		go c.drop(ClosedUnread, "it does not read its messages fast enough")
 		return false
 	}
 	if ahead != nil && waits > most/4 && (c.began.IsZero() || time.Since(c.began) < hopeless) {
 		*ahead = true
 	}
-	if len(c.bytes) == 0 {
+	if before == 0 {
 		c.ready.Signal()
 	}
-	c.bytes = put(c.bytes)
 	return true
 }
 
@@ -106,8 +107,19 @@ func appendMessage(b []byte, sid string, m *message, head []byte) []byte {
 func (c *conn) write() {
 	defer c.finish()
 	var spare []byte
+	kept := 2 * smallBuffer // bytes that both buffers may have while nothing waits
 	for {
+		if cap(spare) > 2*largeBuffer {
+			spare = nil
+		}
 		c.out.Lock()
+		if size := cap(spare) + cap(c.bytes); len(c.bytes) == 0 && size > kept {
+			if c.spare.TakeSpare(int64(size - kept)) {
+				kept = size
+			} else {
+				spare, c.bytes = nil, nil
+			}
+		}
 		for len(c.bytes) == 0 && !c.ended {
 			c.ready.Wait()
 		}
@@ -115,9 +127,6 @@ func (c *conn) write() {
 		if len(b) == 0 {
 			c.out.Unlock()
 			return
-		}
-		if cap(spare) > 2*largeBuffer {
-			spare = nil
 		}
 		c.bytes, c.writing = spare[:0], len(b)
 		c.out.Unlock()

@@ -27,9 +27,10 @@ const keepInterval = 200 * time.Millisecond
 type progress struct {
 	id uint64 // of the consumer in the cluster; 0: it is not kept
 	update
-	answers []func() // to be called when finished is kept
-	due     time.Time
-	keeping bool
+	answers     []func() // to be called when finished is kept
+	answerBytes int64
+	due         time.Time
+	keeping     bool
 }
 
 // update is what the cluster does not know yet.
@@ -75,13 +76,14 @@ func (p *progress) done(offset uint64) {
 	p.changed(time.Now())
 }
 
-// whenKept calls f when everything that was done before is kept.
-func (p *progress) whenKept(f func()) {
+// whenKept calls f when everything that was done before is kept. f keeps so many bytes.
+func (p *progress) whenKept(bytes int64, f func()) {
 	if p.id == 0 || len(p.finished) == 0 && !p.keeping {
 		f()
 		return
 	}
 	p.answers = append(p.answers, f)
+	p.answerBytes += bytes
 	p.due = time.Now()
 }
 
@@ -106,7 +108,7 @@ func (p *progress) flush(k *consumer, now time.Time) {
 		return
 	}
 	u, answers, id := p.take(k), p.answers, p.id
-	p.answers, p.due, p.keeping = nil, time.Time{}, true
+	p.answers, p.answerBytes, p.due, p.keeping = nil, 0, time.Time{}, true
 	name := keptName(k.stream.log.Stream().Name, k.name)
 	k.stream.server.done.Go(func() {
 		err := u.store(k.stream.log, name, id)

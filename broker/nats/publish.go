@@ -18,6 +18,7 @@ import (
 type capturing struct {
 	catalog *cluster.State
 	known   map[string]*target // nil: no stream stores the subject
+	bytes   int64              // of known
 	linked  map[uint64]bool    // by id: streams whose messages go over a link, as one of them had to
 }
 
@@ -38,7 +39,8 @@ func (c *conn) target(subject []byte) *target {
 		return nil
 	}
 	if now := c.server.node.Catalog(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
-		c.capturing.catalog, c.capturing.known = now, make(map[string]*target)
+		c.capturing.catalog = now
+		c.forgetTargets()
 	}
 	t, known := c.capturing.known[string(subject)]
 	if known {
@@ -47,8 +49,19 @@ func (c *conn) target(subject []byte) *target {
 	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
 		t = &target{stream: st, config: configOf(st), refuse: served(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
 	}
+	size := int64(capturedBytes + len(subject))
+	if !c.spare.TakeSpare(size) { // the connection remembers at least the last subject
+		c.forgetTargets()
+		c.spare.Add(size)
+	}
+	c.capturing.bytes += size
 	c.capturing.known[string(subject)] = t
 	return t
+}
+
+func (c *conn) forgetTargets() {
+	c.spare.Add(-c.capturing.bytes)
+	c.capturing.known, c.capturing.bytes = make(map[string]*target), 0
 }
 
 // Headers with which a message can ask for something.
@@ -82,6 +95,7 @@ type publication struct {
 	publisher *client.Client
 	stream    *stream // nil: the node does not look at the stream for this message
 	admitted  int64   // with so many bytes it counts in stream.room; 0: it does not
+	size      int64   // with so many bytes it counts in conn.transit
 	repeated  bool    // the native client has once taken it for one of a deleted stream
 	kept      bool    // Message has bytes of its own
 }
@@ -115,9 +129,15 @@ func (c *conn) store(t *target, o *operation) {
 	if p.publisher, err = c.publisher(); err == nil && looks {
 		p.stream, err = c.server.openStream(t.stream)
 	}
+	if err == nil { // the native client has a copy of the message
+		p.size = int64(publicationBytes + len(o.reply) + 2*(len(o.subject)+len(o.head)+len(o.data)) + headerBytes*len(p.Headers))
+		err = c.takeTransit(p.size)
+	}
 	if err == nil && t.config.refusesNew() {
 		p.admitted = int64(len(o.subject) + len(o.head) + len(o.data))
-		err = p.stream.admit(t.config, p.Subject, p.admitted)
+		if err = p.stream.admit(t.config, p.Subject, p.admitted); err != nil {
+			c.transit.Add(-p.size)
+		}
 	}
 	if err != nil {
 		p.refuse(err)
@@ -276,6 +296,7 @@ func (p *publication) forgotten(offset uint64) (old bool) {
 
 // answer tells the client what has become of the message.
 func (p *publication) answer(ack client.Ack, err error) {
+	p.conn.transit.Add(-p.size)
 	if p.admitted > 0 {
 		p.stream.room.release(p.admitted)
 	}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"sync"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -55,10 +57,11 @@ func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, re
 		p.mu.Unlock()
 		if last && shared.client != nil {
 			_ = shared.client.Close() // waits for the last answers
+			c.server.memory.State.Add(-quota.ClientBytes)
 		}
 	}
 	if first {
-		shared.client, shared.err = c.server.node.Connect(ctx, c.identity)
+		shared.client, shared.err = c.server.connect(ctx, c.identity)
 		if shared.err != nil {
 			p.mu.Lock()
 			if p.open[key] == shared { // the next connection tries again
@@ -79,4 +82,16 @@ func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, re
 		return nil, nil, err
 	}
 	return shared.client, release, nil
+}
+
+// connect makes a native client if there is room for it.
+func (s *Server) connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
+	if err := s.memory.State.Take(quota.ClientBytes); err != nil {
+		return nil, err
+	}
+	c, err := s.node.Connect(ctx, id)
+	if err != nil {
+		s.memory.State.Add(-quota.ClientBytes)
+	}
+	return c, err
 }

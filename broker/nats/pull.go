@@ -98,7 +98,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		p.heartbeat = max(r.Heartbeat, time.Millisecond)
 		p.beat = now.Add(p.heartbeat)
 	}
-	if !k.do(func() { k.wait(p, &r) }) {
+	if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
 		p.end(k.whyEnded())
 	}
 }
@@ -126,6 +126,8 @@ func (k *consumer) wait(p *pull, r *pullRequest) {
 		p.end(fmt.Sprintf("409 Exceeded MaxRequestMaxBytes of %d", c.MaxBytes))
 	case len(k.waiting) >= c.MaxWaiting && !k.forget():
 		p.end("409 Exceeded MaxWaiting")
+	case len(k.waiting) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
+		p.end("409 Exceeded MaxWaiting: the node has no memory for more requests")
 	default:
 		k.waiting = append(k.waiting, p)
 	}

@@ -85,7 +85,7 @@ func (c *conn) flow(o *operation) error {
 	if err != nil {
 		return err
 	}
-	k.do(func() {
+	c.tell(k, len(subject), func() {
 		if k.push.asked == subject { // only a subscriber knows its last token
 			k.push.unread -= k.push.askedFor
 			k.push.asked, k.push.askedFor = "", 0

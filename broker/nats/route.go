@@ -14,6 +14,7 @@ import (
 // checks their rights, and counts their messages.
 type route struct {
 	ended chan struct{} // closed when the route has ended
+	full  bool          // the log says that subscriptions are left out; only the reading goroutine uses it
 
 	pinging sync.Mutex      // guards pongs; taken before conn.out
 	pongs   []chan struct{} // one for each ping without an answer, oldest first
@@ -29,6 +30,7 @@ const (
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
 	c.route, c.open = &route{ended: make(chan struct{})}, true
+	c.state = s.memory.State.OpenForPeer()
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
 	return c

@@ -49,7 +49,7 @@ func (r *router) add(s *subscription) {
 		below := l.next[token]
 		if below == nil {
 			below = new(level)
-			l.next[token] = below
+			l.next[strings.Clone(token)] = below // the level may outlive this filter
 		}
 		l = below
 	}

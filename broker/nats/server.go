@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 )
 
 // announced is the version of the NATS server that clients see. They choose their requests by it: below 2.10 they use older ones or refuse to
@@ -35,6 +36,9 @@ type Server struct {
 	router router
 	done   sync.WaitGroup
 
+	memory    *quota.Memory
+	consumers *quota.Account // one for all, so that together they leave room for other clients
+
 	mesh       mesh
 	tails      tails
 	publishers publishers
@@ -51,6 +55,8 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
+	s.memory = quota.Of(node)
+	s.consumers = s.memory.State.Open()
 	s.mesh.init(s)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
@@ -88,7 +94,7 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 // ServeInside serves a client of another node, which has found out who it is.
 func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
-	c.inside, c.rights = true, s.node.Rights(id)
+	c.inside, c.rights, c.state = true, s.node.Rights(id), s.memory.State.OpenForPeer()
 	c.open = c.rights == nil
 	c.connected.Store(true)
 	s.run(c)
@@ -107,6 +113,7 @@ func (s *Server) run(c *conn) {
 	writing.Go(c.write)
 	c.read()
 	writing.Wait()
+	c.spare.Close()
 }
 
 // info is what the server says first.

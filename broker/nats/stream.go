@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -14,6 +15,7 @@ import (
 type stream struct {
 	server *Server
 	log    Log
+	memory *quota.Account // the index
 	// followed is set if this node was seen to follow. Then the index may lack purges, so the node makes another one when it leads.
 	followed atomic.Bool
 	// deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
@@ -85,7 +87,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	if known != nil {
 		s.done.Go(known.close)
 	}
-	now := &stream{server: s, log: log}
+	now := &stream{server: s, log: log, memory: s.memory.Index.Open()}
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now
 	return now, nil
@@ -95,6 +97,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 func (s *stream) close() {
 	s.reading.Lock()
 	defer s.reading.Unlock()
+	s.memory.Close()
 	if s.reader != nil {
 		s.reader.Close()
 		s.reader = nil
@@ -120,6 +123,8 @@ func (s *stream) visible() (first, end uint64, err error) {
 }
 
 // look calls f with the index, which knows all records that are committed and visible. f must not block.
+//
+// Errors: those of the log; *quota.FullError if there is no room for the newest records.
 func (s *stream) look(f func(*index)) error {
 	s.reading.Lock()
 	defer s.reading.Unlock()
@@ -138,8 +143,13 @@ func (s *stream) look(f func(*index)) error {
 	if s.reader == nil {
 		s.reader = s.log.Reader(s.index.next)
 	}
+	var full error
 	for next := s.index.next; next < end; {
 		s.mu.Lock()
+		if full = s.memory.Take(s.index.size() + subjectBytes - s.memory.Held()); full != nil { // the records of one read come on top
+			s.mu.Unlock()
+			break
+		}
 		next, err = s.reader.Next(func(r *Record) {
 			if r.Offset < s.index.next {
 				return
@@ -165,6 +175,10 @@ func (s *stream) look(f func(*index)) error {
 	s.index.trim(first)
 	if most := keep.Retention.MaxRecords; most > 0 && s.index.seen > most && !s.config().refusesNew() {
 		s.index.limit(most)
+	}
+	s.memory.Set(s.index.size())
+	if full != nil {
+		return full
 	}
 	f(s.index)
 	return nil

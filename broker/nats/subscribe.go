@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"go.uber.org/zap"
+
 	"github.com/tidewire/tidewire/auth"
 )
 
@@ -28,6 +30,13 @@ func (c *conn) subscribe(o *operation) bool {
 		err = errSubscriptions
 	case !private(s.filter):
 		err = c.may(auth.Read, "", s.filter)
+	}
+	if err == nil {
+		err = c.state.Take(s.size())
+		if err != nil && c.route != nil && !c.route.full {
+			c.route.full = true
+			c.log.Warn("subscribers of another node miss messages: give all nodes the same memory.limit", zap.Error(err))
+		}
 	}
 	if err != nil {
 		c.violates("Subscription", s.filter, err)
@@ -105,6 +114,7 @@ func (c *conn) unsubscribe(s *subscription) {
 	c.mu.Unlock()
 	if known {
 		c.server.drop(s)
+		c.state.Add(-s.size())
 		c.eachLink(func(l *link) { l.forget(s) })
 	}
 }

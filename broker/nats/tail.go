@@ -69,6 +69,7 @@ func (t *tails) remove(s *subscription) {
 	if _, known := t.subs[s]; !known {
 		return
 	}
+	s.conn.state.Add(-followBytes * int64(s.follows()))
 	if delete(t.subs, s); len(t.subs) == 0 {
 		clear(t.known)
 	}
@@ -145,10 +146,19 @@ func (t *tails) followLocked(key partition, log Log, s *subscription, older bool
 		all = append(all, *old...)
 	}
 	all = slices.DeleteFunc(all, func(b begin) bool { return b.log.Gone() })
+	s.conn.state.Add(followBytes * int64(len(all)-s.follows()))
 	s.begins.Store(&all)
 	if first {
 		t.server.done.Go(func() { one.run(t.server) })
 	}
+}
+
+// follows returns from how many partitions the subscription gets new records.
+func (s *subscription) follows() int {
+	if all := s.begins.Load(); all != nil {
+		return len(*all)
+	}
+	return 0
 }
 
 func (t *tails) close() {
