@@ -246,9 +246,15 @@ func FromPositions(positions []Position) SubscribeOption {
 // Window limits how many bytes the nodes may send before the program has consumed them. Default
 // 4 MiB, or the node's limit if that is lower. If several nodes serve the subscription, they
 // share the window. When another node joins them, up to twice as much may arrive for a moment.
-func Window(bytes int) SubscribeOption {
-	return subscribeFunc(func(c *subscribeConfig) { c.window = bytes })
-}
+//
+// The result is also a ConsumerOption and a QueueOption, after a type assertion.
+func Window(bytes int) SubscribeOption { return windowOption(bytes) }
+
+type windowOption int
+
+func (w windowOption) subscribe(c *subscribeConfig) { c.window = int(w) }
+func (w windowOption) consumer(c *consumeConfig)    { c.window = int(w) }
+func (w windowOption) queue(c *consumeConfig)       { c.window = int(w) }
 
 // LentRecords makes records valid only until the next iteration, or until the function given to Each
 // returns. After that, the client overwrites Key, Value and the values of headers. To keep a record,
