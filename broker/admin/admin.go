@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -30,7 +31,8 @@ import (
 // Limits of the API.
 const (
 	maxReceive       = wire.MaxFilteredBatch + 64<<10 // bytes of one message to the node: the largest batch, or record with its subject and headers
-	maxStreams       = 100                            // calls at a time on one connection
+	streamWindow     = 256 << 10                      // bytes that the client of a call may send before the handler wants them
+	connWindow       = 4 << 20                        // the same for all calls of a connection; gRPC renews it as the bytes arrive
 	handshakeTimeout = 5 * time.Second                // from accept to the client's settings
 	defaultDeadline  = 30 * time.Second               // for calls without one
 	readBuffer       = 4 << 10                        // bytes read ahead of one connection: calls are small
@@ -151,15 +153,16 @@ func New(cfg Config) *Server {
 		records: rate.NewLimiter(recordRate, recordRate/10)}
 	s.ending, s.end = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
-		grpc.Creds(callers{}),
+		grpc.Creds(callers{quota.Of(cfg.Node)}),
 		grpc.InTapHandle(s.admit),
-		grpc.ReadBufferSize(readBuffer),
+		grpc.ReadBufferSize(0), // the meter has the buffer
 		grpc.ChainUnaryInterceptor(s.unary),
 		grpc.ChainStreamInterceptor(s.stream),
 		grpc.StatsHandler(connEnds{telemetry.ServerHandler()}),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(maxReceive),
-		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.StaticConnWindowSize(connWindow),
 		grpc.MaxHeaderListSize(16<<10),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
@@ -173,7 +176,7 @@ func New(cfg Config) *Server {
 	if cfg.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)
 	}
-	healthpb.RegisterHealthServer(s.grpc, s.health)
+	s.grpc.RegisterService(s.reads(healthpb.Health_ServiceDesc), s.health)
 	reflection.Register(s.grpc)
 	s.setHealth(healthpb.HealthCheckResponse_SERVING)
 	return s

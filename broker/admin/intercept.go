@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -56,13 +57,24 @@ func (s *Server) contained(method string, call func() error) (err error) {
 	return call()
 }
 
-// watching is a stream whose context also ends with the server.
+// watching is a stream whose context also ends with the server, and whose messages are counted.
 type watching struct {
 	grpc.ServerStream
 	ctx context.Context
 }
 
 func (w *watching) Context() context.Context { return w.ctx }
+
+func (w *watching) RecvMsg(m any) error {
+	return callOf(w.ctx).receive(w.ServerStream.RecvMsg, m.(proto.Message), nil)
+}
+
+func (w *watching) SendMsg(m any) error {
+	if err := callOf(w.ctx).answers(m, false); err != nil {
+		return err
+	}
+	return w.ServerStream.SendMsg(m)
+}
 
 // errEnding ends the stream of a client that watches when the server stops. The client watches again, and finds this node gone or back.
 var errEnding = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: "the node is stopping: watch again elsewhere or later"}
@@ -84,6 +96,9 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 		if err == nil {
 			answer, err = handler(ctx, request)
 			s.acted(id, info.FullMethod, request, err)
+		}
+		if c := callOf(ctx); c != nil && err == nil {
+			err = c.answers(answer, !onlyLooks(access[info.FullMethod]))
 		}
 		return s.status(info.FullMethod, request, err)
 	})

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/internal/explain"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -70,7 +71,13 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 	}
 	if calls != nil && (calls.Wait(wait) == nil || s.ending.Err() != nil) { // when the server ends, the handlers answer that the node stops
 		from.admitted++
-		return ctx, nil
+		c, err := from.meter.begin(sizeOfCall(info.Header))
+		if err != nil {
+			err = s.status(info.FullMethodName, nil, err)
+			s.observe(ctx, info.FullMethodName, began, err)
+			return nil, err
+		}
+		return context.WithValue(ctx, callKey{}, c), nil
 	}
 	s.observe(ctx, info.FullMethodName, began, refusal)
 	if from.refused++; from.closed() {
@@ -82,7 +89,8 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 // caller is a connection. Its calls find it in their context. Only the goroutine that reads the connection uses it.
 type caller struct {
 	conn              net.Conn
-	refused, admitted int // calls
+	meter             *meter // nil: the connection is not one of gRPC
+	refused, admitted int    // calls
 }
 
 func (*caller) AuthType() string { return "none" }
@@ -104,10 +112,11 @@ func callerOf(ctx context.Context) *caller {
 }
 
 // callers are the credentials of the server. They make a caller of each connection, and agree on nothing with the client.
-type callers struct{}
+type callers struct{ memory *quota.Memory }
 
-func (callers) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return c, &caller{conn: c}, nil
+func (c callers) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	m := newMeter(conn, c.memory)
+	return m, &caller{conn: conn, meter: m}, nil
 }
 
 func (callers) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {

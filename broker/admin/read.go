@@ -13,7 +13,7 @@ import (
 )
 
 // A request that does not decode is the caller's mistake. gRPC would answer it as INTERNAL, as if the node had failed, and would not ask an
-// interceptor. So codec takes the requests of our services as bytes, and reads decodes them.
+// interceptor. So codec takes the requests of our services as bytes, and call.receive decodes them.
 
 // body is a request that is not decoded.
 type body []byte
@@ -41,13 +41,8 @@ func (s *Server) reads(service grpc.ServiceDesc) *grpc.ServiceDesc {
 		m.Handler = func(srv any, ctx context.Context, take func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 			return handle(srv, ctx, func(request any) error {
 				began := time.Now()
-				var b body
-				if err := take(&b); err != nil {
-					return err
-				}
-				err := proto.Unmarshal(b, request.(proto.Message))
-				if err != nil { // for example, a name in it is not UTF-8
-					err = s.status(method, nil, badField("request", "cannot be read: %v", err))
+				err := s.status(method, nil, callOf(ctx).receive(take, request.(proto.Message), time.After(defaultDeadline)))
+				if err != nil {
 					s.observe(ctx, method, began, err)
 				}
 				return err
