@@ -1,6 +1,7 @@
 package console
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,12 +16,18 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
 	// mostRequestBytes has room for the largest record in base64.
 	mostRequestBytes = 2 * wire.MaxBatch
+	// elementBytes is about what an object or an element of a list needs when it is decoded.
+	elementBytes = 64
+	// smallAnswer is up to how many bytes an answer is never refused. It may say that something was changed.
+	smallAnswer = 64 << 10
 	// callTimeout ends a call early enough that package web still sends its answer.
 	callTimeout = 15 * time.Second
 )
@@ -40,8 +47,13 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		return
 	}
 	request := call.request()
-	err := decode(http.MaxBytesReader(w, r.Body, mostRequestBytes), request)
-	if _, large := errors.AsType[*http.MaxBytesError](err); large {
+	held := c.memory.Transit.Open()
+	defer held.Close()
+	err := decode(counted{http.MaxBytesReader(w, r.Body, mostRequestBytes), held}, request)
+	if _, full := errors.AsType[*quota.FullError](err); full {
+		refuseFull(w, err)
+		return
+	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
 		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: a record has room in 1 MiB"})
 		return
 	} else if err != nil {
@@ -58,7 +70,35 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	if m, ok := result.(proto.Message); ok {
 		result = message{m}
 	}
-	answer(w, http.StatusOK, result)
+	body, err := json.Marshal(result)
+	if err != nil {
+		answer(w, http.StatusInternalServerError, failure{Message: "the answer cannot be encoded: " + err.Error()})
+		return
+	}
+	if err := held.Take(int64(len(body)) - held.Held()); err != nil && len(body) > smallAnswer {
+		refuseFull(w, err)
+		return
+	}
+	send(w, http.StatusOK, body)
+}
+
+// counted reads JSON, and counts the memory that decoding it needs.
+type counted struct {
+	from io.Reader
+	held *quota.Account
+}
+
+func (c counted) Read(b []byte) (int, error) {
+	n, err := c.from.Read(b)
+	elements := bytes.Count(b[:n], []byte(",")) + bytes.Count(b[:n], []byte("{"))
+	if full := c.held.Take(int64(2*n + elementBytes*elements)); full != nil {
+		return 0, full
+	}
+	return n, err
+}
+
+func refuseFull(w http.ResponseWriter, err error) {
+	answer(w, http.StatusTooManyRequests, failure{Message: err.Error(), ID: explain.Wire(uint16(wire.CodeOverloaded)).String()})
 }
 
 func decode(from io.Reader, request any) error {
@@ -111,12 +151,12 @@ func fail(w http.ResponseWriter, s *status.Status) {
 	answer(w, code, f)
 }
 
-func answer(w http.ResponseWriter, code int, v any) {
-	body, err := json.Marshal(v)
-	if err != nil {
-		answer(w, http.StatusInternalServerError, failure{Message: "the answer cannot be encoded: " + err.Error()})
-		return
-	}
+func answer(w http.ResponseWriter, code int, f failure) {
+	body, _ := json.Marshal(f) // strings always encode
+	send(w, code, body)
+}
+
+func send(w http.ResponseWriter, code int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	_, _ = w.Write(body) // the browser may have gone

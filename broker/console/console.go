@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
 )
@@ -44,15 +45,16 @@ type Settings struct {
 
 // Console implements web.Console.
 type Console struct {
-	node  Node
-	admin *admin.Server
-	log   *logapi.Service
-	calls map[string]call
+	node   Node
+	admin  *admin.Server
+	log    *logapi.Service
+	calls  map[string]call
+	memory *quota.Memory
 }
 
 // New makes a console.
 func New(node Node, api *admin.Server, log *logapi.Service) *Console {
-	c := &Console{node: node, admin: api, log: log}
+	c := &Console{node: node, admin: api, log: log, memory: quota.Of(node)}
 	c.calls = c.allCalls()
 	return c
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -38,6 +39,7 @@ type shared struct {
 // clients are the shared clients.
 type clients struct {
 	connect func(context.Context, *auth.Identity) (*client.Client, error)
+	state   *quota.Budget // has quota.ClientBytes for each client in open
 
 	mu     sync.Mutex // guards the fields below, and calls and idle of all clients
 	open   map[key]*shared
@@ -55,6 +57,10 @@ func (c *clients) acquire(ctx context.Context, id *auth.Identity) (_ *client.Cli
 	}
 	s := c.open[k]
 	if s == nil {
+		if err := c.state.Take(quota.ClientBytes); err != nil {
+			c.mu.Unlock()
+			return nil, nil, err
+		}
 		s = &shared{ready: make(chan struct{})}
 		c.open[k] = s
 		as := *id
@@ -101,6 +107,7 @@ func (c *clients) release(k key, s *shared) {
 	}
 	if wait == 0 {
 		delete(c.open, k)
+		c.state.Add(-quota.ClientBytes)
 		return
 	}
 	s.idle = time.AfterFunc(wait, func() { c.expire(k, s) })
@@ -114,6 +121,7 @@ func (c *clients) expire(k key, s *shared) {
 		return
 	}
 	delete(c.open, k)
+	c.state.Add(-quota.ClientBytes)
 	c.ending.Add(1)
 	c.mu.Unlock()
 	defer c.ending.Done()
@@ -135,6 +143,7 @@ func (c *clients) close() {
 		}
 		c.ending.Go(s.disconnect)
 	}
+	c.state.Add(-quota.ClientBytes * int64(len(c.open)))
 	clear(c.open)
 	c.mu.Unlock()
 	c.ending.Wait()

@@ -65,7 +65,7 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (*logv1.
 	}
 	options := []client.FetchOption{start}
 	if r.MaxBytes > 0 {
-		options = append(options, client.MaxBytes(int(r.MaxBytes)))
+		options = append(options, client.MaxBytes(int(min(r.MaxBytes, responseBytes))))
 	}
 	if wait := r.MaxWait.AsDuration(); wait < 0 || wait > longestWait {
 		return nil, badField("max_wait", fmt.Sprintf("%s is not between 0 and %s", wait, longestWait))

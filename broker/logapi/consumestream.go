@@ -10,12 +10,19 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
 // window is how many bytes the nodes may send ahead to the client of one ConsumeStream.
 const window = 256 << 10
+
+// About how many bytes a ConsumeStream keeps.
+const (
+	readerBytes   = quota.ClientBytes + window + feedBytes
+	positionBytes = 128 // for each position in the first request
+)
 
 // source is what a ConsumeStream reads from.
 type source interface {
@@ -71,6 +78,12 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 	if first.err != nil {
 		return first.err
 	}
+	state, transit := s.readers.Part(), s.memory.Transit.Open()
+	defer state.Close()
+	defer transit.Close()
+	if err := state.Take(int64(readerBytes + positionBytes*len(first.request.Positions))); err != nil {
+		return err
+	}
 	c, err := s.connect(ctx, admin.Caller(ctx))
 	if err != nil {
 		return err
@@ -80,7 +93,7 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 	defer c.Close()
 	defer cancel()
 	f := newFeed(first.request.Credit)
-	from, err := open(ctx, c, first.request, f, reading.Go)
+	from, err := open(ctx, c, first.request, f, transit, reading.Go)
 	if err != nil {
 		return err
 	}
@@ -123,9 +136,9 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 }
 
 // open begins to read what the first request asks for. spawn starts a goroutine that the call waits for.
-func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, spawn func(func())) (source, error) {
+func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *quota.Account, spawn func(func())) (source, error) {
 	if r.Queue != "" {
-		return openQueue(ctx, c, r, f)
+		return openQueue(ctx, c, r, f, transit)
 	}
 	if r.Consumer != "" {
 		if len(r.Positions) > 0 {
@@ -135,7 +148,7 @@ func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, 
 		if err != nil {
 			return nil, err
 		}
-		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, start, client.ManualCommit())
+		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, start, client.ManualCommit(), client.Window(window).(client.ConsumerOption))
 		if err != nil {
 			return nil, openError(err)
 		}

@@ -100,6 +100,11 @@ func (s *Service) GetHistory(r *logv1.GetHistoryRequest, stream grpc.ServerStrea
 		all, err = store.History(stream.Context(), key)
 		return err
 	})
+	held := s.memory.Transit.Open()
+	defer held.Close()
+	for i := 0; i < len(all) && err == nil; i++ {
+		err = held.Take(int64(len(all[i].Value)))
+	}
 	for i := 0; i < len(all) && err == nil; i++ {
 		err = stream.Send(&logv1.GetHistoryResponse{Entry: entryOf(&all[i])})
 	}

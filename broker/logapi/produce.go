@@ -8,8 +8,10 @@ import (
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -73,10 +75,20 @@ const (
 	mostUnanswered      = 16 << 10
 )
 
+// fewUnansweredBytes is how many bytes a ProduceStream may have without an answer if the node is short of memory.
+const fewUnansweredBytes = 256 << 10
+
+// About how many bytes a record and a header need besides their contents.
+const (
+	recordBytes = 256
+	headerBytes = 48
+)
+
 // production is the state of one ProduceStream. A goroutine reads the requests and publishes, and the handler sends the acknowledgements.
 type production struct {
-	wake chan struct{} // tells the handler that something has changed
-	room chan struct{} // tells the reader that there is room again
+	wake    chan struct{}  // tells the handler that something has changed
+	room    chan struct{}  // tells the reader that there is room again
+	transit *quota.Account // the records without an answer
 
 	mu         sync.Mutex // guards the fields below
 	acks       []*logv1.Ack
@@ -105,7 +117,7 @@ func (s *Service) ProduceStream(stream grpc.BidiStreamingServer[logv1.ProduceStr
 		return err
 	}
 	defer release()
-	p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+	p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: s.memory.Transit.Open()}
 	go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
 	draining := s.draining
 	for {
@@ -152,7 +164,7 @@ func (p *production) read(ctx context.Context, c *client.Client, stream grpc.Bid
 
 // publish publishes one record when there is room for it. It returns false if the call takes no more.
 func (p *production) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
-	size := len(m.GetKey()) + len(m.GetValue())
+	size := proto.Size(m)
 	if !p.begin(ctx, size) {
 		return false
 	}
@@ -166,6 +178,7 @@ func (p *production) publish(ctx context.Context, c *client.Client, number uint6
 	return true
 }
 
+// begin waits until there is room for a record. It waits only for this call's records, and for its client to read their acknowledgements.
 func (p *production) begin(ctx context.Context, size int) bool {
 	for {
 		p.mu.Lock()
@@ -173,7 +186,7 @@ func (p *production) begin(ctx context.Context, size int) bool {
 		case p.ended:
 			p.mu.Unlock()
 			return false
-		case p.unanswered == 0 || p.unanswered < mostUnanswered && p.bytes+size <= mostUnansweredBytes:
+		case p.unanswered+len(p.acks) < mostUnanswered && p.takeLocked(size):
 			p.unanswered++
 			p.bytes += size
 			p.mu.Unlock()
@@ -188,11 +201,25 @@ func (p *production) begin(ctx context.Context, size int) bool {
 	}
 }
 
+// takeLocked counts a record if there is room for it. There always is for one, as its request has found room.
+func (p *production) takeLocked(size int) bool {
+	bytes := int64(recordBytes + size)
+	switch {
+	case p.unanswered == 0:
+		p.transit.Add(bytes)
+		return true
+	case p.transit.Held() < fewUnansweredBytes:
+		return p.bytes+size <= mostUnansweredBytes && p.transit.Take(bytes) == nil
+	}
+	return p.bytes+size <= mostUnansweredBytes && p.transit.TakeSpare(bytes)
+}
+
 // answered notes the result of one record.
 func (p *production) answered(number uint64, size int, ack *client.Ack, err error) {
 	p.mu.Lock()
 	p.unanswered--
 	p.bytes -= size
+	p.transit.Add(-int64(recordBytes + size))
 	if err == nil {
 		p.acks = append(p.acks, ackOf(number, ack))
 	} else {
@@ -231,5 +258,6 @@ func (p *production) take() (acks []*logv1.Ack, done bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	acks, p.acks = p.acks, nil
+	signal(p.room)
 	return acks, p.ended && p.unanswered == 0, p.err
 }

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -38,6 +39,8 @@ type Service struct {
 
 	node     Node
 	log      *zap.Logger
+	memory   *quota.Memory
+	readers  *quota.Account // one for all ConsumeStreams, so that together they leave room for other clients
 	clients  clients
 	watch    watch
 	searches chan struct{} // holds one item for each search that runs
@@ -48,6 +51,9 @@ type Service struct {
 // New makes a service.
 func New(node Node, log *zap.Logger) *Service {
 	s := &Service{node: node, log: log, searches: make(chan struct{}, mostSearches), draining: make(chan struct{})}
+	s.memory = quota.Of(node)
+	s.readers = s.memory.State.Open()
+	s.clients.state = &s.memory.State
 	s.clients.open = make(map[key]*shared)
 	s.clients.connect = s.connect
 	s.watch.node = node
@@ -77,7 +83,8 @@ func (s *Service) stopping() bool {
 
 // connect makes a client with an identity.
 func (s *Service) connect(ctx context.Context, id *auth.Identity) (*client.Client, error) {
-	c, err := client.Connect(ctx, s.node.Address(), client.WithDialer(s.node.DialAs(*id)), client.WithName("LogService"), client.WithCloseTimeout(closeTimeout))
+	c, err := client.Connect(ctx, s.node.Address(), client.WithDialer(s.node.DialAs(*id)), client.WithName("LogService"), client.WithCloseTimeout(closeTimeout),
+		client.WithMaxInFlight(int(min(s.memory.Transit.Limit()/2, 64<<20)))) // it also keeps the records of calls that were cancelled
 	return c, wireError(err)
 }
 

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	client "github.com/tidewire/tidewire/client/go"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -17,7 +18,8 @@ import (
 // The credit of the feed is how many records the caller may have in addition to those that it has. worker takes a record from the queue only if
 // there is credit, so that no record waits here while another program could process it.
 type worker struct {
-	queue *client.Queue
+	queue   *client.Queue
+	transit *quota.Account // open
 
 	mu   sync.Mutex // guards the fields below
 	last uint64     // number of the last delivery
@@ -28,7 +30,7 @@ type worker struct {
 const ahead = 100
 
 // openQueue joins the queue that the first request names.
-func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed) (source, error) {
+func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *quota.Account) (source, error) {
 	if r.Consumer != "" {
 		return nil, badField("queue", "a call reads from a queue or from a consumer, not from both")
 	}
@@ -41,7 +43,7 @@ func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequ
 	}
 	credit := max(r.Credit, 1)
 	f.limit(credit)
-	options := []client.QueueOption{start, client.MaxInFlight(int(min(credit, mostUnanswered)))}
+	options := []client.QueueOption{start, client.MaxInFlight(int(min(credit, mostUnanswered))), client.Window(window).(client.QueueOption)}
 	if credit < ahead {
 		options = append(options, client.OnDemand())
 	}
@@ -60,7 +62,7 @@ func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequ
 		}
 		return nil, err
 	}
-	return &worker{queue: q, open: make(map[uint64]client.Delivery)}, nil
+	return &worker{queue: q, transit: transit, open: make(map[uint64]client.Delivery)}, nil
 }
 
 func (w *worker) read(ctx context.Context, f *feed) {
@@ -76,6 +78,11 @@ func (w *worker) read(ctx context.Context, f *feed) {
 			continue
 		}
 		rec := recordOf(&d.Record)
+		d.Value = nil
+		d.Record = d.Clone() // without the memory that the record shares with others
+		if last = w.transit.Take(sizeOfDelivery(&d)); last != nil {
+			break
+		}
 		w.mu.Lock()
 		w.last++
 		w.open[w.last] = d
@@ -86,6 +93,15 @@ func (w *worker) read(ctx context.Context, f *feed) {
 		}
 	}
 	f.end(wireError(last))
+}
+
+// sizeOfDelivery returns about how many bytes a delivery in worker.open has.
+func sizeOfDelivery(d *client.Delivery) int64 {
+	size := recordBytes + len(d.Key)
+	for name, value := range d.Headers() {
+		size += headerBytes + len(name) + len(value)
+	}
+	return int64(size)
 }
 
 func (w *worker) request(_ context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
@@ -131,6 +147,7 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 		return badField("answers.outcome", "an answer says what has become of the record: done, retry, reject or extend")
 	}
 	delete(w.open, a.Delivery)
+	w.transit.Add(-sizeOfDelivery(&d))
 	f.give(1)
 	return nil
 }
