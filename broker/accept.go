@@ -315,7 +315,7 @@ func (n *Node) listen() (err error) {
 		return err
 	}
 	n.accepting, n.addr, n.address = newAcceptor(n, l), l.Addr(), l.Addr().String()
-	if n.peers != nil || n.config().Advertise != "" {
+	if n.clustered || n.config().Advertise != "" {
 		n.address = n.advertised()
 	}
 	n.engine, err = gnet.NewClient(&server{node: n},

@@ -37,7 +37,7 @@ func (n *Node) accessChanged() {
 	default:
 		return // open calls it when the catalog is open
 	}
-	if n.certs == nil || n.peers != nil && !n.guard.current.Load() {
+	if n.certs == nil || n.clustered && !n.guard.current.Load() {
 		return // rulesKnown calls it later
 	}
 	n.guard.mu.Lock()

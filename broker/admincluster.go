@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
@@ -14,9 +13,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
-
-// statusTime is how long another node may take to report its status. A node that does not answer in time is listed as not reachable.
-const statusTime = 2 * time.Second
 
 // nodeStatus is what a node tells the other nodes about itself.
 type nodeStatus struct {
@@ -67,34 +63,27 @@ func (n *Node) status(request statusRequest) nodeStatus {
 type adminCluster struct{ n *Node }
 
 // statuses asks every node for its status. Nodes that do not answer in time are left out.
-func (a *adminCluster) statuses(ctx context.Context, state *cluster.State) map[uint64]nodeStatus {
-	return a.n.askStatuses(ctx, state, statusRequest{})
+func (n *Node) statuses(ctx context.Context, state *cluster.State) map[uint64]nodeStatus {
+	return n.askStatuses(ctx, state, statusRequest{})
 }
 
+// askStatuses is statuses with a request.
 func (n *Node) askStatuses(ctx context.Context, state *cluster.State, request statusRequest) map[uint64]nodeStatus {
-	found := map[uint64]nodeStatus{n.identity.Node: n.status(request)}
-	if n.peers == nil {
-		return found
-	}
 	ctx, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for id, m := range state.Nodes {
-		if id == n.identity.Node {
-			continue
+	found := make(map[uint64]nodeStatus)
+	for r := range askAll[nodeStatus](ctx, n.peers, n.peers.everyone(state), askStatus, request) {
+		if r.Err == nil && r.Node != 0 {
+			found[r.Node] = r.Reply
 		}
-		asked.Go(func() {
-			var s nodeStatus
-			if err := n.peers.ask(ctx, m.Server(), askStatus, request, &s); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				found[id] = s
-			}
-		})
 	}
-	asked.Wait()
 	return found
+}
+
+// answerForOperators has the node answer what other nodes ask for an operator.
+func (n *Node) answerForOperators() {
+	handle(n.peers, askStatus, func(_ context.Context, r statusRequest) (nodeStatus, error) { return n.status(r), nil })
+	handle(n.peers, askPulse, n.answerPulse)
 }
 
 // Cluster implements admin.Cluster.
@@ -102,7 +91,7 @@ func (a *adminCluster) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 	n := a.n
 	state := n.catalog.State()
 	info := admin.ClusterInfo{ID: n.identity.ClusterHex, Rebalancing: state.Rebalance, Leaderless: make(map[uint64]bool)}
-	statuses := a.statuses(ctx, state)
+	statuses := a.n.statuses(ctx, state)
 	ends := make(map[uint64]uint64) // how far any replica of a group reaches
 	for _, s := range statuses {
 		for _, r := range s.Replicas {
@@ -124,10 +113,8 @@ func (a *adminCluster) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 		}
 	}
 	heard := make(map[raft.ServerID]time.Time)
-	if n.peers != nil {
-		for _, l := range n.peers.mux.Links() {
-			heard[l.To] = l.Heard
-		}
+	for _, l := range n.peers.links() {
+		heard[l.To] = l.Heard
 	}
 	members := state.Nodes
 	if len(members) == 0 { // a lone node does not announce itself
@@ -210,7 +197,7 @@ func (n *Node) roleOf(g *raft.Group, server raft.ServerID) string {
 
 // Replicas implements admin.Cluster.
 func (a *adminCluster) Replicas(ctx context.Context, st *cluster.Stream) [][]admin.Replica {
-	replicas := replicasOf(a.statuses(ctx, a.n.catalog.State()))
+	replicas := replicasOf(a.n.statuses(ctx, a.n.catalog.State()))
 	out := make([][]admin.Replica, len(st.Partitions))
 	for i, p := range st.Partitions {
 		on := replicas[p.Group]
@@ -250,7 +237,7 @@ func (a *adminCluster) Transfer(ctx context.Context, r admin.TransferRequest) (m
 	}
 	leaders := make(map[uint64]raft.ServerID)
 	terms := make(map[uint64]uint64)
-	for _, s := range a.statuses(ctx, state) {
+	for _, s := range a.n.statuses(ctx, state) {
 		for _, p := range s.Replicas {
 			if p.Leader != "" && p.Term >= terms[p.Group] {
 				leaders[p.Group], terms[p.Group] = p.Leader, p.Term
@@ -277,13 +264,7 @@ func (a *adminCluster) Transfer(ctx context.Context, r admin.TransferRequest) (m
 		if !slices.Contains(nodes, r.To) {
 			target = ""
 		}
-		request := transferRequest{Group: group, To: target}
-		if leader == n.server {
-			err = n.transferHere(ctx, request)
-		} else {
-			err = n.peers.ask(ctx, leader, askTransfer, request, nil)
-		}
-		if err != nil {
+		if err := n.peers.ask(ctx, leader, askTransfer, transferRequest{Group: group, To: target}, nil); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", what, err))
 			return
 		}

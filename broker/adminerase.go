@@ -145,7 +145,7 @@ func (n *Node) unfinished(ctx context.Context, p *partition) (out []admin.Erasur
 	if len(all) == 0 {
 		return nil
 	}
-	replicas := n.askErased(ctx, p)
+	replicas := n.erasuresOfAll(ctx, p)
 	for _, e := range all {
 		one := admin.Erasure{ID: e.ID, Partition: p.number, Below: uint64(e.Below), Began: e.Began}
 		for server, r := range replicas {
@@ -164,41 +164,29 @@ func (n *Node) unfinished(ctx context.Context, p *partition) (out []admin.Erasur
 
 // everywhere asks all nodes, each for the partitions that it leads. The error says what went wrong on some; the answers of the others are
 // valid.
-func (a *adminErasures) everywhere(ctx context.Context, r eraseRequest) (all eraseAnswer, err error) {
+func (a *adminErasures) everywhere(ctx context.Context, request eraseRequest) (all eraseAnswer, err error) {
 	n := a.n
-	var mu sync.Mutex
-	var errs []error
-	var asked sync.WaitGroup
-	add := func(who string, one eraseAnswer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		all.Led, all.Erasures = append(all.Led, one.Led...), append(all.Erasures, one.Erasures...)
+	for r := range askAll[eraseAnswer](ctx, n.peers, n.peers.everyone(n.catalog.State()), askErase, request) {
+		all.Led, all.Erasures = append(all.Led, r.Reply.Led...), append(all.Erasures, r.Reply.Erasures...)
+		if r.Err == nil && r.Reply.Refused != nil {
+			r.Err = r.Reply.Refused
+		}
+		if r.Err != nil && !errors.Is(r.Err, raft.ErrNoPeer) { // a node that is down leads nothing
+			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
+		}
+	}
+	return all, err
+}
+
+// answerForErasures has the node answer askErase.
+func (n *Node) answerForErasures() {
+	handle(n.peers, askErase, func(ctx context.Context, r eraseRequest) (eraseAnswer, error) {
+		a, err := n.eraseHere(ctx, r)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", who, err))
+			a.Refused = n.wireError(err)
 		}
-	}
-	if n.peers != nil {
-		for id, m := range n.catalog.State().Nodes {
-			if id == n.identity.Node {
-				continue
-			}
-			asked.Go(func() {
-				var one eraseAnswer
-				err := n.peers.ask(ctx, m.Server(), askErase, r, &one)
-				if errors.Is(err, raft.ErrNoPeer) { // it leads nothing
-					return
-				}
-				if err == nil && one.Refused != nil {
-					err = one.Refused
-				}
-				add(fmt.Sprintf("node %d", id), one, err)
-			})
-		}
-	}
-	one, err := n.eraseHere(ctx, r)
-	add("this node", one, err)
-	asked.Wait()
-	return all, errors.Join(errs...)
+		return a, nil
+	})
 }
 
 // Erase implements admin.Erasures.

@@ -57,7 +57,7 @@ func (a *adminCluster) Rebalance(ctx context.Context, on, check bool) (ahead []c
 // Moves implements admin.Mover.
 func (a *adminCluster) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []admin.Move, left admin.Work) {
 	state := a.n.catalog.State()
-	replicas := replicasOf(a.statuses(ctx, state))
+	replicas := replicasOf(a.n.statuses(ctx, state))
 	left.Partitions = len(ahead)
 	targets := make(map[uint64][]uint64, len(ahead))
 	for _, m := range ahead {

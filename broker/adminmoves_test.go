@@ -111,7 +111,7 @@ func TestDrainAndRebalanceByAdmin(t *testing.T) {
 	}
 	eventually(t, "the rebalance ends", func() bool { return !nodes[1].catalog.State().Rebalance })
 	state := nodes[1].catalog.State()
-	if !inPlace(state, (&adminCluster{nodes[1]}).statuses(t.Context(), state)) {
+	if !inPlace(state, nodes[1].statuses(t.Context(), state)) {
 		t.Error("the rebalance has ended, but not all replicas vote, or not all preferred leaders lead")
 	}
 }

@@ -3,11 +3,11 @@ package broker
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
 )
 
 // update has the partition serve st, unless the partition already serves a later change of the stream. It returns what the partition served
@@ -145,23 +145,35 @@ func (n *Node) updateStream(ctx context.Context, name string, update cluster.Str
 // updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them
 // would refuse records with new subjects. It does not wait for a node that cannot be reached.
 func (n *Node) updateElsewhere(ctx context.Context, st *cluster.Stream) {
-	if n.peers == nil {
-		return
+	var servers []raft.ServerID
+	for id, m := range n.catalog.State().Nodes {
+		if id != n.identity.Node && slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return slices.Contains(p.Nodes, id) }) {
+			servers = append(servers, m.Server())
+		}
 	}
+	n.awaitUpdate(ctx, servers, st.ID)
+}
+
+// awaitUpdate waits until servers know the catalog as it is now, and serve the stream with this id accordingly.
+func (n *Node) awaitUpdate(ctx context.Context, servers []raft.ServerID, stream uint64) {
 	ctx, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
-	var asked sync.WaitGroup
-	for id, m := range n.catalog.State().Nodes {
-		if id == n.identity.Node || !slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return slices.Contains(p.Nodes, id) }) {
-			continue
+	for r := range askAll[nothing](ctx, n.peers, servers, askUpdate, stream) {
+		if r.Err != nil {
+			n.log.Debug("another node learns of a change later", zap.Uint64("node", r.Node), zap.Error(r.Err))
 		}
-		asked.Go(func() {
-			if err := n.peers.ask(ctx, m.Server(), askUpdate, st.ID, nil); err != nil {
-				n.log.Debug("another node may take over an update later", zap.Uint64("node", id), zap.Error(err))
-			}
-		})
 	}
-	asked.Wait()
+}
+
+// answerUpdate answers askUpdate.
+func (n *Node) answerUpdate(ctx context.Context, stream uint64) (nothing, error) {
+	if err := n.catalog.Confirm(ctx); err != nil {
+		return nothing{}, err
+	}
+	if st := n.catalog.State().Streams[stream]; st != nil {
+		n.streamUpdated(st)
+	}
+	return nothing{}, nil
 }
 
 // undeleteStream makes a deleted stream live again in the catalog, if the node has room for it. revive starts its partitions.

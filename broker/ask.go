@@ -2,170 +2,15 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
-
-// The questions that nodes ask each other beside Raft (Mux.Ask): what each sends, and the answer. Numbers are never used again.
-const (
-	askSuspects uint8 = 1 // a server's name; 1 if this node has lost it too, else 0
-	askReplicas uint8 = 2 // replicasRequest; []replicaState
-	askStatus   uint8 = 3 // statusRequest; nodeStatus
-	askTransfer uint8 = 4 // transferRequest; nothing
-	askClock    uint8 = 5 // nothing; its clock, Unix ms
-	askUpdate   uint8 = 6 // a stream's id; nothing, when the node serves the stream as it is at present
-	askReadable uint8 = 7 // readableRequest; whether the replica can read these records
-	askPublish  uint8 = 8 // publishRequest; nothing, when the record is stored
-
-	askErase  uint8 = 15 // eraseRequest; eraseAnswer, for the partitions that this node leads
-	askErased uint8 = 16 // the number of a group; replicaErasures
-
-	askConsumers uint8 = 9 // consumersRequest; []consumerState, for the partitions that this node leads
-
-	askSees   uint8 = 17 // seeRequest; why the store of this node lacks the object, or ""
-	askChunks uint8 = 18 // the number of a group; []tier.Chunk
-
-	askRedrive uint8 = 20 // admin.Redrive; redriveAnswer
-
-	askRestore uint8 = 25 // admin.Restore; restoreAnswer
-
-	askPulse uint8 = 30 // nothing; pulseAnswer
-
-	askReached uint8 = 35 // nothing; the servers that this node reaches
-)
-
-// answer answers a question of another node.
-func (p *peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request []byte) ([]byte, error) {
-	n := p.node
-	switch kind {
-	case askSuspects:
-		if p.detector.suspectsSoon(ctx, raft.ServerID(request)) {
-			return []byte{1}, nil
-		}
-		return []byte{0}, nil
-	case askReplicas:
-		var r replicasRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		var parts []*partition
-		for _, group := range r.Groups { // groups that this node does not have are left out
-			if p := n.partitions.group(group); p != nil {
-				parts = append(parts, p)
-			}
-		}
-		return json.Marshal(replicaStates(ctx, parts, r.Confirm))
-	case askStatus:
-		var r statusRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		return json.Marshal(n.status(r))
-	case askTransfer:
-		var r transferRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		return nil, n.transferHere(ctx, r)
-	case askUpdate:
-		var id uint64
-		if err := json.Unmarshal(request, &id); err != nil {
-			return nil, err
-		}
-		if err := n.catalog.Confirm(ctx); err != nil {
-			return nil, err
-		}
-		if st := n.catalog.State().Streams[id]; st != nil {
-			n.streamUpdated(st)
-		}
-		return nil, nil
-	case askReadable:
-		var r readableRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		return json.Marshal(n.readableHere(r))
-	case askConsumers:
-		var r consumersRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		states, err := n.consumersAndLeads(r)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(states)
-	case askErase:
-		var r eraseRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		a, err := n.eraseHere(ctx, r)
-		if err != nil {
-			a.Refused = n.wireError(err)
-		}
-		return json.Marshal(a)
-	case askErased:
-		var group uint64
-		if err := json.Unmarshal(request, &group); err != nil {
-			return nil, err
-		}
-		p := n.partitions.group(group)
-		if p == nil { // its files may be here nevertheless
-			return json.Marshal(replicaErasures{Why: "the replica is starting, or has moved and is not removed yet"})
-		}
-		return json.Marshal(n.erasuresHere(p))
-	case askSees:
-		return n.answerSees(ctx, request)
-	case askChunks:
-		return n.answerChunks(request)
-	case askPublish:
-		var r publishRequest
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		return nil, n.publishHere(ctx, r)
-	case askRedrive:
-		var r admin.Redrive
-		if err := json.Unmarshal(request, &r); err != nil {
-			return nil, err
-		}
-		return json.Marshal(n.redriveHere(ctx, &r))
-	case askRestore:
-		return n.answerRestore(ctx, request)
-	case askPulse:
-		return n.answerPulse()
-	case askReached:
-		return json.Marshal(p.reached())
-	case askClock:
-		return json.Marshal(n.config().Clock().UnixMilli())
-	}
-	return nil, fmt.Errorf("%w: this version does not know question %d", raft.ErrRefused, kind)
-}
-
-// ask asks another node a question and decodes the answer.
-func (p *peers) ask(ctx context.Context, to raft.ServerID, kind uint8, request, answer any) error {
-	b, err := json.Marshal(request)
-	if err != nil {
-		return err
-	}
-	b, err = p.mux.Ask(ctx, to, kind, b)
-	if err != nil || answer == nil {
-		return err
-	}
-	return json.Unmarshal(b, answer)
-}
 
 // replicasRequest asks for the state of a node's replicas.
 type replicasRequest struct {
@@ -243,28 +88,37 @@ const mostClockSpread = time.Minute
 // clocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
 // its clock. A node whose clock is days ahead would take all of them for old.
 func (n *Node) clocksAgree() bool {
-	if n.peers == nil {
-		return true
-	}
 	ctx, cancel := context.WithTimeout(n.ctx, time.Second)
 	defer cancel()
-	var differ atomic.Bool
-	var asked sync.WaitGroup
-	for _, l := range n.peers.mux.Links() {
-		if !l.Up {
-			continue
+	agree := true
+	for r := range askAll[int64](ctx, n.peers, n.peers.linkedServers(), askClock, nil) {
+		if apart := n.config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil && apart > mostClockSpread {
+			n.log.Warn("clocks differ: nothing is deleted for its age until they agree", zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
+			agree = false
 		}
-		asked.Go(func() { // all at once, so that a node that hangs does not delay the answers of the others
-			var theirs int64
-			if n.peers.ask(ctx, l.To, askClock, nil, &theirs) != nil {
-				return
-			}
-			if apart := n.config().Clock().Sub(time.UnixMilli(theirs)).Abs(); apart > mostClockSpread {
-				n.log.Warn("clocks differ: nothing is deleted for its age until they agree", zap.String("node", string(l.To)), zap.Duration("apart", apart.Round(time.Second)))
-				differ.Store(true)
-			}
-		})
 	}
-	asked.Wait()
-	return !differ.Load()
+	return agree
+}
+
+// answerForReplicas has the node answer what other nodes ask about its replicas.
+func (n *Node) answerForReplicas() {
+	handle(n.peers, askReplicas, n.answerReplicas)
+	handle(n.peers, askUpdate, n.answerUpdate)
+	handle(n.peers, askReadable, n.answerReadable)
+	handle(n.peers, askErased, n.answerErased)
+	handle(n.peers, askSees, n.answerSees)
+	handle(n.peers, askChunks, n.answerChunks)
+	handle(n.peers, askRestore, n.answerRestore)
+	handle(n.peers, askPublish, func(ctx context.Context, r publishRequest) (nothing, error) { return nothing{}, n.publishHere(ctx, r) })
+}
+
+// answerReplicas answers askReplicas. It leaves out the groups that this node does not have.
+func (n *Node) answerReplicas(ctx context.Context, r replicasRequest) ([]replicaState, error) {
+	var parts []*partition
+	for _, group := range r.Groups {
+		if p := n.partitions.group(group); p != nil {
+			parts = append(parts, p)
+		}
+	}
+	return replicaStates(ctx, parts, r.Confirm), nil
 }

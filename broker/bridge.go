@@ -36,8 +36,8 @@ func (n *Node) keepBridged() {
 		case <-n.ctx.Done():
 			return
 		}
-		links, found, still := n.peers.mux.Links(), make(bridges), make(map[raft.ServerID]time.Time)
-		reaching := sync.OnceValue(func() bridges { return n.peers.askLinks(links) })
+		links, found, still := n.peers.links(), make(bridges), make(map[raft.ServerID]time.Time)
+		reaching := sync.OnceValue(n.askLinks)
 		for _, l := range links {
 			if l.Up {
 				continue
@@ -52,7 +52,7 @@ func (n *Node) keepBridged() {
 			}
 		}
 		due = still
-		n.peers.bridges.Store(&found)
+		n.bridges.Store(&found)
 		if len(found) > 0 {
 			n.handToBridges()
 		}
@@ -69,17 +69,14 @@ func (p *peers) reached() (servers []raft.ServerID) {
 	return servers
 }
 
-// askLinks asks the nodes at the links that are up whom they reach. Nodes of older versions do not answer.
-func (p *peers) askLinks(links []raft.Link) bridges {
-	ctx, cancel := context.WithTimeout(p.node.ctx, heardWithin)
+// askLinks asks the nodes to which this one has a link whom they reach. Nodes of older versions do not answer.
+func (n *Node) askLinks() bridges {
+	ctx, cancel := context.WithTimeout(n.ctx, heardWithin)
 	defer cancel()
 	all := make(bridges)
-	for _, l := range links {
-		var reached []raft.ServerID
-		if l.Up && p.ask(ctx, l.To, askReached, nil, &reached) == nil {
-			for _, server := range reached {
-				all[server] = append(all[server], l.To)
-			}
+	for r := range askAll[[]raft.ServerID](ctx, n.peers, n.peers.linkedServers(), askReached, nil) {
+		for _, server := range r.Reply {
+			all[server] = append(all[server], r.From)
 		}
 	}
 	return all
@@ -88,7 +85,7 @@ func (p *peers) askLinks(links []raft.Link) bridges {
 // bridge returns a voter that should lead the group instead of this node, because it reaches a member that this node does not. It returns ""
 // if there is none.
 func (n *Node) bridge(g *raft.Group) raft.ServerID {
-	found := n.peers.bridges.Load()
+	found := n.bridges.Load()
 	if found == nil || len(*found) == 0 {
 		return ""
 	}

@@ -19,7 +19,7 @@ const (
 
 // checkReplicas returns an error until the node's replicas have caught up once since its start.
 func (n *Node) checkReplicas() error {
-	if behind := n.behind.Load(); n.peers != nil && behind != 0 {
+	if behind := n.behind.Load(); n.clustered && behind != 0 {
 		if behind < 0 {
 			return fmt.Errorf("the node does not know yet what its replicas have missed")
 		}
@@ -48,7 +48,7 @@ func (n *Node) awaitReplicas() {
 // without a leader that answers counts as well.
 func (n *Node) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
 	state, own := n.catalog.State(), n.identity.Node
-	replicas := replicasOf((&adminCluster{n}).statuses(n.ctx, state))
+	replicas := replicasOf(n.statuses(n.ctx, state))
 	high = make(map[uint64]uint64)
 	behind := int64(0)
 	for _, st := range state.Living() {

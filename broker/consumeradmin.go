@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
-	"github.com/tidewire/tidewire/raft"
 )
 
 // adminConsumers answers the admin API about consumers (admin.Consumers). Only the leaders of partitions know their members, so it asks all nodes.
@@ -42,10 +40,7 @@ type consumerState struct {
 // consumersHere answers for the partitions that this node leads.
 func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error) {
 	if r.First != 0 {
-		p, err := n.find(r.First, 0)
-		if err == nil && !p.raft.IsLeader() {
-			err = &raft.NotLeaderError{Group: p.group}
-		}
+		p, err := n.findLed(r.First, 0)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +72,7 @@ func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error
 }
 
 // consumersAndLeads is consumersHere, and says for which partitions it answers.
-func (n *Node) consumersAndLeads(r consumersRequest) ([]consumerState, error) {
+func (n *Node) consumersAndLeads(_ context.Context, r consumersRequest) ([]consumerState, error) {
 	if r.First != 0 || r.Change != nil {
 		return n.consumersHere(r)
 	}
@@ -149,52 +144,39 @@ func (a *attendance) states(name string) (all []consumerState) {
 
 // everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
 // valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing.
-func (a *adminConsumers) everywhere(ctx context.Context, r consumersRequest) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
+func (a *adminConsumers) everywhere(ctx context.Context, request consumersRequest) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
 	n := a.n
 	answered = make(map[uint64]bool)
-	var mu sync.Mutex
-	var errs []error
-	var asked sync.WaitGroup
 	catalog := n.catalog.State()
-	add := func(id uint64, who string, states []consumerState, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if last := len(states) - 1; last >= 0 && states[last].Leads != nil {
-			for _, group := range states[last].Leads {
+	for r := range askAll[[]consumerState](ctx, n.peers, n.peers.everyone(catalog), askConsumers, request) {
+		if r.Err != nil {
+			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
+			continue
+		}
+		if last := len(r.Reply) - 1; last >= 0 && r.Reply[last].Leads != nil {
+			for _, group := range r.Reply[last].Leads {
 				answered[group] = true
 			}
-		} else if err == nil { // an older version does not say what it leads
+		} else { // an older version does not say what it leads
 			for _, st := range catalog.Streams {
 				for _, p := range st.Partitions {
-					answered[p.Group] = answered[p.Group] || slices.Contains(p.Nodes, id)
+					answered[p.Group] = answered[p.Group] || slices.Contains(p.Nodes, r.Node)
 				}
 			}
 		}
-		for _, s := range states {
+		for _, s := range r.Reply {
 			if s.Stream = catalog.Streams[s.StreamID]; s.Stream != nil {
 				all = append(all, s.ConsumerState)
 			}
 		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", who, err))
-		}
 	}
-	if n.peers != nil {
-		for id, m := range catalog.Nodes {
-			if id == n.identity.Node {
-				continue
-			}
-			asked.Go(func() {
-				var states []consumerState
-				err := n.peers.ask(ctx, m.Server(), askConsumers, r, &states)
-				add(id, fmt.Sprintf("node %d", id), states, err)
-			})
-		}
-	}
-	states, err := n.consumersAndLeads(r)
-	add(n.identity.Node, "this node", states, err)
-	asked.Wait()
-	return all, answered, errors.Join(errs...)
+	return all, answered, err
+}
+
+// answerForConsumers has the node answer what other nodes ask about consumers.
+func (n *Node) answerForConsumers() {
+	handle(n.peers, askConsumers, n.consumersAndLeads)
+	handle(n.peers, askRedrive, func(ctx context.Context, r admin.Redrive) (redriveAnswer, error) { return n.redriveHere(ctx, &r), nil })
 }
 
 // Consumers implements admin.Consumers.

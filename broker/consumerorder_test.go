@@ -56,7 +56,7 @@ func TestCommitAfterNewLeader(t *testing.T) {
 		}
 		old := leaderOf(t, nodes, st)
 		other := nodes[(slices.Index(nodes, old)+1)%3]
-		if err := old.transferHere(ctx, transferRequest{Group: st.Partitions[0].Group, To: other.server}); err != nil {
+		if err := old.transfer(ctx, old.group(st.Partitions[0].Group), other.server); err != nil {
 			t.Fatal(err)
 		}
 		if err := orders.Commit(ctx, rec); err != nil {

@@ -552,7 +552,7 @@ func TestDeadLettersReachOtherLeaders(t *testing.T) {
 	leader := leaderOf(t, nodes, jobs)
 	other := nodes[(slices.Index(nodes, leader)+1)%3]
 	if old := leaderOf(t, nodes, dead); old != other {
-		if err := old.transferHere(t.Context(), transferRequest{Group: dead.Partitions[0].Group, To: other.server}); err != nil {
+		if err := old.transfer(t.Context(), old.group(dead.Partitions[0].Group), other.server); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "the other node leads", func() bool { return leaderOf(t, nodes, dead) == other })

@@ -84,7 +84,7 @@ func (n *Node) watchContact() {
 		case <-n.ctx.Done():
 			return
 		}
-		now, up, was := time.Now(), n.peers.detector.connected(), n.cutOff()
+		now, up, was := time.Now(), n.peers.connectedServers(), n.cutOff()
 		still, end := make(map[*raft.Group]lostContact), false
 		for _, g := range n.groups() {
 			l := lost[g]

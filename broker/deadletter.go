@@ -265,33 +265,14 @@ func (n *Node) publishOne(ctx context.Context, subject string, key, batch, id []
 		return cluster.UnknownStream(subject, "does not exist: no stream captures this subject")
 	}
 	r := publishRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}
-	err := n.publishHere(ctx, r)
-	var elsewhere *raft.NotLeaderError
-	if n.peers == nil || !errors.As(err, &elsewhere) {
-		return err
-	}
-	if elsewhere.Leader == "" {
-		for _, s := range n.lookAt(ctx, []*cluster.Stream{st}, true) {
-			if s.Group == st.Partitions[r.Partition].Group {
-				elsewhere.Leader = s.Leader
-			}
-		}
-	}
-	if elsewhere.Leader == "" || elsewhere.Leader == n.server {
-		return err
-	}
-	return n.peers.ask(ctx, elsewhere.Leader, askPublish, r, nil)
+	return n.atLeader(ctx, st, r.Partition, askPublish, r, nil)
 }
 
 // publishHere publishes in a partition that this node leads, and returns when the record is stored.
 func (n *Node) publishHere(ctx context.Context, r publishRequest) error {
-	p, err := n.find(r.Stream, r.Partition)
+	p, err := n.findLed(r.Stream, r.Partition)
 	if err != nil {
 		return err
-	}
-	if !p.raft.IsLeader() {
-		leader, _ := p.raft.Leader()
-		return &raft.NotLeaderError{Group: p.group, Leader: leader}
 	}
 	if n.space.full.Load() {
 		return n.space.refusal()

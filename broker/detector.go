@@ -83,7 +83,7 @@ func (d *detector) returned(server raft.ServerID) {
 	case <-d.ctx.Done():
 		return
 	}
-	for _, g := range d.peers.node.groups() {
+	for _, g := range d.peers.groups.groups() {
 		g.Returned(server)
 	}
 }
@@ -136,7 +136,7 @@ func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool 
 // replaceLeader has the groups that a server led elect another leader.
 func (d *detector) replaceLeader(server raft.ServerID) {
 	var led []*raft.Group
-	for _, g := range d.peers.node.groups() {
+	for _, g := range d.peers.groups.groups() {
 		if g.Leader() == server {
 			led = append(led, g)
 		}
@@ -203,21 +203,21 @@ func (d *detector) agreeing(server raft.ServerID) []raft.ServerID {
 	ctx, cancel := context.WithTimeout(d.ctx, agreeTime)
 	defer cancel()
 	agree := []raft.ServerID{d.peers.node.server}
-	var mu sync.Mutex
-	var asked sync.WaitGroup
-	for _, l := range d.peers.mux.Links() {
-		if l.To == server || !l.Up {
-			continue
+	others := slices.DeleteFunc(d.peers.linkedServers(), func(other raft.ServerID) bool { return other == server })
+	for r := range askEach(ctx, d.peers, others, func(ctx context.Context, to raft.ServerID) ([]byte, error) {
+		return d.peers.askRaw(ctx, to, askSuspects, []byte(server))
+	}) {
+		if r.Err == nil && len(r.Reply) == 1 && r.Reply[0] == 1 {
+			agree = append(agree, r.From)
 		}
-		asked.Go(func() {
-			answer, err := d.peers.mux.Ask(ctx, l.To, askSuspects, []byte(server))
-			if err == nil && len(answer) == 1 && answer[0] == 1 {
-				mu.Lock()
-				defer mu.Unlock()
-				agree = append(agree, l.To)
-			}
-		})
 	}
-	asked.Wait()
 	return agree
+}
+
+// answerSuspects answers askSuspects.
+func (d *detector) answerSuspects(ctx context.Context, server []byte) ([]byte, error) {
+	if d.suspectsSoon(ctx, raft.ServerID(server)) {
+		return []byte{1}, nil
+	}
+	return []byte{0}, nil
 }

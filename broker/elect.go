@@ -29,8 +29,8 @@ func (d *detector) watch() {
 		case <-n.ctx.Done():
 			return
 		}
-		now, up, still := time.Now(), d.connected(), make(map[*raft.Group]time.Time)
-		for _, g := range n.groups() {
+		now, up, still := time.Now(), d.peers.connectedServers(), make(map[*raft.Group]time.Time)
+		for _, g := range d.peers.groups.groups() {
 			if g.Leader() != "" {
 				continue
 			}
@@ -51,15 +51,4 @@ func (d *detector) watch() {
 		}
 		since = still
 	}
-}
-
-// connected returns the servers to which this node has a link, and this one.
-func (d *detector) connected() []raft.ServerID {
-	servers := []raft.ServerID{d.peers.node.server}
-	for _, l := range d.peers.mux.Links() {
-		if l.Up {
-			servers = append(servers, l.To)
-		}
-	}
-	return servers
 }

@@ -304,7 +304,16 @@ type replicaErasures struct {
 	Why  string `json:"why,omitempty"`  // why it does not go on
 }
 
-// erasuresHere answers askErased.
+// answerErased answers askErased.
+func (n *Node) answerErased(_ context.Context, group uint64) (replicaErasures, error) {
+	p := n.partitions.group(group)
+	if p == nil { // its files may be here nevertheless
+		return replicaErasures{Why: "the replica is starting, or has moved and is not removed yet"}, nil
+	}
+	return n.erasuresHere(p), nil
+}
+
+// erasuresHere says how far this node's replica is with the erasures.
 func (n *Node) erasuresHere(p *partition) replicaErasures {
 	e := &p.erasures
 	importing, filled := p.raft.Importing() || e.repairing.Load() > 0, p.raft.Restored()+e.repaired.Load()
@@ -340,7 +349,7 @@ func (n *Node) endErasures() {
 // was far behind. If all are clean in both rounds and none has got records in between, all were clean at the same time. After that, there is
 // no replica from which the records could come back.
 func (n *Node) endIn(p *partition) error {
-	first := n.askErased(n.ctx, p)
+	first := n.erasuresOfAll(n.ctx, p)
 	clean := cleanIn(first)
 	if len(clean) == 0 {
 		return nil
@@ -350,7 +359,7 @@ func (n *Node) endIn(p *partition) error {
 	if err := n.catalog.Confirm(ctx); err != nil { // an older catalog may lack a node with a copy
 		return err
 	}
-	second := n.askErased(n.ctx, p)
+	second := n.erasuresOfAll(n.ctx, p)
 	same := func(a, b *replicaErasures) bool { return a != nil && b != nil && a.Run == b.Run }
 	if !maps.EqualFunc(first, second, same) {
 		return nil
@@ -389,7 +398,7 @@ func (n *Node) copiesOf(p *partition) (servers []raft.ServerID) {
 		servers = append(servers, m.Server)
 	}
 	state := n.catalog.State()
-	if at := p.placeIn(state); at != nil && n.peers != nil {
+	if at := p.placeIn(state); at != nil && n.clustered {
 		for _, id := range slices.Concat(at.Nodes, at.Leaving) {
 			if m := state.Nodes[id]; m != nil {
 				servers = append(servers, m.Server())
@@ -399,31 +408,13 @@ func (n *Node) copiesOf(p *partition) (servers []raft.ServerID) {
 	return distinct(servers)
 }
 
-// askErased asks the servers with a copy of the partition. The answer is nil for those that do not answer.
-func (n *Node) askErased(ctx context.Context, p *partition) map[raft.ServerID]*replicaErasures {
+// erasuresOfAll asks the servers with a copy of the partition. The answer is nil for those that do not answer.
+func (n *Node) erasuresOfAll(ctx context.Context, p *partition) map[raft.ServerID]*replicaErasures {
 	ctx, cancel := context.WithTimeout(ctx, statusTime)
 	defer cancel()
-	var mu sync.Mutex
-	var asked sync.WaitGroup
 	all := make(map[raft.ServerID]*replicaErasures)
-	for _, server := range n.copiesOf(p) {
-		if server == n.server {
-			here := n.erasuresHere(p)
-			mu.Lock()
-			all[server] = &here
-			mu.Unlock()
-			continue
-		}
-		asked.Go(func() {
-			answer := new(replicaErasures)
-			if n.peers.ask(ctx, server, askErased, p.group, answer) != nil {
-				answer = nil
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			all[server] = answer
-		})
+	for r := range askAll[*replicaErasures](ctx, n.peers, n.copiesOf(p), askErased, p.group) {
+		all[r.From] = r.Reply
 	}
-	asked.Wait()
 	return all
 }

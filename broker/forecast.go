@@ -87,7 +87,7 @@ func (n *Node) foretell() {
 	for {
 		now := time.Now()
 		begun := stepOf(now) != stepOf(f.sampled) && now.Sub(f.sampled) >= shortestSample
-		if (begun || n.foretold.Load() == nil) && (n.peers == nil || n.caughtUp.Load()) {
+		if (begun || n.foretold.Load() == nil) && (!n.clustered || n.caughtUp.Load()) {
 			if begun {
 				err := f.sample(now)
 				if err != nil && !failed {

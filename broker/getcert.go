@@ -266,7 +266,7 @@ func (n *Node) askMembers(ctx context.Context, r *certRequest) (*certAnswer, err
 
 // makesCerts returns an error if neither this node nor another one that can be reached has ca.key.
 func (n *Node) makesCerts(ctx context.Context) error {
-	if n.peers == nil {
+	if !n.clustered {
 		return errNoPeers
 	}
 	_, err := ca.Open(n.certs.Path())
@@ -290,7 +290,7 @@ func (n *Node) renewCert(ctx context.Context) error {
 	}
 	n.refreshCerts()
 	due, missing := ca.Due(n.certs.Leaf()), ca.Missing(n.certs.Leaf(), cfg.hosts())
-	asks := n.peers != nil && cfg.usesOwnCerts()
+	asks := n.clustered && cfg.usesOwnCerts()
 	switch {
 	case !due && (len(missing) == 0 || !asks):
 		return nil

@@ -3,8 +3,6 @@ package broker
 import (
 	"context"
 	"errors"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -35,31 +33,12 @@ func (n *Node) findGoodCopy(p *partition, err error) error {
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, goodCopyTime)
 	defer cancel()
-	var lost atomic.Int32 // replicas that cannot read the records either
-	others := 0
-	var all sync.WaitGroup
-	for _, m := range p.raft.Group().Members() {
-		if m.Server == n.server {
-			continue
+	for r := range askAll[bool](ctx, n.peers, n.otherMembers(p), askReadable, readableRequest{p.group, damage.Start}) {
+		if r.Err != nil || r.Reply {
+			return &goodCopyElsewhereError{damage}
 		}
-		others++
-		all.Go(func() {
-			var readable bool
-			err := n.peers.ask(ctx, m.Server, askReadable, readableRequest{p.group, damage.Start}, &readable)
-			switch {
-			case err != nil:
-			case readable:
-				cancel() // there is no need to wait for the others
-			default:
-				lost.Add(1)
-			}
-		})
 	}
-	all.Wait()
-	if int(lost.Load()) == others {
-		return err
-	}
-	return &goodCopyElsewhereError{damage}
+	return err
 }
 
 // yieldDamaged has another replica lead the partition, because a consumer needs records that are damaged here, and only the leader serves
@@ -82,10 +61,11 @@ type readableRequest struct {
 	Offset storage.Offset `json:"offset"`
 }
 
-func (n *Node) readableHere(r readableRequest) bool {
+// answerReadable answers askReadable.
+func (n *Node) answerReadable(_ context.Context, r readableRequest) (bool, error) {
 	p := n.partitions.group(r.Group)
 	if p == nil {
-		return false
+		return false, nil
 	}
 	from := max(r.Offset, p.raft.LogStart())
 	reader := p.raft.Reader(from)
@@ -94,5 +74,5 @@ func (n *Node) readableHere(r readableRequest) bool {
 	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
 		n.foundDamage(p, damage)
 	}
-	return err == nil && reader.Position() > from
+	return err == nil && reader.Position() > from, nil
 }

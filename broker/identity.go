@@ -68,7 +68,7 @@ func (n *Node) bearer(ctx context.Context, id *auth.Identity, header string) err
 		return errToken
 	}
 	err = n.identify(id, t.Credentials())
-	if err == errToken && n.peers != nil { // another node may have made it a moment ago
+	if err == errToken && n.clustered { // another node may have made it a moment ago
 		if err := n.catalog.Confirm(ctx); err != nil {
 			return errUnchecked
 		}

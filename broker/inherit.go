@@ -6,7 +6,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 )
 
@@ -67,7 +66,9 @@ func (a *attendance) inherit() {
 func (a *attendance) inheritNow() error {
 	ctx, cancel := context.WithTimeout(a.node.ctx, statusTime)
 	defer cancel()
-	found, err := a.node.firstConsumers(ctx, a.part.stream())
+	var found []consumerState
+	st := a.part.stream()
+	err := a.node.atLeader(ctx, st, 0, askConsumers, consumersRequest{First: st.ID}, &found)
 	if err != nil || len(found) == 0 {
 		return err
 	}
@@ -76,20 +77,4 @@ func (a *attendance) inheritNow() error {
 			c.Configure(found[i].Name, 0, &found[i].Config)
 		}
 	})
-}
-
-// firstConsumers returns the consumers in partition 0 of a stream, wherever it is led.
-func (n *Node) firstConsumers(ctx context.Context, st *cluster.Stream) (found []consumerState, err error) {
-	r := consumersRequest{First: st.ID}
-	if found, err = n.consumersHere(r); err == nil || n.peers == nil {
-		return found, err
-	}
-	first := *st
-	first.Partitions = st.Partitions[:1]
-	for _, at := range n.lookAt(ctx, []*cluster.Stream{&first}, true) {
-		if at.Leader != "" && at.Leader != n.server {
-			err = n.peers.ask(ctx, at.Leader, askConsumers, r, &found)
-		}
-	}
-	return found, err
 }

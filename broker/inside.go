@@ -31,7 +31,7 @@ func (n *Node) dialAs(id auth.Identity) client.DialFunc {
 		if address == n.address {
 			return n.inside(id)
 		}
-		if n.peers == nil {
+		if !n.clustered {
 			return nil, errors.New("this node is alone: it knows no node at " + address)
 		}
 		if err := n.catalog.State().Reads(address, cluster.FormatGateways); err != nil {
@@ -93,14 +93,14 @@ func socketPair() (a, b net.Conn, err error) {
 	return conns[0], conns[1], nil
 }
 
-// gateway serves a client of another node's gateway: it passes the bytes on between that node and this one's event loop.
-func (p *peers) gateway(c net.Conn, id *auth.Identity) {
-	if id == nil {
+// relay serves a client of another node's gateway: it passes the bytes on between that node and this one's event loop.
+func (n *Node) relay(c net.Conn, theirs *claim) {
+	if theirs.Client == nil {
 		return
 	}
-	in, err := p.node.inside(*id)
+	in, err := n.inside(*theirs.Client)
 	if err != nil {
-		we := *p.node.wireError(err)
+		we := *n.wireError(err)
 		we.Bits |= wire.ErrorEndsConnection
 		_, _ = c.Write(we.AppendTo(nil, 0))
 		return
@@ -115,4 +115,11 @@ func (p *peers) gateway(c net.Conn, id *auth.Identity) {
 	_ = c.Close() // also ends the other direction
 	_ = in.Close()
 	<-done
+}
+
+// serveGateways has the node serve the gateways of other nodes.
+func (n *Node) serveGateways() {
+	n.peers.offer(forClient, n.relay)
+	n.peers.offer(forNATS, n.natsClient)
+	n.peers.offer(forNATSRoute, n.natsRoute)
 }

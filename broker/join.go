@@ -298,7 +298,7 @@ func (n *Node) countAgain() error {
 
 // settle announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
 func (n *Node) settle(ctx context.Context) error {
-	if n.peers == nil {
+	if !n.clustered {
 		return nil
 	}
 	n.peers.listens.Store(true)

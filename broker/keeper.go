@@ -90,7 +90,7 @@ func (n *Node) segmentSealed(p *partition) {
 
 // startMissing starts partitions that could not be started when their stream was created.
 func (n *Node) startMissing() {
-	if n.peers != nil && !n.caughtUp.Load() {
+	if n.clustered && !n.caughtUp.Load() {
 		return // Start calls it again
 	}
 	for _, st := range n.catalog.State().Living() {
@@ -228,7 +228,7 @@ func (n *Node) streamChanged(st *cluster.Stream, gone bool) {
 			if len(all) > 0 {
 				n.streamUpdated(st)
 			}
-			if n.peers != nil && !n.serves(st) { // another node may have made it
+			if n.clustered && !n.serves(st) { // another node may have made it
 				n.startHere(st)
 			}
 			if !n.readsAll(st) {

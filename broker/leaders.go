@@ -23,13 +23,15 @@ type transferRequest struct {
 // transferTime bounds the transfer of one leadership.
 const transferTime = 5 * time.Second
 
-// transferHere hands over the leadership of a group that this node leads.
-func (n *Node) transferHere(ctx context.Context, r transferRequest) error {
-	g := n.group(r.Group)
-	if g == nil || !g.IsLeader() {
-		return &raft.NotLeaderError{Group: r.Group}
-	}
-	return n.transfer(ctx, g, r.To)
+// answerForPlacement has the node answer askTransfer: it hands over the leadership of a group that it leads.
+func (n *Node) answerForPlacement() {
+	handle(n.peers, askTransfer, func(ctx context.Context, r transferRequest) (nothing, error) {
+		g := n.group(r.Group)
+		if g == nil || !g.IsLeader() {
+			return nothing{}, &raft.NotLeaderError{Group: r.Group}
+		}
+		return nothing{}, n.transfer(ctx, g, r.To)
+	})
 }
 
 // transfer hands over the leadership of a group. This node does not want it back by itself.
@@ -50,7 +52,7 @@ func (n *Node) transfer(ctx context.Context, g *raft.Group, to raft.ServerID) er
 // handOver gives this node's leaderships to other nodes, so that these take publishes at once. A node does that when it stops, and when its
 // disk is almost full.
 func (n *Node) handOver(ctx context.Context) {
-	if n.peers == nil || n.catalog == nil {
+	if !n.clustered || n.catalog == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, transferTime)
@@ -104,7 +106,7 @@ func (n *Node) leadershipChanged(p *partition, leading bool) {
 	if !leading && !p.lead.given.Swap(false) {
 		p.lead.lost.Store(true)
 	}
-	if n.peers != nil {
+	if n.clustered {
 		n.wakeMembers()
 	}
 }
@@ -196,7 +198,7 @@ func (n *Node) giveUp(state *cluster.State, g *raft.Group, preferred uint64, l *
 
 // heir returns the voter that should lead the group instead of this node, or "" if every other one is drained or not connected.
 func (n *Node) heir(state *cluster.State, g *raft.Group, preferred uint64) raft.ServerID {
-	up := n.peers.detector.connected()
+	up := n.peers.connectedServers()
 	able := slices.DeleteFunc(g.Members(), func(m raft.Member) bool {
 		node := state.Nodes[n.nodeOf(m.Server)]
 		return !m.Voter || m.Server == n.server || node == nil || node.Drained || !slices.Contains(up, m.Server)

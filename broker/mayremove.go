@@ -46,7 +46,7 @@ func (a *adminCluster) mayShrink(ctx context.Context, st *cluster.Stream) error 
 // running returns the nodes that answer.
 func (a *adminCluster) running(ctx context.Context, state *cluster.State) map[uint64]bool {
 	up := make(map[uint64]bool)
-	for id := range a.statuses(ctx, state) {
+	for id := range a.n.statuses(ctx, state) {
 		up[id] = true
 	}
 	return up

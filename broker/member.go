@@ -62,9 +62,8 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 		return err
 	}
 	s.spend(int64(q.Credit))
-	if !p.raft.IsLeader() {
-		leader, _ := p.raft.Leader()
-		return &raft.NotLeaderError{Group: p.group, Leader: leader}
+	if err := p.checkLeads(); err != nil {
+		return err
 	}
 	a := &p.consumers
 	a.mu.Lock()

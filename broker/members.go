@@ -199,7 +199,7 @@ func (n *Node) changeOnce(p *partition) (done bool, err error) {
 
 // waitsForNode reports whether a server that shall vote in the group is not connected, so that it cannot catch up.
 func (n *Node) waitsForNode(g *raft.Group, wanted []raft.ServerID) bool {
-	up, members := n.peers.detector.connected(), g.Members()
+	up, members := n.peers.connectedServers(), g.Members()
 	return slices.ContainsFunc(wanted, func(id raft.ServerID) bool {
 		votes := slices.ContainsFunc(members, func(m raft.Member) bool { return m.Server == id && m.Voter })
 		return !votes && !slices.Contains(up, id)

@@ -115,13 +115,11 @@ func (n *Node) measure() telemetry.State {
 			s.NotServing++
 		}
 	})
-	if n.peers != nil {
-		for _, l := range n.peers.mux.Links() {
-			if l.Up {
-				s.NodesUp++
-			} else {
-				s.NodesDown++
-			}
+	for _, l := range n.peers.links() {
+		if l.Up {
+			s.NodesUp++
+		} else {
+			s.NodesDown++
 		}
 	}
 	n.measureForecast(&s)

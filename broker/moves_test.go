@@ -268,7 +268,7 @@ func TestLeadershipComesBack(t *testing.T) {
 	}
 	eventually(t, "another node is elected", func() bool { return !leadsIt(preferred)() })
 	eventually(t, "the preferred node leads again", leadsIt(preferred))
-	if err := preferred.transferHere(t.Context(), transferRequest{Group: st.Partitions[0].Group, To: other.server}); err != nil {
+	if err := preferred.transfer(t.Context(), preferred.group(st.Partitions[0].Group), other.server); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the other node leads", leadsIt(other))

@@ -5,10 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"sync"
-	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
@@ -23,7 +19,7 @@ import (
 // Leader implements nats.Node.
 func (a natsNode) Leader(stream uint64) (address string, here bool) {
 	n := a.n
-	if n.peers == nil {
+	if !n.clustered {
 		return "", true
 	}
 	var ask raft.ServerID
@@ -55,28 +51,9 @@ func (n *Node) otherReplicas(stream uint64) (all []raft.ServerID) {
 	return all
 }
 
-// spreadTime is how long a change of a stream waits for the other nodes.
-const spreadTime = 2 * time.Second
-
 // Spread implements nats.Node. A node that does not know a new stream yet would take its messages for ones that nobody stores.
 func (a natsNode) Spread(ctx context.Context) {
-	n := a.n
-	if n.peers == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, spreadTime)
-	defer cancel()
-	var asked sync.WaitGroup
-	for _, l := range n.peers.mux.Links() {
-		if l.Up {
-			asked.Go(func() {
-				if err := n.peers.ask(ctx, l.To, askUpdate, uint64(0), nil); err != nil { // no stream has this id: the node only catches up
-					n.log.Debug("another node learns of a change later", zap.String("node", string(l.To)), zap.Error(err))
-				}
-			})
-		}
-	}
-	asked.Wait()
+	a.n.awaitUpdate(ctx, a.n.peers.linkedServers(), 0) // no stream has this id: the nodes only catch up
 }
 
 // Others implements nats.Node.
@@ -109,16 +86,23 @@ func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 }
 
 // natsRoute serves a route that another node has dialled.
-func (p *peers) natsRoute(c net.Conn, from uint64) {
-	if port := p.node.natsReady.Load(); port != nil {
-		port.server.ServeRoute(c, from)
+func (n *Node) natsRoute(c net.Conn, theirs *claim) {
+	if p := n.natsReady.Load(); p != nil {
+		p.server.ServeRoute(c, theirs.Node)
+	}
+}
+
+// natsLost is called when the link to the node at an address has broken. It does not block.
+func (n *Node) natsLost(address string) {
+	if p := n.natsReady.Load(); p != nil {
+		p.done.Go(func() { p.server.Lost(address) })
 	}
 }
 
 // Dial implements nats.Node.
 func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (net.Conn, error) {
 	n := a.n
-	if n.peers == nil {
+	if !n.clustered {
 		return nil, errors.New("this node is alone")
 	}
 	if err := n.catalog.State().Reads(address, cluster.FormatNATS); err != nil {
@@ -131,8 +115,8 @@ func (a natsNode) Dial(ctx context.Context, address string, id auth.Identity) (n
 }
 
 // natsClient serves a client of another node.
-func (p *peers) natsClient(c net.Conn, id *auth.Identity) {
-	if server := p.node.natsReady.Load(); server != nil && id != nil {
-		server.server.ServeInside(c, *id)
+func (n *Node) natsClient(c net.Conn, theirs *claim) {
+	if p := n.natsReady.Load(); p != nil && theirs.Client != nil {
+		p.server.ServeInside(c, *theirs.Client)
 	}
 }

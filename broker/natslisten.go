@@ -40,11 +40,11 @@ func (n *Node) listenNATS() error {
 	case err != nil:
 		return fmt.Errorf("for clients of NATS: %w", err)
 	}
-	if l == nil && n.peers == nil {
+	if l == nil && !n.clustered {
 		return nil
 	}
 	n.nats = &natsPort{node: n, listener: l, server: nats.New(natsNode{n}, fmt.Sprintf("tidewire-%d", n.identity.Node), n.log.Named("nats"))}
-	if l != nil && n.peers != nil {
+	if l != nil && n.clustered {
 		n.nats.server.KeepRoutes(n.identity.Node)
 	}
 	n.natsReady.Store(n.nats)

@@ -84,15 +84,17 @@ type Node struct {
 	catalogOld     atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
 	catalogStable  *raft.CatalogStable
 	catalog        *cluster.Catalog
-	peers          *peers        // nil: a node without a cluster secret, which is alone
-	catalogOpen    chan struct{} // closed when the catalog is open
-	caughtUp       atomic.Bool   // the node has known the latest catalog since its start
-	behind         atomic.Int64  // replicas that have not caught up since the start; -1: not known yet, see awaitReplicas
-	membersChanged chan struct{} // wakes keepMembers
-	usingFormat    atomic.Bool   // useFormat runs
-	planChanged    chan struct{} // wakes keepPlan
-	changes        chan struct{} // holds one item for each partition whose members are being changed
-	leading        chan struct{} // holds one item for each leadership that is being asked for or given up
+	peers          *peers
+	clustered      bool                    // false: a node without a cluster secret, which is alone
+	catalogOpen    chan struct{}           // closed when the catalog is open
+	caughtUp       atomic.Bool             // the node has known the latest catalog since its start
+	behind         atomic.Int64            // replicas that have not caught up since the start; -1: not known yet, see awaitReplicas
+	bridges        atomic.Pointer[bridges] // see keepBridged; nil before its first look
+	membersChanged chan struct{}           // wakes keepMembers
+	usingFormat    atomic.Bool             // useFormat runs
+	planChanged    chan struct{}           // wakes keepPlan
+	changes        chan struct{}           // holds one item for each partition whose members are being changed
+	leading        chan struct{}           // holds one item for each leadership that is being asked for or given up
 	catalogLead    leadership
 	moveRate       *raft.Throttle // of what goes to new replicas
 	partitions     partitions
@@ -108,35 +110,36 @@ type Node struct {
 	pulses       pulses
 	serving      sync.WaitGroup // the goroutines of web and admin
 
-	accepting  *acceptor
-	handshakes handshakes
-	enrolling  sync.Mutex // held while a connection is given to a loop
-	loopsEnd   bool       // the loops take no more connections; guarded by enrolling
-	engine     *gnet.Client
-	booted     bool
-	addr       net.Addr
-	address    string // the address that the node tells clients
-	loops      []*loop
-	loopMu     sync.Mutex // guards binding loops to gnet's
-	readers    *readers
-	describing chan struct{}             // holds one item while a long TOPOLOGY is made
-	requests   tasks                     // goroutines that serve clients, and changes of the catalog
-	owners     owners                    // of consumers with positions
-	pumps      chan struct{}             // holds one item for each queue that reads at present
-	idleSince  atomic.Pointer[time.Time] // see watchProgress
-	backlogs   atomic.Pointer[[]telemetry.Backlog]
-	foretold   atomic.Pointer[adminv1.Forecast]
-	clockDoubt atomic.Bool // trusted was nil when keep looked last
-	keeping    sync.WaitGroup
-	ctx        context.Context // ends when the node begins to close
-	cancel     context.CancelFunc
-	draining   atomic.Bool
-	stalled    atomic.Bool // a write hangs, and clients are sent to other nodes
-	stopOnce   sync.Once
-	stopErr    error
-	stopped    chan struct{}
-	failure    atomic.Pointer[error]
-	failureCh  chan struct{}
+	accepting     *acceptor
+	handshakes    handshakes
+	enrolling     sync.Mutex // held while a connection is given to a loop
+	loopsEnd      bool       // the loops take no more connections; guarded by enrolling
+	engine        *gnet.Client
+	booted        bool
+	addr          net.Addr
+	address       string                     // the address that the node tells clients
+	addressOfPeer func(raft.ServerID) string // the latest address of another server; "" if none is known
+	loops         []*loop
+	loopMu        sync.Mutex // guards binding loops to gnet's
+	readers       *readers
+	describing    chan struct{}             // holds one item while a long TOPOLOGY is made
+	requests      tasks                     // goroutines that serve clients, and changes of the catalog
+	owners        owners                    // of consumers with positions
+	pumps         chan struct{}             // holds one item for each queue that reads at present
+	idleSince     atomic.Pointer[time.Time] // see watchProgress
+	backlogs      atomic.Pointer[[]telemetry.Backlog]
+	foretold      atomic.Pointer[adminv1.Forecast]
+	clockDoubt    atomic.Bool // trusted was nil when keep looked last
+	keeping       sync.WaitGroup
+	ctx           context.Context // ends when the node begins to close
+	cancel        context.CancelFunc
+	draining      atomic.Bool
+	stalled       atomic.Bool // a write hangs, and clients are sent to other nodes
+	stopOnce      sync.Once
+	stopErr       error
+	stopped       chan struct{}
+	failure       atomic.Pointer[error]
+	failureCh     chan struct{}
 
 	connections   atomic.Int64
 	closures      closures
@@ -175,6 +178,14 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.handshakes.node = n
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.partitions.init()
+	n.peers = newPeers(n)
+	n.peers.groups, n.peers.onLost, n.addressOfPeer = n, n.natsLost, n.peers.address
+	n.answerForReplicas()
+	n.answerForConsumers()
+	n.answerForErasures()
+	n.answerForPlacement()
+	n.answerForOperators()
+	n.serveGateways()
 	n.metrics = n.newMetrics(cores)
 	for i := range cores {
 		n.loops = append(n.loops, newLoop(n, i))
@@ -231,7 +242,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.keeping.Go(n.noteCatalog)
 	n.keeping.Go(n.repairDamage)
 	n.keeping.Go(n.scrub)
-	if n.peers != nil {
+	if n.clustered {
 		n.keeping.Go(n.peers.detector.watch)
 	}
 	if err := n.settle(ctx); err != nil {
@@ -240,7 +251,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		}
 		return nil, err
 	}
-	if n.peers != nil {
+	if n.clustered {
 		n.caughtUp.Store(true)
 		if err := n.startAll(ctx); err != nil {
 			return nil, err
@@ -254,7 +265,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.listenNATS(); err != nil {
 		return nil, err
 	}
-	if n.peers != nil {
+	if n.clustered {
 		n.keeping.Go(n.watchContact)
 		n.keeping.Go(n.keepBridged)
 	}
@@ -296,10 +307,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openSeeding(); err != nil {
 		return err
 	}
-	if n.secret != "" {
-		if n.peers, err = newPeers(n); err != nil {
-			return err
-		}
+	if err := n.peers.start(); err != nil {
+		return err
 	}
 	if n.pool, err = storage.NewPool(n.data.fs, "pool", n.config().PoolBytes); err != nil {
 		return fmt.Errorf("segment pool: %w", err)
@@ -307,7 +316,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openSpace(); err != nil {
 		return err
 	}
-	if n.peers != nil && n.peers.boot > 1 { // the first start has made both files
+	if n.clustered && n.peers.boot > 1 { // the first start has made both files
 		for _, name := range []string{"stable", "catalog"} {
 			if !n.data.exists(name+".db") && !n.data.exists(name+".copy.db") {
 				return n.data.missing(name+".db", "the votes of this node")
@@ -345,7 +354,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	older := n.catalogOld.Load() || n.catalogLog.Bounds().LastTerm < storage.Term(stable.Term())
 	cfg := cluster.CatalogConfig{Node: n.identity.Node, Server: n.server, Log: n.catalogLog,
 		Stable: stable, Logger: log, Fatal: n.fatal, Clock: n.config().Clock, Changed: n.streamChanged, AccessChanged: n.accessChanged}
-	if n.peers != nil {
+	if n.clustered {
 		cfg.Peers, cfg.Full = n.peers.mux, n.space.full.Load
 		cfg.NodesChanged, cfg.Down = n.nodesChanged, n.nodesDown
 		cfg.Join = n.identity.Node != 1 || n.identity.Incarnation != 1 // this node did not begin the cluster
@@ -371,7 +380,7 @@ var errNoSecret = &clusterError{explain.ClusterSecret, errors.New("this node bel
 
 // needSecret returns an error if this node belongs to a cluster and has no secret. It would wait for the other nodes for ever.
 func (n *Node) needSecret() error {
-	if n.peers != nil || !n.data.exists(startsFile) {
+	if n.clustered || !n.data.exists(startsFile) {
 		return nil
 	}
 	state, err := cluster.ReadCatalog(n.catalogLog)
@@ -496,7 +505,7 @@ func (n *Node) Stop(ctx context.Context) error {
 			n.logAPI.Drain()
 		}
 		n.log.Info("stopping", zap.Int64("connections", n.connections.Load()))
-		if n.peers != nil {
+		if n.clustered {
 			n.peers.gossip.leave()
 		}
 		draining, cancel := context.WithTimeout(ctx, n.config().DrainTimeout)
@@ -580,7 +589,7 @@ func (n *Node) close() error {
 	n.draining.Store(true)
 	n.stopNATS(n.ctx)
 	n.cancel()
-	if n.peers != nil {
+	if n.clustered {
 		defer time.AfterFunc(peersTime, n.peers.mux.Close).Stop()
 	}
 	var errs []error
@@ -618,7 +627,7 @@ func (n *Node) close() error {
 	if n.catalog != nil {
 		n.catalog.Stop()
 	}
-	if n.peers != nil {
+	if n.clustered {
 		n.peers.stop()
 	}
 	if n.catalogLog != nil {

@@ -35,7 +35,7 @@ func (n *Node) compareCatalog() error {
 	n.catalogSeen = seen
 	if last := n.catalogLog.Bounds().Last; last < seen {
 		n.log.Warn("the catalog ends earlier than it did before", zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
-		if n.peers != nil {
+		if n.clustered {
 			state, err := cluster.ReadCatalog(n.catalogLog)
 			if err == nil && len(state.Nodes) > 1 {
 				err = &clusterError{explain.ClusterRefused, fmt.Errorf("catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
@@ -93,7 +93,7 @@ const catalogTime = time.Second
 // mayDelete reports whether retention and purges may delete what streams do not keep: the catalog is not an older copy, and this node has
 // all of it.
 func (n *Node) mayDelete() bool {
-	if n.peers != nil {
+	if n.clustered {
 		ctx, cancel := context.WithTimeout(n.ctx, catalogTime)
 		defer cancel()
 		if err := n.catalog.Confirm(ctx); err != nil {

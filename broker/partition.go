@@ -509,7 +509,7 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 	}
 	isNew := data.Bounds().Last == 0
 	switch {
-	case n.peers != nil:
+	case n.clustered:
 		if isNew && !n.caughtUp.Load() {
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}

@@ -24,19 +24,24 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// peers connects a node with the other nodes of its cluster. It is nil in a node without a cluster secret.
+// peers connects a node with the other nodes of its cluster. In a node without a cluster secret, it knows only this node.
 type peers struct {
 	node *Node
-	mux  *raft.Mux
-	run  string // names this start of the process
-	boot uint64 // the number of this start, see countStart
+	mux  *raft.Mux // nil unless the node is clustered
+	run  string    // names this start of the process
+	boot uint64    // the number of this start, see countStart
 
 	listens  atomic.Bool  // other nodes can be told this node's address: before that, it connects to none
 	open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
 	detector *detector
 	gossip   *gossip
-	bridges  atomic.Pointer[bridges] // see keepBridged; nil before its first look
+
+	// These are set before the node listens.
+	groups    groups
+	answerers map[question]answerer
+	services  map[purpose]service
+	onLost    func(address string) // a link has broken; it must not block
 
 	mu        sync.Mutex                 // guards the fields below
 	closed    bool                       // no more connections are accepted
@@ -59,20 +64,47 @@ type run struct {
 	connections int
 }
 
-func newPeers(n *Node) (*peers, error) {
-	boot, err := n.data.countStart()
-	if err != nil {
-		return nil, fmt.Errorf("counting this start: %w", err)
-	}
-	name := make([]byte, 8)
-	_, _ = rand.Read(name) // never fails: crypto/rand
-	p := &peers{node: n, run: hex.EncodeToString(name), boot: boot,
+// groups are the Raft groups that run on this node.
+type groups interface {
+	// group returns the group with this number; nil if the node does not have it at present.
+	group(id uint64) *raft.Group
+	// groups returns all.
+	groups() []*raft.Group
+}
+
+// service serves a connection from another node until it ends. The handshake has proved the claim.
+type service func(c net.Conn, theirs *claim)
+
+// offer has f serve the connections for a purpose. The parts of a node call it before the node listens.
+func (p *peers) offer(what purpose, f service) { p.services[what] = f }
+
+func newPeers(n *Node) *peers {
+	p := &peers{node: n, answerers: make(map[question]answerer), services: make(map[purpose]service),
 		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
 		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP)}
 	p.detector = newDetector(p)
 	p.gossip = &gossip{peers: p}
-	p.mux = raft.NewMux(raft.MuxConfig{Self: n.server, Dial: p.dial, Group: n.group, Ask: p.answer, Link: p.linked, Logger: n.log.Named("peers")})
-	return p, nil
+	p.answerers[askSuspects] = p.detector.answerSuspects
+	handle(p, askReached, func(context.Context, nothing) ([]raft.ServerID, error) { return p.reached(), nil })
+	handle(p, askClock, func(context.Context, nothing) (int64, error) { return n.config().Clock().UnixMilli(), nil })
+	return p
+}
+
+// start makes the node one that can have others, if it has a cluster secret. The data directory must be open.
+func (p *peers) start() (err error) {
+	n := p.node
+	if n.secret == "" {
+		return nil
+	}
+	if p.boot, err = n.data.countStart(); err != nil {
+		return fmt.Errorf("counting this start: %w", err)
+	}
+	name := make([]byte, 8)
+	_, _ = rand.Read(name) // never fails: crypto/rand
+	p.run = hex.EncodeToString(name)
+	n.clustered = true
+	p.mux = raft.NewMux(raft.MuxConfig{Self: n.server, Dial: p.dial, Group: p.groups.group, Ask: p.answer, Link: p.linked, Logger: n.log.Named("peers")})
+	return nil
 }
 
 // self describes this start of this node.
@@ -136,8 +168,8 @@ func (p *peers) reachAs(ctx context.Context, address string, mine claim) (net.Co
 func (p *peers) linked(l raft.Link) {
 	p.detector.linked(l)
 	p.gossip.linked(l)
-	if port := p.node.natsReady.Load(); port != nil && !l.Up {
-		port.done.Go(func() { port.server.Lost(p.address(l.To)) })
+	if !l.Up {
+		p.onLost(p.address(l.To))
 	}
 }
 
@@ -287,12 +319,10 @@ func (p *peers) serve(c net.Conn, credentials []byte) {
 		p.mux.Serve(c, from)
 	case forGossip:
 		p.gossip.serve(c)
-	case forClient:
-		p.gateway(c, theirs.Client)
-	case forNATS:
-		p.natsClient(c, theirs.Client)
-	case forNATSRoute:
-		p.natsRoute(c, theirs.Node)
+	default:
+		if serve := p.services[theirs.Purpose]; serve != nil {
+			serve(c, &theirs)
+		}
 	}
 }
 
@@ -320,7 +350,7 @@ func (p *peers) disconnected(server raft.ServerID) {
 // mayBePeer reports whether a connection may come from another node: one has been at the same IP address.
 func (p *peers) mayBePeer(from net.Addr) bool {
 	tcp, ok := from.(*net.TCPAddr)
-	if p == nil || !ok {
+	if !ok {
 		return false
 	}
 	p.mu.Lock()
@@ -443,7 +473,7 @@ func (s *session) peer(h *wire.Hello) error {
 	if n.certs != nil {
 		return errNotPeer
 	}
-	if n.peers == nil { // otherwise the secret decides
+	if !n.clustered { // otherwise the secret decides
 		if err := s.authorize(auth.Peer, ""); err != nil {
 			return err
 		}

@@ -77,7 +77,7 @@ func (n *Node) plan(even *time.Time) error {
 	if even.IsZero() {
 		*even = time.Now()
 	}
-	if time.Since(*even) < leadersPatience && !inPlace(state, (&adminCluster{n}).statuses(ctx, state)) {
+	if time.Since(*even) < leadersPatience && !inPlace(state, n.statuses(ctx, state)) {
 		return nil // keepPlan looks again
 	}
 	*even = time.Time{}
@@ -86,7 +86,7 @@ func (n *Node) plan(even *time.Time) error {
 
 // nodesDown returns the nodes to which this one has no link. They get no new replicas.
 func (n *Node) nodesDown() (down []uint64) {
-	up := n.peers.detector.connected()
+	up := n.peers.connectedServers()
 	for id, m := range n.catalog.State().Nodes {
 		if !slices.Contains(up, m.Server()) {
 			down = append(down, id)

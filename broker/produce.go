@@ -226,8 +226,8 @@ func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, size int64)
 	case p.part.gone.Load():
 		return nil, s.node.goneError(p.part)
 	case s.node.space.full.Load():
-		if leader, _ := p.part.raft.Leader(); !p.part.raft.IsLeader() { // this node has handed the leadership over, and the client must follow it
-			return nil, &raft.NotLeaderError{Group: p.part.group, Leader: leader}
+		if err := p.part.checkLeads(); err != nil { // this node has handed the leadership over, and the client must follow it
+			return nil, err
 		}
 		return nil, s.node.space.refusal()
 	case p.waiting >= wire.MaxInFlightBatches:

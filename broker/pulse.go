@@ -3,11 +3,9 @@ package broker
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,38 +35,19 @@ type pulseAnswer struct {
 // pulseTime is how long a node waits for the pulses of the others.
 const pulseTime = time.Second
 
-// pulse measures this node. The caller must not change the maps and the forecast.
-func (n *Node) pulse() (console.Pulse, error) {
-	shared, err, _ := n.pulses.measuring.Do("", func() (any, error) { return console.Measure(n.metrics.Gatherer()) })
-	p := shared.(console.Pulse)
-	p.Node, p.Forecast = n.identity.Node, n.latestForecast()
-	return p, err
-}
-
 // answerPulse answers askPulse.
-func (n *Node) answerPulse() ([]byte, error) {
+func (n *Node) answerPulse(context.Context, nothing) (a pulseAnswer, err error) {
 	if !n.pulses.ready.Load() {
-		return nil, fmt.Errorf("%w: this node is starting", raft.ErrRefused)
+		return a, fmt.Errorf("%w: this node is starting", raft.ErrRefused)
 	}
-	p, err := n.pulse()
+	shared, err, _ := n.pulses.measuring.Do("", func() (any, error) { return console.Measure(n.metrics.Gatherer()) })
 	if err != nil {
-		return nil, err
+		return a, err
 	}
-	forecast, err := proto.Marshal(p.Forecast)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(pulseAnswer{p, forecast})
-}
-
-// pulseOf asks another node for its pulse.
-func (n *Node) pulseOf(ctx context.Context, server raft.ServerID) (console.Pulse, error) {
-	var a pulseAnswer
-	if err := n.peers.ask(ctx, server, askPulse, nil, &a); err != nil || len(a.Forecast) == 0 {
-		return a.Pulse, err
-	}
-	a.Pulse.Forecast = new(adminv1.Forecast)
-	return a.Pulse, proto.Unmarshal(a.Forecast, a.Pulse.Forecast)
+	a.Pulse = shared.(console.Pulse)
+	a.Pulse.Node = n.identity.Node
+	a.Forecast, err = proto.Marshal(n.latestForecast())
+	return a, err
 }
 
 // Pulses implements console.Node. A node of an older version does not answer.
@@ -76,31 +55,21 @@ func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []conso
 	n := c.n
 	ctx, cancel := context.WithTimeout(ctx, pulseTime)
 	defer cancel()
-	var mu sync.Mutex // guards all
-	add := func(p console.Pulse, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if err == nil {
-			all = append(all, p)
-		}
-	}
-	var asked sync.WaitGroup
-	if n.peers != nil {
-		for _, l := range n.peers.mux.Links() {
-			if l.Up {
-				asked.Go(func() { add(n.pulseOf(ctx, l.To)) })
-			}
-		}
-	}
-	add(n.pulse())
-	asked.Wait()
 	state, sees := n.catalog.State(), n.sees(id)
-	for i := range all {
-		all[i].Streams = maps.Clone(all[i].Streams)
-		maps.DeleteFunc(all[i].Streams, func(name string, _ console.StreamCounts) bool {
+	for r := range askAll[pulseAnswer](ctx, n.peers, n.peers.connectedServers(), askPulse, nil) {
+		p := r.Reply.Pulse
+		if r.Err == nil && len(r.Reply.Forecast) > 0 {
+			p.Forecast = new(adminv1.Forecast)
+			r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast)
+		}
+		if r.Err != nil {
+			continue
+		}
+		maps.DeleteFunc(p.Streams, func(name string, _ console.StreamCounts) bool {
 			st := state.Stream(name)
 			return st == nil || !sees(st)
 		})
+		all = append(all, p)
 	}
 	slices.SortFunc(all, func(a, b console.Pulse) int { return cmp.Compare(a.Node, b.Node) })
 	return all

@@ -50,18 +50,10 @@ func (a *adminConsumers) Redrive(ctx context.Context, r admin.Redrive) (out admi
 	if st == nil {
 		return out, cluster.UnknownStream(r.DeadLetter, "does not exist: no stream captures this subject of dead letters")
 	}
-	answers := []func(*redriveAnswer) error{func(did *redriveAnswer) error { *did = n.redriveHere(ctx, &r); return nil }}
-	if n.peers != nil {
-		for id, m := range state.Nodes {
-			if id != n.identity.Node {
-				answers = append(answers, func(did *redriveAnswer) error { return n.peers.ask(ctx, m.Server(), askRedrive, r, did) })
-			}
-		}
-	}
 	led := make(map[uint32]bool)
-	for _, answer := range answers {
+	for _, server := range n.peers.everyone(state) {
 		var did redriveAnswer
-		if failed := answer(&did); failed != nil {
+		if failed := n.peers.ask(ctx, server, askRedrive, r, &did); failed != nil {
 			err = errors.Join(err, failed)
 			continue
 		}

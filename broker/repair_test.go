@@ -101,10 +101,14 @@ func TestClusterRepairsDamage(t *testing.T) {
 
 	// A reader finds damage too. It gets the records from another node, and soon from this one.
 	harm(t, nodes[2], parts[2], value(15))
-	if nodes[2].readableHere(readableRequest{parts[2].group, 15}) {
+	readable := func() bool {
+		ok, _ := nodes[2].answerReadable(t.Context(), readableRequest{parts[2].group, 15})
+		return ok
+	}
+	if readable() {
 		t.Fatal("the record is not damaged")
 	}
-	eventually(t, "the record is good again", func() bool { return nodes[2].readableHere(readableRequest{parts[2].group, 15}) })
+	eventually(t, "the record is good again", readable)
 }
 
 // Old records of a stream that keeps only the newest ones of each key differ between the replicas. Damage goes there too.

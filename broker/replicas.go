@@ -2,8 +2,9 @@ package broker
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"slices"
-	"sync"
 
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -62,10 +63,10 @@ func (n *Node) addressOf(server raft.ServerID) string {
 		return ""
 	case server == n.server:
 		return n.address
-	case n.peers == nil:
+	case !n.clustered:
 		return ""
 	}
-	return n.peers.address(server)
+	return n.addressOfPeer(server)
 }
 
 // describe is what the node tells clients about a stream. looked is the result of lookAt, or nil.
@@ -115,53 +116,83 @@ func (n *Node) lookAt(ctx context.Context, streams []*cluster.Stream, confirm bo
 
 // lookFrom is lookAt for the partitions of each stream from number first on.
 func (n *Node) lookFrom(ctx context.Context, streams []*cluster.Stream, first int, confirm bool) map[uint64]replicaState {
-	if n.peers == nil {
+	if !n.clustered {
 		return nil
 	}
 	all := n.partitions.all()
-	var here []*partition
-	there := make(map[raft.ServerID][]uint64)
+	groups := make(map[raft.ServerID][]uint64)
 	for _, st := range streams {
 		for i := first; i < len(st.Partitions); i++ {
 			at := &st.Partitions[i]
 			if p := all[partKey{st.ID, uint32(i)}]; p != nil && !p.joining.Load() {
-				here = append(here, p)
+				if confirm {
+					groups[n.server] = append(groups[n.server], at.Group)
+				}
 			} else if !n.reads(at, p) {
 				server := n.reachable(at)
-				there[server] = append(there[server], at.Group)
+				groups[server] = append(groups[server], at.Group)
 			}
 		}
 	}
 	found := make(map[uint64]replicaState)
-	var mu sync.Mutex
-	add := func(states []replicaState) {
-		mu.Lock()
-		defer mu.Unlock()
-		for _, s := range states {
+	for r := range askEach(ctx, n.peers, slices.Collect(maps.Keys(groups)), func(ctx context.Context, to raft.ServerID) (states []replicaState, err error) {
+		request := replicasRequest{Groups: groups[to], Confirm: confirm}
+		if to == n.server { // without JSON: clients ask often
+			return n.answerReplicas(ctx, request)
+		}
+		err = n.peers.ask(ctx, to, askReplicas, request, &states)
+		return states, err
+	}) {
+		for _, s := range r.Reply {
 			found[s.Group] = s
 		}
 	}
-	var asked sync.WaitGroup
-	for server, groups := range there {
-		asked.Go(func() {
-			var states []replicaState
-			if err := n.peers.ask(ctx, server, askReplicas, replicasRequest{Groups: groups, Confirm: confirm}, &states); err == nil {
-				add(states)
-			}
-		})
-	}
-	if confirm {
-		add(replicaStates(ctx, here, true))
-	}
-	asked.Wait()
 	return found
+}
+
+// atLeader asks the leader of a partition a question. The leader may be this node.
+func (n *Node) atLeader(ctx context.Context, st *cluster.Stream, number uint32, q question, request, reply any) error {
+	_, err := n.findLed(st.ID, number)
+	to := n.server
+	if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok {
+		one := *st
+		one.Partitions = st.Partitions[:min(int(number)+1, len(st.Partitions))]
+		to = elsewhere.Leader
+		if p := n.partitions.group(elsewhere.Group); p == nil || to == "" { // another replica knows the leader
+			to = n.lookFrom(ctx, []*cluster.Stream{&one}, int(number), true)[elsewhere.Group].Leader
+		}
+		if to == "" {
+			return err
+		}
+	} else if err != nil {
+		return err
+	}
+	return n.peers.ask(ctx, to, q, request, reply)
+}
+
+// findLed returns a partition that this node leads. Errors: those of find; *raft.NotLeaderError.
+func (n *Node) findLed(stream uint64, number uint32) (*partition, error) {
+	p, err := n.find(stream, number)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.checkLeads()
+}
+
+// checkLeads returns a *raft.NotLeaderError unless this replica leads.
+func (p *partition) checkLeads() error {
+	if p.raft.IsLeader() {
+		return nil
+	}
+	leader, _ := p.raft.Leader()
+	return &raft.NotLeaderError{Group: p.group, Leader: leader}
 }
 
 // reachable returns a server with a replica of a partition that this node does not hold. It prefers one to which this node has a
 // connection.
 func (n *Node) reachable(p *cluster.Partition) raft.ServerID {
 	state := n.catalog.State()
-	for _, l := range n.peers.mux.Links() {
+	for _, l := range n.peers.links() {
 		for _, id := range n.readNodes(p, nil) {
 			if m := state.Nodes[id]; m != nil && m.Server() == l.To && l.Up {
 				return l.To
@@ -199,4 +230,14 @@ func (p *partition) followerLag(last uint64) (lag uint64) {
 		}
 	}
 	return lag
+}
+
+// otherMembers returns the other servers in the group of a partition.
+func (n *Node) otherMembers(p *partition) (servers []raft.ServerID) {
+	for _, m := range p.raft.Group().Members() {
+		if m.Server != n.server {
+			servers = append(servers, m.Server)
+		}
+	}
+	return servers
 }

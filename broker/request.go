@@ -59,7 +59,7 @@ func (s *session) request(f wire.Frame) error {
 	switch {
 	case we.Code == wire.CodeMalformed || we.Code == wire.CodeState:
 		return we // the client and the node disagree about the state of the connection
-	case s.node.peers != nil && f.Op != wire.OpSub && catalogMayLag(we.Code):
+	case s.node.clustered && f.Op != wire.OpSub && catalogMayLag(we.Code):
 		f.Body = bytes.Clone(f.Body)
 		err = s.later(f.Corr, s.node.catalog.Confirm, func() {
 			if err := s.handle(f); err != nil {
@@ -374,7 +374,7 @@ func (s *session) topologyOf(corr uint32, state *cluster.State, confirm bool, ma
 	}
 	long := size > describedHere
 	switch {
-	case !long && s.node.peers == nil:
+	case !long && !s.node.clustered:
 		s.topology(corr, state, matching())
 		return nil
 	case long && s.describing:
@@ -433,9 +433,8 @@ func (s *session) open(corr uint32, o *wire.Open) error {
 		return &wire.Error{Code: wire.CodeStaleMap, Bits: wire.ErrorRetriable, Value: v,
 			Message: fmt.Sprintf("map version %d of stream %q is out of date, the current one is %d: ask METADATA again", o.MapVersion, st.Name, v)}
 	}
-	if !part.raft.IsLeader() {
-		leader, _ := part.raft.Leader()
-		return &raft.NotLeaderError{Group: part.group, Leader: leader}
+	if err := part.checkLeads(); err != nil {
+		return err
 	}
 	if o.Producer != 0 && !s.node.catalog.Minted(o.Producer) {
 		return &wire.Error{Code: wire.CodeProducerExpired,

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -31,25 +30,13 @@ func (n *Node) restoreRecords(ctx context.Context, r admin.Restore) (uint64, err
 	if err := n.allRead(cluster.FormatRestore); err != nil {
 		return 0, err
 	}
-	end, err := n.restoreHere(ctx, &r)
-	var elsewhere *raft.NotLeaderError
-	if n.peers == nil || !errors.As(err, &elsewhere) {
-		return end, err
-	}
-	if elsewhere.Leader == "" {
-		if st := n.catalog.State().Streams[r.Stream]; st != nil && int(r.Partition) < len(st.Partitions) {
-			for _, s := range n.lookAt(ctx, []*cluster.Stream{st}, true) {
-				if s.Group == st.Partitions[r.Partition].Group {
-					elsewhere.Leader = s.Leader
-				}
-			}
-		}
-	}
-	if elsewhere.Leader == "" || elsewhere.Leader == n.server {
+	end, err := n.restoreHere(ctx, &r) // not through atLeader, which would encode the records
+	st := n.catalog.State().Streams[r.Stream]
+	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere || st == nil {
 		return end, err
 	}
 	var a restoreAnswer
-	if err := n.peers.ask(ctx, elsewhere.Leader, askRestore, &r, &a); err != nil {
+	if err := n.atLeader(ctx, st, r.Partition, askRestore, &r, &a); err != nil {
 		return 0, err
 	}
 	if a.Refused != nil {
@@ -58,29 +45,19 @@ func (n *Node) restoreRecords(ctx context.Context, r admin.Restore) (uint64, err
 	return a.End, nil
 }
 
-// answerRestore answers another node.
-func (n *Node) answerRestore(ctx context.Context, request []byte) ([]byte, error) {
-	var r admin.Restore
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, err
-	}
-	end, err := n.restoreHere(ctx, &r)
-	a := restoreAnswer{End: end}
-	if err != nil {
+// answerRestore answers askRestore.
+func (n *Node) answerRestore(ctx context.Context, r admin.Restore) (a restoreAnswer, err error) {
+	if a.End, err = n.restoreHere(ctx, &r); err != nil {
 		a.Refused = n.wireError(err)
 	}
-	return json.Marshal(a)
+	return a, nil
 }
 
 // restoreHere adds the records to a partition that this node leads.
 func (n *Node) restoreHere(ctx context.Context, r *admin.Restore) (uint64, error) {
-	p, err := n.find(r.Stream, r.Partition)
+	p, err := n.findLed(r.Stream, r.Partition)
 	if err != nil {
 		return 0, err
-	}
-	if !p.raft.IsLeader() {
-		leader, _ := p.raft.Leader()
-		return 0, &raft.NotLeaderError{Group: p.group, Leader: leader}
 	}
 	if st := n.catalog.State().Streams[r.Stream]; st != nil && !st.Restoring {
 		return 0, &wire.Error{Code: wire.CodeUnsupported,

@@ -139,7 +139,7 @@ func (s *session) hello(f wire.Frame) error {
 		return s.peer(&h)
 	}
 	err := s.authenticate(&h)
-	if err == errToken && n.peers != nil {
+	if err == errToken && n.clustered {
 		return s.authenticateLater(h)
 	}
 	if err != nil {

@@ -255,7 +255,7 @@ func (n *Node) lookAtDisk() error {
 	case !full && told:
 		n.log.Info("there is space again: publishes are taken", zap.Int64("free", free), zap.Int64("kept", floor))
 	}
-	if now := time.Now(); full && n.peers != nil && now.Sub(n.gaveAway) >= giveAwayAgain {
+	if now := time.Now(); full && n.clustered && now.Sub(n.gaveAway) >= giveAwayAgain {
 		n.gaveAway = now
 		n.requests.Go(func() { n.handOver(n.ctx) }) // another node may have room
 	}

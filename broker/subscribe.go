@@ -70,7 +70,7 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 
 // lagging returns this node's replicas that may not know a position where the subscription begins, although their partitions have it.
 func (n *Node) lagging(q *wire.Subscribe) (found []*partition) {
-	if n.peers == nil {
+	if !n.clustered {
 		return nil
 	}
 	positions := make(map[partKey]wire.Start, len(q.Positions))
@@ -185,7 +185,7 @@ func (n *Node) readable(q *wire.Subscribe) (map[partKey]*partition, error) {
 
 // incompleteStreams returns the streams that a subscription meets and of which this node lacks partitions.
 func (n *Node) incompleteStreams(q *wire.Subscribe) (found []*cluster.Stream) {
-	if n.peers == nil || len(q.Partitions) > 0 {
+	if !n.clustered || len(q.Partitions) > 0 {
 		return nil
 	}
 	for _, st := range n.catalog.State().Living() {

@@ -2,10 +2,8 @@ package broker
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/tier"
@@ -42,28 +40,20 @@ func (n *Node) see(ctx context.Context, r seeRequest) error {
 }
 
 // answerSees answers askSees.
-func (n *Node) answerSees(ctx context.Context, request []byte) ([]byte, error) {
-	var r seeRequest
-	if err := json.Unmarshal(request, &r); err != nil {
-		return nil, err
-	}
+func (n *Node) answerSees(ctx context.Context, r seeRequest) (why string, _ error) {
 	if err := n.see(ctx, r); err != nil {
-		return json.Marshal(err.Error())
+		return err.Error(), nil
 	}
-	return json.Marshal("")
+	return "", nil
 }
 
 // answerChunks answers askChunks.
-func (n *Node) answerChunks(request []byte) ([]byte, error) {
-	var group uint64
-	if err := json.Unmarshal(request, &group); err != nil {
-		return nil, err
-	}
+func (n *Node) answerChunks(_ context.Context, group uint64) ([]tier.Chunk, error) {
 	p := n.partitions.group(group)
 	if p == nil {
 		return nil, &raft.NotLeaderError{Group: group}
 	}
-	return json.Marshal(p.tier.State().Chunks)
+	return p.tier.State().Chunks, nil
 }
 
 // errUnseen is the error for a node that does not find an object.
@@ -75,24 +65,20 @@ func errUnseen(node uint64, why string) error {
 func (n *Node) seenByReplicas(ctx context.Context, p *partition, c tier.Chunk) error {
 	ctx, cancel := context.WithTimeout(ctx, seeTime+statusTime)
 	defer cancel()
-	members := p.raft.Group().Members()
-	whys, errs := make([]string, len(members)), make([]error, len(members))
-	var asked sync.WaitGroup
-	for i, m := range members {
-		if m.Server != n.server {
-			asked.Go(func() { errs[i] = n.peers.ask(ctx, m.Server, askSees, seeRequest{p.stream().ID, p.group, c}, &whys[i]) })
-		}
-	}
-	asked.Wait()
+
 	voters, seen := 0, 0
-	for i, m := range members {
-		switch {
-		case whys[i] != "":
-			return errUnseen(n.nodeOf(m.Server), whys[i])
-		case errors.Is(errs[i], raft.ErrRefused):
+	said := make(map[raft.ServerID]response[string])
+	for r := range askAll[string](ctx, n.peers, n.otherMembers(p), askSees, seeRequest{p.stream().ID, p.group, c}) {
+		said[r.From] = r
+	}
+	for _, m := range p.raft.Group().Members() {
+		switch r, asked := said[m.Server]; {
+		case r.Reply != "":
+			return errUnseen(n.nodeOf(m.Server), r.Reply)
+		case errors.Is(r.Err, raft.ErrRefused):
 			return fmt.Errorf("the version of Tidewire on node %d cannot check that it sees the store: upgrade that node", n.nodeOf(m.Server))
 		case m.Voter:
-			if voters++; errs[i] == nil {
+			if voters++; m.Server == n.server || asked && r.Err == nil {
 				seen++
 			}
 		}
@@ -107,7 +93,7 @@ func (n *Node) seenByReplicas(ctx context.Context, p *partition, c tier.Chunk) e
 func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leader raft.ServerID) error {
 	p, n := (*partition)(r), r.erasures.node
 	chunks := p.tier.State().Chunks
-	if leader != "" && n.peers != nil {
+	if leader != "" && n.clustered {
 		asking, cancel := context.WithTimeout(ctx, statusTime)
 		defer cancel()
 		var known []tier.Chunk

@@ -145,7 +145,7 @@ func explainAlert(err error) error {
 func (n *Node) peerArrived(s *tlsStream, first []byte, known func()) {
 	n.loops[0].count.Accepted.Add(1)
 	defer n.connections.Add(-1) // a connection that goes on is counted again
-	if n.peers == nil {
+	if !n.clustered {
 		s.refuse(errNoPeers)
 		return
 	}
