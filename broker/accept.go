@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -98,7 +100,7 @@ func (a *acceptor) run() {
 			a.shed(err)
 		default: // for example, the kernel is short of memory: the connection waits in its queue
 			a.warn("a connection cannot be accepted", err)
-			a.pause()
+			a.node.pause(acceptPause)
 		}
 	}
 }
@@ -154,13 +156,29 @@ func (a *acceptor) admit(c *net.TCPConn) {
 		n.handshakes.begin(c)
 		return
 	}
-	if err := n.enroll(c, &enrollment{}); err != nil {
+	if err := n.door.take(c, entrant{}); err != nil {
 		a.warn("a connection cannot be served", err)
 	}
 }
 
-// enroll gives a connection to a loop.
-func (n *Node) enroll(c net.Conn, e *enrollment) error {
+// door serves the connections that speak Tidewire's protocol, and those without TLS whose protocol is not known yet.
+type door interface {
+	// take takes over a connection that is counted in the node, also if it returns an error.
+	take(c net.Conn, e entrant) error
+}
+
+// entrant is what the node knows of a connection when a door takes it.
+type entrant struct {
+	tls      *tls.Conn     // nil without TLS
+	below    *tlsRecords   // carries the records of tls
+	first    []byte        // what was read after the TLS handshake
+	identity auth.Identity // what the client's certificate says, if it has one
+	inside   bool          // the client is a gateway in a node, which says who it is: identity
+}
+
+// take gives a connection to a loop. It implements door.
+func (n *Node) take(c net.Conn, from entrant) error {
+	e := &enrollment{entrant: from}
 	withoutZone(c.LocalAddr())
 	withoutZone(c.RemoteAddr())
 	n.enrolling.Lock() // gnet's choice of a loop is not safe for concurrent use
@@ -184,11 +202,8 @@ func (n *Node) enroll(c net.Conn, e *enrollment) error {
 // gnet leaves the option alone (see listen); the address comes from a socket, so gnet can parse it; and loops can be woken until the engine
 // stops, which is later.
 type enrollment struct {
-	opened   bool
-	secured  *secured      // nil without TLS
-	first    []byte        // what was read after the TLS handshake
-	identity auth.Identity // what the client's certificate says, if it has one
-	inside   bool          // the client is in a node, which says who it is: identity; see inside.go
+	entrant
+	opened bool
 }
 
 // withoutZone removes the zone of a link-local address. When the connection ends, gnet gives the bytes of that string to its pool of
@@ -222,7 +237,7 @@ func descriptor(c *net.TCPConn) (number int) {
 func (a *acceptor) shed(cause error) {
 	a.warn("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
 	if a.spare == nil {
-		a.pause() // a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue
+		a.node.pause(acceptPause) // a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue
 		a.closeRefused()
 		a.keepSpare()
 		return
@@ -258,8 +273,8 @@ const (
 // more data arrived after that, the kernel would reset the connection, and the client would not see the reason.
 func (a *acceptor) refuse(c *net.TCPConn, value uint64, why string) {
 	a.warn(why, nil)
-	a.node.loops[0].count.Accepted.Add(1)
-	a.node.loops[0].count.Refused.Add(wire.CodeOverloaded, 1) // so few that any loop can count them
+	a.node.counts().Accepted.Add(1)
+	a.node.counts().Refused.Add(wire.CodeOverloaded, 1)
 	we := wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second, Value: value, Message: why}
 	_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 	_, _ = c.Write(we.AppendTo(nil, 0))
@@ -298,18 +313,14 @@ func (a *acceptor) warn(what string, err error) {
 	a.lastLogged, a.notLogged = time.Now(), 0
 }
 
-// pause waits 10 ms, or until the node ends.
-func (a *acceptor) pause() {
-	t := time.NewTimer(10 * time.Millisecond)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-a.node.ctx.Done():
-	}
-}
+// acceptPause is how long a listener waits after it could not accept.
+const acceptPause = 10 * time.Millisecond
 
-// listen starts gnet's loops, without a listener of their own, and the acceptor that gives them connections.
-func (n *Node) listen() (err error) {
+// listen binds Config.Address, and Config.AdminAddress if there is one. Connections wait in the kernel's queue until accept is called.
+func (n *Node) listen() error {
+	if err := n.listenAdmin(); err != nil {
+		return err
+	}
 	l, err := listenTCP(n.config().Address)
 	if err != nil {
 		return err
@@ -318,20 +329,33 @@ func (n *Node) listen() (err error) {
 	if n.clustered || n.config().Advertise != "" {
 		n.address = n.advertised()
 	}
+	return nil
+}
+
+// accept begins to give connections to the door, and to the listeners for HTTP and gRPC.
+func (n *Node) accept() {
+	n.accepting.done.Go(n.accepting.run)
+	if n.adminPort != nil {
+		n.adminPort.done.Go(n.adminPort.run)
+	}
+}
+
+// counts has the metrics of connections that no loop has. They are so few that those of any loop will do.
+func (n *Node) counts() *telemetry.Loop { return n.metrics.Loop(0) }
+
+// startLoops starts gnet's loops, without a listener of their own.
+func (n *Node) startLoops() (err error) {
+	n.readers, n.storeReaders = newReaders(readerCount), newReaders(tierReaders)
 	n.engine, err = gnet.NewClient(&server{node: n},
 		gnet.WithNumEventLoop(len(n.loops)),
 		gnet.WithReadBufferCap(readBuffer),
 		gnet.WithTCPNoDelay(gnet.TCPDelay), // Go has set TCP_NODELAY; this keeps gnet from changing it
 		gnet.WithLogger(engineLog{n.log.Named("gnet").Sugar()}))
-	if err != nil {
-		return err
+	if err == nil {
+		err = n.engine.Start()
 	}
-	if err := n.engine.Start(); err != nil {
-		return err
-	}
-	n.booted = true
-	n.accepting.done.Go(n.accepting.run)
-	return nil
+	n.booted = err == nil
+	return err
 }
 
 // engineLog is gnet's log. Its informational messages say nothing about the node, so they are logged as debug messages.
@@ -357,22 +381,33 @@ func (n *Node) tryAddress() error {
 	return nil
 }
 
-// unlisten ends what listen began. The acceptor ends first, and other nodes' gateways are refused from then on (see inside). So no connection is
-// on its way to a loop when the loops end.
-func (n *Node) unlisten() (err error) {
+// unlisten closes the client port. After that no connection is on its way from there to the door.
+func (n *Node) unlisten() {
 	if n.accepting != nil {
 		_ = n.accepting.listener.Close()
 		n.accepting.done.Wait()
 		n.handshakes.stop()
 	}
+}
+
+// stopLoops ends the loops and their connections. The gateways are refused from then on.
+func (n *Node) stopLoops() error {
 	n.enrolling.Lock()
 	n.loopsEnd = true
 	n.enrolling.Unlock()
-	if n.booted {
-		for _, l := range n.loops {
-			l.end()
-		}
-		err = n.engine.Stop()
+	if !n.booted {
+		return nil
 	}
-	return err
+	for _, l := range n.loops {
+		l.end()
+	}
+	return n.engine.Stop()
+}
+
+// stopReaders ends the reader goroutines. The loops must have ended.
+func (n *Node) stopReaders() {
+	if n.readers != nil {
+		n.readers.stop()
+		n.storeReaders.stop()
+	}
 }

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,14 +12,6 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// guard is what a node knows about who may do what.
-type guard struct {
-	mu      sync.Mutex // held while access is replaced
-	access  atomic.Pointer[access]
-	current atomic.Bool // the catalog has been up to date since the node started
-	audit   *audit
-}
 
 // access is who may do what, as the catalog said at one time. It never changes.
 type access struct {
@@ -37,13 +27,13 @@ func (n *Node) accessChanged() {
 	default:
 		return // open calls it when the catalog is open
 	}
-	if n.certs == nil || n.clustered && !n.guard.current.Load() {
+	if n.certs == nil || n.clustered && !n.current.Load() {
 		return // rulesKnown calls it later
 	}
-	n.guard.mu.Lock()
-	defer n.guard.mu.Unlock()
+	n.rulesMu.Lock()
+	defer n.rulesMu.Unlock()
 	now := n.catalog.State().CurrentAccess()
-	if old := n.guard.access.Load(); old != nil && old.Access == now {
+	if old := n.access.Load(); old != nil && old.Access == now {
 		return
 	}
 	a := &access{Access: now}
@@ -52,11 +42,11 @@ func (n *Node) accessChanged() {
 		n.log.Error("the rules in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
 		a.policy, _ = auth.NewPolicy(now.Version, nil)
 	}
-	if old := n.guard.access.Load(); old == nil || !slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
+	if old := n.access.Load(); old == nil || !slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
 		who := auth.Administrators(now.Rules)
 		n.log.Info("rules are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
 	}
-	n.guard.access.Store(a)
+	n.access.Store(a)
 }
 
 // mostAdministrators is how many names of administrators the log shows. If no administrator is left, a new certificate for one of these names
@@ -66,12 +56,12 @@ const mostAdministrators = 10
 // rulesKnown tells that the catalog is up to date. Before that, a node that joins has the rules of a new cluster, and one that starts again
 // has those of its last run. They could let a client in that has lost its rights.
 func (n *Node) rulesKnown() {
-	n.guard.current.Store(true)
+	n.current.Store(true)
 	n.accessChanged()
 }
 
 // rules returns who may do what at present; nil: the node does not know it yet, or is open.
-func (n *Node) rules() *access { return n.guard.access.Load() }
+func (n *Node) rules() *access { return n.access.Load() }
 
 // byRules reports whether the rules of the cluster decide. In a node without certificates nobody decides, and a Config.Authorizer goes
 // before the rules.
@@ -89,7 +79,7 @@ func (n *Node) byRules() bool {
 func (n *Node) authorize(known *answers, id *auth.Identity, action auth.Action, resource string, subjects ...string) error {
 	err := n.decide(known, id, action, resource, subjects)
 	if err != nil {
-		n.guard.audit.refused(id, action, resource, err)
+		n.audit.refused(id, action, resource, err)
 	}
 	return err
 }

@@ -310,7 +310,7 @@ func TestAuditLog(t *testing.T) {
 // The audit log never blocks. It counts what it drops, and a flood of refusals leaves room for administrative acts.
 func TestAuditNeverBlocks(t *testing.T) {
 	n := startNode(t, t.TempDir())
-	a := &audit{entries: make(chan auditEntry, auditQueue), refusals: n.guard.audit.refusals} // nobody writes its entries
+	a := &audit{entries: make(chan auditEntry, auditQueue), refusals: n.audit.refusals} // nobody writes its entries
 	id := &auth.Identity{Name: "ann"}
 	for range 2 * auditQueue {
 		a.refused(id, auth.Publish, "orders", errNobody)

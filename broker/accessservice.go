@@ -25,12 +25,6 @@ const (
 	nodeTokenLifetime   = 24 * time.Hour
 )
 
-// enforced reports whether the node decides by the rules of the catalog.
-func (a *accessService) enforced() bool {
-	_, open := a.n.config().Authorizer.(auth.AllowClients)
-	return a.n.certs != nil && open
-}
-
 func ruleToProto(r *auth.Rule) *adminv1.Rule {
 	out := &adminv1.Rule{Id: r.ID, Effect: string(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}
 	for _, right := range r.Rights {
@@ -45,7 +39,7 @@ func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest
 	if r.Who != "" {
 		rules = auth.Concerning(rules, r.Who)
 	}
-	out := &adminv1.ListRulesResponse{Enforced: a.enforced()}
+	out := &adminv1.ListRulesResponse{Enforced: a.n.byRules()}
 	for i := range rules {
 		out.Rules = append(out.Rules, ruleToProto(&rules[i]))
 	}
@@ -63,7 +57,7 @@ func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) 
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.enforced()}, nil
+	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.n.byRules()}, nil
 }
 
 // RemoveRule implements adminv1.AccessServiceServer.
@@ -78,7 +72,7 @@ func (a *accessService) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleReq
 
 // by names the caller to the catalog, if the rules are what lets the caller change them.
 func (a *accessService) by(ctx context.Context) []cluster.Option {
-	if !a.enforced() {
+	if !a.n.byRules() {
 		return nil
 	}
 	return []cluster.Option{cluster.By(admin.Caller(ctx).Name)}
@@ -96,7 +90,7 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 		return nil, err
 	}
 	d := policy.Decide(r.Who, asked.Rights[0], r.Subject)
-	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: a.enforced()}
+	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: a.n.byRules()}
 	if d.Rule != nil {
 		out.Rule = ruleToProto(d.Rule)
 	}

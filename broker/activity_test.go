@@ -65,12 +65,12 @@ func TestTrafficRates(t *testing.T) {
 	if got, want := tr.measure(at(2), 2000), (replicaTraffic{Entries: .2, Records: 20, Bytes: 200, Waited: .2, Written: 400, SincePublished: time.Second}); got != want {
 		t.Errorf("a new partition has %+v, want %+v", got, want)
 	}
-	tr.sample(at(5), 2000, nil)
-	tr.sample(at(10), 2000, nil)
+	tr.sample(at(5), 2000)
+	tr.sample(at(10), 2000)
 	if got := tr.measure(at(10), 2000); got.Records != 10 {
 		t.Errorf("after 10 s: %+v", got)
 	}
-	tr.sample(at(15), 2000, nil)
+	tr.sample(at(15), 2000)
 	if got, want := tr.measure(at(16), 2000), (replicaTraffic{SincePublished: 15 * time.Second}); got != want {
 		t.Errorf("after 16 s: %+v, want %+v", got, want)
 	}
@@ -90,9 +90,9 @@ func TestConsumerProgress(t *testing.T) {
 			one(4, 100, 100, start),                     // has finished
 		}
 	}
-	tr := &traffic{samples: []trafficSample{{at: start}}}
+	tr := new(pace)
 	for second := 5; second <= 60; second += 5 {
-		tr.sample(at(second), 0, consumers(second))
+		tr.sample(at(second), consumers(second))
 	}
 	now := consumers(61)
 	tr.addProgress(now, at(61))

@@ -19,7 +19,7 @@ func (a *adminCallers) Authorize(id *auth.Identity, action auth.Action, stream s
 func (a *adminCallers) Identify(ctx context.Context, id *auth.Identity, header string) error {
 	err := a.n.bearer(ctx, id, header)
 	if err != nil {
-		a.n.guard.audit.refused(id, actionConnect, "", err)
+		a.n.audit.refused(id, actionConnect, "", err)
 	}
 	return err
 }
@@ -29,5 +29,5 @@ func (a *adminCallers) Sees(id *auth.Identity) func(*cluster.Stream) bool { retu
 
 // Acted implements admin.Access.
 func (a *adminCallers) Acted(id *auth.Identity, action, stream, request string, err error) {
-	a.n.guard.audit.acted(id, action, stream, request, err)
+	a.n.audit.acted(id, action, stream, request, err)
 }

@@ -39,7 +39,7 @@ type statusRequest struct {
 
 func (n *Node) status(request statusRequest) nodeStatus {
 	disk := n.diskState()
-	s := nodeStatus{Version: Built, Now: n.config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
+	s := nodeStatus{Version: n.built, Now: n.config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
 	if n.certs != nil {
 		s.CertEnds = min(n.certs.Leaf().NotAfter.UnixMilli(), n.certs.CA().NotAfter.UnixMilli())
 	}
@@ -60,7 +60,10 @@ func (n *Node) status(request statusRequest) nodeStatus {
 }
 
 // adminCluster is the cluster as the admin API sees it (admin.Cluster).
-type adminCluster struct{ n *Node }
+type adminCluster struct {
+	*mover
+	n *Node
+}
 
 // statuses asks every node for its status. Nodes that do not answer in time are left out.
 func (n *Node) statuses(ctx context.Context, state *cluster.State) map[uint64]nodeStatus {
@@ -220,7 +223,7 @@ func (a *adminCluster) Replicas(ctx context.Context, st *cluster.Stream) [][]adm
 }
 
 // Transfer implements admin.Cluster.
-func (a *adminCluster) Transfer(ctx context.Context, r admin.TransferRequest) (moved int, err error) {
+func (a *mover) Transfer(ctx context.Context, r admin.TransferRequest) (moved int, err error) {
 	n := a.n
 	state := n.catalog.State()
 	var to raft.ServerID

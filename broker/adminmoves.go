@@ -11,14 +11,17 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 )
 
+// mover moves replicas and leaders for an operator.
+type mover struct{ n *Node }
+
 // Drain implements admin.Mover.
-func (a *adminCluster) Drain(ctx context.Context, node uint64, on, check bool) error {
+func (a *mover) Drain(ctx context.Context, node uint64, on, check bool) error {
 	_, err := a.n.catalog.DrainNode(ctx, node, on, onlyCheck(check)...)
 	return err
 }
 
 // Keep implements admin.Mover.
-func (a *adminCluster) Keep(ctx context.Context, node uint64, check bool) error {
+func (a *mover) Keep(ctx context.Context, node uint64, check bool) error {
 	_, err := a.n.catalog.KeepNode(ctx, node, onlyCheck(check)...)
 	return err
 }
@@ -31,7 +34,7 @@ func onlyCheck(check bool) []cluster.Option {
 }
 
 // Remove implements admin.Mover.
-func (a *adminCluster) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error) {
+func (a *mover) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error) {
 	if err := a.mayRemove(ctx, node, successor); err != nil {
 		return nil, err
 	}
@@ -44,7 +47,7 @@ func (a *adminCluster) Remove(ctx context.Context, node, successor uint64, check
 }
 
 // Rebalance implements admin.Mover.
-func (a *adminCluster) Rebalance(ctx context.Context, on, check bool) (ahead []cluster.Move, err error) {
+func (a *mover) Rebalance(ctx context.Context, on, check bool) (ahead []cluster.Move, err error) {
 	on = on && len(a.n.catalog.State().Nodes) > 1 // a node that is alone does not plan, so it would never end the rebalance
 	if check {
 		err = a.n.catalog.Rebalance(ctx, on, cluster.Foresee(&ahead))
@@ -55,7 +58,7 @@ func (a *adminCluster) Rebalance(ctx context.Context, on, check bool) (ahead []c
 }
 
 // Moves implements admin.Mover.
-func (a *adminCluster) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []admin.Move, left admin.Work) {
+func (a *mover) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []admin.Move, left admin.Work) {
 	state := a.n.catalog.State()
 	replicas := replicasOf(a.n.statuses(ctx, state))
 	left.Partitions = len(ahead)
@@ -95,7 +98,7 @@ func (a *adminCluster) Moves(ctx context.Context, ahead []cluster.Move, from uin
 }
 
 // leavesLeader reports whether a leader should pass its leadership on: it is node from, or, if from is 0, it is drained or leaves.
-func (a *adminCluster) leavesLeader(state *cluster.State, leader, from uint64) bool {
+func (a *mover) leavesLeader(state *cluster.State, leader, from uint64) bool {
 	if from != 0 {
 		return leader == from
 	}
@@ -156,7 +159,7 @@ func drainProblems(state *cluster.State, statuses map[uint64]nodeStatus) (proble
 }
 
 // moving describes the move of a partition.
-func (a *adminCluster) moving(state *cluster.State, st *cluster.Stream, number int, on groupReplicas) admin.Move {
+func (a *mover) moving(state *cluster.State, st *cluster.Stream, number int, on groupReplicas) admin.Move {
 	p := &st.Partitions[number]
 	m := admin.Move{Stream: st, Partition: number}
 	for _, node := range p.Nodes {

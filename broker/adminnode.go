@@ -14,8 +14,8 @@ import (
 
 // adminConfig connects the admin API with the node.
 func (n *Node) adminConfig() admin.Config {
-	node := &adminNode{n: n, began: time.Now()}
-	return admin.Config{Logger: n.log.Named("admin"), Node: node, Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{n},
+	node := &adminNode{streamChanges: &streamChanges{n}, n: n, began: time.Now()}
+	return admin.Config{Logger: n.log.Named("admin"), Node: node, Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{&mover{n}, n},
 		Access: &accessService{n: n}, Callers: &adminCallers{n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n},
 		ArchivedBytes: node.archivedBytes, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI, Confirm: n.confirmCatalog}
 }
@@ -33,6 +33,7 @@ func (n *Node) confirmCatalog(ctx context.Context) error {
 
 // adminNode is the node as the admin API sees it (admin.Node).
 type adminNode struct {
+	*streamChanges
 	n     *Node
 	began time.Time
 }
@@ -42,9 +43,12 @@ func (a *adminNode) Memory() *quota.Memory { return a.n.memory }
 
 func (a *adminNode) State() *cluster.State { return a.n.catalog.State() }
 
+// streamChanges changes streams.
+type streamChanges struct{ n *Node }
+
 // Replay implements admin.Node. The catalog remembers the change, but not whether this node has served it. If the stream did not start, the
 // request was answered with an error. When the request is repeated, the answer must be OK only after the stream has started.
-func (a *adminNode) Replay(id, digest string) (*cluster.Stream, bool, error) {
+func (a *streamChanges) Replay(id, digest string) (*cluster.Stream, bool, error) {
 	st, found, err := a.n.catalog.Replay(id, digest)
 	if err != nil || !found || st.Deleted != 0 {
 		return st, found, err
@@ -57,7 +61,7 @@ func (a *adminNode) Replay(id, digest string) (*cluster.Stream, bool, error) {
 }
 
 // CreateStream implements admin.Node. With check it creates nothing.
-func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (a *streamChanges) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	if err := a.n.mayTier(spec.Name, spec.Tiering); err != nil {
 		return nil, err
 	}
@@ -76,12 +80,12 @@ func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, c
 }
 
 // UpdateStream implements admin.Node.
-func (a *adminNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (a *streamChanges) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	if err := a.n.mayTier(name, update.Tiering); err != nil {
 		return nil, err
 	}
 	if st := a.n.catalog.State().Stream(name); st != nil && update.Replicas != nil {
-		if err := (&adminCluster{a.n}).mayShrink(ctx, st); err != nil {
+		if err := (&mover{a.n}).mayShrink(ctx, st); err != nil {
 			return nil, err
 		}
 	}
@@ -97,7 +101,7 @@ func (a *adminNode) UpdateStream(ctx context.Context, name string, update cluste
 }
 
 // DeleteStream implements admin.Node.
-func (a *adminNode) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (a *streamChanges) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	if check {
 		options = append(options, cluster.CheckOnly())
 	}
@@ -105,7 +109,7 @@ func (a *adminNode) DeleteStream(ctx context.Context, name string, check bool, o
 }
 
 // UndeleteStream implements admin.Node.
-func (a *adminNode) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (a *streamChanges) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	if check {
 		return a.n.undeleteStream(ctx, id, append(options, cluster.CheckOnly())...)
 	}
@@ -117,7 +121,7 @@ func (a *adminNode) UndeleteStream(ctx context.Context, id uint64, check bool, o
 }
 
 // PurgeStream implements admin.Node.
-func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+func (a *streamChanges) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	if check {
 		options = append(options, cluster.CheckOnly())
 	}
@@ -185,7 +189,7 @@ func (a *adminNode) Info() admin.Info {
 	n, cfg := a.n, a.n.config()
 	disk := n.diskState()
 	return admin.Info{
-		ID: n.identity.Node, Incarnation: n.identity.Incarnation, Cluster: n.identity.ClusterHex, Version: Built,
+		ID: n.identity.Node, Incarnation: n.identity.Incarnation, Cluster: n.identity.ClusterHex, Version: n.built,
 		Began: a.began, Addresses: []string{n.addr.String()}, Connections: n.connections.Load(),
 		Streams: len(n.catalog.State().Living()), Partitions: len(n.partitions.all()), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free),
 		Limits: []admin.Limit{

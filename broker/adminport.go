@@ -56,15 +56,15 @@ func (a *adminPort) run() {
 			return
 		case err != nil: // for example, out of files: new connections wait in the kernel's queue
 			n.log.Warn("a connection to the admin address cannot be accepted", zap.Error(err))
-			n.accepting.pause()
+			n.pause(acceptPause)
 			continue
 		case n.connections.Add(1) > int64(n.config().MaxConnections+adminConnections) || !filesFor(c):
 			n.connections.Add(-1)
-			n.loops[0].count.Accepted.Add(1)
+			n.counts().Accepted.Add(1)
 			_ = c.Close()
 			continue
 		}
-		n.loops[0].count.Accepted.Add(1)
+		n.counts().Accepted.Add(1)
 		a.take(c)
 	}
 }

@@ -47,7 +47,7 @@ func (n *Node) streamUpdated(st *cluster.Stream) {
 	for _, p := range parts {
 		p.announce(st) // before narrow, so that a subscription that begins after narrow has its filter
 	}
-	n.eachLoopWait(func(l *loop) { l.narrow(parts, st) })
+	n.hooks.listener.narrow(parts, st)
 	had := len(st.Partitions)
 	for i, p := range parts {
 		if old := p.update(st); i == 0 { // so that only one of several calls sees that there are more now
@@ -57,8 +57,8 @@ func (n *Node) streamUpdated(st *cluster.Stream) {
 			p.latest.Keep(func() int { return int(p.stream().KeepLatest) })
 		}
 	}
-	n.eachLoopWait(func(l *loop) { l.follow(parts) })
-	n.tellNATS()
+	n.hooks.listener.updated(parts)
+	n.hooks.onChange()
 	if had < len(st.Partitions) {
 		n.requests.Go(func() { n.grown(st, had) })
 	}
@@ -87,12 +87,6 @@ func (n *Node) eachLoopWait(f func(*loop)) {
 }
 
 // narrow gives a filter to cursors that have none, if the stream is about to capture subjects that their subscription does not match.
-func (l *loop) narrow(parts []*partition, st *cluster.Stream) {
-	for s := range l.sessions {
-		s.contained(func(s *session) { s.narrow(parts, st) })
-	}
-}
-
 func (s *session) narrow(parts []*partition, st *cluster.Stream) {
 	s.recheckFetches(parts, st)
 	for sub := range s.subscriptions {

@@ -63,7 +63,7 @@ func (n *Node) arrive(p *partition, at *cluster.Partition) (again bool) {
 	}
 	p.arriving.Store(0)
 	p.joining.Store(false)
-	n.eachLoop(func(l *loop) { l.arrived(p) })
+	n.hooks.listener.arrived(p)
 	return false
 }
 
@@ -107,19 +107,14 @@ func (n *Node) readNodes(at *cluster.Partition, p *partition) []uint64 {
 	})
 }
 
-// arrived has clients that subscribe to the stream subscribe again, because they read the partition from another node until now. Only they know
-// where they stand in it.
-func (l *loop) arrived(p *partition) {
+// subscribeAgain has a client that subscribes to the stream of a new replica subscribe again, because it read the partition from another node
+// until now. Only the client knows where it stands there.
+func (s *session) subscribeAgain(p *partition) {
 	st := p.stream()
-	key := partKey{st.ID, p.number}
-	for s := range l.sessions {
-		s.contained(func(s *session) {
-			for sub := range s.subscriptions {
-				if _, reads := sub.cursors[key]; !reads && !sub.fixed && overlaps(st, sub.pattern) {
-					s.finish(sub.corr)
-					s.refuseRequest(sub.corr, &raft.NotLeaderError{Group: p.group})
-				}
-			}
-		})
+	for sub := range s.subscriptions {
+		if _, reads := sub.cursors[partKey{st.ID, p.number}]; !reads && !sub.fixed && overlaps(st, sub.pattern) {
+			s.finish(sub.corr)
+			s.refuseRequest(sub.corr, &raft.NotLeaderError{Group: p.group})
+		}
 	}
 }

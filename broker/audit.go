@@ -68,7 +68,7 @@ func (n *Node) openAudit() error {
 			return fmt.Errorf("audit log: %w", err)
 		}
 	}
-	n.guard.audit = a
+	n.audit = a
 	a.writing.Go(a.run)
 	return nil
 }

@@ -38,11 +38,11 @@ func (n *Node) countBacklogs() {
 	type key struct{ stream, consumer string }
 	found := make(map[key]*telemetry.Backlog)
 	for _, p := range n.partitions.all() {
-		if p.gone.Load() || !p.raft.IsLeader() || !p.consumers.any() {
+		if p.gone.Load() || !p.raft.IsLeader() || !consumersOf(p).any() {
 			continue
 		}
-		states := p.consumers.states("")
-		p.countLeft(states, true, &budget)
+		states := consumersOf(p).states("")
+		consumersOf(p).countLeft(states, true, &budget)
 		for i := range states {
 			s := &states[i]
 			k := key{p.stream().Name, s.Name}
@@ -78,9 +78,10 @@ func (a *attendance) any() bool {
 
 // countLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It reads some of them to find
 // out which ones a consumer wants. If that is not enough, it counts too few.
-func (p *partition) countLost(from, to storage.Offset) {
+func (a *attendance) countLost(from, to storage.Offset) {
+	p := a.part
 	budget := int64(backlogBytes)
-	for _, s := range p.consumers.states("") {
+	for _, s := range a.states("") {
 		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget, now: p.gapsBy()}
 		for _, r := range s.left {
 			r.Start, r.End = max(r.Start, uint64(from)), min(r.End, uint64(to))

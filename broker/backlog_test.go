@@ -34,7 +34,7 @@ func TestBacklogMetrics(t *testing.T) {
 	}
 
 	part := n.partitions.all()[partKey{st.ID, 0}]
-	part.countLost(3, 8)
+	consumersOf(part).countLost(3, 8)
 	expect(t, n, figures{"tidewire_stream_lost_records_total{stream=orders}": 4 + 1}) // 4 to 7 of c0, and 7 of c1
 	if part.raft.Group().AtRisk() {
 		t.Error("a partition with one replica is at risk")

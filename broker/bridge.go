@@ -27,15 +27,8 @@ type bridges map[raft.ServerID][]raft.ServerID
 
 // keepBridged gives this node's leaderships to bridges, until the node stops.
 func (n *Node) keepBridged() {
-	tick := time.NewTicker(watchEvery)
-	defer tick.Stop()
 	var due map[raft.ServerID]time.Time // by lost server: from when on a bridge to it counts
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(watchEvery) {
 		links, found, still := n.peers.links(), make(bridges), make(map[raft.ServerID]time.Time)
 		reaching := sync.OnceValue(n.askLinks)
 		for _, l := range links {

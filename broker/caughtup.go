@@ -36,9 +36,7 @@ func (n *Node) awaitReplicas() {
 		if high = n.compareReplicas(high); n.behind.Load() == 0 {
 			return
 		}
-		select {
-		case <-time.After(min(max(time.Since(began)/10, catchUpAgain), catchUpLimit)):
-		case <-n.ctx.Done():
+		if !n.pause(min(max(time.Since(began)/10, catchUpAgain), catchUpLimit)) {
 			return
 		}
 	}

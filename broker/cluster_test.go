@@ -259,7 +259,7 @@ func TestClusterHandsOver(t *testing.T) {
 	if _, err := nodes[0].createStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}); err != nil {
 		t.Fatal(err)
 	}
-	moved, err := (&adminCluster{nodes[1]}).Transfer(t.Context(), admin.TransferRequest{To: 1})
+	moved, err := (&mover{nodes[1]}).Transfer(t.Context(), admin.TransferRequest{To: 1})
 	if err != nil {
 		t.Fatalf("%d moved: %v", moved, err)
 	}

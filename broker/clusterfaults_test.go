@@ -190,7 +190,7 @@ func TestClusterRetainsByNewCatalog(t *testing.T) {
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1000}})
 	leader := nodes[2]
 	p := replicaOn(t, leader, st)
-	if _, err := (&adminCluster{nodes[0]}).Transfer(t.Context(), admin.TransferRequest{Stream: st, To: leader.identity.Node}); err != nil {
+	if _, err := (&mover{nodes[0]}).Transfer(t.Context(), admin.TransferRequest{Stream: st, To: leader.identity.Node}); err != nil {
 		t.Fatal(err)
 	}
 	<-p.raft.Leading()

@@ -39,5 +39,5 @@ func (c consoleNode) Memory() *quota.Memory { return c.n.memory }
 
 // Refused implements console.Node.
 func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {
-	c.n.guard.audit.refused(id, action, "", err)
+	c.n.audit.refused(id, action, "", err)
 }

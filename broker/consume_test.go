@@ -155,7 +155,7 @@ func TestDamageIsToldExactly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := n.readError(&cursor{part: part}, &storage.CorruptError{Start: 41, End: 6719})
+	told := n.readError(part, &storage.CorruptError{Start: 41, End: 6719})
 	if told.Code != wire.CodeDataLoss || told.Value != 6719 || !strings.Contains(told.Message, "offsets 41 to 6718 ") {
 		t.Errorf("%v, value %d", told, told.Value)
 	}
@@ -312,7 +312,7 @@ func TestManyWaitForOne(t *testing.T) {
 	}
 	part := n.partitions.all()[partKey{st.ID, 0}]
 	waiting := 0
-	n.eachLoopWait(func(l *loop) { waiting += len(part.watches[l.index].cursors) })
+	n.eachLoopWait(func(l *loop) { waiting += len(l.watchOf(part).cursors) })
 	if waiting != len(subs) {
 		t.Errorf("%d wait, %d subscriptions are left", waiting, len(subs))
 	}

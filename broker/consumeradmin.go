@@ -44,7 +44,7 @@ func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error
 		if err != nil {
 			return nil, err
 		}
-		return p.consumers.states(""), nil
+		return consumersOf(p).states(""), nil
 	}
 	budget := int64(countBytes)
 	if r.Change != nil {
@@ -54,14 +54,14 @@ func (n *Node) consumersHere(r consumersRequest) (all []consumerState, err error
 		if p.gone.Load() || !p.raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
 			continue
 		}
-		states := p.consumers.states(r.Name)
+		states := consumersOf(p).states(r.Name)
 		if r.Change == nil {
-			p.countLeft(states, r.Name == "", &budget)
-			p.traffic.addProgress(states, time.Now())
+			consumersOf(p).countLeft(states, r.Name == "", &budget)
+			consumersOf(p).pace.addProgress(states, time.Now())
 		}
 		for i := range states {
 			if r.Change != nil {
-				if err := p.consumers.change(&states[i], r.Change, &budget); err != nil {
+				if err := consumersOf(p).change(&states[i], r.Change, &budget); err != nil {
 					return all, fmt.Errorf("stream %q partition %d: %w", p.stream().Name, p.number, err)
 				}
 			}

@@ -23,8 +23,8 @@ func (a *attendance) change(s *consumerState, c *admin.ConsumerChange, budget *i
 	case !c.Remove:
 		err = a.seek(s, c, budget)
 	}
-	if p := a.node.natsReady.Load(); p != nil && err == nil && !c.Check {
-		p.server.ConsumerChanged(s.StreamID, s.Name)
+	if err == nil && !c.Check {
+		a.node.onConsumerChange(s.StreamID, s.Name)
 	}
 	return err
 }
@@ -85,8 +85,8 @@ func (a *attendance) seek(s *consumerState, c *admin.ConsumerChange, budget *int
 	}
 	var moreSkipped, moreRepeated bool
 	s.Moved = new(admin.Moved)
-	s.Moved.Skipped, moreSkipped = a.part.countMatching(s.Config.Filters, skipped, budget)
-	s.Moved.Repeated, moreRepeated = a.part.countMatching(s.Config.Filters, repeated, budget)
+	s.Moved.Skipped, moreSkipped = a.countMatching(s.Config.Filters, skipped, budget)
+	s.Moved.Repeated, moreRepeated = a.countMatching(s.Config.Filters, repeated, budget)
 	s.Moved.AtMost = moreSkipped || moreRepeated
 	return nil
 }
@@ -133,7 +133,7 @@ func (a *attendance) reject(s *consumerState, c *admin.ConsumerChange, budget *i
 	if err != nil || rec == nil || !matches(s.Config.Filters, rec.Subject) {
 		return err
 	}
-	if n, _ := a.part.countMatching(s.Config.Filters, []consumers.Range{one}, budget); n == 0 { // it has expired
+	if n, _ := a.countMatching(s.Config.Filters, []consumers.Range{one}, budget); n == 0 { // it has expired
 		return nil
 	}
 	s.Rejected = &admin.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}

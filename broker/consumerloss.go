@@ -34,20 +34,20 @@ func (a *attendance) noteToldLocked(id, below uint64) {
 	}
 }
 
-// lose gives up the deleted records of r, and tells the owner of the partition. It runs on the member's loop.
-func (m *member) lose(r consumers.Range) {
-	a := &m.part.consumers
+// lose gives up the deleted records of r, while the member owns the partition. It returns the error that tells the client, or nil.
+func (m *member) lose(r consumers.Range) *wire.Error {
+	a := m.of
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	g := m.group
 	lost, count := consumers.Sum(g.consumer.Left(max(r.Start, g.position), r.End))
 	if m.gone || count == 0 {
-		return
+		return nil
 	}
 	a.commands.Done(g.consumer.ID, lost)
 	a.noteLostLocked(g.consumer, lost, count)
-	m.session.out = g.noticeLocked(m, lost).AppendTo(m.session.output(), m.corr)
-	a.flushLocked()
+	defer a.flushLocked()
+	return g.noticeLocked(m, lost)
 }
 
 // loseDeletedLocked has a queue give up the records below the start of the log. It must have a member.
@@ -59,7 +59,7 @@ func (g *group) loseDeletedLocked() {
 	if count > 0 {
 		a.noteLostLocked(g.consumer, lost, count)
 		m := g.listenerLocked()
-		m.warn(g.noticeLocked(m, lost))
+		m.client.warn(g.noticeLocked(m, lost))
 	}
 }
 
@@ -67,7 +67,7 @@ func (g *group) loseDeletedLocked() {
 func (g *group) retellLocked() {
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
 		m := g.listenerLocked()
-		m.warn(g.noticeLocked(m, g.consumer.Untold))
+		m.client.warn(g.noticeLocked(m, g.consumer.Untold))
 		g.attendance.flushLocked()
 	}
 }
@@ -102,11 +102,6 @@ func (g *group) notedLocked(m *member, below uint64) {
 	if g.told == m {
 		g.attendance.noteToldLocked(g.consumer.ID, below)
 	}
-}
-
-// warn has the member's loop send an error after which the member goes on.
-func (m *member) warn(err *wire.Error) {
-	m.tell(func() { m.session.out = err.AppendTo(m.session.output(), m.corr) })
 }
 
 // noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants. Otherwise they would count as

@@ -102,7 +102,7 @@ func TestLogServiceTellsOfLoss(t *testing.T) {
 	publish(t, n, st, values("orders", 5, "%d")...)
 	for name, kind := range bothKinds {
 		q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: kind, Filters: []string{"orders"}}}
-		if err := n.partitions.all()[partKey{st.ID, 0}].consumers.configure(q); err != nil {
+		if err := consumersOf(n.partitions.all()[partKey{st.ID, 0}]).configure(q); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -35,7 +35,7 @@ func goClient(t *testing.T, nodes ...*Node) (context.Context, *client.Client) {
 
 // stateOf describes a consumer in partition 0 of a stream that n leads.
 func stateOf(n *Node, stream uint64, name string) consumerState {
-	return n.partitions.all()[partKey{stream, 0}].consumers.states(name)[0]
+	return consumersOf(n.partitions.all()[partKey{stream, 0}]).states(name)[0]
 }
 
 // The leader changes while a program works on a record. Commit stores the position, and no record comes twice.
@@ -105,7 +105,7 @@ func TestRecallEndsHolding(t *testing.T) {
 	p.owns(corr, wire.OwnershipGranted, 0)
 	p.consume(st, 0, "copy", names[best], positions("prices"))
 	p.owns(corr, wire.OwnershipRecalled, 0)
-	a := &n.partitions.all()[partKey{st.ID, 0}].consumers
+	a := consumersOf(n.partitions.all()[partKey{st.ID, 0}])
 	eventually(t, "the partition has no holder", func() bool {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -160,7 +160,7 @@ func TestQueueKeepsToTheFilterOfItsMembers(t *testing.T) {
 	guest.refused(wire.CodeConsumerExists)
 
 	// Two programs may pass that check at the same time. Then the filter changes under a member.
-	if err := n.partitions.all()[partKey{st.ID, 0}].consumers.configure(q); err != nil {
+	if err := consumersOf(n.partitions.all()[partKey{st.ID, 0}]).configure(q); err != nil {
 		t.Fatal(err)
 	}
 	team.answer(corr, st, 0, 0, 1, wire.OutcomeReject)

@@ -26,6 +26,9 @@ type attendance struct {
 	hungry atomic.Int32 // queues that wait for later records
 	waking atomic.Bool  // a goroutine is about to wake them
 
+	counts counts
+	pace   pace
+
 	redriving sync.Mutex // held while dead letters in this partition are published again; taken before mu
 
 	mu       sync.Mutex
@@ -42,6 +45,12 @@ type attendance struct {
 
 	inheritance
 }
+
+// newAttendance returns the consumers of a partition that is being opened.
+func (n *Node) newAttendance(p *partition) attachment { return &attendance{node: n, part: p} }
+
+// consumersOf returns the consumers of a partition.
+func consumersOf(p *partition) *attendance { return p.attached.(*attendance) }
 
 // Apply implements raft.Attachment.
 func (a *attendance) Apply(data []byte) error {
@@ -130,7 +139,7 @@ func (a *attendance) flush() {
 			continue
 		}
 		for _, s := range answers {
-			s.member.tellSettled(s.count)
+			s.member.client.settled(s.count)
 		}
 		a.mu.Lock()
 		for _, do := range after {
@@ -188,7 +197,7 @@ func (a *attendance) advanced() {
 // expireConsumers removes the consumers that had no members for as long as they say. After a change of the leader, the time begins anew.
 func (n *Node) expireConsumers(now time.Time) {
 	for _, p := range n.partitions.all() {
-		p.consumers.expire(now)
+		consumersOf(p).expire(now)
 	}
 }
 
@@ -287,7 +296,7 @@ func (g *group) endLocked(err error) {
 	g.members, g.owner = nil, nil
 	for _, m := range members {
 		m.gone = true
-		m.evict(err)
+		m.client.evict(err)
 	}
 	g.closeLocked()
 }

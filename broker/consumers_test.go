@@ -175,7 +175,7 @@ func TestConsumerChangesItsFilter(t *testing.T) {
 	}
 	a.conn.Close()
 	eventually(t, "nobody uses the consumer", func() bool {
-		state := n.partitions.all()[partKey{st.ID, 0}].consumers.states("billing")
+		state := consumersOf(n.partitions.all()[partKey{st.ID, 0}]).states("billing")
 		return len(state[0].Members) == 0
 	})
 	corr = b.consume(st, 0, "billing", "b", positions("orders.>"))
@@ -326,7 +326,7 @@ func TestQueueSharesRecords(t *testing.T) {
 
 	n = startNode(t, dir)
 	p := n.partitions.all()[partKey{st.ID, 0}]
-	if c := p.consumers.state.Consumer("workers"); c == nil || c.Floor != 4 || c.Done() != 0 {
+	if c := consumersOf(p).state.Consumer("workers"); c == nil || c.Floor != 4 || c.Done() != 0 {
 		t.Fatalf("after a restart: %+v", c)
 	}
 }
@@ -456,7 +456,7 @@ func TestConsumersExpire(t *testing.T) {
 	config.Expire = time.Hour
 	corr := p.consume(st, 0, "workers", "a", config)
 	part := n.partitions.all()[partKey{st.ID, 0}]
-	known := func() bool { return len(part.consumers.states("workers")) > 0 }
+	known := func() bool { return len(consumersOf(part).states("workers")) > 0 }
 	now := time.Now()
 	n.expireConsumers(now.Add(2 * time.Hour))
 	p.send(wire.AppendEmpty(nil, wire.OpUnsub, corr))
@@ -481,7 +481,7 @@ func TestConsumersMeetDamage(t *testing.T) {
 	corr := p.next()
 	p.send(q.AppendTo(nil, corr))
 	p.want(wire.OpOK)
-	a := &n.partitions.all()[partKey{st.ID, 0}].consumers
+	a := consumersOf(n.partitions.all()[partKey{st.ID, 0}])
 	a.mu.Lock()
 	g := a.groups["workers"]
 	a.mu.Unlock()
@@ -505,7 +505,7 @@ func TestConsumersMeetDamage(t *testing.T) {
 	for _, l := range leader.loops {
 		l.post(func() {
 			for s := range l.sessions {
-				if m, ok := s.conversations[corr].(*member); ok {
+				if m, ok := s.conversations[corr].(*consumption); ok {
 					m.failed(m.cursor, &goodCopyElsewhereError{&storage.CorruptError{Start: 0, End: 1}}, true)
 				}
 			}
@@ -592,7 +592,7 @@ func TestDeadLettersOfTheLastProgram(t *testing.T) {
 	if got := reader.receive(reader.subscribe(wire.Subscribe{Filter: "dead.>"}), 20); got[19].value != "19" {
 		t.Errorf("the last dead letter is %v", got[19])
 	}
-	a := &n.partitions.all()[partKey{st.ID, 0}].consumers
+	a := consumersOf(n.partitions.all()[partKey{st.ID, 0}])
 	eventually(t, "the queue is closed", func() bool {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -612,10 +612,10 @@ func TestQueueWaitsForTheLoop(t *testing.T) {
 	corr := p.next()
 	p.send((&wire.Consume{Stream: st.ID, Consumer: "lazy", Member: "a", Config: queueOf("jobs"), MaxInFlight: 10_000}).AppendTo(nil, corr))
 	p.want(wire.OpOK)
-	a := &n.partitions.all()[partKey{st.ID, 0}].consumers
+	a := consumersOf(n.partitions.all()[partKey{st.ID, 0}])
 	a.mu.Lock()
 	g := a.groups["lazy"]
-	m := g.members[0]
+	m := g.members[0].client.(*consumption)
 	a.mu.Unlock()
 	credited, goOn := make(chan error), make(chan struct{})
 	release := sync.OnceFunc(func() { close(goOn) })
@@ -672,13 +672,13 @@ func TestSlowMembers(t *testing.T) {
 	slow.want(wire.OpOK)
 	part := n.partitions.all()[partKey{st.ID, 0}]
 	eventually(t, "the node waits for the member", func() bool {
-		a := &part.consumers
+		a := consumersOf(part)
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		g := a.groups["lazy"]
 		return g != nil && len(g.members) == 1 && g.members[0].parked
 	})
-	if held := part.consumers.states("lazy")[0].InFlight; held >= count {
+	if held := consumersOf(part).states("lazy")[0].InFlight; held >= count {
 		t.Errorf("%d records wait for a member that does not read", held)
 	}
 	if got, _ := slow.delivered(corr, count+1); len(got) != count+1 {

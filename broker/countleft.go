@@ -41,12 +41,13 @@ type leftCounter struct {
 }
 
 // countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an upper limit.
-func (p *partition) countLeft(all []consumerState, everyone bool, budget *int64) {
-	p.counts.mu.Lock()
-	defer p.counts.mu.Unlock()
-	known := p.counts.known
+func (a *attendance) countLeft(all []consumerState, everyone bool, budget *int64) {
+	p := a.part
+	a.counts.mu.Lock()
+	defer a.counts.mu.Unlock()
+	known := a.counts.known
 	if everyone || known == nil {
-		p.counts.known = make(map[uint64]counted) // without those that were removed
+		a.counts.known = make(map[uint64]counted) // without those that were removed
 	}
 	settled := p.gapsBelow()
 	for i := range all {
@@ -64,7 +65,7 @@ func (p *partition) countLeft(all []consumerState, everyone bool, budget *int64)
 				s.Left += length
 			case r.End == s.High && r.Start >= settled && !readAll:
 				now := c.update(known[s.id], r)
-				p.counts.known[s.id] = now
+				a.counts.known[s.id] = now
 				s.Left += now.records + r.End - now.End
 				s.AtMost = s.AtMost || now.End < r.End
 			default:
@@ -94,7 +95,8 @@ func (p *partition) gapsBelow() uint64 {
 
 // countMatching returns how many records of the ranges a consumer with these filters would get. If the budget is used up, or if it would have to
 // read from the object store, the number is an upper limit.
-func (p *partition) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
+func (a *attendance) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
+	p := a.part
 	c := leftCounter{part: p, filters: filters, budget: budget, now: p.gapsBy()}
 	wantsAll, settled := coversAll(p.stream(), filters) && c.now == 0, p.gapsBelow()
 	for _, r := range ranges {

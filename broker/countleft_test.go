@@ -60,8 +60,8 @@ func TestCountLeft(t *testing.T) {
 			}
 		}
 		half := int64(countBytes / 2) // then it counts without reading all
-		again := part.consumers.states(name)
-		if part.countLeft(again, false, &half); again[0].Left != want || again[0].AtMost {
+		again := consumersOf(part).states(name)
+		if consumersOf(part).countLeft(again, false, &half); again[0].Left != want || again[0].AtMost {
 			t.Errorf("%s has finished %v: %d records left (at most: %t), want %d", name, finished, again[0].Left, again[0].AtMost, want)
 		}
 		if s := states[0]; s.Left != want || s.AtMost || !s.Counted || (s.Oldest == 0) != (want == 0) {
@@ -92,7 +92,7 @@ func TestCountLeft(t *testing.T) {
 	check("workers", 0, 6, 9, 21)
 
 	// With little to read at a time, the first answers are upper limits.
-	part.counts.known = nil
+	consumersOf(part).counts.known = nil
 	real, before := uint64(0), uint64(1<<62)
 	for o := range uint64(part.raft.HighWatermark()) {
 		if o >= 150 && wanted(o) {
@@ -101,8 +101,8 @@ func TestCountLeft(t *testing.T) {
 	}
 	for calls := 0; ; calls++ {
 		budget := int64(1)
-		states := part.consumers.states("reader")
-		part.countLeft(states, false, &budget) // so little that it does not read for the size
+		states := consumersOf(part).states("reader")
+		consumersOf(part).countLeft(states, false, &budget) // so little that it does not read for the size
 		s := states[0]
 		if s.Left < real || s.Left > before || !s.AtMost && s.Left != real || calls > 200 {
 			t.Fatalf("call %d: %d left (at most: %t), %d are", calls, s.Left, s.AtMost, real)

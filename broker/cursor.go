@@ -245,7 +245,7 @@ func (s *session) ahead() int64 {
 	return min(max((s.progress.written-int64(s.unsent()))/2, firstAhead), readAhead)
 }
 
-func (c *cursor) watch() *watch { return c.part.watches[c.session.loop.index] }
+func (c *cursor) watch() *watch { return c.session.loop.watchOf(c.part) }
 
 // deliver finishes a frame of size bytes that was appended to the session's output for this cursor. Size 0 means that all records were
 // filtered out.
@@ -355,7 +355,7 @@ func (c *cursor) read(room int) {
 func (c *cursor) submit() {
 	c.state = cursorReading
 	if c.distant() {
-		c.session.node.tiering.readers.submit(job{cursor: c})
+		c.session.node.storeReaders.submit(job{cursor: c})
 		return
 	}
 	c.session.node.readers.submit(job{cursor: c})
@@ -378,7 +378,7 @@ func (c *cursor) run() {
 		c.frame = *frames.Get().(*[]byte)
 	}
 	c.frame = c.frame[:0]
-	_, consumes := c.sink.(*member)
+	_, consumes := c.sink.(*consumption)
 	c.err = c.readFrame()
 	if errors.Is(c.err, storage.ErrOutOfRange) {
 		c.err = c.findOlder(c.err)

@@ -74,16 +74,9 @@ func (l lostContact) cutOff(now time.Time) bool {
 
 // watchContact decides which replicas are cut off, until the node stops.
 func (n *Node) watchContact() {
-	tick := time.NewTicker(watchEvery)
-	defer tick.Stop()
 	var lost map[*raft.Group]lostContact
 	var ended time.Time // when endWaits last ran
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(watchEvery) {
 		now, up, was := time.Now(), n.peers.connectedServers(), n.cutOff()
 		still, end := make(map[*raft.Group]lostContact), false
 		for _, g := range n.groups() {
@@ -104,11 +97,7 @@ func (n *Node) watchContact() {
 		}
 		if end {
 			ended = now
-			n.eachLoop(func(l *loop) {
-				for s := range l.sessions {
-					s.contained((*session).endWaits)
-				}
-			})
+			n.hooks.listener.stranded()
 		}
 	}
 }
@@ -119,17 +108,14 @@ func (n *Node) cutOff() bool { return n.catalog.Group().CutOff() }
 // cutOff reports whether the replica is cut off. It may then lack any number of records.
 func (p *partition) cutOff() bool { return p.raft.Group().CutOff() }
 
-// tellCutOff tells the log and the doors for gRPC and NATS that the node is cut off, or is not any more.
+// tellCutOff tells the log and the doors that the node is cut off, or is not any more.
 func (n *Node) tellCutOff(is bool) {
 	if is {
 		n.log.Warn("this node reaches no leader of the cluster: it sends clients to other nodes")
 	} else {
 		n.log.Info("this node is not cut off any more")
 	}
-	n.admin.SetCutOff(is)
-	if p := n.natsReady.Load(); p != nil {
-		p.server.SetCutOff(is)
-	}
+	n.hooks.onCutOff(is)
 }
 
 // errCutOff is the answer to a client that would wait in vain at this node.

@@ -43,7 +43,7 @@ func (f *frameBuilder) append(out []byte, m *member, h *wire.RecordsHeader, take
 		empty = len(out)
 	}
 	begin()
-	now := m.part.deletionsBy()
+	now := m.of.part.deletionsBy()
 	for _, e := range entries {
 		if len(taken) == 0 {
 			break
@@ -76,7 +76,7 @@ func (f *frameBuilder) append(out []byte, m *member, h *wire.RecordsHeader, take
 				}
 				size = len(f.part)
 			}
-			if n > 0 && len(out)+whole+runHead+size-at > m.session.frameLimit && (whole > 0 || len(out) > empty) {
+			if n > 0 && len(out)+whole+runHead+size-at > m.frameLimit && (whole > 0 || len(out) > empty) {
 				endRun()
 				out = wire.EndRecords(out, at)
 				begin()

@@ -20,15 +20,8 @@ const (
 // node's replicas then stand for election. Raft's own timers would take up to six seconds. It returns when the node stops.
 func (d *detector) watch() {
 	n := d.peers.node
-	tick := time.NewTicker(watchEvery)
-	defer tick.Stop()
 	since := make(map[*raft.Group]time.Time) // when a group was first seen without a leader
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(watchEvery) {
 		now, up, still := time.Now(), d.peers.connectedServers(), make(map[*raft.Group]time.Time)
 		for _, g := range d.peers.groups.groups() {
 			if g.Leader() != "" {

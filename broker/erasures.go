@@ -37,12 +37,12 @@ func (r *replicated) Apply(data []byte) error {
 	case tier.Written(data):
 		return r.tier.Apply(data)
 	}
-	return r.consumers.Apply(data)
+	return r.attached.Apply(data)
 }
 
 // Snapshot implements raft.Attachment. What is in the object store and the erasures have a line each, if there are any, before the consumers.
 func (r *replicated) Snapshot() []byte {
-	all := r.consumers.Snapshot()
+	all := r.attached.Snapshot()
 	for _, line := range [][]byte{r.erasures.snapshot(), r.tier.Snapshot()} {
 		if line != nil {
 			all = slices.Concat(line, []byte("\n"), all)
@@ -63,7 +63,7 @@ func (r *replicated) Restore(data []byte) error {
 	if err := errors.Join(r.tier.Restore(moved), r.erasures.restore(erased)); err != nil {
 		return err
 	}
-	return r.consumers.Restore(data)
+	return r.attached.Restore(data)
 }
 
 // erasures is what this node knows of the erasures of one partition.
@@ -146,12 +146,8 @@ func (e *erasures) all() []erase.Erasure {
 
 // erasuresChanged wakes the goroutines that sweep partitions and end erasures. It does not block.
 func (n *Node) erasuresChanged() {
-	for _, wake := range []chan struct{}{n.sweepSoon, n.endSoon} {
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
-	}
+	signal(n.sweepSoon)
+	signal(n.endSoon)
 }
 
 // erasureRetry is how long a replica waits before it looks again at an erasure that had to wait, and the leader before it asks again.

@@ -255,7 +255,7 @@ func TestErasureReachesDeletedStreams(t *testing.T) {
 	if found := filesWith(t, dir, secret); len(found) > 0 {
 		t.Errorf("the erasure is done, and the record is in %v", found)
 	}
-	if _, err := (&adminNode{n: n}).UndeleteStream(t.Context(), other.ID, false); err != nil {
+	if _, err := (&streamChanges{n}).UndeleteStream(t.Context(), other.ID, false); err != nil {
 		t.Fatal(err)
 	}
 	if got := fetchAll(t, n, other); !slices.Equal(got, []string{"stays"}) {

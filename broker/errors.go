@@ -174,31 +174,31 @@ func outOfFiles(err error) bool {
 }
 
 // readError turns an error of reading into the one that the reader gets.
-func (n *Node) readError(c *cursor, err error) *wire.Error {
+func (n *Node) readError(p *partition, err error) *wire.Error {
 	var corrupt *storage.CorruptError
 	var elsewhere *goodCopyElsewhereError
 	var beyond *offsetRangeError
-	where := fmt.Sprintf("stream %q partition %d", c.part.stream().Name, c.part.number)
+	where := fmt.Sprintf("stream %q partition %d", p.stream().Name, p.number)
 	if we := n.tierError(where, err); we != nil {
 		return we
 	}
 	switch {
 	case errors.As(err, &elsewhere):
-		we := n.readError(c, elsewhere.damage)
+		we := n.readError(p, elsewhere.damage)
 		we.Bits |= wire.ErrorRetriable
 		we.Message = fmt.Sprintf("%s: offsets %d to %d are damaged on this node: read them from another replica", where, elsewhere.damage.Start, elsewhere.damage.End-1)
 		return we
 	case errors.As(err, &corrupt):
 		n.metrics.DamagedForReader()
-		n.foundDamage(c.part, corrupt)
-		n.log.Error("a reader met damaged records", zap.String("stream", c.part.stream().Name), zap.Uint32("partition", c.part.number), zap.Error(err))
+		n.foundDamage(p, corrupt)
+		n.log.Error("a reader met damaged records", zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number), zap.Error(err))
 		return &wire.Error{Code: wire.CodeDataLoss, Value: uint64(corrupt.End),
 			Message: fmt.Sprintf("%s: offsets %d to %d are damaged on disk and no good copy exists", where, corrupt.Start, corrupt.End-1)}
 	case errors.As(err, &beyond):
 		return &wire.Error{Code: wire.CodeOffsetRange, Value: beyond.high,
 			Message: fmt.Sprintf("%s: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", where, beyond.offset, beyond.high)}
 	case errors.Is(err, storage.ErrOutOfRange):
-		start := uint64(c.part.raft.LogStart())
+		start := uint64(p.raft.LogStart())
 		return &wire.Error{Code: wire.CodeOffsetRange, Value: start,
 			Message: fmt.Sprintf("%s: the log begins at offset %d: retention has deleted the records before", where, start)}
 	case errors.Is(err, storage.ErrClosed):

@@ -77,7 +77,7 @@ func fetchedSubjects(filter string, p *partition) []string {
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.
 func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *partition) error {
-	if p.gone.Load() { // since a moment ago, and loop.forget has not seen this fetch
+	if p.gone.Load() { // since a moment ago, and session.forget has not seen this fetch
 		return s.node.goneError(p)
 	}
 	if waits := int64(s.backlog()) + s.held; waits > s.node.config().backlog() {
@@ -88,7 +88,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *partition) error {
 		c.filter = filterFor(q.Filter, p.stream(), p.upcoming.Load())
 	}
 	if err := c.locate(); err != nil {
-		return s.node.readError(c, err)
+		return s.node.readError(c.part, err)
 	}
 	r, err := s.begin(corr)
 	if err != nil {
@@ -182,7 +182,7 @@ func (f *fetch) empty() {
 // failed implements sink.
 func (f *fetch) failed(c *cursor, err error, _ bool) bool {
 	s := f.session
-	we := s.node.readError(c, err)
+	we := s.node.readError(c.part, err)
 	f.code = we.Code
 	s.finish(f.corr)
 	s.refuseRequest(f.corr, we)

@@ -123,10 +123,10 @@ func (f *forecasts) sample(now time.Time) error {
 		id := p.stream().ID
 		stored[streamSeries(id)] += rate
 		stored[storedSeries] += rate
-		if !p.raft.IsLeader() || !p.consumers.any() {
+		if !p.raft.IsLeader() || !consumersOf(p).any() {
 			continue
 		}
-		for _, c := range p.consumers.states("") {
+		for _, c := range consumersOf(p).states("") {
 			k, done := finisher{p, c.id}, c.Floor+c.Above
 			finished[k] = done
 			if before, known := f.finished[k]; known {
@@ -171,19 +171,9 @@ func (f *forecasts) learn(series string, now time.Time) *forecast.Forecast {
 		began := time.Now()
 		known = forecast.Learn(f.histories[series])
 		f.of[series] = known
-		f.rest(time.Since(began))
+		f.node.pause(4 * time.Since(began)) // leaves the processor to clients
 	}
 	return known
-}
-
-// rest leaves the processor to clients for a while after the node has learned for so long.
-func (f *forecasts) rest(learned time.Duration) {
-	t := time.NewTimer(4 * learned)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-f.node.ctx.Done():
-	}
 }
 
 // update makes the forecast that others see.

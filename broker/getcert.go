@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/internal/plaintext"
@@ -153,7 +155,7 @@ func askCert(ctx context.Context, c net.Conn, r *certRequest) (*certAnswer, erro
 		return nil, err
 	}
 	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RolePeer, FrameLimit: wire.MaxFrameLimit,
-		Client: "tidewire/" + Built, Mechanism: certMechanism, Credentials: b}
+		Client: "tidewire/" + Version, Mechanism: certMechanism, Credentials: b}
 	if _, err := c.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
 		return nil, err
 	}
@@ -169,17 +171,16 @@ func askCert(ctx context.Context, c net.Conn, r *certRequest) (*certAnswer, erro
 	return answer, json.Unmarshal(a.Data, answer)
 }
 
-// giveCert answers a certRequest.
-func (s *tlsStream) giveCert(request []byte) error {
-	n := s.node
+// giveCert answers a certRequest on c. who has asked.
+func (n *Node) giveCert(c *tls.Conn, who *auth.Identity, request []byte) error {
 	ctx, cancel := context.WithTimeout(n.ctx, joinTime-time.Second)
 	defer cancel()
-	_ = s.SetDeadline(time.Now().Add(joinTime))
+	_ = c.SetDeadline(time.Now().Add(joinTime))
 	var r certRequest
 	if err := json.Unmarshal(request, &r); err != nil {
 		return &wire.Error{Code: wire.CodeMalformed, Message: "the request for a certificate does not decode: " + err.Error()}
 	}
-	answer, err := s.makeCert(ctx, &r)
+	answer, err := n.makeCert(ctx, c, who, &r)
 	if err != nil {
 		return err
 	}
@@ -187,13 +188,12 @@ func (s *tlsStream) giveCert(request []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.Write((&wire.Auth{Mechanism: certMechanism, Data: b}).AppendTo(nil, 0))
+	_, err = c.Write((&wire.Auth{Mechanism: certMechanism, Data: b}).AppendTo(nil, 0))
 	return err
 }
 
-func (s *tlsStream) makeCert(ctx context.Context, r *certRequest) (*certAnswer, error) {
-	n := s.node
-	if r.Token == "" && !s.identity.Node {
+func (n *Node) makeCert(ctx context.Context, c *tls.Conn, who *auth.Identity, r *certRequest) (*certAnswer, error) {
+	if r.Token == "" && !who.Node {
 		return nil, errNotPeer
 	}
 	if r.Token != "" {
@@ -221,7 +221,7 @@ func (s *tlsStream) makeCert(ctx context.Context, r *certRequest) (*certAnswer, 
 		if err := ca.CheckHosts(r.Hosts); err != nil {
 			return nil, &wire.Error{Code: wire.CodeMalformed, Message: err.Error()}
 		}
-		cert, err := authority.Again(s.ConnectionState().PeerCertificates[0], r.Hosts...)
+		cert, err := authority.Again(c.ConnectionState().PeerCertificates[0], r.Hosts...)
 		if err != nil {
 			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the certificate " + err.Error()}
 		}
@@ -236,7 +236,7 @@ func (s *tlsStream) makeCert(ctx context.Context, r *certRequest) (*certAnswer, 
 		return nil, err
 	}
 	id, _, _ := strings.Cut(r.Token, "_")
-	n.log.Info("a node that joins gets a certificate", zap.String("name", request.Name), zap.String("token", id), zap.Stringer("asker", s.identity.Remote))
+	n.log.Info("a node that joins gets a certificate", zap.String("name", request.Name), zap.String("token", id), zap.Stringer("asker", who.Remote))
 	return &certAnswer{CA: files.CA, Cert: files.Cert, Secret: []byte(n.secret)}, nil
 }
 

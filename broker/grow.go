@@ -6,10 +6,9 @@ import (
 
 // A stream can get more partitions while clients use it:
 //
-//   - The nodes start them like those of a new stream. Subscriptions read them from their first record (loop.follow, loop.announceIncomplete).
-//   - Members of consumers learn of them (Node.announceStream) and begin with the first record (attendance.inherit).
-//   - Clients that publish to the stream are told (grown). A client that misses this learns of the partitions when it opens a producer, because
-//     OPEN refuses an older map.
+//   - The nodes start them like those of a new stream. Subscriptions read them from their first record.
+//   - Members of consumers learn of them, and begin with the first record (consume/inherit.go).
+//   - Clients that publish to the stream are told (grown).
 //
 // What a client has sent before stays in its partition. So a producer that sends a batch again sends it where the first copy may be.
 
@@ -29,26 +28,9 @@ func (n *Node) grown(st *cluster.Stream, before int) {
 		n.startHere(st)
 	}
 	looked := n.awaitLeaders(n.ctx, st, before)
-	state := n.catalog.State()
-	if st = state.Streams[st.ID]; st == nil || st.Deleted != 0 {
-		return
+	if st = n.catalog.State().Streams[st.ID]; st != nil && st.Deleted == 0 {
+		n.hooks.listener.grown(st, looked)
 	}
-	var frames [2][]byte // by version
-	for version := range frames {
-		frames[version] = n.appendTopology(nil, uint8(version), 0, state, []*cluster.Stream{st}, looked)
-	}
-	n.eachLoop(func(l *loop) {
-		for s := range l.sessions {
-			if s.state == stateReady && s.publishesTo(st.ID) {
-				s.contained(func(s *session) {
-					if s.mayRead() { // otherwise the client may go on with the partitions that it knows
-						s.write(frames[s.topologyVersion()])
-						s.account()
-					}
-				})
-			}
-		}
-	})
 }
 
 // publishesTo reports whether the client has a producer in the stream.

@@ -168,7 +168,7 @@ func TestConsumersInNewPartition(t *testing.T) {
 	w.open(st, wire.Open{})
 	grow(t, n, "orders", 2)
 	w.topology() // the node tells each producer, which would otherwise get this frame in place of an ACK
-	added := &n.partitions.all()[partKey{st.ID, 1}].consumers
+	added := consumersOf(n.partitions.all()[partKey{st.ID, 1}])
 	eventually(t, "the consumers are known in the new partition", func() bool {
 		added.mu.Lock()
 		defer added.mu.Unlock()

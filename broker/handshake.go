@@ -101,7 +101,7 @@ func dialHandshake(c net.Conn, secret string, mine claim) (theirs claim, err err
 	_ = c.SetDeadline(time.Now().Add(handshakeTime))
 	dialler := mine.encode()
 	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RolePeer, FrameLimit: wire.MaxFrameLimit,
-		Client: "tidewire/" + Built, Mechanism: secretMechanism, Credentials: dialler}
+		Client: "tidewire/" + Version, Mechanism: secretMechanism, Credentials: dialler}
 	if _, err := c.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
 		return theirs, err
 	}

@@ -55,9 +55,7 @@ func (a *attendance) inherit() {
 		a.mu.Unlock()
 		a.node.log.Debug("the consumers of a stream are not known in a new partition yet", zap.String("stream", a.part.stream().Name),
 			zap.Uint32("partition", a.part.number), zap.Error(err))
-		select {
-		case <-time.After(pause):
-		case <-a.node.ctx.Done():
+		if !a.node.pause(pause) {
 			return
 		}
 	}

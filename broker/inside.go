@@ -56,7 +56,7 @@ func (n *Node) inside(id auth.Identity) (net.Conn, error) {
 		n.connections.Add(-1)
 		return nil, err
 	}
-	if err := n.enroll(its, &enrollment{inside: true, identity: id}); err != nil {
+	if err := n.take(its, entrant{inside: true, identity: id}); err != nil {
 		_ = mine.Close()
 		return nil, err
 	}

@@ -267,14 +267,7 @@ const countEvery = time.Minute
 
 // keepCounting does this until the node stops.
 func (n *Node) keepCounting() {
-	tick := time.NewTicker(countEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(countEvery) {
 		if len(n.catalog.State().Nodes) < 2 {
 			continue // there is no other node that would notice
 		}
@@ -297,10 +290,15 @@ func (n *Node) countAgain() error {
 }
 
 // settle announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
-func (n *Node) settle(ctx context.Context) error {
+func (n *Node) settle(ctx context.Context) (err error) {
 	if !n.clustered {
 		return nil
 	}
+	defer func() {
+		if errors.Is(err, &wire.Error{Code: wire.CodeDenied}) {
+			err = errors.Join(err, n.data.uncountStart(n.peers.boot))
+		}
+	}()
 	n.peers.listens.Store(true)
 	n.peers.follow()
 	met := make(chan error, 1)

@@ -129,14 +129,7 @@ const coolAfter = 10 * time.Second
 
 // coolLogs has idle logs leave the memory for hot tails to the logs that are in use, until the node stops.
 func (n *Node) coolLogs() {
-	tick := time.NewTicker(coolAfter)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(coolAfter) {
 		for _, p := range n.partitions.all() {
 			p.raft.Cool()
 		}
@@ -184,7 +177,7 @@ func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 }
 
 func (n *Node) retainLocal(p *partition, keep raft.Retention) {
-	_, err := p.raft.RetainWith(keep, p.countLost)
+	_, err := p.raft.RetainWith(keep, consumersOf(p).countLost)
 	n.retentionFailed(p, err)
 }
 
@@ -232,9 +225,9 @@ func (n *Node) streamChanged(st *cluster.Stream, gone bool) {
 				n.startHere(st)
 			}
 			if !n.readsAll(st) {
-				n.eachLoop(func(l *loop) { l.announceIncomplete(st) })
+				n.hooks.listener.incomplete(st)
 			}
-			n.announceStream(st)
+			n.hooks.listener.changed(st)
 		})
 		return
 	}
@@ -265,8 +258,5 @@ func (n *Node) nodesChanged() {
 	default: // settle will look at the nodes
 	}
 	n.wakeMembers()
-	select {
-	case n.planChanged <- struct{}{}:
-	default:
-	}
+	signal(n.planChanged)
 }

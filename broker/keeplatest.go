@@ -42,15 +42,9 @@ func (n *Node) newKeeper(p *partition, st *cluster.Stream) (*latest.Keeper, erro
 func (n *Node) halfTime() (pause func(int64) error) {
 	began := time.Now()
 	return func(int64) error {
-		rest := time.NewTimer(min(time.Since(began), time.Second))
-		defer rest.Stop()
-		select {
-		case <-rest.C:
-			began = time.Now()
-			return nil
-		case <-n.ctx.Done():
-			return n.ctx.Err()
-		}
+		n.pause(min(time.Since(began), time.Second))
+		began = time.Now()
+		return n.ctx.Err()
 	}
 }
 
@@ -60,14 +54,7 @@ const fetchRecordsTime = time.Minute
 // keepLatest removes older records from streams that keep only the newest of each key, and expired records from all streams, until the node stops.
 func (n *Node) keepLatest() {
 	lowerPriority()
-	tick := time.NewTicker(passInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(passInterval) {
 		for _, p := range n.partitions.all() {
 			if now := n.trusted.Load(); now != nil && n.ctx.Err() == nil {
 				n.expireRecords(p, *now)

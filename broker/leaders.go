@@ -106,9 +106,8 @@ func (n *Node) leadershipChanged(p *partition, leading bool) {
 	if !leading && !p.lead.given.Swap(false) {
 		p.lead.lost.Store(true)
 	}
-	if n.clustered {
-		n.wakeMembers()
-	}
+	n.hooks.onLead()
+	n.hooks.onChange()
 }
 
 // followLead has this node lead the partition, or stop leading it, as the catalog wants. It does not block. It returns whether it has to be

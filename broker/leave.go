@@ -92,7 +92,8 @@ func (n *Node) closeMoved(st *cluster.Stream, numbers []int) {
 	if len(stopped) == 0 {
 		return
 	}
-	n.eachLoop(func(l *loop) { l.forget(stopped) })
+	n.hooks.listener.stopped(stopped)
+	n.hooks.onChange()
 	n.parallel(len(stopped), func(i int) {
 		p := stopped[i]
 		n.metrics.Release(p.count)

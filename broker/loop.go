@@ -195,7 +195,7 @@ func (l *loop) empty() {
 
 // enqueued has the partition's batches go to Raft when this round ends, all in one entry.
 func (l *loop) enqueued(p *partition) {
-	if w := p.watches[l.index]; !w.filled {
+	if w := l.watchOf(p); !w.filled {
 		w.filled = true
 		l.filled = append(l.filled, p)
 	}
@@ -204,7 +204,7 @@ func (l *loop) enqueued(p *partition) {
 // flush sends the batches of this round to Raft, and writes the output of each session with one write.
 func (l *loop) flush() {
 	for i, p := range l.filled {
-		p.watches[l.index].filled = false
+		l.watchOf(p).filled = false
 		p.raft.Flush()
 		l.filled[i] = nil
 	}

@@ -541,7 +541,7 @@ func (m *matrix) consumer(stream string) string {
 	m.names++
 	name, st := fmt.Sprint("c", m.names), m.node.catalog.State().Stream(stream)
 	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.Subjects}}
-	if err := m.node.partitions.all()[partKey{st.ID, 0}].consumers.configure(q); err != nil {
+	if err := consumersOf(m.node.partitions.all()[partKey{st.ID, 0}]).configure(q); err != nil {
 		m.t.Fatal(err)
 	}
 	return name

@@ -15,7 +15,7 @@ import (
 
 // mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a partition would be lost.
 // successor is the node that shall take its replicas, or 0.
-func (a *adminCluster) mayRemove(ctx context.Context, node, successor uint64) error {
+func (a *mover) mayRemove(ctx context.Context, node, successor uint64) error {
 	state := a.n.catalog.State()
 	up := a.running(ctx, state)
 	if successor != 0 && state.Nodes[successor] != nil && !up[successor] {
@@ -33,7 +33,7 @@ func (a *adminCluster) mayRemove(ctx context.Context, node, successor uint64) er
 }
 
 // mayShrink returns an error if the number of replicas of a stream cannot be changed at present.
-func (a *adminCluster) mayShrink(ctx context.Context, st *cluster.Stream) error {
+func (a *mover) mayShrink(ctx context.Context, st *cluster.Stream) error {
 	state := a.n.catalog.State()
 	up := a.running(ctx, state)
 	var stay immovable
@@ -44,7 +44,7 @@ func (a *adminCluster) mayShrink(ctx context.Context, st *cluster.Stream) error 
 }
 
 // running returns the nodes that answer.
-func (a *adminCluster) running(ctx context.Context, state *cluster.State) map[uint64]bool {
+func (a *mover) running(ctx context.Context, state *cluster.State) map[uint64]bool {
 	up := make(map[uint64]bool)
 	for id := range a.n.statuses(ctx, state) {
 		up[id] = true

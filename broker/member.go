@@ -10,40 +10,22 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
-// defaultSession is how long a member may be silent if it does not say it.
-const defaultSession = 10 * time.Second
-
-// member is a Corr that CONSUME made: a client's part in a consumer, in one partition. Its session's loop owns it, except for the fields
-// that attendance.mu guards.
-type member struct {
+// consumption is a Corr that CONSUME made. It is the client of a member (consume.Client). Only its session's loop touches it.
+type consumption struct {
+	member   member
 	session  *session
 	corr     uint32
-	name     string
 	part     *partition
-	filters  []string
 	patience time.Duration  // how long its connection may be silent
-	notices  bool           // the client has FeatureNotices
 	leaving  bool           // the client has sent UNSUBSCRIBE
 	credit   int64          // bytes that may still be sent; the last frame may exceed them
 	catalog  *cluster.State // the streams when the members' shares were last looked at
+	parked   bool           // the queue waits until the client has read
 	positionsReader
-
-	// attendance.mu guards these.
-	group    *group
-	gone     bool // the group has ended the member
-	received uint64
-	had      uint64 // with positions: before it joined again, it may have got the records below this offset
-	settling bool   // it stands in attendance.settling
-	worker   consumers.Worker
-	budget   int64 // credit of a queue's worker, less the frames that are on their way to the loop
-	posted   int   // bytes of the frames that are on their way to the loop
-	parked   bool  // its client has to read first
 }
 
 // consume serves CONSUME.
@@ -62,46 +44,13 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 		return err
 	}
 	s.spend(int64(q.Credit))
-	if err := p.checkLeads(); err != nil {
+	a := consumersOf(p)
+	ready, err := a.prepare(q, s.node.byRules())
+	if err != nil {
 		return err
 	}
-	a := &p.consumers
-	a.mu.Lock()
-	c := a.state.Consumer(q.Consumer)
-	ownDead := q.Config.DeadLetter
-	if c != nil {
-		keepSettings(&q.Config, &c.Config)
-	}
-	// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
-	leaks := q.Config.DeadLetter != ownDead && s.node.byRules() && !coversFilters(c.Config.Filters, q.Config.Filters)
-	known := c != nil && sameConfig(&c.Config, &q.Config)
-	dead := q.Config.DeadLetter
-	if c != nil && c.Config.DeadLetter == dead {
-		dead = "" // if its stream was deleted since, the queue keeps its dead letters until there is one again
-	}
-	kind := q.Config.Kind
-	if c != nil {
-		kind = c.Config.Kind
-	}
-	inheriting, other := a.inheriting, a.otherFilterLocked(q)
-	a.mu.Unlock()
-	switch {
-	case kind != q.Config.Kind:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[kind])}
-	case other != nil:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.name, q.Consumer, other.filters, q.Config.Filters)}
-	case leaks:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)}
-	case dead != "" && s.node.catalog.State().StreamOf(dead) == nil:
-		return &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
-			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
-	case known:
+	if ready {
 		return s.join(corr, p, q)
-	case c == nil && inheriting: // the consumer may exist in other partitions, and then begins here with the first record
-		return &raft.NotLeaderError{Group: p.group}
 	}
 	if err := s.mayConsume(q); err != nil { // with the settings that the consumer keeps
 		return err
@@ -117,58 +66,10 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	})
 }
 
-// otherFilterLocked returns a member of the consumer that reads with another filter than q asks for. Each would pass over records that only the
-// other one wants, and a queue would give it records that only the other one may read.
-func (a *attendance) otherFilterLocked(q *wire.Consume) *member {
-	g := a.groups[q.Consumer]
-	if g == nil {
-		return nil
-	}
-	i := slices.IndexFunc(g.members, func(m *member) bool { return m.name != q.Member && !slices.Equal(m.filters, q.Config.Filters) })
-	if i < 0 {
-		return nil
-	}
-	return g.members[i]
-}
-
-var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "one with positions", wire.KindQueue: "a queue"}
-
 // errNoConsumers refuses the frames for consumers.
 var errNoConsumers = &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr, Message: "the client has not announced the feature for consumers in HELLO"}
 
 func (s *session) knowsConsumers() bool { return s.features&wire.FeatureConsumers != 0 }
-
-// consumable returns the partition of a CONSUME, if the consumer makes sense there.
-func (n *Node) consumable(q *wire.Consume) (*partition, error) {
-	if err := wire.ValidConsumerName(q.Consumer); err != nil {
-		return nil, err
-	}
-	for _, f := range q.Config.Filters {
-		if err := wire.ValidFilter(f); err != nil {
-			return nil, err
-		}
-	}
-	p, err := n.find(q.Stream, q.Partition)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return overlaps(p.stream(), f) }) {
-		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
-			"stream %q captures nothing that consumer %q wants (%q)", p.stream().Name, q.Consumer, q.Config.Filters)}
-	}
-	dead := q.Config.DeadLetter
-	if dead == "" {
-		return p, nil
-	}
-	if err := wire.ValidSubject(dead); err != nil {
-		return nil, err
-	}
-	if i := slices.IndexFunc(q.Config.Filters, func(f string) bool { return wire.Match(f, dead) }); i >= 0 {
-		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
-			"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", dead, q.Config.Filters[i])}
-	}
-	return p, nil
-}
 
 // mayConsume returns an error if the client may not read all that the consumer wants, or not publish its dead letters.
 func (s *session) mayConsume(q *wire.Consume) error {
@@ -182,29 +83,6 @@ func (s *session) mayConsume(q *wire.Consume) error {
 		return s.authorize(auth.Publish, "", q.Config.DeadLetter)
 	}
 	return nil
-}
-
-// keepSettings gives a consumer that exists its own settings if the client has set none.
-func keepSettings(asked, has *wire.ConsumerConfig) {
-	if asked.AckWait == 0 && asked.MaxDeliveries == 0 && len(asked.Backoff) == 0 && asked.DeadLetter == "" && asked.Expire == 0 && asked.Kind == has.Kind {
-		filters := asked.Filters
-		*asked = *has
-		asked.Filters = filters
-	}
-}
-
-func sameConfig(a, b *wire.ConsumerConfig) bool {
-	return a.Kind == b.Kind && slices.Equal(a.Filters, b.Filters) && a.AckWait == b.AckWait && a.MaxDeliveries == b.MaxDeliveries &&
-		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
-}
-
-// configure makes the consumer, or changes its settings.
-func (a *attendance) configure(q *wire.Consume) error {
-	at, err := a.part.resolve(q.Start)
-	if err != nil {
-		return err
-	}
-	return a.command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &q.Config) })
 }
 
 // resolve returns the offset for a starting point. It may read the disk.
@@ -232,94 +110,87 @@ func (s *session) join(corr uint32, p *partition, q *wire.Consume) error {
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
-	m := &member{session: s, corr: corr, name: q.Member, part: p, filters: q.Config.Filters, credit: int64(q.Credit), budget: int64(q.Credit),
-		patience: max(cmp.Or(q.Session, defaultSession), sweepInterval), notices: s.features&wire.FeatureNotices != 0}
-	a := &p.consumers
-	s.loop.shared = true
-	defer func() { s.loop.shared = false }()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c := a.state.Consumer(q.Consumer)
-	var err error
-	switch {
-	case !a.leads || p.gone.Load():
-		err = &raft.NotLeaderError{Group: p.group}
-	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
-		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
-	case !slices.Equal(c.Config.Filters, m.filters):
-		err = filterChanged(c.Name)
-	default:
-		err = s.converse(corr, m)
-	}
-	if err != nil {
-		s.spend(int64(q.Credit))
+	m := &consumption{session: s, corr: corr, part: p, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, defaultSession), sweepInterval)}
+	m.member = member{client: m, name: q.Member, filters: q.Config.Filters, corr: corr, frameLimit: s.frameLimit, notices: s.features&wire.FeatureNotices != 0}
+	if err := s.converse(corr, m); err != nil {
+		s.spend(m.credit)
 		return err
 	}
 	s.members++
 	s.loop.count.Subscriptions.Add(1)
+	s.loop.shared = true
+	lost, err := consumersOf(p).join(&m.member, q)
+	s.loop.shared = false
+	if err != nil {
+		s.finish(corr)
+		return err
+	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
-	if g := a.groups[c.Name]; g != nil {
-		g.checkFiltersLocked()
-	}
-	g := a.groupLocked(c)
-	m.group = g
-	i := slices.IndexFunc(g.members, func(other *member) bool { return other.name == m.name })
-	g.members = append(g.members, m)
-	if i >= 0 {
-		other := g.members[i]
-		g.leaveLocked(other, true)
-		other.gone = true
-		other.evict(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another program has joined consumer %q as %q", c.Name, m.name)})
-	}
-	if c.Config.Kind == wire.KindQueue {
-		m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), m.budget <= 0
-		g.joinQueueLocked(m)
-	} else {
-		g.joinPositionsLocked(m)
+	if lost {
+		s.out = wire.Ownership{Change: wire.OwnershipLost}.AppendTo(s.output(), corr)
 	}
 	return nil
 }
 
-// leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.
-func (g *group) leaveLocked(m *member, lost bool) {
-	g.members = slices.DeleteFunc(g.members, func(other *member) bool { return other == m })
-	if g.queue != nil {
-		g.queue.Leave(&m.worker, lost, nowMs(), &g.attendance.commands)
-	}
-	g.noteSkippedLocked()
-	g.attendance.flushLocked()
-	if g.owner == m {
-		g.owner = nil
-	}
-	switch {
-	case len(g.members) == 0:
-		g.closeUnusedLocked()
-	case g.queue != nil:
-		g.pumpLocked()
-		if g.told == m {
-			g.afterLocked(g.retellLocked)
-		}
-	default:
-		g.balanceLocked()
-	}
-}
-
-func nowMs() int64 { return time.Now().UnixMilli() }
-
-// evict has the member's loop end it with err.
-func (m *member) evict(err error) {
-	m.session.loop.post(func() {
-		s := m.session
+// post has the loop call do, unless the conversation has ended.
+func (m *consumption) post(do func()) {
+	s := m.session
+	s.loop.post(func() {
 		defer s.contain()
-		if s.state != stateClosed && s.conversations[m.corr] == conversation(m) {
-			s.finish(m.corr)
-			s.refuseRequest(m.corr, err)
+		if s.state < stateClosing && s.conversations[m.corr] == conversation(m) {
+			do()
 		}
 	})
 }
 
+// evict implements memberClient.
+func (m *consumption) evict(err error) { m.post(func() { m.fail(err) }) }
+
+// fail ends the conversation with an error.
+func (m *consumption) fail(err error) {
+	m.session.finish(m.corr)
+	m.session.refuseRequest(m.corr, err)
+}
+
+// warn implements memberClient.
+func (m *consumption) warn(err *wire.Error) {
+	m.post(func() { m.session.out = err.AppendTo(m.session.output(), m.corr) })
+}
+
+// deliver implements memberClient.
+func (m *consumption) deliver(frame []byte, records uint64) {
+	m.post(func() {
+		defer frames.Put(&frame)
+		s := m.session
+		s.write(frame)
+		m.spend(len(frame))
+		s.account()
+		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
+		m.part.count.Delivered.Add(1, records, uint64(len(frame)))
+		if !m.parked && !s.mayRead() {
+			m.park()
+		}
+		m.member.delivered(len(frame), m.parked)
+	})
+}
+
+// park has the queue wait until the client has read what waits for it.
+func (m *consumption) park() {
+	m.parked = true
+	time.AfterFunc(parkRetry, func() {
+		m.post(func() {
+			if m.session.account(); !m.session.mayRead() {
+				m.park()
+				return
+			}
+			m.parked = false
+			m.member.delivered(0, false)
+		})
+	})
+}
+
 // end implements conversation.
-func (m *member) end() {
+func (m *consumption) end() {
 	s := m.session
 	s.members--
 	s.loop.count.Subscriptions.Add(-1)
@@ -327,13 +198,7 @@ func (m *member) end() {
 		s.spend(m.credit)
 	}
 	m.stop()
-	a := &m.part.consumers
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !m.gone {
-		m.gone = true
-		m.group.leaveLocked(m, !m.leaving)
-	}
+	m.member.leave(!m.leaving)
 }
 
 // consumed serves CONSUMED.
@@ -342,60 +207,28 @@ func (s *session) consumed(f wire.Frame) error {
 	if err := c.DecodeVersion(f.Body, f.Version); err != nil {
 		return err
 	}
-	m, ok := s.conversations[f.Corr].(*member)
+	m, ok := s.conversations[f.Corr].(*consumption)
 	if !ok {
 		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
 			Message: fmt.Sprintf("CONSUMED on Corr %d: no member of a consumer is there", f.Corr)})
 		return nil
 	}
-	a := &m.part.consumers
-	a.mu.Lock()
-	if m.gone { // the error that ends the member is on its way
-		a.mu.Unlock()
-		return nil
-	}
 	s.loop.shared = true
-	m.received++
-	number, held := m.received, false
-	if c.Stream == m.part.stream().ID && c.Partition == m.part.number {
-		if g := m.group; c.Outcome == wire.OutcomeNoted {
-			held = true
-			g.notedLocked(m, c.Offset+c.Count)
-		} else if g.queue != nil {
-			held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, &c, nowMs(), &a.commands)
-			g.pumpLocked()
-			g.buryLocked()
-		} else {
-			held = c.Outcome == wire.OutcomeDone && g.commitLocked(m, c.Offset+c.Count)
-		}
-	}
-	if !m.settling {
-		m.settling = true
-		a.settling = append(a.settling, m)
-	}
-	a.flushLocked()
-	a.mu.Unlock()
+	err := m.member.acknowledge(&c)
 	s.loop.shared = false
-	if !held {
-		s.refuse(f.Corr, &wire.Error{Code: wire.CodeNotHeld, Value: number, Message: fmt.Sprintf(
-			"the member does not hold all records from offset %d to %d: it took too long, or has answered them before", c.Offset, c.Offset+c.Count-1)})
+	if err != nil {
+		s.refuse(f.Corr, err)
 	}
 	return nil
 }
 
-// tellSettled sends SETTLED. It may be called on any goroutine.
-func (m *member) tellSettled(count uint64) {
-	m.session.loop.post(func() {
-		s := m.session
-		defer s.contain()
-		if s.state != stateClosed && s.conversations[m.corr] == conversation(m) {
-			s.out = wire.Settled{Count: count}.AppendTo(s.output(), m.corr)
-		}
-	})
+// settled implements memberClient.
+func (m *consumption) settled(count uint64) {
+	m.post(func() { m.session.out = wire.Settled{Count: count}.AppendTo(m.session.output(), m.corr) })
 }
 
 // more takes credit that the client gives.
-func (m *member) more(c wire.Credit) error {
+func (m *consumption) more(c wire.Credit) error {
 	bytes := c.Bytes
 	owed := uint64(max(-m.credit, 0)) // credit first pays back what was overdrawn
 	if bytes > owed {
@@ -405,22 +238,7 @@ func (m *member) more(c wire.Credit) error {
 	}
 	m.credit += int64(min(bytes, 1<<62))
 	m.feed()
-	a := &m.part.consumers
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	m.budget += int64(min(bytes, 1<<62))
-	if g := m.group; !m.gone && g.queue != nil {
-		m.pauseLocked()
-		if c.MaxInFlight > 0 {
-			m.worker.Max = int(min(c.MaxInFlight, 1<<30))
-			m.worker.Ready()
-			g.pumpLocked()
-		}
-		if c.OnDemand {
-			m.worker.Ask(int(min(c.Records, 1<<30)))
-			g.pumpLocked()
-		}
-	}
+	m.member.addCredit(c)
 	return nil
 }
 
@@ -431,7 +249,7 @@ func (s *session) checkMembers(now time.Time) {
 	}
 	silent, catalog := now.Sub(s.heard), s.node.catalog.State()
 	for corr, conv := range s.conversations {
-		m, ok := conv.(*member)
+		m, ok := conv.(*consumption)
 		switch {
 		case !ok:
 		case silent > m.patience:
@@ -444,7 +262,7 @@ func (s *session) checkMembers(now time.Time) {
 				Message: fmt.Sprintf("the partition was not returned within %s", m.patience)})
 		case m.catalog != catalog:
 			m.catalog = catalog
-			m.balance()
+			m.member.balance()
 		}
 	}
 }
@@ -455,11 +273,4 @@ func filterOf(filters []string) string {
 		return ""
 	}
 	return strings.Join(filters, "\n")
-}
-
-// lost ends a member after its stream was deleted, or after the partition has moved to other nodes.
-func (m *member) lost() {
-	s := m.session
-	s.finish(m.corr)
-	s.refuseRequest(m.corr, s.node.goneError(m.part))
 }

@@ -60,10 +60,7 @@ func (n *Node) keepMembers() {
 
 // wakeMembers has keepMembers look at all partitions. It does not block.
 func (n *Node) wakeMembers() {
-	select {
-	case n.membersChanged <- struct{}{}:
-	default:
-	}
+	signal(n.membersChanged)
 }
 
 // follow has one partition follow the catalog. It does not block. It returns whether it has to be called again soon.
@@ -155,11 +152,33 @@ func (n *Node) change(p *partition) {
 	}
 }
 
-// pause waits, or returns when the node stops.
-func (n *Node) pause(wait time.Duration) {
+// pause waits. It returns false if the node stops before that.
+func (n *Node) pause(wait time.Duration) bool {
+	t := time.NewTimer(wait)
+	defer t.Stop()
 	select {
-	case <-time.After(wait):
+	case <-t.C:
+		return true
 	case <-n.ctx.Done():
+		return false
+	}
+}
+
+// every yields each time the interval has passed, until the node stops.
+func (n *Node) every(interval time.Duration) func(yield func() bool) {
+	return func(yield func() bool) {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+			case <-n.ctx.Done():
+				return
+			}
+			if !yield() {
+				return
+			}
+		}
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // newMetrics makes the node's metrics. They can be collected once the node listens.
 func (n *Node) newMetrics(loops int) *telemetry.Metrics {
 	cfg := n.config()
-	return telemetry.New(telemetry.Config{Version: Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
+	return telemetry.New(telemetry.Config{Version: n.built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
 		Streams: cfg.MetricStreams, Loops: loops, State: n.measure})
 }
 
@@ -33,7 +33,7 @@ func (n *Node) webConfig() web.Config {
 			Platform string `json:"platform"`
 			Protocol int    `json:"protocol"`
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
-		}{Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
+		}{n.built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: n.metrics.Gatherer(), Live: n.liveChecks(), Ready: n.readyChecks(),
 		Console: console.New(consoleNode{n}, n.admin, n.logAPI),
 		Pprof:   cfg.Pprof, Observe: n.metrics.HTTP, Logger: n.log.Named("web"),
@@ -57,7 +57,7 @@ func (n *Node) measure() telemetry.State {
 			{Name: "outbound", Used: n.outbound.Load(), Limit: cfg.OutboundMemory},
 			{Name: "inbound", Used: n.inbound.Load(), Limit: cfg.InboundMemory},
 		},
-		PoolBytes: n.pool.Bytes(), WriteAge: n.writeAge(), Failed: n.Err() != nil, AuditDropped: n.guard.audit.dropped.Load(),
+		PoolBytes: n.pool.Bytes(), WriteAge: n.writeAge(), Failed: n.Err() != nil, AuditDropped: n.audit.dropped.Load(),
 		Groups: 1, CommitLag: n.catalog.CommitLag(), ConsumerStalled: n.stalledFor(), Held: make(map[string]telemetry.Held),
 		CatalogLed: n.catalog.Group().Leader() != "", ClockDistrusted: n.clockDoubt.Load(),
 	}
@@ -143,7 +143,7 @@ func (n *Node) startTracing() (err error) {
 	}
 	n.tracer, err = telemetry.NewTracer(telemetry.TraceConfig{
 		Endpoint: cfg.OTLPEndpoint, Insecure: cfg.OTLPInsecure, Ratio: cfg.TraceSampleRatio,
-		Version: Built, Node: strconv.FormatUint(n.identity.Node, 10), Cluster: n.identity.ClusterHex,
+		Version: n.built, Node: strconv.FormatUint(n.identity.Node, 10), Cluster: n.identity.ClusterHex,
 		Logger: n.log.Named("trace"), Failed: n.metrics.ExportFailed,
 	})
 	return err

@@ -78,10 +78,10 @@ func (p *natsPort) run() {
 			return
 		case err != nil: // for example, out of files: new connections wait in the kernel's queue
 			n.log.Warn("a client of NATS cannot be accepted", zap.Error(err))
-			n.accepting.pause()
+			n.pause(acceptPause)
 			continue
 		}
-		n.loops[0].count.Accepted.Add(1)
+		n.counts().Accepted.Add(1)
 		limit := int64(n.config().MaxConnections)
 		if n.connections.Add(1) > limit || !filesFor(c) || !p.done.Go(func() { p.serve(c) }) {
 			n.connections.Add(-1)
@@ -197,7 +197,7 @@ func (a natsNode) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*c
 
 // UpdateStream implements nats.Node.
 func (a natsNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
-	return (&adminNode{n: a.n}).UpdateStream(ctx, name, update, false)
+	return (&streamChanges{a.n}).UpdateStream(ctx, name, update, false)
 }
 
 // DeleteStream implements nats.Node.
@@ -216,3 +216,17 @@ const natsClientName = "NATS"
 
 // WireError implements nats.Node.
 func (a natsNode) WireError(err error) *wire.Error { return a.n.wireError(err) }
+
+// natsCutOff tells the clients of NATS that the node is cut off, or is not any more.
+func (n *Node) natsCutOff(is bool) {
+	if p := n.natsReady.Load(); p != nil {
+		p.server.SetCutOff(is)
+	}
+}
+
+// natsConsumerChanged tells the clients of NATS that an operator has moved or removed a consumer.
+func (n *Node) natsConsumerChanged(stream uint64, name string) {
+	if p := n.natsReady.Load(); p != nil {
+		p.server.ConsumerChanged(stream, name)
+	}
+}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/panjf2000/gnet/v2"
 	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -24,7 +23,6 @@ import (
 	"github.com/tidewire/tidewire/broker/web"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
-	"github.com/tidewire/tidewire/objects"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -60,45 +58,52 @@ type Node struct {
 	refreshError string     // the error that the log has already
 	secret       string     // of the cluster; empty: the node takes no connections from other nodes
 	server       raft.ServerID
+	built        string // the version that the node reports
 	metrics      *telemetry.Metrics
 	tracer       *telemetry.Tracer // nil: nothing is traced
-	guard        guard
+	rulesMu      sync.Mutex        // held while access is replaced
+	access       atomic.Pointer[access]
+	current      atomic.Bool // the catalog has been up to date since the node started
+	audit        *audit
 
-	tiering        tiering
-	seeding        seeding
-	pool           *storage.Pool
-	hot            *storage.Memory
-	syncs          *storage.SyncLimit
-	syncTimes      syncTimes
-	budget         *raft.Budget
-	latestCache    *latest.Cache
-	trusted        atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
-	sweepSoon      chan struct{}             // wakes sweepErasures
-	endSoon        chan struct{}             // wakes endErasures
-	space          space
-	wasFull        bool      // the disk was almost full when lookAtDisk last ran
-	gaveAway       time.Time // when lookAtDisk last handed leaderships to other nodes
-	stable         *raft.StableStore
-	catalogLog     *storage.Log
-	catalogSeen    storage.Index // the index that was last noted; only noteCatalog uses it once that runs
-	catalogOld     atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
-	catalogStable  *raft.CatalogStable
-	catalog        *cluster.Catalog
-	peers          *peers
-	clustered      bool                    // false: a node without a cluster secret, which is alone
-	catalogOpen    chan struct{}           // closed when the catalog is open
-	caughtUp       atomic.Bool             // the node has known the latest catalog since its start
-	behind         atomic.Int64            // replicas that have not caught up since the start; -1: not known yet, see awaitReplicas
-	bridges        atomic.Pointer[bridges] // see keepBridged; nil before its first look
-	membersChanged chan struct{}           // wakes keepMembers
-	usingFormat    atomic.Bool             // useFormat runs
-	planChanged    chan struct{}           // wakes keepPlan
-	changes        chan struct{}           // holds one item for each partition whose members are being changed
-	leading        chan struct{}           // holds one item for each leadership that is being asked for or given up
-	catalogLead    leadership
-	moveRate       *raft.Throttle // of what goes to new replicas
-	partitions     partitions
-	damaged        chan struct{} // wakes repairDamage
+	tiering          tiering
+	seeding          seeding
+	pool             *storage.Pool
+	hot              *storage.Memory
+	syncs            *storage.SyncLimit
+	syncTimes        syncTimes
+	budget           *raft.Budget
+	latestCache      *latest.Cache
+	trusted          atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
+	sweepSoon        chan struct{}             // wakes sweepErasures
+	endSoon          chan struct{}             // wakes endErasures
+	space            space
+	wasFull          bool      // the disk was almost full when lookAtDisk last ran
+	gaveAway         time.Time // when lookAtDisk last handed leaderships to other nodes
+	stable           *raft.StableStore
+	catalogLog       *storage.Log
+	catalogSeen      storage.Index // the index that was last noted; only noteCatalog uses it once that runs
+	catalogOld       atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
+	catalogStable    *raft.CatalogStable
+	catalog          *cluster.Catalog
+	peers            *peers
+	clustered        bool                    // false: a node without a cluster secret, which is alone
+	catalogOpen      chan struct{}           // closed when the catalog is open
+	caughtUp         atomic.Bool             // the node has known the latest catalog since its start
+	behind           atomic.Int64            // replicas that have not caught up since the start; -1: not known yet, see awaitReplicas
+	bridges          atomic.Pointer[bridges] // see keepBridged; nil before its first look
+	membersChanged   chan struct{}           // wakes keepMembers
+	usingFormat      atomic.Bool             // useFormat runs
+	planChanged      chan struct{}           // wakes keepPlan
+	changes          chan struct{}           // holds one item for each partition whose members are being changed
+	leading          chan struct{}           // holds one item for each leadership that is being asked for or given up
+	catalogLead      leadership
+	moveRate         *raft.Throttle // of what goes to new replicas
+	partitions       partitions
+	hooks            hooks
+	onFull           func(context.Context)            // lets other nodes lead; it is called again and again while the disk is almost full
+	onConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
+	damaged          chan struct{}                    // wakes repairDamage
 
 	http1, http2 *handoff                 // connections from the client port, or from the admin port
 	adminPort    *adminPort               // nil: HTTP and gRPC come to the client port
@@ -110,6 +115,7 @@ type Node struct {
 	pulses       pulses
 	serving      sync.WaitGroup // the goroutines of web and admin
 
+	door          door
 	accepting     *acceptor
 	handshakes    handshakes
 	enrolling     sync.Mutex // held while a connection is given to a loop
@@ -122,6 +128,7 @@ type Node struct {
 	loops         []*loop
 	loopMu        sync.Mutex // guards binding loops to gnet's
 	readers       *readers
+	storeReaders  *readers                  // for cursors that wait for the object store, so that those that read the disk do not wait behind them
 	describing    chan struct{}             // holds one item while a long TOPOLOGY is made
 	requests      tasks                     // goroutines that serve clients, and changes of the catalog
 	owners        owners                    // of consumers with positions
@@ -161,7 +168,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n := &Node{
-		log: cfg.Logger, syncs: storage.NewSyncLimit(concurrentSyncs), hot: storage.NewMemory(cfg.HotMemory),
+		built: Built, log: cfg.Logger, syncs: storage.NewSyncLimit(concurrentSyncs), hot: storage.NewMemory(cfg.HotMemory),
 		budget: raft.NewBudget(cfg.PublishMemory), catalogOpen: make(chan struct{}), membersChanged: make(chan struct{}, 1), stopped: make(chan struct{}), failureCh: make(chan struct{}), reconfigured: make(chan struct{}, 1), sealed: make(chan *partition, mostSealed), describing: make(chan struct{}, 1),
 		pumps:       make(chan struct{}, pumpsAtOnce),
 		damaged:     make(chan struct{}, 1),
@@ -175,11 +182,17 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	n.cfg.Store(&cfg)
 	n.behind.Store(-1)
-	n.handshakes.node = n
+	n.handshakes.node, n.door = n, n
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.http1, n.http2 = newHandoff(n.AdminAddr), newHandoff(n.AdminAddr)
 	n.partitions.init()
 	n.peers = newPeers(n)
 	n.peers.groups, n.peers.onLost, n.addressOfPeer = n, n.natsLost, n.peers.address
+	n.onFull, n.onConsumerChange = n.handOver, n.natsConsumerChanged
+	n.hooks = hooks{listener: loopListener{n}, attach: n.newAttendance, onChange: n.tellNATS, onLead: n.wakeMembers, onCutOff: func(is bool) {
+		n.admin.SetCutOff(is)
+		n.natsCutOff(is)
+	}}
 	n.answerForReplicas()
 	n.answerForConsumers()
 	n.answerForErasures()
@@ -212,18 +225,14 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.startTracing(); err != nil {
 		return nil, err
 	}
-	n.readers, n.tiering.readers = newReaders(readerCount), newReaders(tierReaders)
-	n.http1, n.http2 = newHandoff(n.AdminAddr), newHandoff(n.AdminAddr)
-	if err := n.listenAdmin(); err != nil {
-		return nil, err
-	}
 	if err := n.listen(); err != nil {
 		return nil, err
 	}
-	n.serveHTTP()
-	if n.adminPort != nil {
-		n.adminPort.done.Go(n.adminPort.run)
+	if err := n.startLoops(); err != nil {
+		return nil, err
 	}
+	n.accept()
+	n.serveHTTP()
 	if n.certs != nil {
 		n.keeping.Go(n.watchCerts)
 	} else if !cfg.Dev {
@@ -246,9 +255,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		n.keeping.Go(n.peers.detector.watch)
 	}
 	if err := n.settle(ctx); err != nil {
-		if errors.Is(err, &wire.Error{Code: wire.CodeDenied}) {
-			err = errors.Join(err, n.data.uncountStart(n.peers.boot))
-		}
+
 		return nil, err
 	}
 	if n.clustered {
@@ -310,41 +317,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.peers.start(); err != nil {
 		return err
 	}
-	if n.pool, err = storage.NewPool(n.data.fs, "pool", n.config().PoolBytes); err != nil {
-		return fmt.Errorf("segment pool: %w", err)
-	}
-	if err := n.openSpace(); err != nil {
-		return err
-	}
-	if n.clustered && n.peers.boot > 1 { // the first start has made both files
-		for _, name := range []string{"stable", "catalog"} {
-			if !n.data.exists(name+".db") && !n.data.exists(name+".copy.db") {
-				return n.data.missing(name+".db", "the votes of this node")
-			}
-		}
-	}
-	mended := func(path string, damage error) {
-		n.log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
-			zap.String("file", path), zap.Error(damage))
-	}
-	if n.stable, err = raft.OpenStableWith(n.data.path("stable.db"), mended); err != nil {
-		return err
-	}
-	if n.catalogStable, err = raft.OpenCatalogStableWith(n.data.path("catalog.db"), mended); err != nil {
-		return err
-	}
-	stable, err := n.catalogStable.Group(cluster.CatalogGroup)
+	stable, err := n.openStores(n.peers.boot)
 	if err != nil {
-		return err
-	}
-	if stable.Voted() && !n.data.exists("catalog") {
-		return n.data.missing("catalog", "the list of streams")
-	}
-	log := n.log.Named("catalog")
-	if n.catalogLog, err = n.openLog("catalog", cluster.CatalogGroup, log, nil, new(atomic.Int64)); err != nil {
-		return fmt.Errorf("catalog: %w", err)
-	}
-	if err := n.compareCatalog(); err != nil {
 		return err
 	}
 	if err := n.needSecret(); err != nil {
@@ -353,7 +327,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	// Each start of a lone node raises the term, and adds an entry of that term to the log.
 	older := n.catalogOld.Load() || n.catalogLog.Bounds().LastTerm < storage.Term(stable.Term())
 	cfg := cluster.CatalogConfig{Node: n.identity.Node, Server: n.server, Log: n.catalogLog,
-		Stable: stable, Logger: log, Fatal: n.fatal, Clock: n.config().Clock, Changed: n.streamChanged, AccessChanged: n.accessChanged}
+		Stable: stable, Logger: n.log.Named("catalog"), Fatal: n.fatal, Clock: n.config().Clock, Changed: n.streamChanged, AccessChanged: n.accessChanged}
 	if n.clustered {
 		cfg.Peers, cfg.Full = n.peers.mux, n.space.full.Load
 		cfg.NodesChanged, cfg.Down = n.nodesChanged, n.nodesDown
@@ -512,13 +486,6 @@ func (n *Node) Stop(ctx context.Context) error {
 		defer cancel()
 		n.stopNATS(draining)
 		n.handOver(ctx)
-		n.eachLoop(func(l *loop) {
-			for s := range l.sessions {
-				if s.state == stateReady {
-					s.goaway()
-				}
-			}
-		})
 		n.drain(draining)
 		n.stopErr = n.close()
 		n.log.Info("stopped")
@@ -527,8 +494,13 @@ func (n *Node) Stop(ctx context.Context) error {
 	return n.stopErr
 }
 
-// drain waits until no client has anything in flight, unsent or still arriving.
+// drain tells the clients to go. It waits until none has anything in flight, unsent or still arriving.
 func (n *Node) drain(ctx context.Context) {
+	n.eachSession(func(s *session) {
+		if s.state == stateReady {
+			s.goaway()
+		}
+	})
 	tick := time.NewTicker(5 * time.Millisecond) // gnet does not tell when a client has read
 	defer tick.Stop()
 	for {
@@ -596,56 +568,19 @@ func (n *Node) close() error {
 	stopping, stopped := context.WithTimeout(context.Background(), 2*time.Second)
 	errs = append(errs, n.stopHTTP(stopping))
 	stopped()
-	errs = append(errs, n.unlisten())
+	n.unlisten()
+	errs = append(errs, n.stopLoops())
 	n.keeping.Wait()
 	n.requests.end()
-	if n.readers != nil {
-		n.readers.stop()
-		n.tiering.readers.stop()
-	}
-	if n.tiering.cache != nil {
-		n.tiering.cache.Close()
-	}
-	n.partitions.working.Lock() // a stream that would start later finds that n.ctx has ended
-	var closing errgroup.Group
-	closing.SetLimit(stopParallel)
-	var mu sync.Mutex
-	for _, p := range n.partitions.all() {
-		closing.Go(func() error {
-			err := n.closePartition(p)
-			mu.Lock()
-			defer mu.Unlock()
-			errs = append(errs, err)
-			return nil
-		})
-	}
-	_ = closing.Wait()
-	n.partitions.working.Unlock()
-	objects.Release(n.tiering.store)
-	objects.Release(n.seeding.store)
+	n.stopReaders()
+	errs = append(errs, n.closeAll())
 	n.stopTracing()
 	if n.catalog != nil {
 		n.catalog.Stop()
 	}
-	if n.clustered {
-		n.peers.stop()
-	}
-	if n.catalogLog != nil {
-		errs = append(errs, n.catalogLog.Close())
-	}
-	if n.catalogStable != nil {
-		errs = append(errs, n.catalogStable.Close())
-	}
-	if n.stable != nil {
-		errs = append(errs, n.stable.Close())
-	}
-	if n.pool != nil {
-		errs = append(errs, n.pool.Close())
-	}
-	if n.data != nil {
-		n.data.close()
-	}
-	n.guard.audit.close()
+	n.peers.stop()
+	errs = append(errs, n.closeDisk())
+	n.audit.close()
 	return errors.Join(errs...)
 }
 
@@ -692,4 +627,63 @@ func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 		zap.Uint64("next_group", state.NextGroup), zap.Uint64("highest_group", group),
 		zap.Uint64("next_producer", state.NextProducer), zap.Uint64("highest_producer", producer))
 	return n.catalog.Skip(ctx, group, producer)
+}
+
+// openStores opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
+// starts is what countStart has returned, or 0.
+func (n *Node) openStores(starts uint64) (_ *raft.Stable, err error) {
+	if n.pool, err = storage.NewPool(n.data.fs, "pool", n.config().PoolBytes); err != nil {
+		return nil, fmt.Errorf("segment pool: %w", err)
+	}
+	if err := n.openSpace(); err != nil {
+		return nil, err
+	}
+	if starts > 1 { // the first start has made both files
+		for _, name := range []string{"stable", "catalog"} {
+			if !n.data.exists(name+".db") && !n.data.exists(name+".copy.db") {
+				return nil, n.data.missing(name+".db", "the votes of this node")
+			}
+		}
+	}
+	mended := func(path string, damage error) {
+		n.log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
+			zap.String("file", path), zap.Error(damage))
+	}
+	if n.stable, err = raft.OpenStableWith(n.data.path("stable.db"), mended); err != nil {
+		return nil, err
+	}
+	if n.catalogStable, err = raft.OpenCatalogStableWith(n.data.path("catalog.db"), mended); err != nil {
+		return nil, err
+	}
+	stable, err := n.catalogStable.Group(cluster.CatalogGroup)
+	if err != nil {
+		return nil, err
+	}
+	if stable.Voted() && !n.data.exists("catalog") {
+		return nil, n.data.missing("catalog", "the list of streams")
+	}
+	if n.catalogLog, err = n.openLog("catalog", cluster.CatalogGroup, n.log.Named("catalog"), nil, new(atomic.Int64)); err != nil {
+		return nil, fmt.Errorf("catalog: %w", err)
+	}
+	return stable, n.compareCatalog()
+}
+
+// closeDisk closes what has been opened, and releases the data directory. The logs of partitions must be closed.
+func (n *Node) closeDisk() (err error) {
+	if n.catalogLog != nil {
+		err = errors.Join(err, n.catalogLog.Close())
+	}
+	if n.catalogStable != nil {
+		err = errors.Join(err, n.catalogStable.Close())
+	}
+	if n.stable != nil {
+		err = errors.Join(err, n.stable.Close())
+	}
+	if n.pool != nil {
+		err = errors.Join(err, n.pool.Close())
+	}
+	if n.data != nil {
+		n.data.close()
+	}
+	return err
 }

@@ -25,7 +25,7 @@ func (n *Node) authorizePage(c net.Conn, r *http.Request, page string) (status i
 	}
 	err := n.bearer(r.Context(), &id, r.Header.Get("Authorization"))
 	if err != nil {
-		n.guard.audit.refused(&id, actionConnect, page, err)
+		n.audit.refused(&id, actionConnect, page, err)
 	} else {
 		err = n.authorize(new(answers), &id, action, page)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -29,7 +30,7 @@ type partition struct {
 	raft     *raft.Partition
 	meta     atomic.Pointer[cluster.Stream]
 	upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
-	watches  []*watch                       // one for each loop, by the loop's index
+	wakers   []waker                        // what listener.wakers has returned
 	gone     atomic.Bool
 	moved    atomic.Bool // it is gone because its replicas are on other nodes
 	count    *telemetry.Stream
@@ -38,12 +39,12 @@ type partition struct {
 	traffic  traffic
 
 	followers followers
-	consumers attendance
+	attached  attachment // its consumers
 	erasures  erasures
 	tier      *tier.Partition // its records in the object store
-	counts    counts
-	latest    *latest.Keeper // nil if the stream keeps all records of each key
-	learning  atomic.Bool    // a goroutine runs latest.Advance for conditions on keys
+
+	latest   *latest.Keeper // nil if the stream keeps all records of each key
+	learning atomic.Bool    // a goroutine runs latest.Advance for conditions on keys
 
 	lead     leadership
 	changing atomic.Bool   // a goroutine changes the members of the group
@@ -63,15 +64,13 @@ func (p *partition) tombstone() *partition {
 	return r
 }
 
-// advanced tells the loops with waiting cursors that the high watermark has risen. Raft calls it once for each commit, on the goroutine of
+// advanced tells all readers that the high watermark has risen. Raft calls it once for each commit, on the goroutine of
 // the state machine.
 func (p *partition) advanced() {
-	p.consumers.advanced()
+	p.attached.advanced()
 	p.followers.wake()
-	for _, w := range p.watches {
-		if w.waiting.Load() > 0 && w.posted.CompareAndSwap(false, true) {
-			w.loop.postAdvanced(w)
-		}
+	for _, w := range p.wakers {
+		w.advanced()
 	}
 }
 
@@ -83,6 +82,16 @@ type watch struct {
 	waiting atomic.Int32
 	posted  atomic.Bool
 	filled  bool // only the loop uses it: the partition stands in loop.filled
+}
+
+// watchOf returns what the loop has to do for a partition.
+func (l *loop) watchOf(p *partition) *watch { return p.wakers[l.index].(*watch) }
+
+// advanced has the loop feed the cursors that wait.
+func (w *watch) advanced() {
+	if w.waiting.Load() > 0 && w.posted.CompareAndSwap(false, true) {
+		w.loop.postAdvanced(w)
+	}
 }
 
 // add has the cursor wait. The watermark may have risen before advanced could see the cursor, so add looks at it again.
@@ -446,12 +455,12 @@ func (n *Node) startPartitions(ctx context.Context, parallel int, streams ...*cl
 			n.streamUpdated(now) // waits for the loops, which never wait for a stream's lock
 		}
 	}
-	n.eachLoop(func(l *loop) { l.follow(parts) })
-	n.tellNATS()
+	n.hooks.listener.started(parts)
+	n.hooks.onChange()
 	for _, p := range parts {
 		if p.joining.Load() { // clients that subscribe here read it from another node
 			st := p.stream()
-			n.eachLoop(func(l *loop) { l.announceIncomplete(st) })
+			n.hooks.listener.incomplete(st)
 		}
 	}
 	return err
@@ -474,12 +483,10 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 	p := &partition{number: number, group: group}
 	p.meta.Store(st)
 	p.traffic.samples = []trafficSample{{at: time.Now()}}
-	p.consumers.node, p.consumers.part = n, p
+	p.attached = n.hooks.attach(p)
 	p.erasures.node, p.erasures.run = n, uint64(time.Now().UnixNano())
 	p.tier = tier.NewPartition(n.tiering.cache, n.tierPrefix(st.ID, group))
-	for _, l := range n.loops {
-		p.watches = append(p.watches, &watch{loop: l})
-	}
+	p.wakers = n.hooks.listener.wakers()
 	log := n.log.With(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
 	stable, err := n.stable.Group(group)
 	if err != nil {
@@ -498,13 +505,13 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 	p.count = n.metrics.Stream(st.Name)
 	cfg := raft.PartitionConfig{
 		ID: group, Server: n.server, Log: data, Stable: stable, Logger: log,
-		Fatal: n.fatal, Committed: n.committed, Advanced: p.advanced, Budget: n.budget, Clock: n.config().Clock,
+		Fatal: n.fatal, Committed: func(done []*raft.Pending) { n.hooks.listener.committed(answerOwn(done)) },
+		Advanced: p.advanced, Budget: n.budget, Clock: n.config().Clock,
 		Observer: publishObserver{n.metrics.Partition(p.count), &p.traffic}, Attachment: (*replicated)(p), Older: p.tier, Damaged: func(c *storage.CorruptError) { n.foundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {
-			p.consumers.lead(leads)
+			p.attached.lead(leads)
 			p.followers.lead(leads, term)
 			n.leadershipChanged(p, leads)
-			n.tellNATS()
 		},
 	}
 	isNew := data.Bounds().Last == 0
@@ -541,7 +548,7 @@ func (n *Node) startPartition(ctx context.Context, st *cluster.Stream, number ui
 		p.raft.UseSeed(n.seeding.backups.Partition(st.ID, number, log))
 	}
 	n.partitions.groups.Store(group, p)
-	p.consumers.opened()
+	p.attached.opened()
 	if !p.alone(n.server) {
 		if isNew && !cfg.Join && n.peers.firstUp(meta.Servers) == n.server && meta.Servers[0] != n.server {
 			_ = p.raft.Group().Campaign() // the replica that should lead is down; if this fails, Raft's timers decide
@@ -607,8 +614,8 @@ func (n *Node) stopStream(st *cluster.Stream, remove bool) {
 		}
 	})
 	if len(stopped) > 0 {
-		n.eachLoop(func(l *loop) { l.forget(stopped) })
-		n.tellNATS()
+		n.hooks.listener.stopped(stopped)
+		n.hooks.onChange()
 	}
 	n.parallel(len(stopped), func(i int) {
 		p := stopped[i]
@@ -620,7 +627,7 @@ func (n *Node) stopStream(st *cluster.Stream, remove bool) {
 	if !remove || !n.hasData(st) {
 		return
 	}
-	n.eachLoop(func(l *loop) { l.purged(st.ID) })
+	n.hooks.listener.purged(st.ID)
 	var left atomic.Bool
 	n.parallel(len(st.Partitions), func(i int) {
 		if at := &st.Partitions[i]; !n.holds(at) && !n.leaves(at) {
@@ -689,4 +696,27 @@ func (n *Node) removeLog(dir string, group uint64) error {
 		return err
 	}
 	return n.stable.Forget(group)
+}
+
+// closeAll closes all partitions and the object stores. The node's context must have ended.
+func (n *Node) closeAll() error {
+	if n.tiering.cache != nil {
+		n.tiering.cache.Close()
+	}
+	n.partitions.working.Lock() // a stream that would start later finds that the context has ended
+	defer n.partitions.working.Unlock()
+	var closing errgroup.Group
+	closing.SetLimit(stopParallel)
+	all := slices.Collect(maps.Values(n.partitions.all()))
+	errs := make([]error, len(all))
+	for i, p := range all {
+		closing.Go(func() error {
+			errs[i] = n.closePartition(p)
+			return nil
+		})
+	}
+	_ = closing.Wait()
+	objects.Release(n.tiering.store)
+	objects.Release(n.seeding.store)
+	return errors.Join(errs...)
 }

@@ -428,9 +428,7 @@ func (p *peers) meetAt(address string) (again bool, err error) {
 
 func (p *peers) meetLater(address string) {
 	for pause := meetAfter; ; pause = min(2*pause, meetLimit) {
-		select {
-		case <-time.After(pause):
-		case <-p.node.ctx.Done():
+		if !p.node.pause(pause) {
 			return
 		}
 		if again, _ := p.meetAt(address); !again {
@@ -455,6 +453,9 @@ func (p *peers) firstUp(servers []raft.ServerID) raft.ServerID {
 
 // stop ends all connections with other nodes.
 func (p *peers) stop() {
+	if !p.node.clustered {
+		return
+	}
 	p.mu.Lock()
 	p.closed = true
 	for c := range p.conns {

@@ -325,7 +325,7 @@ func (p *producer) allowAll(it wire.Iterator) error {
 
 // allow decides whether a record of this subject may be published here.
 func (p *producer) allow(subject []byte) error {
-	st, rules := p.part.stream(), p.session.node.guard.access.Load()
+	st, rules := p.part.stream(), p.session.node.rules()
 	if p.subjectStream == st && p.subjectRules == rules && string(p.subject) == string(subject) {
 		return nil
 	}
@@ -349,8 +349,7 @@ func badBatch(err error) error {
 }
 
 // committed posts publications that are done to their loops. Raft calls it once for each commit, on the goroutine of the state machine.
-func (n *Node) committed(done []*raft.Pending) {
-	done = answerOwn(done)
+func (e loopListener) committed(done []*raft.Pending) {
 	for i := 0; i < len(done); {
 		// One lock for each run of publications of the same loop. Owners are read before they are posted, as they belong to the loop after
 		// that.
@@ -370,7 +369,7 @@ func (n *Node) committed(done []*raft.Pending) {
 		}
 		l.mu.Unlock()
 	}
-	for _, l := range n.loops { // each loop is woken once, for all that it has
+	for _, l := range e.n.loops { // each loop is woken once, for all that it has
 		l.mu.Lock()
 		if len(l.mail.done) > 0 {
 			l.wakeLocked()

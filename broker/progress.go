@@ -7,7 +7,7 @@ import "time"
 func (n *Node) watchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range n.partitions.all() {
-		if since := p.consumers.watchProgress(now); !since.IsZero() && (first.IsZero() || since.Before(first)) {
+		if since := consumersOf(p).watchProgress(now); !since.IsZero() && (first.IsZero() || since.Before(first)) {
 			first = since
 		}
 	}

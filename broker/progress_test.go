@@ -16,7 +16,7 @@ func TestProgramThatHangs(t *testing.T) {
 	p.owns(corr, wire.OwnershipGranted, 0)
 	stalled := func() time.Duration {
 		n.watchProgress(time.Now().Add(-time.Hour))
-		state := n.partitions.all()[partKey{st.ID, 0}].consumers.states("billing")
+		state := consumersOf(n.partitions.all()[partKey{st.ID, 0}]).states("billing")
 		if n.stalledFor() < state[0].Stalled {
 			t.Errorf("the metric says %s, the state %s", n.stalledFor(), state[0].Stalled)
 		}

@@ -237,7 +237,7 @@ func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
 			a.node.log.Error("records of a queue cannot be sent", zap.String("stream", a.part.stream().Name), zap.Error(err))
 			m.gone = true
 			g.leaveLocked(m, true)
-			m.evict(err)
+			m.client.evict(err)
 		default:
 			m.budget -= int64(len(frame))
 			m.posted += len(frame)
@@ -245,7 +245,7 @@ func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
 		}
 		a.mu.Unlock()
 		if err == nil {
-			m.send(frame, uint64(len(p.taken)))
+			m.client.deliver(frame, uint64(len(p.taken)))
 		}
 	}
 }
@@ -295,71 +295,19 @@ func (g *group) memberOf(w *consumers.Worker) *member {
 	panic("broker: a queue gave records to a worker that has left")
 }
 
+// mostPosted is how many bytes of frames may be on their way to a member's client.
+const mostPosted = 2 << 20
+
 // pauseLocked has the queue give the member nothing while it has no credit, or does not read. Only the loop can tell whether it reads, so the
 // queue also waits if it is far ahead of the loop.
 func (m *member) pauseLocked() {
-	paused := m.budget <= 0 || m.parked || m.posted >= readAhead
+	paused := m.budget <= 0 || m.parked || m.posted >= mostPosted
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {
 			m.group.pumpLocked()
 		}
 	}
-}
-
-// send has the member's loop send a frame, or several, of a queue. It takes over frame.
-func (m *member) send(frame []byte, records uint64) {
-	m.session.loop.post(func() {
-		defer frames.Put(&frame)
-		s := m.session
-		defer s.contain()
-		if s.state >= stateClosing || s.conversations[m.corr] != conversation(m) {
-			return
-		}
-		s.write(frame)
-		m.spend(len(frame))
-		s.account()
-		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
-		m.part.count.Delivered.Add(1, records, uint64(len(frame)))
-		if !s.mayRead() {
-			m.park()
-		}
-		a := &m.part.consumers
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if m.posted -= len(frame); !m.gone {
-			m.pauseLocked()
-		}
-	})
-}
-
-// park stops giving records to the member until its client has read what waits for it.
-func (m *member) park() {
-	a := &m.part.consumers
-	a.mu.Lock()
-	was := m.parked
-	m.parked = !m.gone && !m.session.mayRead()
-	if !m.gone {
-		m.pauseLocked()
-	}
-	parked := m.parked
-	a.mu.Unlock()
-	if parked && !was {
-		m.unparkLater()
-	}
-}
-
-func (m *member) unparkLater() {
-	time.AfterFunc(parkRetry, func() {
-		m.tell(func() {
-			m.session.account()
-			if m.session.mayRead() {
-				m.park()
-			} else {
-				m.unparkLater()
-			}
-		})
-	})
 }
 
 // unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
@@ -377,7 +325,7 @@ func (g *group) unreadable(err error) (more bool) {
 	case errors.Is(err, storage.ErrOutOfRange):
 		g.loseDeletedLocked()
 	case errors.As(err, &corrupt):
-		g.listenerLocked().warn(a.node.readError(&cursor{part: a.part}, corrupt))
+		g.listenerLocked().client.warn(a.node.readError(a.part, corrupt))
 		a.node.log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.stream().Name),
 			zap.Uint32("partition", a.part.number), zap.Error(err))
 		g.queue.Pass(consumers.Range{Start: uint64(corrupt.Start), End: uint64(corrupt.End)}, &a.commands)

@@ -87,7 +87,7 @@ func TestQueueOfNewestRecords(t *testing.T) {
 	stopNode(t, first)
 	next := leaderOf(t, left, st)
 	work(func() bool {
-		a := &at(next).consumers
+		a := consumersOf(at(next))
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		return a.state.Consumer("workers").Floor < 2000

@@ -40,8 +40,8 @@ func (s *session) recheckAll(corrs []uint32) {
 		switch conv := s.conversations[corr].(type) { // nil: it has ended
 		case *subscription:
 			s.recheck(corr, conv.pattern)
-		case *member:
-			s.recheck(corr, conv.filters...)
+		case *consumption:
+			s.recheck(corr, conv.member.filters...)
 		case *streamWatch:
 			s.recheck(corr, conv.filter)
 		case *fetch:

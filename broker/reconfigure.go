@@ -88,10 +88,7 @@ func (n *Node) Reconfigure(cfg Config) (changed, restart []string, err error) {
 	n.hot.SetLimit(next.HotMemory)
 	n.moveRate.SetRate(next.MoveRate)
 	n.refreshCerts()
-	select {
-	case n.reconfigured <- struct{}{}:
-	default: // the keeper has not yet taken the last signal
-	}
+	signal(n.reconfigured)
 	return changed, restart, nil
 }
 

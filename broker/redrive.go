@@ -88,7 +88,7 @@ func (n *Node) redriveHere(ctx context.Context, r *admin.Redrive) (out redriveAn
 		}
 		out.Partitions = append(out.Partitions, p.number)
 		left.Count = r.Count - out.Published
-		if err := p.consumers.redrive(ctx, &left, &out.Redriven); err != nil {
+		if err := consumersOf(p).redrive(ctx, &left, &out.Redriven); err != nil {
 			out.Error, out.Code = err.Error(), wire.CodeInternal
 			if we := toWire(err); we != nil {
 				out.Code, out.Bits = we.Code, we.Bits

@@ -58,7 +58,7 @@ func TestRedrive(t *testing.T) {
 	foreign.Filters = []string{"mails.>"}
 	redrive("letters with subjects that the queue does not get", foreign, 0, " 1 3 5")
 
-	a := &leaderOf(t, nodes, dead).partitions.all()[partKey{dead.ID, 0}].consumers
+	a := consumersOf(leaderOf(t, nodes, dead).partitions.all()[partKey{dead.ID, 0}])
 	forget := func() {
 		t.Helper()
 		if err := a.command(func(c *consumers.Commands) { c.Remove(a.state.Consumer("workers" + redriveSuffix).ID) }); err != nil {

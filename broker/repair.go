@@ -29,10 +29,7 @@ func (n *Node) foundDamage(p *partition, c *storage.CorruptError) {
 	if !p.damage.add(c) {
 		return
 	}
-	select {
-	case n.damaged <- struct{}{}:
-	default:
-	}
+	signal(n.damaged)
 }
 
 // repairDamage fetches damaged entries again from other replicas, until the node stops.
@@ -149,13 +146,7 @@ func (p *partition) repair(ctx context.Context, c *storage.CorruptError, pause f
 // stops.
 func (n *Node) pace(rate int64) func(bytes int64) error {
 	return func(bytes int64) error {
-		rest := time.NewTimer(time.Duration(bytes) * time.Second / time.Duration(rate))
-		defer rest.Stop()
-		select {
-		case <-rest.C:
-			return nil
-		case <-n.ctx.Done():
-			return n.ctx.Err()
-		}
+		n.pause(time.Duration(bytes) * time.Second / time.Duration(rate))
+		return n.ctx.Err()
 	}
 }

@@ -273,7 +273,7 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 			return n.startStream(ctx, st)
 		}
 		st, err = n.streamFor(ctx, m.Name, name)
-		n.guard.audit.acted(&s.identity, string(auth.CreateStream), name, "for a publish to "+m.Name, err)
+		n.audit.acted(&s.identity, string(auth.CreateStream), name, "for a publish to "+m.Name, err)
 		return err
 	}, func() { s.topology(corr, n.catalog.State(), []*cluster.Stream{st}) })
 }
@@ -287,7 +287,7 @@ func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
 	return s.later(corr, func(ctx context.Context) (err error) {
 		st, err = s.node.createStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects,
 			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention, KeepLatest: c.KeepLatest})
-		s.node.guard.audit.acted(&s.identity, string(auth.CreateStream), c.Name,
+		s.node.audit.acted(&s.identity, string(auth.CreateStream), c.Name,
 			fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", c.Subjects, c.Partitions, c.Replicas, c.Retention, c.KeepLatest), err)
 		return s.node.undecided(st != nil, err)
 	}, func() { s.topology(corr, s.node.catalog.State(), []*cluster.Stream{st}) })
@@ -319,7 +319,7 @@ func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
 		if deleted && d.Purge {
 			_, err = s.node.catalog.PurgeStream(ctx, st.ID)
 		}
-		s.node.guard.audit.acted(&s.identity, string(auth.DeleteStream), d.Name, fmt.Sprintf("purge %t", d.Purge), err)
+		s.node.audit.acted(&s.identity, string(auth.DeleteStream), d.Name, fmt.Sprintf("purge %t", d.Purge), err)
 		return s.node.undecided(deleted, err)
 	}, func() { s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr) })
 }
@@ -456,7 +456,7 @@ func (s *session) open(corr uint32, o *wire.Open) error {
 		p.id, err = s.node.catalog.MintProducer(ctx)
 		return err
 	}, func() {
-		if part.gone.Load() { // since a moment ago, and loop.forget has not seen this producer
+		if part.gone.Load() { // since a moment ago, and session.forget has not seen this producer
 			s.refuseRequest(corr, s.node.goneError(part))
 			return
 		}

@@ -25,7 +25,7 @@ func (s *server) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
 		l.count.Accepted.Add(1)
 		sess := newSession(l, c)
 		c.SetContext(sess)
-		if e.secured != nil {
+		if e.tls != nil {
 			sess.secure(e)
 		} else if e.inside {
 			sess.identity, sess.inside = e.identity, true

@@ -195,7 +195,7 @@ func (s *session) authenticateLater(h wire.Hello) error {
 
 // unknown notes that the node does not accept who the client says it is.
 func (s *session) unknown(err error) error {
-	s.node.guard.audit.refused(&s.identity, actionConnect, "", err)
+	s.node.audit.refused(&s.identity, actionConnect, "", err)
 	return err
 }
 
@@ -211,7 +211,7 @@ func (s *session) welcome(h *wire.Hello) {
 		Version: wire.Version, Features: s.features, Cluster: n.identity.Cluster, Node: n.identity.Node,
 		FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: wire.MaxInFlightBatches,
 		InFlightBytes: uint64(n.config().InFlightBytes), CreditLimit: uint64(n.config().Credit), Idle: n.config().IdleTimeout,
-		Server: "tidewire/" + Built,
+		Server: "tidewire/" + n.built,
 	}
 	s.promised = promise{int64(w.InFlightBytes), int64(w.CreditLimit), w.Idle}
 	s.out = w.AppendTo(s.output(), 0)
@@ -435,7 +435,7 @@ func (s *session) endConversation(f wire.Frame) error {
 			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
 			return nil
 		}
-	case *member:
+	case *consumption:
 		if f.Op == wire.OpUnsub {
 			c.leaving = true
 			s.finish(f.Corr)

@@ -63,10 +63,7 @@ func (s *space) countWrite(bytes int64) {
 	}
 	left := s.left.Add(-bytes - frameCost)
 	if left < step/2 {
-		select {
-		case s.look <- struct{}{}:
-		default:
-		}
+		signal(s.look)
 	}
 	if left < -step {
 		s.full.Store(true) // until the disk has been looked at
@@ -257,7 +254,7 @@ func (n *Node) lookAtDisk() error {
 	}
 	if now := time.Now(); full && n.clustered && now.Sub(n.gaveAway) >= giveAwayAgain {
 		n.gaveAway = now
-		n.requests.Go(func() { n.handOver(n.ctx) }) // another node may have room
+		n.requests.Go(func() { n.onFull(n.ctx) }) // another node may have room
 	}
 	return nil
 }

@@ -15,14 +15,7 @@ const (
 // watchWrites runs until the node stops. While a write of this node hangs, it sends the clients to other nodes. Those elect new leaders,
 // but a leader whose disk hangs cannot even learn that it is deposed, and its clients would wait for it.
 func (n *Node) watchWrites() {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(time.Second) {
 		hangs := n.writeAge() > writeStall && len(n.catalog.State().Nodes) > 1
 		if n.stalled.Swap(hangs) == hangs {
 			continue
@@ -32,11 +25,9 @@ func (n *Node) watchWrites() {
 			continue
 		}
 		n.log.Error("a write to disk hangs: clients are sent to other nodes", zap.Duration("since", n.writeAge()))
-		n.eachLoop(func(l *loop) {
-			for s := range l.sessions {
-				if s.state == stateReady {
-					s.sendAway(stallDrain, stallReason)
-				}
+		n.eachSession(func(s *session) {
+			if s.state == stateReady {
+				s.sendAway(stallDrain, stallReason)
 			}
 		})
 	}

@@ -55,20 +55,11 @@ func (w *streamWatch) tell(streams []*cluster.Stream) {
 	})
 }
 
-// announceStream tells the clients that watch for such streams that a stream has appeared or changed.
-func (n *Node) announceStream(st *cluster.Stream) {
-	if n.streamWatches.Load() == 0 {
-		return
-	}
-	n.eachLoop(func(l *loop) {
-		for s := range l.sessions {
-			s.contained(func(s *session) {
-				for _, conv := range s.conversations {
-					if w, ok := conv.(*streamWatch); ok && overlaps(st, w.filter) {
-						w.tell([]*cluster.Stream{st})
-					}
-				}
-			})
+// announceStream tells the client, if it watches for such streams, that a stream has appeared or changed.
+func (s *session) announceStream(st *cluster.Stream) {
+	for _, conv := range s.conversations {
+		if w, ok := conv.(*streamWatch); ok && overlaps(st, w.filter) {
+			w.tell([]*cluster.Stream{st})
 		}
-	})
+	}
 }

@@ -202,24 +202,20 @@ func errIncomplete(st *cluster.Stream) error {
 		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client", st.Name)}
 }
 
-// announceIncomplete tells clients that subscribe to a stream that this node lacks partitions of it. If the client cannot read them from
+// announceIncomplete tells a client that subscribes to a stream that this node lacks partitions of it. If the client cannot read them from
 // other nodes, its subscription ends.
-func (l *loop) announceIncomplete(st *cluster.Stream) {
-	for s := range l.sessions {
-		s.contained(func(s *session) {
-			told := false
-			for sub := range s.subscriptions {
-				switch {
-				case sub.fixed || !overlaps(st, sub.pattern):
-				case !s.knowsReplicas():
-					s.finish(sub.corr)
-					s.refuseRequest(sub.corr, errIncomplete(st))
-				case !told:
-					told = true
-					s.topology(0, s.node.catalog.State(), []*cluster.Stream{st})
-				}
-			}
-		})
+func (s *session) announceIncomplete(st *cluster.Stream) {
+	told := false
+	for sub := range s.subscriptions {
+		switch {
+		case sub.fixed || !overlaps(st, sub.pattern):
+		case !s.knowsReplicas():
+			s.finish(sub.corr)
+			s.refuseRequest(sub.corr, errIncomplete(st))
+		case !told:
+			told = true
+			s.topology(0, s.node.catalog.State(), []*cluster.Stream{st})
+		}
 	}
 }
 
@@ -329,7 +325,7 @@ func (sub *subscription) caughtUp(*cursor) bool { return true }
 // client asked for records that never existed.
 func (sub *subscription) failed(c *cursor, err error, passed bool) bool {
 	s := sub.session
-	we := *s.node.readError(c, err)
+	we := *s.node.readError(c.part, err)
 	if !passed {
 		s.finish(sub.corr)
 		s.refuseRequest(sub.corr, &we)
@@ -367,7 +363,7 @@ func (s *session) creditFrame(f wire.Frame) error {
 		r.subscribe.Credit += min(cr.Bytes, math.MaxUint64-r.subscribe.Credit)
 		return nil
 	}
-	if m, ok := s.conversations[f.Corr].(*member); ok {
+	if m, ok := s.conversations[f.Corr].(*consumption); ok {
 		return m.more(cr)
 	}
 	sub, ok := s.conversations[f.Corr].(*subscription)
@@ -481,17 +477,15 @@ func (sub *subscription) remember(key partKey, start wire.Start) {
 }
 
 // purged forgets a stream that cannot be undeleted.
-func (l *loop) purged(stream uint64) {
-	for s := range l.sessions {
-		if s.remembered == 0 {
-			continue
-		}
-		for sub := range s.subscriptions {
-			for key := range sub.resumeAt {
-				if key.stream == stream {
-					delete(sub.resumeAt, key)
-					s.remembered--
-				}
+func (s *session) purged(stream uint64) {
+	if s.remembered == 0 {
+		return
+	}
+	for sub := range s.subscriptions {
+		for key := range sub.resumeAt {
+			if key.stream == stream {
+				delete(sub.resumeAt, key)
+				s.remembered--
 			}
 		}
 	}
@@ -516,25 +510,15 @@ func (sub *subscription) forget(gone map[*partition]bool) {
 }
 
 // forget ends the cursors in partitions that are closing. Producers let go of the partitions, and their next batch is refused.
-func (l *loop) forget(stopped []*partition) {
-	gone := make(map[*partition]bool, len(stopped))
-	for _, p := range stopped {
-		gone[p] = true
-	}
-	for s := range l.sessions {
-		s.contained(func(s *session) { s.forget(gone) })
-	}
-}
-
 func (s *session) forget(gone map[*partition]bool) {
 	s.sendOn(gone)
 	for corr, conv := range s.conversations {
 		switch conv := conv.(type) {
 		case *subscription:
 			conv.forget(gone)
-		case *member:
+		case *consumption:
 			if gone[conv.part] {
-				conv.lost()
+				conv.fail(s.node.goneError(conv.part))
 			}
 		case *fetch:
 			if gone[conv.cursor.part] {

@@ -28,3 +28,11 @@ func (t *tasks) end() {
 	t.mu.Unlock()
 	t.group.Wait()
 }
+
+// signal wakes the goroutine that waits on c, which has room for one item. It does not block.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // the goroutine has not yet taken the last signal
+	}
+}

@@ -21,9 +21,9 @@ import (
 
 // tiering moves old records to the object store and reads them there. Package tier says in which steps.
 type tiering struct {
-	store   objects.Store // nil: the node has no setting tiering.store
-	cache   *tier.Cache   // nil likewise
-	readers *readers      // for cursors that wait for the store, so that those that read the disk do not wait behind them
+	store objects.Store // nil: the node has no setting tiering.store
+	cache *tier.Cache   // nil likewise
+
 	problem atomic.Pointer[string]
 	unread  atomic.Pointer[failedRead] // the last one
 	unseen  atomic.Pointer[failedRead] // the last object that Release did not find
@@ -103,12 +103,7 @@ func (n *Node) tierPrefix(stream, group uint64) string {
 // so nothing else moves the start of a partition while an object is made.
 func (n *Node) keepTiers() {
 	lowerPriority()
-	for {
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-time.After(n.config().KeepInterval):
-		}
+	for n.pause(n.config().KeepInterval) {
 		var first error // one problem is enough: mostly all partitions have the same
 		for _, p := range n.partitions.all() {
 			st := n.catalog.State().Streams[p.stream().ID]
@@ -273,7 +268,7 @@ func (n *Node) retainTiered(p *partition, st *cluster.Stream) {
 		kept--
 	}
 	if to > 0 {
-		p.countLost(state.Chunks[0].First, to)
+		consumersOf(p).countLost(state.Chunks[0].First, to)
 		if err := p.raft.Control(tier.Delete(to)); err != nil {
 			n.retentionFailed(p, err)
 			return

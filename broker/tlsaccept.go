@@ -115,8 +115,8 @@ func (h *handshakes) serve(c *net.TCPConn, known func()) {
 		s.enroll(first)
 		return
 	}
-	n.loops[0].count.Accepted.Add(1) // so few that any loop can count them
-	defer n.connections.Add(-1)      // those that go on are counted again
+	n.counts().Accepted.Add(1)
+	defer n.connections.Add(-1) // those that go on are counted again
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded) && s != nil:
 		n.closures[closedHandshake].Add(1)
@@ -133,7 +133,7 @@ func (h *handshakes) serve(c *net.TCPConn, known func()) {
 		s.handOver(n.http2, first)
 	default:
 		n.log.Info("neither a Tidewire client nor HTTP", zap.Stringer("client", c.RemoteAddr()), zap.String("first", printable(first)), zap.Int("bytes", len(first)))
-		n.loops[0].count.Foreign.Add(1)
+		n.counts().Foreign.Add(1)
 		_ = s.Close()
 	}
 }
@@ -183,7 +183,7 @@ func (n *Node) shakeHands(c *net.TCPConn) (*tlsStream, error) {
 			refusePlain(c, plain.RecordHeader[:])
 		case tlsCertificate, tlsFailed:
 			if result == tlsCertificate {
-				n.guard.audit.refused(&s.identity, actionConnect, "", err)
+				n.audit.refused(&s.identity, actionConnect, "", err)
 			}
 			linger(c) // so that the client reads the alert, which says why
 		}
@@ -208,7 +208,7 @@ func (s *tlsStream) Close() error {
 func (s *tlsStream) refuse(err *wire.Error) {
 	last := *err // err may belong to several connections
 	last.Bits |= wire.ErrorEndsConnection
-	s.node.loops[0].count.Refused.Add(err.Code, 1)
+	s.node.counts().Refused.Add(err.Code, 1)
 	_, _ = s.Write(last.AppendTo(nil, 0))
 	_ = s.CloseWrite()
 	linger(s.socket)
@@ -226,8 +226,7 @@ func linger(c *net.TCPConn) {
 // enroll gives the connection to a loop. first are bytes that have been read from it.
 func (s *tlsStream) enroll(first []byte) {
 	s.below.onLoop = true
-	e := &enrollment{secured: &secured{tls: s.Conn, below: s.below}, first: first, identity: s.identity}
-	if err := s.node.enroll(s.socket, e); err != nil {
+	if err := s.node.door.take(s.socket, entrant{tls: s.Conn, below: s.below, first: first, identity: s.identity}); err != nil {
 		s.node.log.Warn("a connection cannot be served", zap.Error(err))
 	}
 }
@@ -246,8 +245,7 @@ func (s *tlsStream) handOver(h *handoff, first []byte) {
 
 // secure has the session use TLS. It runs in OnOpen.
 func (s *session) secure(e *enrollment) {
-	c := e.secured
-	c.Conn, c.loop, c.plain = s.conn, s.loop, append(s.loop.buffer(), e.first...)
+	c := &secured{Conn: s.conn, tls: e.tls, below: e.below, loop: s.loop, plain: append(s.loop.buffer(), e.first...)}
 	s.conn, s.secured, s.identity = c, c, e.identity
 	s.loop.yield(func() { // more may have arrived with the handshake, and gnet does not know of it
 		if s.state != stateClosed {

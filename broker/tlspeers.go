@@ -143,7 +143,7 @@ func explainAlert(err error) error {
 // peerArrived serves a connection whose other end has asked for the protocol of nodes in its TLS handshake. first is what was read from it.
 // known is called before the connection goes to peers.
 func (n *Node) peerArrived(s *tlsStream, first []byte, known func()) {
-	n.loops[0].count.Accepted.Add(1)
+	n.counts().Accepted.Add(1)
 	defer n.connections.Add(-1) // a connection that goes on is counted again
 	if !n.clustered {
 		s.refuse(errNoPeers)
@@ -161,7 +161,7 @@ func (n *Node) peerArrived(s *tlsStream, first []byte, known func()) {
 	case err != nil:
 	case h.Role == wire.RolePeer && h.Mechanism == certMechanism:
 		known()
-		err = s.giveCert(h.Credentials)
+		err = n.giveCert(s.Conn, &s.identity, h.Credentials)
 	case h.Role != wire.RolePeer || !s.identity.Node:
 		err = errNotPeer
 	case h.Mechanism != secretMechanism:
@@ -173,7 +173,7 @@ func (n *Node) peerArrived(s *tlsStream, first []byte, known func()) {
 		return
 	}
 	if err != nil && err != errNoKey { // which is an answer, and not a refusal
-		n.guard.audit.refused(&s.identity, actionConnect, "", err)
+		n.audit.refused(&s.identity, actionConnect, "", err)
 		n.log.Warn("a connection is refused that asked for the protocol of nodes", zap.String("name", s.identity.Name), zap.Stringer("client", s.identity.Remote), zap.Error(err))
 	}
 	if err != nil {

@@ -36,12 +36,6 @@ type trafficSample struct {
 	at        time.Time
 	published published
 	written   int64
-	consumers map[uint64]consumerSample // by id; only on the leader
-}
-
-type consumerSample struct {
-	finished uint64    // records
-	moved    time.Time // time of the latest sample in which it had finished more, or all
 }
 
 func (t *traffic) subscribed() { t.subscriptions.Add(1) }
@@ -77,50 +71,28 @@ func (o publishObserver) Entry(e raft.EntryTimes) {
 
 // watchTraffic samples the counters of all partitions until the node stops.
 func (n *Node) watchTraffic() {
-	tick := time.NewTicker(trafficEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
-			return
-		}
+	for range n.every(trafficEvery) {
 		for _, p := range n.partitions.all() {
-			var consumers []consumerState
-			if !p.gone.Load() && p.raft.IsLeader() && p.consumers.any() {
-				consumers = p.consumers.states("")
-			}
-			p.traffic.sample(time.Now(), p.written.Load(), consumers)
+			p.traffic.sample(time.Now(), p.written.Load())
+			consumersOf(p).samplePace(time.Now())
 		}
 	}
 }
 
 // sample adds a sample, and drops the oldest.
-func (t *traffic) sample(now time.Time, written int64, consumers []consumerState) {
+func (t *traffic) sample(now time.Time, written int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	last, next := t.samples[len(t.samples)-1], trafficSample{at: now, published: t.published, written: written}
-	if len(consumers) > 0 {
-		next.consumers = make(map[uint64]consumerSample, len(consumers))
-	}
-	for i := range consumers {
-		c := &consumers[i]
-		one, known := last.consumers[c.id]
-		if finished := c.Floor + c.Above; !known || finished != one.finished || c.Unfinished() == 0 {
-			one = consumerSample{finished, now}
-		}
-		next.consumers[c.id] = one
-	}
 	if len(t.samples) == trafficSamples {
 		t.samples = append(t.samples[:0], t.samples[1:]...)
 	}
-	t.samples = append(t.samples, next)
+	t.samples = append(t.samples, trafficSample{at: now, published: t.published, written: written})
 }
 
-// secondsSince is the time over which a rate is taken. It has a minimum, so that the first records of a new partition do not count as a
+// rateSeconds is the time over which a rate is taken. It has a minimum, so that the first records of a new partition do not count as a
 // high rate.
-func (s *trafficSample) secondsSince(now time.Time) float64 {
-	return max(now.Sub(s.at), trafficEvery).Seconds()
+func rateSeconds(sampled, now time.Time) float64 {
+	return max(now.Sub(sampled), trafficEvery).Seconds()
 }
 
 // replicaTraffic is what a node tells other nodes about the traffic of one replica. Rates are for one second.
@@ -140,7 +112,7 @@ func (t *traffic) measure(now time.Time, written int64) replicaTraffic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old := &t.samples[0]
-	seconds := old.secondsSince(now)
+	seconds := rateSeconds(old.at, now)
 	r := replicaTraffic{
 		Entries: float64(t.published.entries-old.published.entries) / seconds, Records: float64(t.published.records-old.published.records) / seconds,
 		Bytes: float64(t.published.bytes-old.published.bytes) / seconds, Waited: (t.published.waited - old.published.waited).Seconds() / seconds,
@@ -153,28 +125,4 @@ func (t *traffic) measure(now time.Time, written int64) replicaTraffic {
 		r.SinceRead = max(now.Sub(time.Unix(0, read)), 1)
 	}
 	return r
-}
-
-// addProgress sets the speed and the idle time of consumers whose unfinished records have been counted.
-func (t *traffic) addProgress(consumers []consumerState, now time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for i := range consumers {
-		c := &consumers[i]
-		finished := c.Floor + c.Above
-		for _, s := range t.samples {
-			if old, known := s.consumers[c.id]; known {
-				c.Speed = float64(finished-min(finished, old.finished)) / s.secondsSince(now)
-				break
-			}
-		}
-		last, known := t.samples[len(t.samples)-1].consumers[c.id]
-		if !known || last.finished != finished || c.Left == 0 {
-			continue
-		}
-		c.Idle = now.Sub(last.moved)
-		if c.Oldest != 0 { // until that record came, its filters may have left out all records
-			c.Idle = max(min(c.Idle, now.Sub(time.UnixMilli(c.Oldest))), 0)
-		}
-	}
 }
