@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"io"
 	"net"
 	"os"
 	"runtime"
@@ -259,13 +258,8 @@ func (a *acceptor) keepSpare() {
 	}
 }
 
-const (
-	// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use descriptors of the reserve.
-	maxRefused = 16
-	// A refused connection stays open for at most refusedTimeout, and until refusedBytes were read from it.
-	refusedTimeout = time.Second
-	refusedBytes   = 1 << 20
-)
+// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use descriptors of the reserve.
+const maxRefused = 16
 
 // refuse sends OVERLOADED and closes the connection. It never waits, as the frame fits into an empty socket buffer. It sends the frame
 // without TLS, as a handshake costs more than the refusal saves, and clients read it in place of a handshake. The client sends at
@@ -278,18 +272,13 @@ func (a *acceptor) refuse(c *net.TCPConn, value uint64, why string) {
 	we := wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second, Value: value, Message: why}
 	_ = c.SetWriteDeadline(time.Now().Add(time.Second))
 	_, _ = c.Write(we.AppendTo(nil, 0))
-	_ = c.CloseWrite()
 	i := a.nextRefused % min(maxRefused, max(fileReserve(openFileLimit())/4, 1))
 	a.nextRefused = i + 1
 	if oldest := a.refused[i]; oldest != nil {
 		_ = oldest.Close() // most are closed already
 	}
 	a.refused[i] = c
-	_ = c.SetReadDeadline(time.Now().Add(refusedTimeout))
-	a.lingering.Go(func() {
-		_, _ = io.CopyN(io.Discard, c, refusedBytes) // until the client closes
-		_ = c.Close()
-	})
+	a.lingering.Go(func() { linger(c) })
 }
 
 // closeRefused closes all refused connections and waits for their goroutines.

@@ -62,8 +62,10 @@ func (n *Node) status(request statusRequest) nodeStatus {
 // adminCluster is the cluster as the admin API sees it (admin.Cluster).
 type adminCluster struct {
 	*mover
-	n *Node
+	*clusterView
 }
+
+type clusterView struct{ n *Node }
 
 // statuses asks every node for its status. Nodes that do not answer in time are left out.
 func (n *Node) statuses(ctx context.Context, state *cluster.State) map[uint64]nodeStatus {
@@ -90,7 +92,7 @@ func (n *Node) answerForOperators() {
 }
 
 // Cluster implements admin.Cluster.
-func (a *adminCluster) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
+func (a *clusterView) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 	n := a.n
 	state := n.catalog.State()
 	info := admin.ClusterInfo{ID: n.identity.ClusterHex, Rebalancing: state.Rebalance, Leaderless: make(map[uint64]bool)}
@@ -199,7 +201,7 @@ func (n *Node) roleOf(g *raft.Group, server raft.ServerID) string {
 }
 
 // Replicas implements admin.Cluster.
-func (a *adminCluster) Replicas(ctx context.Context, st *cluster.Stream) [][]admin.Replica {
+func (a *clusterView) Replicas(ctx context.Context, st *cluster.Stream) [][]admin.Replica {
 	replicas := replicasOf(a.n.statuses(ctx, a.n.catalog.State()))
 	out := make([][]admin.Replica, len(st.Partitions))
 	for i, p := range st.Partitions {

@@ -180,6 +180,7 @@ func (a *adminErasures) everywhere(ctx context.Context, request eraseRequest) (a
 
 // answerForErasures has the node answer askErase.
 func (n *Node) answerForErasures() {
+	n.reconfigured = make(chan struct{}, 1)
 	handle(n.peers, askErase, func(ctx context.Context, r eraseRequest) (eraseAnswer, error) {
 		a, err := n.eraseHere(ctx, r)
 		if err != nil {

@@ -15,7 +15,7 @@ import (
 // adminConfig connects the admin API with the node.
 func (n *Node) adminConfig() admin.Config {
 	node := &adminNode{streamChanges: &streamChanges{n}, n: n, began: time.Now()}
-	return admin.Config{Logger: n.log.Named("admin"), Node: node, Settings: n.config().Settings, Metrics: n.metrics, Cluster: &adminCluster{&mover{n}, n},
+	return admin.Config{Logger: n.log.Named("admin"), Node: node, Settings: n.config().Settings, Metrics: n.metrics, Cluster: adminCluster{&mover{n}, &clusterView{n}},
 		Access: &accessService{n: n}, Callers: &adminCallers{n}, Consumers: &adminConsumers{n}, Erasures: &adminErasures{n},
 		ArchivedBytes: node.archivedBytes, Forecast: n.latestForecast, Activity: n.clusterActivity, Restore: n.restoreRecords, Log: n.logAPI, Confirm: n.confirmCatalog}
 }

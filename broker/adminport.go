@@ -117,18 +117,6 @@ func (a *adminPort) sniff(c *net.TCPConn) {
 	_ = c.Close()
 }
 
-// close ends what listenAdmin began. It runs before the servers end.
-func (a *adminPort) close() {
-	_ = a.listener.Close()
-	a.mu.Lock()
-	a.closed = true
-	for c := range a.sniffing {
-		_ = c.Close()
-	}
-	a.mu.Unlock()
-	a.done.Wait()
-}
-
 // adminHeader is a header of the 421 answer. It says where HTTP and gRPC are served.
 const adminHeader = "Tidewire-Admin"
 
@@ -144,4 +132,20 @@ func (n *Node) misdirected() []byte {
 	body := fmt.Sprintf("HTTP is served at %s, not here.\n", n.AdminAddr())
 	return fmt.Appendf(nil, "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain; charset=utf-8\r\n%s: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
 		adminHeader, n.AdminAddr(), len(body), body)
+}
+
+// closeAdminPort ends what listenAdmin began. It runs before the servers end.
+func (n *Node) closeAdminPort() {
+	a := n.adminPort
+	if a == nil {
+		return
+	}
+	_ = a.listener.Close()
+	a.mu.Lock()
+	a.closed = true
+	for c := range a.sniffing {
+		_ = c.Close()
+	}
+	a.mu.Unlock()
+	a.done.Wait()
 }

@@ -97,7 +97,7 @@ func TestAdminAddressIsChecked(t *testing.T) {
 // A connection that is accepted while the port closes is closed, and the port does not wait for it.
 func TestAdminAddressCloses(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(c *Config) { c.AdminAddress = "127.0.0.1:0" })
-	n.adminPort.close()
+	n.closeAdminPort()
 	ours, theirs := net.Pipe()
 	n.connections.Add(1)
 	n.adminPort.take(ours)

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -102,6 +103,11 @@ func (n *Node) clocksAgree() bool {
 
 // answerForReplicas has the node answer what other nodes ask about its replicas.
 func (n *Node) answerForReplicas() {
+	n.partitions.init()
+	n.moveRate, n.latestCache = raft.NewThrottle(n.config().MoveRate), latest.NewCache(latestMemory)
+	n.sealed, n.damaged = make(chan *partition, mostSealed), make(chan struct{}, 1)
+	n.sweepSoon, n.endSoon = make(chan struct{}, 1), make(chan struct{}, 1)
+
 	handle(n.peers, askReplicas, n.answerReplicas)
 	handle(n.peers, askUpdate, n.answerUpdate)
 	handle(n.peers, askReadable, n.answerReadable)

@@ -173,7 +173,7 @@ func TestFirstNodeWaitsForTheOthers(t *testing.T) {
 	stopNode(t, startNode(t, a.data(0), inCluster(nil), func(c *Config) { c.Address = a.addresses[0] })) // it has begun the cluster
 	first := a.start(0).ready()
 	problems := func() string {
-		info, err := (&adminCluster{n: first}).Cluster(t.Context())
+		info, err := (&clusterView{first}).Cluster(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -364,3 +364,6 @@ func loopback(host string) bool {
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsLoopback()
 }
+
+// MinSecret is how many bytes a cluster's secret has at least.
+const MinSecret = 16

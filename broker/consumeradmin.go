@@ -175,6 +175,7 @@ func (a *adminConsumers) everywhere(ctx context.Context, request consumersReques
 
 // answerForConsumers has the node answer what other nodes ask about consumers.
 func (n *Node) answerForConsumers() {
+	n.pumps = make(chan struct{}, pumpsAtOnce)
 	handle(n.peers, askConsumers, n.consumersAndLeads)
 	handle(n.peers, askRedrive, func(ctx context.Context, r admin.Redrive) (redriveAnswer, error) { return n.redriveHere(ctx, &r), nil })
 }

@@ -224,8 +224,7 @@ const (
 	readAhead = 2 << 20
 	// firstAhead is the same limit for a client that has taken little yet. Later the limit is half of what the client has taken.
 	firstAhead = 128 << 10
-	// sessionBacklog is how many unsent bytes of one client cause the node to refuse its requests.
-	sessionBacklog = 16 << 20
+
 	// littleAhead is how many bytes may wait for a client although other clients that do not read have filled the node's memory.
 	littleAhead = 64 << 10
 )

@@ -16,10 +16,10 @@ const (
 	leaderlessFor = time.Second
 )
 
-// watch looks for groups that stay without a leader, for example after a start of all nodes, or after an election that no replica won. This
+// watchElections looks for groups that stay without a leader, for example after a start of all nodes, or after an election that no replica won. This
 // node's replicas then stand for election. Raft's own timers would take up to six seconds. It returns when the node stops.
-func (d *detector) watch() {
-	n := d.peers.node
+func (p *peers) watchElections() {
+	n, d := p.node, p.detector
 	since := make(map[*raft.Group]time.Time) // when a group was first seen without a leader
 	for range n.every(watchEvery) {
 		now, up, still := time.Now(), d.peers.connectedServers(), make(map[*raft.Group]time.Time)

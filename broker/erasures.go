@@ -401,7 +401,8 @@ func (n *Node) copiesOf(p *partition) (servers []raft.ServerID) {
 			}
 		}
 	}
-	return distinct(servers)
+	slices.Sort(servers)
+	return slices.Compact(servers)
 }
 
 // erasuresOfAll asks the servers with a copy of the partition. The answer is nil for those that do not answer.

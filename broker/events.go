@@ -5,6 +5,9 @@ import "github.com/tidewire/tidewire/cluster"
 // loopListener passes the changes of partitions on to the event loops (replica.Listener).
 type loopListener struct{ n *Node }
 
+// listener returns what the replicas tell of their changes.
+func (n *Node) listener() listener { return loopListener{n} }
+
 func (e loopListener) wakers() []waker {
 	all := make([]waker, len(e.n.loops))
 	for i, l := range e.n.loops {

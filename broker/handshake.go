@@ -29,8 +29,7 @@ import (
 // proof from which it could guess the secret. An ERROR in place of any answer says why the acceptor refuses.
 const (
 	secretMechanism = "tidewire-secret"
-	// MinSecret is how many bytes a cluster's secret has at least.
-	MinSecret = 16
+
 	// handshakeTime bounds the whole handshake between two nodes.
 	handshakeTime = 5 * time.Second
 )

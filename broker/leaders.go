@@ -25,6 +25,10 @@ const transferTime = 5 * time.Second
 
 // answerForPlacement has the node answer askTransfer: it hands over the leadership of a group that it leads.
 func (n *Node) answerForPlacement() {
+	n.behind.Store(-1)
+	n.membersChanged, n.planChanged = make(chan struct{}, 1), make(chan struct{}, 1)
+	n.changes, n.leading = make(chan struct{}, membersParallel), make(chan struct{}, claimParallel)
+
 	handle(n.peers, askTransfer, func(ctx context.Context, r transferRequest) (nothing, error) {
 		g := n.group(r.Group)
 		if g == nil || !g.IsLeader() {

@@ -31,9 +31,7 @@ func (n *Node) removeLeaving(state *cluster.State) {
 //
 // Only the catalog's word that a replica has left makes a node delete data, and the node first makes sure that it knows the catalog as it is now.
 func (n *Node) leave(stream uint64) {
-	n.partitions.working.RLock()
-	defer n.partitions.working.RUnlock()
-	unlock, err := n.partitions.lock(n.ctx, stream)
+	unlock, err := n.partitions.work(n.ctx, stream)
 	if err != nil {
 		return
 	}

@@ -116,6 +116,9 @@ func (c *Config) smallPart() int64 {
 	return min(max(c.InboundMemory/2/int64(c.MaxConnections), 512), 64<<10)
 }
 
+// sessionBacklog is how many unsent bytes of one client cause the node to refuse its requests, at most.
+const sessionBacklog = 16 << 20
+
 // backlog is how many bytes may wait for one client, unsent or being read, before its cursors stop and its requests are refused.
 func (c *Config) backlog() int64 { return min(sessionBacklog, c.OutboundMemory/4) }
 

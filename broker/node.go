@@ -36,12 +36,11 @@ const Version = "0.1.0"
 // Built is the version that a node reports. The program sets it at its start, if it knows from which tag or commit it was built.
 var Built = Version
 
-const (
-	// concurrentSyncs is how many fdatasync run at once. More only make each slower.
-	concurrentSyncs = 16
-	// readerCount is how many goroutines read for cursors that have left the hot tail.
-	readerCount = 8
-)
+// concurrentSyncs is how many fdatasync run at once. More only make each slower.
+const concurrentSyncs = 16
+
+// readerCount is how many goroutines read for cursors that have left the hot tail.
+const readerCount = 8
 
 // Node is one broker. Start starts it, Stop ends it.
 type Node struct {
@@ -101,6 +100,8 @@ type Node struct {
 	moveRate         *raft.Throttle // of what goes to new replicas
 	partitions       partitions
 	hooks            hooks
+	roomMu           sync.Mutex                       // guards pending
+	pending          int                              // partitions of streams that are being created or undeleted
 	onFull           func(context.Context)            // lets other nodes lead; it is called again and again while the disk is almost full
 	onConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
 	damaged          chan struct{}                    // wakes repairDamage
@@ -167,42 +168,22 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	n := &Node{
-		built: Built, log: cfg.Logger, syncs: storage.NewSyncLimit(concurrentSyncs), hot: storage.NewMemory(cfg.HotMemory),
-		budget: raft.NewBudget(cfg.PublishMemory), catalogOpen: make(chan struct{}), membersChanged: make(chan struct{}, 1), stopped: make(chan struct{}), failureCh: make(chan struct{}), reconfigured: make(chan struct{}, 1), sealed: make(chan *partition, mostSealed), describing: make(chan struct{}, 1),
-		pumps:       make(chan struct{}, pumpsAtOnce),
-		damaged:     make(chan struct{}, 1),
-		planChanged: make(chan struct{}, 1), changes: make(chan struct{}, membersParallel), leading: make(chan struct{}, claimParallel),
-		moveRate:     raft.NewThrottle(cfg.MoveRate),
-		publications: sync.Pool{New: func() any { return new(publication) }},
-		memory:       quota.New(cfg.MemoryLimit),
-		latestCache:  latest.NewCache(latestMemory),
-		sweepSoon:    make(chan struct{}, 1),
-		endSoon:      make(chan struct{}, 1),
-	}
-	n.cfg.Store(&cfg)
-	n.behind.Store(-1)
-	n.handshakes.node, n.door = n, n
+	n := &Node{stopped: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.http1, n.http2 = newHandoff(n.AdminAddr), newHandoff(n.AdminAddr)
-	n.partitions.init()
+	n.built = Built
+	n.setUpEnv(&cfg)
+	n.metrics = n.newMetrics(cores)
+	n.setUpDisk()
 	n.peers = newPeers(n)
-	n.peers.groups, n.peers.onLost, n.addressOfPeer = n, n.natsLost, n.peers.address
-	n.onFull, n.onConsumerChange = n.handOver, n.natsConsumerChanged
-	n.hooks = hooks{listener: loopListener{n}, attach: n.newAttendance, onChange: n.tellNATS, onLead: n.wakeMembers, onCutOff: func(is bool) {
-		n.admin.SetCutOff(is)
-		n.natsCutOff(is)
-	}}
 	n.answerForReplicas()
 	n.answerForConsumers()
 	n.answerForErasures()
 	n.answerForPlacement()
-	n.answerForOperators()
+	n.setUpPort()
+	n.setUpLoops()
 	n.serveGateways()
-	n.metrics = n.newMetrics(cores)
-	for i := range cores {
-		n.loops = append(n.loops, newLoop(n, i))
-	}
+	n.answerForOperators()
+	n.connectParts()
 	defer func() {
 		if err != nil {
 			n.close()
@@ -252,7 +233,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.keeping.Go(n.repairDamage)
 	n.keeping.Go(n.scrub)
 	if n.clustered {
-		n.keeping.Go(n.peers.detector.watch)
+		n.keeping.Go(n.peers.watchElections)
 	}
 	if err := n.settle(ctx); err != nil {
 
@@ -383,9 +364,7 @@ func (n *Node) serveHTTP() {
 
 // stopHTTP ends these servers. Calls under way may finish until ctx ends.
 func (n *Node) stopHTTP(ctx context.Context) (err error) {
-	if n.adminPort != nil {
-		n.adminPort.close()
-	}
+	n.closeAdminPort()
 	if n.web != nil {
 		n.logAPI.Drain()
 		n.admin.Stop(ctx)
@@ -479,9 +458,7 @@ func (n *Node) Stop(ctx context.Context) error {
 			n.logAPI.Drain()
 		}
 		n.log.Info("stopping", zap.Int64("connections", n.connections.Load()))
-		if n.clustered {
-			n.peers.gossip.leave()
-		}
+		n.peers.leave()
 		draining, cancel := context.WithTimeout(ctx, n.config().DrainTimeout)
 		defer cancel()
 		n.stopNATS(draining)
@@ -686,4 +663,41 @@ func (n *Node) closeDisk() (err error) {
 		n.data.close()
 	}
 	return err
+}
+
+// connectParts lets the lower parts call the higher ones.
+func (n *Node) connectParts() {
+	n.addressOfPeer = n.peers.address
+	n.onFull = n.handOver
+	n.peers.groups, n.peers.onLost = n, n.natsLost
+	n.hooks = hooks{listener: n.listener(), attach: n.newAttendance, onChange: n.tellNATS, onLead: n.wakeMembers, onCutOff: func(is bool) {
+		n.admin.SetCutOff(is)
+		n.natsCutOff(is)
+	}}
+	n.onConsumerChange = n.natsConsumerChanged
+	n.door = n
+}
+
+func (n *Node) setUpEnv(cfg *Config) {
+	n.cfg.Store(cfg)
+	n.log, n.memory = cfg.Logger, quota.New(cfg.MemoryLimit)
+	n.catalogOpen, n.failureCh = make(chan struct{}), make(chan struct{})
+}
+
+func (n *Node) setUpDisk() {
+	cfg := n.config()
+	n.syncs, n.hot, n.budget = storage.NewSyncLimit(concurrentSyncs), storage.NewMemory(cfg.HotMemory), raft.NewBudget(cfg.PublishMemory)
+}
+
+func (n *Node) setUpPort() {
+	n.handshakes.node = n
+	n.http1, n.http2 = newHandoff(n.AdminAddr), newHandoff(n.AdminAddr)
+}
+
+func (n *Node) setUpLoops() {
+	n.describing = make(chan struct{}, 1)
+	n.publications.New = func() any { return new(publication) }
+	for i := range cores {
+		n.loops = append(n.loops, newLoop(n, i))
+	}
 }

@@ -134,12 +134,11 @@ func (w *watch) feed() {
 // partitions are what this node serves. Readers take a snapshot of the set. A goroutine that starts or stops a stream holds the lock of
 // that stream. Opening and closing partitions takes long, so it is done under that lock alone, and no stream waits for another.
 type partitions struct {
-	mu  sync.Mutex // guards replacing set, and pending, firstStart and locks; never held for long
+	mu  sync.Mutex // guards replacing set, and firstStart and locks; never held for long
 	set atomic.Pointer[map[partKey]*partition]
 
 	groups sync.Map // *partition by the number of its Raft group, as soon as the group runs: other nodes ask for it before the partition serves
 
-	pending    int                    // partitions of streams that are being created or undeleted
 	firstStart map[uint64]int         // streams that start for the first time, and how many goroutines start each
 	locks      map[uint64]*streamLock // by stream, while a goroutine holds the lock or waits for it
 	working    sync.RWMutex           // held shared while a stream is started or stopped; close takes it alone, to wait for those
@@ -183,6 +182,20 @@ func (ps *partitions) lock(ctx context.Context, stream uint64) (unlock func(), e
 		leave()
 		return nil, ctx.Err()
 	}
+}
+
+// work is lock for a caller that opens or closes partitions. The end of the node waits for such callers.
+func (ps *partitions) work(ctx context.Context, stream uint64) (done func(), err error) {
+	ps.working.RLock()
+	unlock, err := ps.lock(ctx, stream)
+	if err != nil {
+		ps.working.RUnlock()
+		return nil, err
+	}
+	return func() {
+		unlock()
+		ps.working.RUnlock()
+	}, nil
 }
 
 // starting marks the stream as about to serve, until done is called.
@@ -326,10 +339,9 @@ func (n *Node) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	}
 	files := openFileLimit()
 	limit := (files - fileReserve(files) - n.config().MaxConnections) / filesPerPartition
-	ps := &n.partitions
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	have, more := ps.pending, max(int(spec.Partitions), 1)
+	n.roomMu.Lock()
+	defer n.roomMu.Unlock()
+	have, more := n.pending, max(int(spec.Partitions), 1)
 	for _, st := range n.catalog.State().Living() {
 		have += len(st.Partitions)
 	}
@@ -338,11 +350,11 @@ func (n *Node) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 			"stream %q with %d partitions, in addition to %d others, needs more files than the process may open (room for %d partitions): raise its limit of open files",
 			spec.Name, more, have, limit)}
 	}
-	ps.pending += more
+	n.pending += more
 	return func() {
-		ps.mu.Lock()
-		ps.pending -= more
-		ps.mu.Unlock()
+		n.roomMu.Lock()
+		defer n.roomMu.Unlock()
+		n.pending -= more
 	}, nil
 }
 
@@ -376,9 +388,7 @@ const (
 
 // startStream opens those of the stream's partitions that are not open, and returns when all take publishes.
 func (n *Node) startStream(ctx context.Context, st *cluster.Stream) error {
-	n.partitions.working.RLock()
-	defer n.partitions.working.RUnlock()
-	unlock, err := n.partitions.lock(ctx, st.ID)
+	unlock, err := n.partitions.work(ctx, st.ID)
 	if err != nil {
 		return err
 	}
@@ -589,9 +599,7 @@ func (n *Node) closePartition(p *partition) error {
 
 // stopStream closes the stream's partitions on this node. With remove it also deletes their data.
 func (n *Node) stopStream(st *cluster.Stream, remove bool) {
-	n.partitions.working.RLock()
-	defer n.partitions.working.RUnlock()
-	unlock, err := n.partitions.lock(n.ctx, st.ID)
+	unlock, err := n.partitions.work(n.ctx, st.ID)
 	if err != nil {
 		return // a node that is closing stops everything anyway
 	}

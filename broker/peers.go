@@ -451,6 +451,9 @@ func (p *peers) firstUp(servers []raft.ServerID) raft.ServerID {
 	return ""
 }
 
+// leave tells the other nodes that this one stops. It does not wait.
+func (p *peers) leave() { p.gossip.leave() }
+
 // stop ends all connections with other nodes.
 func (p *peers) stop() {
 	if !p.node.clustered {

@@ -45,7 +45,7 @@ func harm(t *testing.T, n *Node, p *partition, value string) {
 // problems returns what `cluster status` says about damage.
 func problems(t *testing.T, n *Node) string {
 	t.Helper()
-	info, err := (&adminCluster{n: n}).Cluster(t.Context())
+	info, err := (&clusterView{n}).Cluster(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

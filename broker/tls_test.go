@@ -180,7 +180,7 @@ func TestTLSCluster(t *testing.T) {
 			return int(voters) == len(nodes) && len(n.catalog.State().Nodes) == len(nodes)
 		})
 	}
-	info, err := (&adminCluster{n: nodes[0]}).Cluster(t.Context())
+	info, err := (&clusterView{nodes[0]}).Cluster(t.Context())
 	if err != nil || len(info.Problems) != len(nodes) || !strings.Contains(info.Problems[2], "certificate of node 3 expires on") { // within the hour
 		t.Errorf("problems %q, %v", info.Problems, err)
 	}

@@ -214,12 +214,18 @@ func (s *tlsStream) refuse(err *wire.Error) {
 	linger(s.socket)
 }
 
+// A connection lingers for at most lingerTime, and until lingerBytes were read from it.
+const (
+	lingerTime  = time.Second
+	lingerBytes = 1 << 20
+)
+
 // linger closes a connection to which the node has written its last. It first reads what still comes, for a moment: if bytes arrived at a
 // closed connection, the other end might not read the node's answer.
 func linger(c *net.TCPConn) {
 	_ = c.CloseWrite()
-	_ = c.SetReadDeadline(time.Now().Add(refusedTimeout))
-	_, _ = io.CopyN(io.Discard, c, refusedBytes)
+	_ = c.SetReadDeadline(time.Now().Add(lingerTime))
+	_, _ = io.CopyN(io.Discard, c, lingerBytes)
 	_ = c.Close()
 }
 

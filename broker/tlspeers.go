@@ -77,6 +77,13 @@ type peerConn struct {
 	below *gatherer
 }
 
+// acceptedConn makes a connection that another node has dialled ready for the traffic of nodes. It replaces *socket, which is below t.
+func acceptedConn(t *tls.Conn, socket *net.Conn) net.Conn {
+	below := &gatherer{Conn: *socket}
+	*socket = below
+	return &peerConn{t, below}
+}
+
 // Close does not tell the other node first that nothing follows, because that could block.
 func (c *peerConn) Close() error { return c.below.Conn.Close() }
 
@@ -149,9 +156,7 @@ func (n *Node) peerArrived(s *tlsStream, first []byte, known func()) {
 		s.refuse(errNoPeers)
 		return
 	}
-	below := &gatherer{Conn: s.socket}
-	s.below.Conn = below
-	c := n.newDetached(&peerConn{s.Conn, below}, first, s.RemoteAddr(), s.identity, &n.peers.open)
+	c := n.newDetached(acceptedConn(s.Conn, &s.below.Conn), first, s.RemoteAddr(), s.identity, &n.peers.open)
 	h, err := readHello(c)
 	if _, network := errors.AsType[net.Error](err); network || errors.Is(err, io.EOF) {
 		_ = c.Close()

@@ -19,7 +19,7 @@ func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
 	holder := nodes[2].identity.Node
 	asked := nodes[0]
 	eventually(t, "it knows the stream", func() bool { return asked.catalog.State().Stream("single") != nil })
-	a := &adminCluster{n: asked}
+	a := &clusterView{asked}
 	eventually(t, "all partitions have leaders", func() bool {
 		info, err := a.Cluster(t.Context())
 		return err == nil && len(info.Leaderless) == 0
