@@ -615,24 +615,23 @@ func TestQueueWaitsForTheLoop(t *testing.T) {
 	a := consumersOf(n.partitions.all()[partKey{st.ID, 0}])
 	a.mu.Lock()
 	g := a.groups["lazy"]
-	m := g.members[0].client.(*consumption)
+	m := g.members[0]
 	a.mu.Unlock()
-	credited, goOn := make(chan error), make(chan struct{})
+	busy, goOn := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(goOn) })
 	defer release()
-	m.session.loop.post(func() {
-		credited <- m.more(wire.Credit{Bytes: 60 << 20})
+	go n.eachLoopWait(func(*loop) { // only the loop of the one client runs
+		close(busy)
 		<-goOn
 	})
-	if err := <-credited; err != nil {
-		t.Fatal(err)
-	}
+	<-busy
+	m.addCredit(wire.Credit{Bytes: 60 << 20})
 	eventually(t, "the queue gives out no more", func() bool {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		return !g.pumping
 	})
-	if held := a.states("lazy")[0].InFlight; held == 0 || held*size > readAhead+2*chunkBytes {
+	if held := a.states("lazy")[0].InFlight; held == 0 || held*size > mostPosted+2*chunkBytes {
 		t.Errorf("%d records of %d bytes wait for the loop", held, size)
 	}
 	release()

@@ -342,9 +342,10 @@ func TestLeaderStopsWhileFollowerIsFull(t *testing.T) {
 	p.send(wire.AppendPublish(nil, corr, batch(t, 0, message{"s", "", "never committed"})))
 	log := replicaOn(t, leader, st).raft.Log()
 	eventually(t, "the leader has written the record", func() bool { return log.Bounds().End == 2 })
-	go func() { _ = leader.Stop(context.Background()) }()
+	stopped := make(chan error, 1)
+	go func() { stopped <- leader.Stop(context.Background()) }()
 	select {
-	case <-leader.stopped:
+	case <-stopped:
 	case <-time.After(patience):
 		stopNode(t, followers[1]) // so that the test ends
 		t.Error("the leader does not stop")

@@ -270,7 +270,11 @@ func TestNATSReadKeepsErasures(t *testing.T) {
 	st := createOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
 	leader := leaderOf(t, nodes, st)
 	stopNode(t, nodes[slices.IndexFunc(nodes, func(n *Node) bool { return n != leader })]) // so that the erasure stays unfinished
-	log := natsLog{leader, leader.partitions.all()[partKey{st.ID, 0}]}
+	p := leader.partitions.all()[partKey{st.ID, 0}]
+	log, err := natsNode{leader}.Log(st.ID, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
 	publish(t, leader, st, message{"users", "alice", secret}, message{"users", "bob", "stays"})
 	if err := log.Erase("users", 1); err != nil {
 		t.Fatal(err)
@@ -280,7 +284,7 @@ func TestNATSReadKeepsErasures(t *testing.T) {
 			t.Errorf("offset %d: found %t, %v", offset, found, err)
 		}
 	}
-	if all := log.p.erasures.all(); len(all) != 1 || all[0].Below != 1 {
+	if all := p.erasures.all(); len(all) != 1 || all[0].Below != 1 {
 		t.Errorf("the leader has the erasures %+v", all)
 	}
 }

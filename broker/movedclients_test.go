@@ -120,7 +120,7 @@ func TestNodeReturnsAfterItsReplicasMoved(t *testing.T) {
 			target = append(target, n.identity.Node)
 		}
 	}
-	killNode(away)
+	away.abort()
 	running := []*Node{}
 	for _, n := range nodes {
 		if n != away {

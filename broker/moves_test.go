@@ -14,14 +14,6 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// killNode ends a node without handing anything over, as a crash does.
-func killNode(n *Node) {
-	n.stopOnce.Do(func() {
-		defer close(n.stopped)
-		n.stopErr = n.close()
-	})
-}
-
 // awaitPlace waits until the replicas of a stream's first partition are exactly on these nodes, clients can read from each of them, and the
 // other nodes have removed their data.
 func awaitPlace(t *testing.T, nodes []*Node, st *cluster.Stream, want ...uint64) {
@@ -190,7 +182,7 @@ func TestMoveSurvivesItsLeader(t *testing.T) {
 		p := added.partitions.all()[partKey{st.ID, 0}]
 		return p != nil && p.raft.Log().Bounds().End > 0
 	})
-	killNode(leader)
+	leader.abort()
 	awaitPlace(t, nodes, st, target...)
 	l.finish("s")
 }
@@ -304,7 +296,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 			})
 		})
 	}
-	killNode(gone)
+	gone.abort()
 	l.finish("s")
 	again := Config{Address: "127.0.0.1:0", DataDir: gone.data.dir}
 	inCluster(nodes[0])(&again)

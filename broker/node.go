@@ -145,9 +145,9 @@ type Node struct {
 	stalled       atomic.Bool // a write hangs, and clients are sent to other nodes
 	stopOnce      sync.Once
 	stopErr       error
-	stopped       chan struct{}
-	failure       atomic.Pointer[error]
-	failureCh     chan struct{}
+
+	failure   atomic.Pointer[error]
+	failureCh chan struct{}
 
 	connections   atomic.Int64
 	closures      closures
@@ -168,7 +168,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	n := &Node{stopped: make(chan struct{})}
+	n := new(Node)
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.built = Built
 	n.setUpEnv(&cfg)
@@ -186,7 +186,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.connectParts()
 	defer func() {
 		if err != nil {
-			n.close()
+			n.abort()
 		}
 	}()
 	limitHeap(cfg.MemoryLimit)
@@ -451,12 +451,9 @@ func (n *Node) info() wire.NodeInfo {
 // ctx ends, but no longer than Config.DrainTimeout.
 func (n *Node) Stop(ctx context.Context) error {
 	n.stopOnce.Do(func() {
-		defer close(n.stopped)
 		n.draining.Store(true)
-		if n.admin != nil {
-			n.admin.Drain()
-			n.logAPI.Drain()
-		}
+		n.admin.Drain()
+		n.logAPI.Drain()
 		n.log.Info("stopping", zap.Int64("connections", n.connections.Load()))
 		n.peers.leave()
 		draining, cancel := context.WithTimeout(ctx, n.config().DrainTimeout)
@@ -467,9 +464,11 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.stopErr = n.close()
 		n.log.Info("stopped")
 	})
-	<-n.stopped
 	return n.stopErr
 }
+
+// abort ends the node without a word to clients or other nodes. A later Stop does nothing.
+func (n *Node) abort() { n.stopOnce.Do(func() { n.stopErr = n.close() }) }
 
 // drain tells the clients to go. It waits until none has anything in flight, unsent or still arriving.
 func (n *Node) drain(ctx context.Context) {

@@ -203,7 +203,7 @@ func (p *partition) letterOf(offset uint64, rec *wire.Record, r *admin.Redrive) 
 	}
 	key, value := rec.Key, rec.Value
 	if part != "" {
-		rest, err := p.secondPart(offset, rec)
+		rest, err := p.secondHalf(offset, rec)
 		if l.wanted = rest != nil; !l.wanted {
 			return l, err
 		}
@@ -221,8 +221,8 @@ func (p *partition) letterOf(offset uint64, rec *wire.Record, r *admin.Redrive) 
 	return l, nil
 }
 
-// secondPart returns the value of the second part of the dead letter at an offset; nil if it has none yet.
-func (p *partition) secondPart(offset uint64, first *wire.Record) (value []byte, err error) {
+// secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
+func (p *partition) secondHalf(offset uint64, first *wire.Record) (value []byte, err error) {
 	place := placeOfLetter(slices.Collect(first.Headers))
 	reader := p.raft.Reader(storage.Offset(offset))
 	defer reader.Close()

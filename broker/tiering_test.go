@@ -127,7 +127,7 @@ func TestTiering(t *testing.T) {
 				checkAll(t, n, st, count)
 			}
 			leader := leaderOf(t, nodes, st)
-			killNode(leader)
+			leader.abort()
 			nodes = slices.DeleteFunc(nodes, func(n *Node) bool { return n == leader })
 			count = publishMany(t, leaderOf(t, nodes, st), count, 1000)
 			awaitMoved(t, nodes, st)
@@ -168,14 +168,14 @@ func TestTieringStops(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		killNode(n)
+		n.abort()
 		n = startNode(t, dir, tiers(store), still)
 		checkAll(t, n, st, count)
-		killNode(n)
+		n.abort()
 		n = startNode(t, dir, tiers(store)) // it goes on where the other one ended
 		awaitMoved(t, []*Node{n}, st)
 		checkAll(t, n, st, count)
-		killNode(n)
+		n.abort()
 		n = startNode(t, dir, tiers(store), still)
 		count = publishMany(t, n, count, 1500)
 	}
@@ -246,7 +246,7 @@ func TestTieringDamage(t *testing.T) {
 	if err := objects.PutBytes(t.Context(), n.tiering.store, name, bad); err != nil {
 		t.Fatal(err)
 	}
-	killNode(n) // it has the good one in memory
+	n.abort() // it has the good one in memory
 	n = startNode(t, dir, tiers(store))
 	c := connect(t, n)
 	c.send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromFirst}, MaxBytes: 1 << 20}).AppendTo(nil, c.next()))
@@ -378,7 +378,7 @@ func TestTieringReplicas(t *testing.T) {
 			away = n
 		}
 	}
-	killNode(away)
+	away.abort()
 	count = publishMany(t, leader, count, 3000)
 	awaitMoved(t, []*Node{leader}, st)
 	again := startNode(t, away.config().DataDir, tiers(store), inCluster(nodes[0]))

@@ -265,7 +265,7 @@ func TestLateTurn(t *testing.T) {
 }
 
 // pile sends bytes on the only connection. They wait in the node until the session is resumed.
-func (p *peer) pile(n *Node, flood []byte) {
+func pile(p *peer, n *Node, flood []byte) {
 	p.t.Helper()
 	onSession(n, func(s *session) { s.need = len(flood) + 1 })
 	p.send(flood)
@@ -290,7 +290,7 @@ func TestRefusalsTakeTurns(t *testing.T) {
 			corr, _ := p.open(p.streamOf("orders"), wire.Open{})
 			frame := frame(corr)
 			flood := bytes.Repeat(frame, waitBytes/2/len(frame))
-			p.pile(n, flood)
+			pile(p, n, flood)
 			onSession(n, func(s *session) {
 				s.loop.began = time.Now()
 				s.resume()
@@ -315,7 +315,7 @@ func TestLargeFramesTakeTurns(t *testing.T) {
 			corr, _ := p.open(p.streamOf("orders"), wire.Open{})
 			frame := wire.AppendPublish(nil, corr, b)
 			flood := bytes.Repeat(frame, 3)
-			p.pile(n, flood)
+			pile(p, n, flood)
 			onSession(n, func(s *session) {
 				s.loop.began = time.Now().Add(-time.Hour) // the turn is over, but a frame is still served
 				s.resume()
