@@ -102,7 +102,7 @@ func TestNoOldRules(t *testing.T) {
 			t.Errorf("%s at the node that has joined: %v", name, code)
 		}
 	}
-	starting := &Node{log: zap.NewNop(), certs: joined.certs, peers: joined.peers, catalog: joined.catalog, catalogOpen: joined.catalogOpen}
+	starting := &Node{log: zap.NewNop(), certs: joined.certs, clustered: true, catalog: joined.catalog, catalogOpen: joined.catalogOpen}
 	starting.cfg.Store(joined.config())
 	starting.accessChanged() // as open calls it
 	ops := &auth.Identity{Name: "ops", Method: "certificate"}

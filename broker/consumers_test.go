@@ -470,7 +470,7 @@ func TestConsumersExpire(t *testing.T) {
 	eventually(t, "the consumer is forgotten", func() bool { return !known() })
 }
 
-// A consumer passes over records that are damaged everywhere. If another replica has a good copy, that one leads from then on.
+// A consumer passes over records that are damaged everywhere.
 func TestConsumersMeetDamage(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, t.TempDir())
@@ -496,11 +496,16 @@ func TestConsumersMeetDamage(t *testing.T) {
 		t.Fatalf("got %v", got)
 	}
 
+}
+
+// If a consumer needs damaged records and another replica has a good copy, that one leads from then on.
+func TestConsumerMovesToGoodCopy(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	replicated := createOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
 	leader := leaderOf(t, nodes, replicated)
-	p = connectConsumer(t, leader)
-	corr = p.consume(wire.StreamInfo{ID: replicated.ID}, 0, "billing", "a", positions("orders"))
+	p := connectConsumer(t, leader)
+	corr := p.consume(wire.StreamInfo{ID: replicated.ID}, 0, "billing", "a", positions("orders"))
 	p.owns(corr, wire.OwnershipGranted, 0)
 	for _, l := range leader.loops {
 		l.post(func() {
