@@ -32,7 +32,7 @@ tools: ## install the programs that test-system needs; needs root
 
 # lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores,
 # and the slowest begin first.
-SLOW := ./broker ./storage ./cmd/tidewire
+SLOW := ./storage ./cmd/tidewire ./broker/internal/native ./broker/internal/replica
 
 unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
 	$(GOTEST) -vet=off -p 4 -timeout 20m $(SLOW) ./test ./...

@@ -1,208 +1,64 @@
 package broker
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"strings"
-	"syscall"
-	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/quota"
-	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/internal/explain"
 )
 
-var errDraining = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
-	Message: "the node is stopping: connect to another node, or again later"}
+var (
+	// ErrDataDir is the error to which every *DataDirError unwraps.
+	ErrDataDir = base.ErrDataDir
+	// ErrDataDirLost ends a node whose data directory was removed, replaced or unmounted while it ran.
+	ErrDataDirLost = base.ErrDataDirLost
+	// ErrReadOnly ends a node whose file system became read-only while it ran.
+	ErrReadOnly = base.ErrReadOnly
+)
 
-// wireError turns an error into the one that the client gets. No other function gives errors their codes.
-func (n *Node) wireError(err error) *wire.Error {
-	if we, as := err.(*wire.Error); as { // the quick way, as floods of requests come here
-		return we
+// ErrorID returns the number of an error that kept a node from starting, or ended it. `tidewire explain` knows the numbers.
+func ErrorID(err error) explain.ID {
+	if e, ok := errors.AsType[*DataDirError](err); ok {
+		return e.ID
 	}
-	if we := toWire(err); we != nil {
-		if outOfFiles(err) {
-			n.log.Error("out of file descriptors: raise the process's limit of open files", zap.Error(err))
-		}
-		if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != n.server {
-			we.Leader = n.addressOf(elsewhere.Leader)
-			if we.Leader != "" {
-				we.RetryAfter = 0 // the client can go there at once
-			}
-		}
-		return we
-	}
-	n.log.Error("internal error answered to a client", zap.Error(err)) // the log has all of it; the client learns no more
-	return &wire.Error{Code: wire.CodeInternal, Message: "the node failed; its log says more"}
+	return base.ErrorID(err)
 }
 
-// codeOf is the code of an error, for metrics.
-func (n *Node) codeOf(err error) wire.Code {
-	if we := toWire(err); we != nil {
-		return we.Code
-	}
-	return wire.CodeInternal
-}
+// FieldError says what is wrong with a field of Config.
+type FieldError base.FieldError
 
-// toWire does the work of wireError for errors that clients may see. For others it returns nil.
-func toWire(err error) *wire.Error {
-	var (
-		we         *wire.Error
-		tooLarge   *wire.TooLargeError
-		overloaded *raft.OverloadedError
-		full       *quota.FullError
-		sequence   *raft.SequenceError
-		undecided  *raft.UndecidedError
-		offset     *raft.OffsetError
-		key        *raft.KeyError
-		duplicate  *raft.DuplicateError
-		stream     *cluster.StreamError
-	)
-	make := func(code wire.Code, retriable bool) *wire.Error {
-		e := &wire.Error{Code: code, Message: err.Error()}
-		if retriable {
-			e.Bits = wire.ErrorRetriable
-		}
-		return e
-	}
+func (e *FieldError) Error() string { return (*base.FieldError)(e).Error() }
+
+// DataDirError says why the node refused a data directory. Nothing in it was changed.
+type DataDirError base.DataDirError
+
+func (e *DataDirError) Error() string { return (*base.DataDirError)(e).Error() }
+func (e *DataDirError) Unwrap() error { return ErrDataDir }
+
+// public returns err with the types of this package in place of the internal ones. They are not aliases, because tools that compare
+// versions of an API take that for a change.
+func public(err error) error {
+	var field *base.FieldError
+	var dir *base.DataDirError
 	switch {
-	case errors.As(err, &we):
-		return we
-	case errors.As(err, &full):
-		e := make(wire.CodeOverloaded, true)
-		e.Value, e.RetryAfter = uint64(full.Limit), time.Second
-		return e
-	case errors.As(err, &tooLarge):
-		e := make(wire.CodeTooLarge, false)
-		e.Value = tooLarge.Limit
-		return e
-	case errors.Is(err, wire.ErrUnsupported):
-		return make(wire.CodeUnsupported, false)
-	case errors.Is(err, wire.ErrMalformed):
-		return make(wire.CodeMalformed, false)
-	case errors.Is(err, wire.ErrChecksum):
-		return make(wire.CodeBadChecksum, false)
-	case errors.Is(err, wire.ErrName):
-		return make(wire.CodeBadName, false)
-	case errors.Is(err, auth.ErrDenied):
-		return make(wire.CodeDenied, false)
-
-	case errors.As(err, &overloaded):
-		e := make(wire.CodeOverloaded, true)
-		e.RetryAfter = max(overloaded.RetryAfter, time.Millisecond)
-		return e
-	case errors.As(err, &sequence):
-		e := make(wire.CodeBadSequence, false)
-		if errors.Is(err, raft.ErrSequenceGap) {
-			e = make(wire.CodeSequenceGap, true)
+	case errors.As(err, &field): // Validate has joined them
+		var all []error
+		for _, e := range err.(interface{ Unwrap() []error }).Unwrap() {
+			all = append(all, (*FieldError)(e.(*base.FieldError)))
 		}
-		e.Value = sequence.Expected
-		return e
-	case errors.As(err, &undecided):
-		e := make(wire.CodeUndecided, true)
-		e.RetryAfter = undecided.RetryAfter
-		return e
-	case errors.As(err, &offset):
-		return &wire.Error{Code: wire.CodeWrongOffset, Value: uint64(offset.Next),
-			Message: fmt.Sprintf("the next offset of the partition is %d, not %d", offset.Next, offset.Expected)}
-	case errors.As(err, &key):
-		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: strings.TrimPrefix(key.Error(), "raft: ")}
-	case errors.As(err, &duplicate):
-		return make(wire.CodeDuplicate, false) // the client gets DUPLICATES instead
-	case errors.Is(err, raft.ErrRepeatedID):
-		return make(wire.CodeBadBatch, false)
-	case errors.Is(err, raft.ErrProducerFenced):
-		return make(wire.CodeProducerFenced, false)
-	case errors.Is(err, raft.ErrProducerExpired):
-		return make(wire.CodeProducerExpired, false)
-	case errors.Is(err, raft.ErrTooLarge):
-		return make(wire.CodeTooLarge, false)
-	case errors.Is(err, context.Canceled): // only the end of the node cancels what a client waits for
-		return errDraining
-	case errors.Is(err, context.DeadlineExceeded):
-		e := make(wire.CodeOverloaded, true)
-		e.RetryAfter = time.Second
-		return e
-	case errors.Is(err, raft.ErrUnknownOutcome):
-		return make(wire.CodeUnknownOutcome, true)
-	case errors.Is(err, raft.ErrNotLeader):
-		e := make(wire.CodeNotLeader, true)
-		e.RetryAfter = 50 * time.Millisecond
-		return e
-	case errors.Is(err, raft.ErrClosed), errors.Is(err, raft.ErrFailed):
-		return make(wire.CodeShutdown, true)
-
-	case outOfFiles(err):
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(openFileLimit()),
-			Message: "this node is out of file descriptors: raise its limit of open files"}
-
-	case errors.Is(err, cluster.ErrUnknownNode):
-		return make(wire.CodeDenied, true) // the node may have joined a moment ago
-	case errors.Is(err, cluster.ErrNodeReplaced):
-		e := make(wire.CodeDenied, false)
-		e.Value = deniedReplaced
-		return e
-	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrNodeRemoved), errors.Is(err, cluster.ErrAddressTaken):
-		return make(wire.CodeDenied, false)
-
-	case errors.Is(err, cluster.ErrUnknownStream):
-		return make(wire.CodeUnknownStream, false)
-	case errors.Is(err, cluster.ErrStreamExists):
-		return make(wire.CodeStreamExists, false)
-	case errors.Is(err, cluster.ErrOverlap):
-		return make(wire.CodeSubjectOverlap, false)
-	case errors.Is(err, cluster.ErrUnsupported):
-		return make(wire.CodeUnsupported, false)
-	case errors.Is(err, cluster.ErrLimit):
-		e := make(wire.CodeLimit, false)
-		if errors.As(err, &stream) {
-			e.Value = stream.Limit
-		}
-		return e
+		return errors.Join(all...)
+	case !errors.As(err, &dir):
+		return err
+	case err == error(dir):
+		return (*DataDirError)(dir)
 	}
-	return nil
+	return &wrappedError{err, (*DataDirError)(dir)}
 }
 
-func outOfFiles(err error) bool {
-	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+// wrappedError is an error with the public form of its cause.
+type wrappedError struct {
+	error
+	cause error
 }
 
-// readError turns an error of reading into the one that the reader gets.
-func (n *Node) readError(p *partition, err error) *wire.Error {
-	var corrupt *storage.CorruptError
-	var elsewhere *goodCopyElsewhereError
-	var beyond *offsetRangeError
-	where := fmt.Sprintf("stream %q partition %d", p.stream().Name, p.number)
-	if we := n.tierError(where, err); we != nil {
-		return we
-	}
-	switch {
-	case errors.As(err, &elsewhere):
-		we := n.readError(p, elsewhere.damage)
-		we.Bits |= wire.ErrorRetriable
-		we.Message = fmt.Sprintf("%s: offsets %d to %d are damaged on this node: read them from another replica", where, elsewhere.damage.Start, elsewhere.damage.End-1)
-		return we
-	case errors.As(err, &corrupt):
-		n.metrics.DamagedForReader()
-		n.foundDamage(p, corrupt)
-		n.log.Error("a reader met damaged records", zap.String("stream", p.stream().Name), zap.Uint32("partition", p.number), zap.Error(err))
-		return &wire.Error{Code: wire.CodeDataLoss, Value: uint64(corrupt.End),
-			Message: fmt.Sprintf("%s: offsets %d to %d are damaged on disk and no good copy exists", where, corrupt.Start, corrupt.End-1)}
-	case errors.As(err, &beyond):
-		return &wire.Error{Code: wire.CodeOffsetRange, Value: beyond.high,
-			Message: fmt.Sprintf("%s: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", where, beyond.offset, beyond.high)}
-	case errors.Is(err, storage.ErrOutOfRange):
-		start := uint64(p.raft.LogStart())
-		return &wire.Error{Code: wire.CodeOffsetRange, Value: start,
-			Message: fmt.Sprintf("%s: the log begins at offset %d: retention has deleted the records before", where, start)}
-	case errors.Is(err, storage.ErrClosed):
-		return &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: where + " is closed on this node"}
-	}
-	return n.wireError(err)
-}
+func (e *wrappedError) Unwrap() []error { return []error{e.cause, e.error} }

@@ -56,12 +56,15 @@ var leaves = []string{"internal", "internal/prose"}
 var unimportable = []string{"cmd", "test", "bench", "docs/examples"}
 
 type listed struct {
-	ImportPath   string
-	Imports      []string
-	TestImports  []string
-	XTestImports []string
-	Standard     bool
-	Module       *struct{ Path string }
+	ImportPath     string
+	Dir            string
+	GoFiles        []string
+	IgnoredGoFiles []string
+	Imports        []string
+	TestImports    []string
+	XTestImports   []string
+	Standard       bool
+	Module         *struct{ Path string }
 }
 
 // list runs go list on the module with args, which are flags and patterns.

@@ -1,0 +1,98 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth/ca"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/internal/plaintext"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// OpenCerts reads the node's certificates, if there are any, and the cluster's secret beside them.
+func (gd *Guard) OpenCerts() (err error) {
+	cfg := gd.Config()
+	gd.Secret = cfg.Secret
+	path := cfg.CertsPath()
+	if path == "" {
+		return nil
+	}
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrPermission) && cfg.Certs == "" {
+		return err // the data directory belongs to another user
+	}
+	if err := ca.EnsureNode(path, cfg.Hosts()); err != nil {
+		return base.CertsError(err)
+	}
+	if gd.Certs, err = creds.Open(path, creds.Node); err != nil {
+		gd.Certs = nil
+		if errors.Is(err, creds.ErrExpired) && cfg.JoinsWithToken() && cfg.UsesOwnCerts() {
+			gd.Log.Warn("the node asks for new certificates with its token", zap.Error(err))
+			return nil // GetCerts does it
+		}
+		return base.CertsError(err)
+	}
+	for _, file := range gd.Certs.Exposed() {
+		gd.Log.Warn("every user of this machine can read a secret file: take that right from others with chmod", zap.String("file", file))
+	}
+	gd.TLS = gd.Certs.ServerConfig(serverProtocols...)
+	if gd.Secret == "" {
+		gd.Secret, err = readSecret(path)
+	}
+	return err
+}
+
+// readSecret returns the cluster's secret from a directory of certificates; "" if it has none.
+func readSecret(dir string) (string, error) {
+	path := filepath.Join(dir, creds.SecretFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err == nil {
+		b, err = plaintext.Decode(b)
+	}
+	secret := strings.TrimSpace(string(b))
+	if err == nil && len(secret) < base.MinSecret {
+		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret), base.MinSecret)
+	}
+	if err != nil {
+		return "", base.CertsError(err)
+	}
+	return secret, nil
+}
+
+// RefreshCerts takes over certificates that have changed. It logs each error once.
+func (gd *Guard) RefreshCerts() {
+	if gd.Certs == nil {
+		return
+	}
+	gd.refreshing.Lock()
+	defer gd.refreshing.Unlock()
+	changed, err := gd.Certs.Refresh()
+	switch {
+	case err != nil && err.Error() != gd.refreshError:
+		gd.refreshError = err.Error()
+		gd.Log.Error("the new certificates cannot be used: the node goes on with the old ones", zap.Error(err))
+	case err != nil:
+	case changed:
+		gd.refreshError = ""
+		gd.Log.Info("new certificates are in use", zap.String("holder", gd.Certs.Holder().Name), zap.Time("expire", gd.Certs.Leaf().NotAfter))
+	default:
+		gd.refreshError = ""
+	}
+}
+
+// A node with certificates serves only TLS. Each new connection gets a goroutine, which shakes hands and reads the first bytes, within
+// HandshakeTimeout. Then the connection goes to an event loop, to the HTTP or gRPC server, or to peers. ALPN decides only between clients
+// and other nodes; sniff decides the rest, as in a node without TLS.
+
+// serverProtocols are the protocols of ALPN that the node offers, the preferred first. Tools that know both versions of HTTP get the pages
+// of HTTP/1.1; gRPC knows only h2.
+var serverProtocols = []string{creds.ProtocolPeer, creds.ProtocolClient, "http/1.1", "h2"}

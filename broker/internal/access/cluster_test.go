@@ -1,0 +1,98 @@
+package access_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Rules and tokens hold on every node, whichever has changed them: also for a reader at a follower, and for a token that is a moment old.
+func TestRulesHoldOnAllNodes(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	nodes := StartSecureCluster(t, ca, 3)
+	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var follower *node.Node
+	for _, n := range nodes {
+		if n != LeaderOf(t, nodes, st) {
+			follower = n
+		}
+	}
+	given := AddRules(t, nodes[1], Allow("report", auth.RightRead, "orders"), Allow("report", auth.RightRead, "orders.>"))
+	m := &Matrix{T: t, Node: follower, Certs: make(map[Role]*creds.Dir)}
+	dir := t.TempDir()
+	ca.Write(dir, creds.CAFile, "CERTIFICATE", ca.Cert.Raw)
+	if m.Certs[Reader], err = creds.Open(dir, creds.Client); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 10 { // the follower may not have heard of the last one
+		m.Node, m.Token = nodes[i%3], AddToken(t, nodes[(i+1)%3], string(Reader))
+		p, code := m.Greet(Reader)
+		if code != 0 {
+			t.Fatalf("token %d: %v", i, code)
+		}
+		p.Conn.Close()
+	}
+	m.Node = follower
+	p := m.Greeted(Reader)
+	Eventually(t, "the follower has the rules", func() bool { return len(follower.Guard.Rules().Rules) == 3 })
+	sub := p.Subscribe(wire.Subscribe{Filter: "orders.>"})
+	fetch := p.Next()
+	p.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromNext}, MaxBytes: 1, MaxWait: time.Minute}).AppendTo(nil, fetch))
+	p.Send(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
+	p.Recv(wire.OpPong)
+	began := time.Now()
+	RemoveRules(t, nodes[1], given)
+	for range 2 {
+		f := p.Recv(wire.OpError)
+		var e wire.Error
+		if err := e.Decode(f.Body); err != nil || e.Code != wire.CodeDenied || f.Corr != sub && f.Corr != fetch {
+			t.Errorf("on %d: %v", f.Corr, &e)
+		}
+	}
+	t.Logf("after %s", time.Since(began))
+	if _, err := nodes[0].Catalog.RevokeToken(t.Context(), m.Token.ID); err != nil {
+		t.Fatal(err)
+	}
+	p.RecvError(wire.CodeAuth)
+	p.RecvEnd()
+}
+
+// A node that has just started may have old rules. It decides nothing until its catalog is up to date.
+func TestNoOldRules(t *testing.T) {
+	t.Parallel()
+	ca := NewCA(t)
+	nodes := StartSecureCluster(t, ca, 3)
+	AddRules(t, nodes[0], Allow("ops", auth.RightAdmin, ">"))
+	RemoveRules(t, nodes[0], auth.DefaultRules()) // the client admin may do nothing from now on
+	certs := ca.Node("n4")
+	joined := StartNode(t, t.TempDir(), func(c *base.Config) { c.Certs, c.Join = certs, nodes[0].Addr().String() })
+	for name, want := range map[string]wire.Code{"admin": wire.CodeDenied, "ops": 0} {
+		if code := ConnectTLS(t, joined, ca.Client(name)).Ask(&wire.CreateStream{Name: "by-" + name, Partitions: 1}); code != want {
+			t.Errorf("%s at the node that has joined: %v", name, code)
+		}
+	}
+	env := base.New(t.Context(), *joined.Config(), base.Version)
+	env.Certs, env.Clustered, env.Catalog, env.CatalogOpen = joined.Certs, true, joined.Catalog, joined.CatalogOpen
+	starting := access.New(env)
+	starting.AccessChanged() // as open calls it
+	ops := &auth.Identity{Name: "ops", Method: "certificate"}
+	if err := starting.Authorize(new(access.Answers), ops, auth.ReloadConfig, ""); err != access.ErrNoRules {
+		t.Errorf("before the catalog is up to date: %v", err)
+	}
+	starting.RulesKnown()
+	if err := starting.Authorize(new(access.Answers), ops, auth.ReloadConfig, ""); err != nil {
+		t.Errorf("after that: %v", err)
+	}
+}

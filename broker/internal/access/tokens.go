@@ -1,0 +1,112 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// ErrToken is the answer to a token that does not exist. It does not say which part is wrong.
+var ErrToken = &wire.Error{Code: wire.CodeAuth, Message: "this token is not valid here: it is mistyped, was revoked, or belongs to another cluster"}
+
+// Token returns the token that credentials prove (creds.Token.Credentials). node says whether a node wants to join with it.
+func (gd *Guard) Token(credentials string, node bool) (*cluster.Token, error) {
+	given, err := creds.ParseCredentials(credentials)
+	if err != nil {
+		return nil, ErrToken
+	}
+	t := gd.Catalog.State().CurrentAccess().Verify(given, time.Time{}) // an expired token has an error of its own
+	switch {
+	case t == nil:
+		return nil, ErrToken
+	case time.Now().UnixMilli() >= t.Expires:
+		return nil, &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s expired on %s UTC: make a new one with `tidewire token create`",
+			t.ID, time.UnixMilli(t.Expires).UTC().Format(time.DateTime))}
+	case node && !t.Node:
+		return nil, &wire.Error{Code: wire.CodeAuth, Message: "this token is for a client: `tidewire token create --node` makes one for nodes"}
+	case !node && t.Node:
+		return nil, &wire.Error{Code: wire.CodeAuth, Message: "this token is for nodes that join: `tidewire token create NAME` makes one for clients"}
+	}
+	return t, nil
+}
+
+// errTokenWithoutTLS refuses a token that others could have read.
+var errTokenWithoutTLS = &wire.Error{Code: wire.CodeAuth,
+	Message: "this node has no TLS, so others may have read the token: revoke it, and connect without a token or give the node certificates"}
+
+// Identify makes id that of the token's holder. A client that also has a certificate acts as the holder of the token.
+func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
+	if gd.Certs == nil {
+		return errTokenWithoutTLS
+	}
+	if id.Node {
+		return Identified(id)
+	}
+	t, err := gd.Token(credentials, false)
+	if err != nil {
+		return err
+	}
+	id.Name, id.Method, id.Token, id.Expires = t.Name, "token", t.ID, time.Time{}
+	return nil
+}
+
+// Bearer makes id that of the holder of the token in an Authorization header. Other headers do not matter, and a node without certificates
+// looks at none.
+func (gd *Guard) Bearer(ctx context.Context, id *auth.Identity, header string) error {
+	scheme, text, _ := strings.Cut(header, " ")
+	if gd.Certs == nil || !strings.EqualFold(scheme, "bearer") {
+		return nil
+	}
+	t, err := creds.ParseToken(text)
+	if err != nil {
+		return ErrToken
+	}
+	err = gd.Identify(id, t.Credentials())
+	if err == ErrToken && gd.Clustered { // another node may have made it a moment ago
+		if err := gd.Catalog.Confirm(ctx); err != nil {
+			return ErrUnchecked
+		}
+		err = gd.Identify(id, t.Credentials())
+	}
+	return err
+}
+
+// ErrUnchecked is the answer to a token that this node does not know, while it cannot ask whether the other nodes do.
+var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "this node cannot check the token at present, as most other nodes do not answer: connect to another node, or again in a moment"}
+
+// Valid returns an error if the client's token was revoked, or if its token or certificate has expired.
+func (a *Rules) Valid(id *auth.Identity, now time.Time) error {
+	if !id.Expires.IsZero() && now.After(id.Expires) {
+		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the certificate of %s expired on %s UTC: renew it with `tidewire cert renew`",
+			id.Name, id.Expires.UTC().Format(time.DateTime))}
+	}
+	if id.Token == "" {
+		return nil
+	}
+	t := a.Token(id.Token)
+	switch {
+	case t == nil:
+		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s was revoked", id.Token)}
+	case now.UnixMilli() >= t.Expires:
+		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s has expired: make a new one with `tidewire token create`", id.Token)}
+	}
+	return nil
+}
+
+// Anonymous is the identity of a client that has not shown who it is.
+func Anonymous(remote net.Addr) auth.Identity {
+	id := auth.Identity{Method: "none"}
+	if tcp, ok := remote.(*net.TCPAddr); ok {
+		id.Remote = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
+	}
+	return id
+}

@@ -1,0 +1,7 @@
+package base
+
+import (
+	"sync"
+)
+
+func (t *Tasks) Mu() *sync.Mutex { return &t.mu }

@@ -1,0 +1,89 @@
+package base
+
+import (
+	"fmt"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// The files of a data directory:
+//
+//	node.json    the node's identity; written once
+//	lock         locked while a node runs on the directory; holds its process id
+//	catalog/     the catalog's log       catalog.db  its term and vote
+//	partitions/  a log each, by number   stable.db   their terms and votes
+//	*.copy.db    the second copies of catalog.db and stable.db
+//	pool/        recycled and spare segment files
+//	catalog.seen how far the catalog reached; renamed to catalog.older when the catalog ends before that (compareCatalog)
+//	clock        the last time that the clock told, and whether the node trusts it (DeleteTime)
+//	grace        how long the node has run since each deleted stream was deleted (GraceTime)
+//	reserve      a little of the disk for deletions when it is full (keepReserve)
+//	starts       how often the node was started as one of a cluster (CountStart)
+//	recovering   exists while `tidewire cluster recover` changes the directory (Recover)
+//	forecast/    the rates of eight weeks; the node works without them
+//	certs/       the node's certificates, unless Config.Certs names another directory; may be there before the others
+//	certs.expired/ what a token has replaced
+//	certs.path   the directory of the certificates with which the node last ran (NeedCerts)
+
+// Identity says which node this is: node.json.
+type Identity struct {
+	Format      int      `json:"format"`
+	Cluster     [16]byte `json:"-"`
+	ClusterHex  string   `json:"cluster"` // chosen once, when the cluster began
+	Node        uint64   `json:"node"`
+	Incarnation uint64   `json:"incarnation"`
+}
+
+func (i *Identity) Server() raft.ServerID {
+	return raft.ServerID(fmt.Sprintf("%d.%d", i.Node, i.Incarnation))
+}
+
+// MemberOf is what the catalog knows about a server; nil if the server is not in it, or is an older incarnation of a node.
+func (env *Env) MemberOf(server raft.ServerID) *cluster.Node {
+	if env.Catalog == nil {
+		return nil
+	}
+	for _, m := range env.Catalog.State().Nodes {
+		if m.Server() == server {
+			return m
+		}
+	}
+	return nil
+}
+
+// NodeOf returns the number of a node by its name in Raft; 0 if it is not a node of this cluster.
+func (env *Env) NodeOf(server raft.ServerID) uint64 {
+	if server == env.Self {
+		return env.Identity.Node
+	}
+	if m := env.MemberOf(server); m != nil {
+		return m.ID
+	}
+	return 0
+}
+
+// AddressOf is the address at which clients reach a server; "" if it is not known.
+func (env *Env) AddressOf(server raft.ServerID) string {
+	switch {
+	case server == "":
+		return ""
+	case server == env.Self:
+		return env.Address
+	case !env.Clustered:
+		return ""
+	}
+	return env.AddressOfPeer(server)
+}
+
+// Nodes is what clients are told about the nodes of the cluster.
+func (env *Env) Nodes(state *cluster.State) []wire.NodeInfo {
+	all := []wire.NodeInfo{env.info()}
+	for id, m := range state.Nodes {
+		if id != env.Identity.Node && m.Address != "" {
+			all = append(all, wire.NodeInfo{ID: id, Address: env.AddressOf(m.Server())})
+		}
+	}
+	return all
+}

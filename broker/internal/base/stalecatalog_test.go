@@ -1,0 +1,102 @@
+package base_test
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// holdCatalog keeps a node from applying changes of the catalog, until release is called or the test ends.
+func holdCatalog(t *testing.T, n *node.Node) (release func()) {
+	if n.Catalog.Leads() {
+		t.Fatal("the node leads the catalog")
+	}
+	n.Requests.Mu().Lock()
+	var once atomic.Bool
+	release = func() {
+		if once.CompareAndSwap(false, true) {
+			n.Requests.Mu().Unlock()
+		}
+	}
+	t.Cleanup(release)
+	return release
+}
+
+// A stream gets another subject. A follower that does not know it yet must not give its records to a subscriber of the old subject.
+func TestClusterFiltersBeforeCatalog(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Subjects: []string{"old"}})
+	leader := LeaderOf(t, nodes, st)
+	follower := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader && !n.Catalog.Leads() })]
+	ReplicaOn(t, follower, st)
+	p := Connect(t, follower)
+	corr := p.Subscribe(wire.Subscribe{Filter: "old"})
+	holdCatalog(t, follower)
+	st, err := leader.Engine.Update(t.Context(), "s", cluster.StreamUpdate{Subjects: []string{"old", "new"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	Publish(t, leader, st, Message{Subject: "new", Key: "", Value: "secret"}, Message{Subject: "old", Key: "", Value: "for all"})
+	if got := p.Receive(corr, 1); got[0].Subject != "old" {
+		t.Errorf("the subscription to old gets %+v", got)
+	}
+}
+
+// A node that cannot ask how long a stream keeps its records at present deletes none.
+func TestClusterRetainsByNewCatalog(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, func(c *base.Config) { c.KeepInterval, c.SegmentBytes = time.Hour, 64<<10 })
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Retention: wire.Retention{MaxRecords: 1000}})
+	leader := nodes[2]
+	p := ReplicaOn(t, leader, st)
+	if _, err := (nodes[0].Placer).Transfer(t.Context(), admin.TransferRequest{Stream: st, To: leader.Identity.Node}); err != nil {
+		t.Fatal(err)
+	}
+	<-p.Raft.Leading()
+	Publish(t, leader, st, slices.Repeat([]Message{{Subject: "s", Key: "", Value: strings.Repeat("x", 20_000)}}, 20)...)
+	release := holdCatalog(t, leader)
+	if _, err := nodes[0].Catalog.UpdateStream(t.Context(), "s", cluster.StreamUpdate{Retention: &wire.Retention{MaxRecords: 1}}); err != nil {
+		t.Fatal(err)
+	}
+	release()
+	Eventually(t, "it takes over the shorter time", func() bool { return p.Stream().Retention.MaxRecords == 1 })
+	release = holdCatalog(t, leader)
+	if _, err := nodes[0].Catalog.UpdateStream(t.Context(), "s", cluster.StreamUpdate{Retention: &wire.Retention{}}); err != nil {
+		t.Fatal(err)
+	}
+	leader.Keeper.Retain(time.Time{}, false)
+	if start := p.Raft.LogStart(); start != 0 {
+		t.Errorf("records below %d are deleted, although the stream keeps all", start)
+	}
+	release()
+}
+
+// One node has created a stream. Clients of another node can use it, although that node may not have heard of it yet.
+func TestClusterKnowsStreamsOfOthers(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	other := nodes[2]
+	p := Connect(t, other)
+	release := holdCatalog(t, other)
+	_, _ = nodes[0].Catalog.CreateStream(t.Context(), cluster.StreamSpec{Name: "first"}) // the other node stops after it has applied this stream
+	st, err := nodes[0].Catalog.CreateStream(t.Context(), cluster.StreamSpec{Name: "s"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Send((&wire.Metadata{Select: wire.SelectStream, Name: "s"}).AppendTo(nil, p.Next()))
+	time.Sleep(50 * time.Millisecond) // otherwise the node may have heard of the stream before it looks, and the test finds nothing
+	release()
+	if got := p.Topology().Streams[0]; got.ID != st.ID {
+		t.Errorf("%+v", got)
+	}
+}

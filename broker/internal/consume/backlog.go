@@ -1,0 +1,99 @@
+package consume
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// backlogEvery is how often a node counts for its metrics what consumers have left.
+	backlogEvery = 10 * time.Second
+	// backlogBytes is how many bytes of records the node may read for one such count. Only a consumer that does not read all records of a
+	// stream needs that, and the age of the oldest record that is left.
+	backlogBytes = 8 << 20
+)
+
+// WatchBacklogs counts what consumers have left, until the node stops.
+func (cs *Consumers) WatchBacklogs() {
+	tick := time.NewTicker(backlogEvery)
+	defer tick.Stop()
+	for {
+		cs.countBacklogs()
+		select {
+		case <-tick.C:
+		case <-cs.Ctx.Done():
+			return
+		}
+	}
+}
+
+// countBacklogs counts what the consumers have left in the partitions that this node leads. The consumers with most records left are counted
+// by themselves, and the others together.
+func (cs *Consumers) countBacklogs() {
+	budget := int64(backlogBytes)
+	type key struct{ stream, consumer string }
+	found := make(map[key]*telemetry.Backlog)
+	for _, p := range cs.replicas.Partitions.All() {
+		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).Any() {
+			continue
+		}
+		states := Of(p).States("")
+		Of(p).countLeft(states, true, &budget)
+		for i := range states {
+			s := &states[i]
+			k := key{p.Stream().Name, s.Name}
+			if found[k] == nil {
+				found[k] = &telemetry.Backlog{Stream: k.stream, Consumer: k.consumer}
+			}
+			found[k].Add(s.Left, s.Oldest)
+		}
+	}
+	all := make([]telemetry.Backlog, 0, len(found))
+	for _, b := range found {
+		all = append(all, *b)
+	}
+	slices.SortFunc(all, func(a, b telemetry.Backlog) int {
+		return cmp.Or(cmp.Compare(b.Records, a.Records), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Consumer, b.Consumer))
+	})
+	if most := max(cs.Config().MetricStreams, 0); len(all) > most {
+		others := telemetry.Backlog{Stream: telemetry.OtherStreams, Consumer: telemetry.OtherStreams}
+		for _, b := range all[most:] {
+			others.Add(b.Records, b.Oldest)
+		}
+		all = append(all[:most], others)
+	}
+	cs.Backlogs.Store(&all)
+}
+
+// Any reports whether the partition has, or had, a consumer.
+func (a *Partition) Any() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state.Used()
+}
+
+// CountLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It reads some of them to find
+// out which ones a consumer wants. If that is not enough, it counts too few.
+func (a *Partition) CountLost(from, to storage.Offset) {
+	p := a.part
+	budget := int64(backlogBytes)
+	for _, s := range a.States("") {
+		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget, now: p.GapsBy()}
+		for _, r := range s.left {
+			r.Start, r.End = max(r.Start, uint64(from)), min(r.End, uint64(to))
+			if r.Start >= r.End {
+				continue
+			}
+			lost := r.End - r.Start
+			if c.now != 0 || !base.CoversAll(p.Stream(), c.filters) {
+				lost, _ = c.count(r)
+			}
+			p.Count.Lost.Add(lost)
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package consume_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Metrics say what each consumer has left, and how many records it has lost to retention.
+func TestBacklogMetrics(t *testing.T) {
+	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.MetricStreams = 2 })
+	p := ConnectConsumer(t, n)
+	st := p.StreamOf("orders")
+	p.Fill(st, 0, Values("orders", 10, "%d"))
+	for i, done := range []uint64{4, 7, 9} {
+		corr := p.Consume(st, 0, fmt.Sprintf("c%d", i), "a", Positions("orders"))
+		p.Owns(corr, wire.OwnershipGranted, 0)
+		p.Reads(corr, 10)
+		p.Answer(corr, st, 0, 0, done, wire.OutcomeDone)
+		p.Settled(1)
+	}
+	n.Consumers.CountBacklogs()
+	got := Expect(t, n, Figures{
+		"tidewire_consumer_left_records{consumer=c0,stream=orders}":       6,
+		"tidewire_consumer_left_records{consumer=c1,stream=orders}":       3,
+		"tidewire_consumer_left_records{consumer=(other),stream=(other)}": 1,
+		"tidewire_stream_lost_records_total{stream=orders}":               0,
+	})
+	if age := got["tidewire_consumer_oldest_seconds{consumer=c0,stream=orders}"]; age <= 0 || age > Patience.Seconds() {
+		t.Errorf("the oldest record is %v s old", age)
+	}
+
+	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+	consume.Of(part).CountLost(3, 8)
+	Expect(t, n, Figures{"tidewire_stream_lost_records_total{stream=orders}": 4 + 1}) // 4 to 7 of c0, and 7 of c1
+	if part.Raft.Group().AtRisk() {
+		t.Error("a partition with one replica is at risk")
+	}
+}
+
+// While a replica is missing, the leader says that one more failure would stop the partition.
+func TestAtRiskMetric(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 3})
+	atRisk := func() (sum int) {
+		for _, n := range nodes {
+			if s := n.Manager.Measure(); s.CatalogLed {
+				sum += s.AtRisk
+			}
+		}
+		return sum
+	}
+	Eventually(t, "nothing is at risk", func() bool { return atRisk() == 0 })
+	leader := LeaderOf(t, nodes, st)
+	i := slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })
+	StopNode(t, nodes[i])
+	nodes = slices.Delete(nodes, i, i+1)
+	Eventually(t, "the partition is at risk", func() bool { return atRisk() == 1 })
+}

@@ -1,0 +1,35 @@
+package consume
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/telemetry"
+)
+
+// Consumers is what the consumers of all partitions of a node share.
+type Consumers struct {
+	*base.Env
+	peers    *peer.Peers
+	replicas *replica.Replicas
+
+	OnConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
+	owners           owners                           // of consumers with positions
+	pumps            chan struct{}                    // holds one item for each queue that reads at present
+	idleSince        atomic.Pointer[time.Time]        // see watchProgress
+	Backlogs         atomic.Pointer[[]telemetry.Backlog]
+}
+
+// New returns the Consumers of a node. It starts nothing.
+func New(env *base.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
+	cs := &Consumers{Env: env, peers: ps, replicas: rs}
+	cs.pumps = make(chan struct{}, pumpsAtOnce)
+	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
+	peer.Handle(cs.peers, peer.AskRedrive, func(ctx context.Context, r admin.Redrive) (redriveAnswer, error) { return cs.redriveHere(ctx, &r), nil })
+	return cs
+}

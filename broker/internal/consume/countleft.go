@@ -1,0 +1,231 @@
+package consume
+
+import (
+	"errors"
+	"sync"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// countBytes is how many bytes of records a node reads for one list of consumers, to count what they have left.
+const countBytes = 64 << 20
+
+// fewLeft is up to how many records the node reads to learn their size. For more, it estimates the size.
+const fewLeft = 1 << 10
+
+// counts remembers how many records the consumers of one partition had left, so that the next count reads only what has changed since.
+type counts struct {
+	mu    sync.Mutex         // held while somebody counts
+	known map[uint64]counted // by the ID of the consumer
+}
+
+// counted says how many records of a range match the filters of a consumer.
+type counted struct {
+	consumers.Range
+	records uint64
+}
+
+// leftCounter counts the records of a partition that match filters.
+type leftCounter struct {
+	part    *replica.Partition
+	filters []string
+	budget  *int64 // how many more bytes it may read
+	now     int64  // records that have expired at this time do not count; 0: none can expire
+	bytes   uint64 // size of the records that were counted
+	frameBuilder
+}
+
+// countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an upper limit.
+func (a *Partition) countLeft(all []State, everyone bool, budget *int64) {
+	p := a.part
+	a.counts.mu.Lock()
+	defer a.counts.mu.Unlock()
+	known := a.counts.known
+	if everyone || known == nil {
+		a.counts.known = make(map[uint64]counted) // without those that were removed
+	}
+	settled := gapsBelow(p)
+	for i := range all {
+		s := &all[i]
+		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget, now: p.GapsBy()}
+		wantsAll := base.CoversAll(p.Stream(), c.filters)
+		s.Counted, s.AtMost, s.Left = true, false, 0
+		before := s.Unfinished()
+		few := before <= fewLeft && *budget > countBytes/2
+		readAll := few || c.now != 0
+		for _, r := range s.left {
+			length := r.End - r.Start
+			switch {
+			case wantsAll && r.Start >= settled && !readAll:
+				s.Left += length
+			case r.End == s.High && r.Start >= settled && !readAll:
+				now := c.update(known[s.ID], r)
+				a.counts.known[s.ID] = now
+				s.Left += now.records + r.End - now.End
+				s.AtMost = s.AtMost || now.End < r.End
+			default:
+				n, until := c.count(r)
+				s.Left += n + r.End - until
+				s.AtMost = s.AtMost || until < r.End
+			}
+		}
+		if few {
+			s.Bytes = c.bytes
+		} else if before > 0 {
+			s.Bytes = uint64(float64(s.Bytes) * float64(s.Left) / float64(before))
+		}
+		if s.Left > 0 && len(all) <= mostAged {
+			s.Oldest = c.oldest(s.left)
+		}
+	}
+}
+
+// gapsBelow returns the offset below which records may have been removed from the middle of the log.
+func gapsBelow(p *replica.Partition) uint64 {
+	if b := p.Raft.Log().Bounds(); b.Settled > b.Start {
+		return uint64(b.Settled)
+	}
+	return 0
+}
+
+// countMatching returns how many records of the ranges a consumer with these filters would get. If the budget is used up, or if it would have to
+// read from the object store, the number is an upper limit.
+func (a *Partition) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
+	p := a.part
+	c := leftCounter{part: p, filters: filters, budget: budget, now: p.GapsBy()}
+	wantsAll, settled := base.CoversAll(p.Stream(), filters) && c.now == 0, gapsBelow(p)
+	for _, r := range ranges {
+		if wantsAll && r.Start >= settled {
+			records += r.End - r.Start
+			continue
+		}
+		n, until := c.count(r)
+		records += n + r.End - until
+		atMost = atMost || until < r.End
+	}
+	return records, atMost
+}
+
+// update returns the number of matching records in r. It begins with an earlier count if that saves work. If the budget is used up, the result
+// ends before r does.
+func (c *leftCounter) update(now counted, r consumers.Range) counted {
+	passed := r.Start - min(r.Start, now.Start)
+	if now.Start > r.Start || now.End < r.Start || passed > now.End-r.Start {
+		now = counted{Range: consumers.Range{Start: r.Start, End: r.Start}}
+	}
+	if now.Start < r.Start {
+		n, until := c.count(consumers.Range{Start: now.Start, End: r.Start})
+		if until < r.Start {
+			return counted{Range: consumers.Range{Start: r.Start, End: r.Start}}
+		}
+		now.records -= min(n, now.records)
+		now.Start = r.Start
+	}
+	n, until := c.count(consumers.Range{Start: now.End, End: r.End})
+	now.records += n
+	now.End = until
+	return now
+}
+
+// count returns the number of matching records in r, and where it had to stop.
+func (c *leftCounter) count(r consumers.Range) (n, until uint64) {
+	until = c.read(r, replica.ChunkBytes, func(_ int64, more uint64) bool {
+		n += more
+		return true
+	})
+	return n, until
+}
+
+// oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one within the budget, it
+// returns the time of an earlier record; 0 if there is none.
+func (c *leftCounter) oldest(ranges []consumers.Range) (ms int64) {
+	found := false
+	for _, r := range ranges {
+		c.read(r, 1, func(received int64, n uint64) bool {
+			ms, found = received, n > 0
+			return !found
+		})
+		if found {
+			break
+		}
+	}
+	return ms
+}
+
+// read calls visit for each entry with records of r: when the broker received it, and how many of them match. It ends when visit returns
+// false or the budget is used up, and returns where that was.
+func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
+	if r.Start >= r.End {
+		return r.End
+	}
+	if *c.budget <= 0 {
+		return r.Start
+	}
+	reader := c.part.Raft.Log().Reader(storage.Offset(r.Start)) // not from the object store, for which others would wait
+	defer reader.Close()
+	for *c.budget > 0 {
+		entries, err := reader.Next(storage.Offset(r.End), chunk)
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > reader.Position() {
+			reader.Seek(damage.End) // nobody gets these records
+			continue
+		}
+		if err != nil {
+			break
+		}
+		if len(entries) == 0 {
+			return r.End
+		}
+		for _, e := range entries {
+			n, err := c.inEntry(e, r)
+			if err != nil || !visit(e.Time, n) {
+				return min(max(uint64(e.Base), r.Start), r.End)
+			}
+			if *c.budget -= int64(len(e.Payload)) + 1; *c.budget <= 0 {
+				return min(uint64(e.Base)+uint64(e.Records), r.End)
+			}
+		}
+	}
+	return min(uint64(reader.Position()), r.End)
+}
+
+// inEntry returns how many records of an entry are in r and match.
+func (c *leftCounter) inEntry(e storage.Entry, r consumers.Range) (n uint64, err error) {
+	baseOffset := uint64(e.Base)
+	for rest := raft.Batches(e); len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil {
+			return n, err
+		}
+		rest = rest[len(b.Bytes):]
+		from, to := max(baseOffset, r.Start), min(baseOffset+uint64(b.Span), r.End)
+		switch {
+		case from >= to, !b.Mixed() && !base.Matches(c.filters, b.Subject):
+		case !b.Mixed() && !b.Filtered() && c.now == 0:
+			n += to - from
+			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
+		default:
+			raw, err := c.open(&b)
+			if err != nil {
+				return n, err
+			}
+			it := b.Iterate(raw)
+			for rec := (wire.Record{}); it.Next(&rec); {
+				at := baseOffset + uint64(rec.OffsetDelta)
+				if at >= from && at < to && (!b.Mixed() || base.Matches(c.filters, rec.Subject)) && (c.now == 0 || !rec.Expired(e.Time, c.now)) {
+					n++
+					c.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
+				}
+			}
+			if it.Err() != nil {
+				return n, it.Err()
+			}
+		}
+		baseOffset += uint64(b.Span)
+	}
+	return n, nil
+}

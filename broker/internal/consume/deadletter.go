@@ -1,0 +1,199 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// deadAtOnce is how many dead letters of a queue are published one after the other before the queue is asked again.
+	deadAtOnce = 64
+	// deadRetry is how long to wait after a dead letter could not be published.
+	deadRetry = time.Second
+)
+
+// letterHeaders are the headers that a dead letter gets.
+var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true}
+
+// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
+// If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
+const (
+	partHeader  = "Tidewire-Part"
+	firstPart   = "1/2"
+	firstPacked = "1/2 batch"
+	secondPart  = "2/2"
+)
+
+// buryLocked has a goroutine publish the dead letters of the queue, if there are any.
+func (g *group) buryLocked() {
+	if !g.burying && !g.ended && len(g.queue.Dead(1)) > 0 {
+		g.burying = g.attendance.consumers.Requests.Go(g.bury)
+	}
+}
+
+func (g *group) bury() {
+	a := g.attendance
+	for {
+		a.mu.Lock()
+		g.checkFiltersLocked() // the subject for dead letters may come from a client with other rights
+		dead, subject := g.queue.Dead(deadAtOnce), g.consumer.Config.DeadLetter
+		if len(dead) == 0 || g.ended {
+			g.burying = false
+			g.closeUnusedLocked()
+			a.mu.Unlock()
+			return
+		}
+		a.mu.Unlock()
+		for _, d := range dead {
+			err := a.publishDead(g.consumer.Name, subject, d)
+			if errors.Is(err, storage.ErrOutOfRange) {
+				if g.loseDead() {
+					break
+				}
+				return
+			}
+			if err != nil {
+				a.consumers.Log.Error("a dead letter cannot be published; the queue keeps the record and tries again", zap.String("consumer", g.consumer.Name),
+					zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", d.Offset), zap.String("subject", subject), zap.Error(err))
+				time.AfterFunc(deadRetry, func() {
+					a.mu.Lock()
+					defer a.mu.Unlock()
+					g.burying = false
+					g.buryLocked()
+					g.closeUnusedLocked()
+				})
+				return
+			}
+			a.mu.Lock()
+			if !g.ended {
+				g.queue.Buried(d.Offset, &a.commands)
+				a.flushLocked()
+				g.pumpLocked() // the next record of its key can be given out
+			}
+			a.mu.Unlock()
+		}
+	}
+}
+
+// loseDead handles a record that retention has deleted before it became a dead letter. It returns false if no member can be told of that.
+func (g *group) loseDead() (more bool) {
+	a := g.attendance
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(g.members) == 0 { // the next one comes to the record again
+		g.burying = false
+		g.closeUnusedLocked()
+		return false
+	}
+	g.loseDeletedLocked()
+	a.flushLocked()
+	g.pumpLocked()
+	return true
+}
+
+// publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If the stream has not kept
+// the record, there is nothing to copy. Error: storage.ErrOutOfRange if retention has deleted it.
+func (a *Partition) publishDead(consumer, subject string, d consumers.Dead) error {
+	if subject == "" {
+		a.consumers.Log.Warn("a record was given up: its queue has no subject for dead letters", zap.String("consumer", consumer),
+			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
+		return nil
+	}
+	rec, err := a.part.Record(d.Offset)
+	if err != nil || rec == nil {
+		return err
+	}
+	stream, partition, offset := a.part.Stream().Name, strconv.FormatUint(uint64(a.part.Number), 10), strconv.FormatUint(d.Offset, 10)
+	origin := []wire.Header{header("Tidewire-Subject", string(rec.Subject)), header("Tidewire-Stream", stream), header("Tidewire-Partition", partition),
+		header("Tidewire-Offset", offset), header("Tidewire-Consumer", consumer), header("Tidewire-Deliveries", strconv.FormatUint(uint64(d.Deliveries), 10)),
+		header("Tidewire-Reason", d.Reason)}
+	batches, err := letterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
+	if err == nil && len(batches) > 1 { // older versions would publish each part again as a record
+		err = a.consumers.AllRead(cluster.FormatLetterParts)
+	}
+	ctx, cancel := context.WithTimeout(a.consumers.Ctx, base.RequestTimeout)
+	defer cancel()
+	for i := 0; i < len(batches) && err == nil; i++ {
+		err = a.consumers.replicas.PublishOne(ctx, subject, rec.Key, batches[i], nil) // the key chooses one partition for both
+	}
+	return err
+}
+
+func header(name, value string) wire.Header {
+	return wire.Header{Name: []byte(name), Value: []byte(value)}
+}
+
+// letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them, if there is one.
+func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
+	var own []wire.Header
+	for h := range rec.Headers {
+		if !letterHeaders[string(h.Name)] && string(h.Name) != wire.TTLHeader { // it was a dead letter before, and was published again
+			own = append(own, h)
+		}
+	}
+	whole, err := batchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
+	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
+		return [][]byte{whole}, err
+	}
+	// Both parts have the record's key, so that an erasure of that key finds them. They get keys of their own if the record's key takes too much room,
+	// or if the stream would keep only the newer part. In the second case, an erasure finds the record's key in a header.
+	longKey := len(rec.Key) > wire.MaxBatch/4
+	ownKeys := longKey || to != nil && to.KeepLatest != 0
+	part := func(which string, value []byte, own []wire.Header) ([]byte, error) {
+		key, headers := rec.Key, slices.Concat(own, origin, []wire.Header{header(partHeader, which)})
+		if ownKeys && which != firstPart {
+			key = []byte(placeOfLetter(origin) + " " + which)
+			if !longKey {
+				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
+			}
+		}
+		return batchOf(subject, key, value, headers, rec.Time)
+	}
+	value := rec.Value
+	first, err := part(firstPart, value[:len(value)/2], own)
+	if err != nil {
+		if value, err = batchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
+			first, err = part(firstPacked, value[:len(value)/2], nil)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	second, err := part(secondPart, value[len(value)/2:], nil)
+	return [][]byte{first, second}, err
+}
+
+// placeOfLetter returns a text that says where a dead letter with these headers comes from.
+func placeOfLetter(headers []wire.Header) string {
+	var place []string
+	for _, h := range headers {
+		switch string(h.Name) {
+		case "Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Consumer":
+			place = append(place, string(h.Value))
+		}
+	}
+	return strings.Join(place, "/")
+}
+
+// batchOf returns a batch of one record.
+func batchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(subject, key, value, headers, time); err != nil {
+		return nil, err
+	}
+	return b.Finish(0, false), nil
+}

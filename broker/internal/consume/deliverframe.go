@@ -1,0 +1,119 @@
+package consume
+
+import (
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// frameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
+type frameBuilder struct{ raw, part []byte }
+
+// open returns the records of a batch.
+func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
+	raw, err := b.Raw(f.raw)
+	if err == nil && b.Compressed() {
+		f.raw = raw[:0]
+	}
+	return raw, err
+}
+
+// build appends to out DELIVER frames with the records of taken, which are in entries. Records that were delivered equally often share a frame. A
+// batch of which the member gets all records travels as it is stored.
+func (f *frameBuilder) build(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, entries []storage.Entry) (_ []byte, err error) {
+	for i := 0; i < len(taken) && err == nil; {
+		j := i + 1
+		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
+			j++
+		}
+		out, err = f.append(out, m, h, taken[i:j], entries)
+		i = j
+	}
+	return out, err
+}
+
+func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, entries []storage.Entry) ([]byte, error) {
+	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
+	d.Records.First, d.Records.Next = taken[0].Offset, taken[len(taken)-1].Offset+1
+	const runHead = 4 * 10 // the largest size of a run without its batches
+	at, empty := 0, 0
+	begin := func() {
+		out, at = wire.BeginDeliver(out, m.Corr, &d)
+		empty = len(out)
+	}
+	begin()
+	now := m.of.part.DeletionsBy()
+	for _, e := range entries {
+		if len(taken) == 0 {
+			break
+		}
+		run := wire.Run{Epoch: uint64(e.Term), Time: uint64(e.Time)}
+		base, region := uint64(e.Base), raft.Batches(e)
+		whole, from := 0, 0 // of region, the whole batches that the run has; they begin at from
+		endRun := func() {
+			if whole > 0 {
+				run.Batches = region[from : from+whole]
+				out = run.AppendTo(out)
+				whole = 0
+			}
+		}
+		for pos := 0; pos < len(region) && len(taken) > 0; {
+			b, err := wire.ParseBatch(region[pos:])
+			if err != nil {
+				return out, err
+			}
+			end, n := base+uint64(b.Span), 0
+			for n < len(taken) && taken[n].Offset < end {
+				n++
+			}
+			size := len(b.Bytes)
+			cut := n > 0 && (n < int(b.Count) || now != 0 && (b.Compressed() || wire.MayExpire(b.Bytes)))
+			if cut {
+				endRun()
+				if err := f.cut(&b, base, taken[:n], e.Time, now); err != nil {
+					return out, err
+				}
+				size = len(f.part)
+			}
+			if n > 0 && len(out)+whole+runHead+size-at > m.FrameLimit && (whole > 0 || len(out) > empty) {
+				endRun()
+				out = wire.EndRecords(out, at)
+				begin()
+			}
+			switch {
+			case n == 0:
+				endRun()
+			case cut:
+				run.Base, run.Batches = base, f.part
+				out = run.AppendTo(out)
+			default:
+				if whole == 0 {
+					run.Base, from = base, pos
+				}
+				whole += size
+			}
+			taken = taken[n:]
+			pos += len(b.Bytes)
+			base = end
+		}
+		endRun()
+	}
+	return wire.EndRecords(out, at), nil
+}
+
+// cut makes a batch of the wanted records of b, in f.part. For stored and now see wire.AppendDeleting.
+func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery, stored, now int64) error {
+	raw, err := f.open(b)
+	if err != nil {
+		return err
+	}
+	f.part, err = wire.AppendDeleting(f.part[:0], b, raw, func(r *wire.Record) bool {
+		if len(wanted) == 0 || base+uint64(r.OffsetDelta) != wanted[0].Offset {
+			return false
+		}
+		wanted = wanted[1:]
+		return true
+	}, stored, now)
+	return err
+}

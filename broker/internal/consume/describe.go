@@ -1,0 +1,198 @@
+package consume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
+type consumersRequest struct {
+	Name   string                `json:"name,omitempty"` // empty: all
+	Change *admin.ConsumerChange `json:"change,omitempty"`
+
+	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
+	First uint64 `json:"first,omitempty"`
+}
+
+// State is admin.ConsumerState with the number of the stream. A node may not know the stream yet that another one names.
+type State struct {
+	admin.ConsumerState
+	StreamID uint64
+
+	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
+	// ignore this element, since its stream does not exist, and do not send one.
+	Leads []uint64
+
+	ID   uint64            `json:"-"` // of the consumer
+	left []consumers.Range // unfinished records, whether they match the filters or not
+}
+
+// consumersHere answers for the partitions that this node leads.
+func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) {
+	if r.First != 0 {
+		p, err := cs.replicas.FindLed(r.First, 0)
+		if err != nil {
+			return nil, err
+		}
+		return Of(p).States(""), nil
+	}
+	budget := int64(countBytes)
+	if r.Change != nil {
+		budget = previewBytes
+	}
+	for _, p := range cs.replicas.Partitions.All() {
+		if p.Gone.Load() || !p.Raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
+			continue
+		}
+		states := Of(p).States(r.Name)
+		if r.Change == nil {
+			Of(p).countLeft(states, r.Name == "", &budget)
+			Of(p).pace.addProgress(states, time.Now())
+		}
+		for i := range states {
+			if r.Change != nil {
+				if err := Of(p).change(&states[i], r.Change, &budget); err != nil {
+					return all, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
+				}
+			}
+		}
+		all = append(all, states...)
+	}
+	return all, nil
+}
+
+// consumersAndLeads is consumersHere, and says for which partitions it answers.
+func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([]State, error) {
+	if r.First != 0 || r.Change != nil {
+		return cs.consumersHere(r)
+	}
+	leading := make([]*replica.Partition, 0)
+	for _, p := range cs.replicas.Partitions.All() {
+		if p.Raft.IsLeader() {
+			leading = append(leading, p)
+		}
+	}
+	states, err := cs.consumersHere(r)
+	leads := make([]uint64, 0, len(leading))
+	for _, p := range leading {
+		if p.Raft.IsLeader() { // otherwise states may lack its consumers
+			leads = append(leads, p.Group)
+		}
+	}
+	return append(states, State{Leads: leads}), err
+}
+
+// mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each takes a read.
+const mostAged = 100
+
+func concerns(c *admin.ConsumerChange, p *replica.Partition) bool {
+	return slices.Contains(c.Streams, p.Stream().ID) && (c.Partition == nil || *c.Partition == p.Number)
+}
+
+// States describes the consumer with this name, or all.
+func (a *Partition) States(name string) (all []State) {
+	p := a.part
+	start, high, bounds := uint64(p.Raft.LogStart()), uint64(p.Raft.HighWatermark()), p.Raft.Log().Bounds()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	found := a.state.Consumers()
+	if name != "" {
+		found = found[:0]
+		if c := a.state.Consumer(name); c != nil {
+			found = append(found, c)
+		}
+	}
+	for _, c := range found {
+		s := State{StreamID: p.Stream().ID, ID: c.ID, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor, Above: c.Done(),
+			Start: start, High: high}}
+		_, passed := consumers.Sum(c.Left(0, start)) // nobody has come to these yet
+		s.Lost = c.Lost + passed
+		if records, first := uint64(bounds.End-bounds.Start), max(c.Floor, start); records > 0 && high > first {
+			left := high - first - min(s.Above, high-first)
+			s.Bytes = uint64(float64(bounds.Bytes) * float64(left) / float64(records))
+		}
+		if g := a.groups[c.Name]; g != nil {
+			for _, m := range g.members {
+				s.Members = append(s.Members, m.Name)
+			}
+			if g.owner != nil {
+				s.Owner = g.owner.Name
+			}
+			if !g.stalled.IsZero() {
+				s.Stalled = time.Since(g.stalled)
+			}
+			if g.queue != nil {
+				held, waiting := g.queue.InFlight()
+				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
+				s.Full = g.queue.Full()
+			}
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
+// valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing.
+func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
+	answered = make(map[uint64]bool)
+	catalog := cs.Catalog.State()
+	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(catalog), peer.AskConsumers, request) {
+		if r.Err != nil {
+			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
+			continue
+		}
+		if last := len(r.Reply) - 1; last >= 0 && r.Reply[last].Leads != nil {
+			for _, group := range r.Reply[last].Leads {
+				answered[group] = true
+			}
+		} else { // an older version does not say what it leads
+			for _, st := range catalog.Streams {
+				for _, p := range st.Partitions {
+					answered[p.Group] = answered[p.Group] || slices.Contains(p.Nodes, r.Node)
+				}
+			}
+		}
+		for _, s := range r.Reply {
+			if s.Stream = catalog.Streams[s.StreamID]; s.Stream != nil {
+				all = append(all, s.ConsumerState)
+			}
+		}
+	}
+	return all, answered, err
+}
+
+// Consumers implements admin.Consumers.
+func (cs *Consumers) Consumers(ctx context.Context, name string) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	found, answered, _ := cs.everywhere(ctx, consumersRequest{Name: name}) // answered says more than the error
+	for _, st := range cs.Catalog.State().Living() {
+		for i, p := range st.Partitions {
+			if !answered[p.Group] {
+				silent = append(silent, admin.SilentPartition{Stream: st, Partition: uint32(i)})
+			}
+		}
+	}
+	return found, silent
+}
+
+// ChangeConsumer implements admin.Consumers.
+func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerChange) ([]admin.ConsumerState, error) {
+	if change.Reject != nil { // an older version would move the consumer
+		if err := cs.Catalog.State().AllRead(cluster.FormatReject); err != nil {
+			return nil, err
+		}
+	}
+	changed, _, err := cs.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change})
+	return changed, err
+}

@@ -1,0 +1,4 @@
+// Package consume runs consumers and queues at the leader of each partition: their members, who gets which record, and dead letters.
+//
+// Package consumers has the state and its rules. Member.Acknowledge takes an ack, and Partition.flush stores it in the log of the partition.
+package consume

@@ -1,0 +1,40 @@
+package consume
+
+import (
+	"sync"
+
+	"github.com/tidewire/tidewire/consumers"
+)
+
+func (cs *Consumers) ConsumersHere(r consumersRequest) ([]State, error) { return cs.consumersHere(r) }
+func (cs *Consumers) CountBacklogs()                                    { cs.countBacklogs() }
+func (a *Partition) CountLeft(all []State, everyone bool, budget *int64) {
+	a.countLeft(all, everyone, budget)
+}
+func (a *Partition) Counts() *counts           { return &a.counts }
+func (a *Partition) Groups() map[string]*group { return a.groups }
+func (a *Partition) Mu() *sync.Mutex           { return &a.mu }
+func (a *Partition) State() *consumers.State   { return &a.state }
+
+type ConsumersRequest = consumersRequest
+
+const CountBytes = countBytes
+
+func (c *counts) Known() *map[uint64]counted      { return &c.known }
+func (e earlierHolders) Names() map[uint64]string { return e.names }
+func (g *group) Members() []*Member               { return g.members }
+func (g *group) Pumping() bool                    { return g.pumping }
+func (g *group) Unreadable(err error) bool        { return g.unreadable(err) }
+
+var HoldersOf = holdersOf
+
+func (i *inheritance) Inheriting() bool { return i.inheriting }
+func (m *Member) Parked() bool          { return m.parked }
+
+const MostPosted = mostPosted
+const PartHeader = partHeader
+
+var PlaceOfLetter = placeOfLetter
+
+const RedriveSuffix = redriveSuffix
+const SecondPart = secondPart

@@ -1,0 +1,114 @@
+package consume
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// group is a consumer with members in one partition. attendance.mu guards it.
+type group struct {
+	attendance *Partition
+	consumer   *consumers.Consumer
+	filters    []string // all members have joined with them
+	members    []*Member
+	told       *Member // has last been told of lost records; nil: nobody
+	ended      bool
+	timer      *time.Timer // ends a reservation, or calls pumpLocked when a queue has to do something by itself
+
+	// With positions:
+	owner    *Member   // reads the partition; nil: nobody
+	reserved string    // only the member with this name may get the partition; "": any
+	recalled bool      // the owner has to return it
+	granting bool      // the owner does not know yet that it is one
+	grants   uint64    // how often the partition has got an owner
+	position uint64    // the owner has committed it; it may not be replicated yet
+	stalled  time.Time // since then, the owner has had records and finished none; zero: it makes progress
+
+	// A queue:
+	queue   *consumers.Queue
+	pumping bool // a goroutine runs pump
+	again   bool // it has to look again
+	hungry  bool // it has ended, and waits for later records
+	burying bool // a goroutine publishes dead letters
+}
+
+// groupLocked returns the group of a consumer. It makes one if no member was connected.
+func (a *Partition) groupLocked(c *consumers.Consumer) *group {
+	if g := a.groups[c.Name]; g != nil {
+		return g
+	}
+	if a.groups == nil {
+		a.groups = make(map[string]*group)
+	}
+	g := &group{attendance: a, consumer: c, filters: c.Config.Filters, position: c.Floor}
+	a.groups[c.Name] = g
+	return g
+}
+
+// afterLocked has do called, with attendance.mu, when the state has all commands so far, unless the group has ended by then.
+func (g *group) afterLocked(do func()) {
+	a := g.attendance
+	a.after = append(a.after, func() {
+		if !g.ended {
+			do()
+		}
+	})
+	a.flushLocked()
+}
+
+// checkFiltersLocked ends the group if the consumer has got other filters than its members have the right to. They join again, or are refused.
+func (g *group) checkFiltersLocked() {
+	if !g.ended && !slices.Equal(g.filters, g.consumer.Config.Filters) {
+		g.endLocked(filterChanged(g.consumer.Name))
+	}
+}
+
+func filterChanged(consumer string) error {
+	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q has got another filter: consume again", consumer)}
+}
+
+// endLocked ends all members of the group with err.
+func (g *group) endLocked(err error) {
+	members := g.members
+	g.members, g.owner = nil, nil
+	for _, m := range members {
+		m.gone = true
+		m.Client.Evict(err)
+	}
+	g.closeLocked()
+}
+
+// closeUnusedLocked forgets the group if it has no members left, and no dead letters to publish.
+func (g *group) closeUnusedLocked() {
+	if len(g.members) == 0 && !g.burying && !g.ended {
+		g.closeLocked()
+	}
+}
+
+// closeLocked forgets the group, which has no members left.
+func (g *group) closeLocked() {
+	g.ended = true
+	g.setHungry(false)
+	if g.timer != nil {
+		g.timer.Stop()
+	}
+	if g.attendance.groups[g.consumer.Name] == g {
+		delete(g.attendance.groups, g.consumer.Name)
+	}
+}
+
+func (g *group) setHungry(hungry bool) {
+	if g.hungry == hungry {
+		return
+	}
+	g.hungry = hungry
+	if hungry {
+		g.attendance.hungry.Add(1)
+	} else {
+		g.attendance.hungry.Add(-1)
+	}
+}

@@ -1,0 +1,79 @@
+package consume
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// inheritance is how a partition that a stream has got later takes over the stream's consumers. attendance.mu guards it.
+//
+// Each partition has its own state of a consumer. Usually a member makes it when it joins. But perhaps no member of the consumer runs when the
+// stream gets the partition. The next one may ask to begin with new records only, and would miss what was published there meanwhile. So the
+// first leader of the partition makes all consumers that partition 0 has, and they begin with the first record.
+type inheritance struct {
+	open       bool // the partition's log can be written
+	inheriting bool // the partition may lack consumers of the stream, so no member makes one
+	asking     bool // a goroutine runs inherit
+}
+
+// Opened is called when the partition's log can be written.
+func (a *Partition) Opened() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.open = true
+	a.inheritLocked()
+}
+
+// inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has changed its partitions.
+func (a *Partition) inheritLocked() {
+	a.inheriting = a.leads && a.part.Number > 0 && a.part.Stream().MapVersion > 1 && !a.state.Used()
+	if a.inheriting && a.open && !a.asking {
+		a.asking = a.consumers.Requests.Go(a.inherit)
+	}
+}
+
+// The wait before partition 0 is asked again doubles each time.
+const (
+	firstInheritPause = 20 * time.Millisecond
+	lastInheritPause  = time.Second
+)
+
+// inherit takes over the consumers as soon as the leader of partition 0 answers.
+func (a *Partition) inherit() {
+	for pause := firstInheritPause; ; pause = min(2*pause, lastInheritPause) {
+		err := a.inheritNow()
+		a.mu.Lock()
+		if err == nil || !a.inheriting || a.part.Gone.Load() { // another node may lead now
+			a.inheriting, a.asking = false, false
+			a.mu.Unlock()
+			return
+		}
+		a.mu.Unlock()
+		a.consumers.Log.Debug("the consumers of a stream are not known in a new partition yet", zap.String("stream", a.part.Stream().Name),
+			zap.Uint32("partition", a.part.Number), zap.Error(err))
+		if !a.consumers.Pause(pause) {
+			return
+		}
+	}
+}
+
+func (a *Partition) inheritNow() error {
+	ctx, cancel := context.WithTimeout(a.consumers.Ctx, peer.StatusTime)
+	defer cancel()
+	var found []State
+	st := a.part.Stream()
+	err := a.consumers.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	return a.Command(func(c *consumers.Commands) {
+		for i := range found {
+			c.Configure(found[i].Name, 0, &found[i].Config)
+		}
+	})
+}

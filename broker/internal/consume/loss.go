@@ -1,0 +1,122 @@
+package consume
+
+import (
+	"fmt"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Retention deletes records whether consumers have finished them or not. When a consumer comes to such records, the state counts them, and one
+// member gets OFFSET_RANGE. The state keeps the range until a member confirms that its program knows of it. So a member that ends before
+// that does not take the news with it.
+
+// noteLostLocked counts unfinished records of a consumer that retention has deleted. They lie in r. The caller finishes them.
+func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, count uint64) {
+	if count == 0 {
+		return
+	}
+	a.consumers.Log.Warn("retention has deleted records that a consumer had not finished", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
+		zap.Uint32("partition", a.part.Number), zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
+	if a.consumers.AllRead(cluster.FormatLosses) == nil {
+		a.commands.Lost(c.ID, r, count)
+	}
+}
+
+// noteToldLocked notes that somebody knows of the lost records below an offset.
+func (a *Partition) noteToldLocked(id, below uint64) {
+	if a.consumers.AllRead(cluster.FormatLosses) == nil {
+		a.commands.Told(id, below)
+	}
+}
+
+// Lose gives up the deleted records of r, while the member owns the partition. It returns the error that tells the client, or nil.
+func (m *Member) Lose(r consumers.Range) *wire.Error {
+	a := m.of
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	g := m.group
+	lost, count := consumers.Sum(g.consumer.Left(max(r.Start, g.position), r.End))
+	if m.gone || count == 0 {
+		return nil
+	}
+	a.commands.Done(g.consumer.ID, lost)
+	a.noteLostLocked(g.consumer, lost, count)
+	defer a.flushLocked()
+	return g.noticeLocked(m, lost)
+}
+
+// loseDeletedLocked has a queue give up the records below the start of the log. It must have a member.
+func (g *group) loseDeletedLocked() {
+	a := g.attendance
+	deleted := consumers.Range{End: uint64(a.part.Raft.LogStart())}
+	lost, count := consumers.Sum(g.queue.Left(deleted))
+	g.queue.Pass(deleted, &a.commands)
+	if count > 0 {
+		a.noteLostLocked(g.consumer, lost, count)
+		m := g.listenerLocked()
+		m.Client.Warn(g.noticeLocked(m, lost))
+	}
+}
+
+// retellLocked tells a member of lost records that no program knows of, unless one that was told is still there.
+func (g *group) retellLocked() {
+	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
+		m := g.listenerLocked()
+		m.Client.Warn(g.noticeLocked(m, g.consumer.Untold))
+		g.attendance.flushLocked()
+	}
+}
+
+// listenerLocked returns the member that learns of records that cannot be read: if possible, the one that gets the next record.
+func (g *group) listenerLocked() *Member {
+	if g.queue == nil {
+		return g.owner
+	}
+	if w := g.queue.Turn(nowMs()); w != nil {
+		return g.memberOf(w)
+	}
+	return g.members[0]
+}
+
+// noticeLocked returns the error that tells a member of lost records. The caller sends it.
+func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
+	a := g.attendance
+	if g.told = m; !m.Notices {
+		g.notedLocked(m, lost.End)
+	}
+	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had finished them", a.part.Stream().Name, a.part.Number,
+		lost.Start, lost.End-1, g.consumer.Name)
+	if !base.CoversAll(a.part.Stream(), g.filters) {
+		message += " (some may not match its filter)"
+	}
+	return &wire.Error{Code: wire.CodeOffsetRange, Value: lost.End, Message: message}
+}
+
+// notedLocked takes a member's word that its program knows of the lost records below an offset.
+func (g *group) notedLocked(m *Member, below uint64) {
+	if g.told == m {
+		g.attendance.noteToldLocked(g.consumer.ID, below)
+	}
+}
+
+// noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants. Otherwise they would count as
+// lost when retention deletes them.
+func (g *group) noteSkippedLocked() {
+	out := &g.attendance.commands
+	if g.queue != nil {
+		g.queue.NoteSkipped(out)
+		return
+	}
+	if m := g.owner; m != nil && !g.granting {
+		skipped, finished := m.Skipped.Load(), g.finishedLocked() // before sent, which its loop raises first
+		if m.Sent.Load() <= finished && skipped > finished {
+			out.Done(g.consumer.ID, consumers.Range{End: skipped})
+		}
+	}
+}

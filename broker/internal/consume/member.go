@@ -1,0 +1,316 @@
+package consume
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Client is the client of a member. Any goroutine calls its methods, some with attendance.mu. They do not block, and the client gets
+// their messages in the order of the calls.
+type Client interface {
+	// Deliver sends one or more DELIVER frames of a queue, and takes over frames. The client then calls member.delivered.
+	Deliver(frames []byte, records uint64)
+	// Settled says how many of the member's answers are replicated.
+	Settled(count uint64)
+	// Grant gives the partition to the member, from an offset on.
+	Grant(at uint64)
+	// Recall asks for the partition. The client then calls member.returned.
+	Recall()
+	// Warn sends an error after which the member goes on.
+	Warn(err *wire.Error)
+	// Evict ends the member.
+	Evict(err error)
+}
+
+// Member is a client's part in a consumer, in one partition.
+type Member struct {
+	// The client sets these before it joins. They never change.
+	Client     Client
+	Name       string
+	Filters    []string
+	Corr       uint32 // of its DELIVER frames
+	FrameLimit int
+	Notices    bool // the client has wire.FeatureNotices
+
+	// The client raises these while it reads a partition that it owns.
+	Sent    atomic.Uint64 // the member has got all records below this offset
+	Skipped atomic.Uint64 // from sent to this offset, the member wants no record
+
+	of *Partition // its mu guards the fields below
+
+	group    *group
+	gone     bool // the group has ended the member
+	received uint64
+	had      uint64 // with positions: before it joined again, it may have got the records below this offset
+	settling bool   // it stands in attendance.settling
+	worker   consumers.Worker
+	budget   int64 // credit of a queue's worker, less the frames that are on their way to the client
+	posted   int   // bytes of the frames that are on their way to the client
+	parked   bool  // its client has to read first
+}
+
+// Prepare decides whether a client can use a consumer as it asks. If q has no settings, it gets those of the consumer. Unless ready is true,
+// configure has to run before join. ByRules says that clients may have different rights.
+func (a *Partition) Prepare(q *wire.Consume, byRules bool) (ready bool, err error) {
+	if err := a.part.CheckLeads(); err != nil {
+		return false, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c, dead := a.state.Consumer(q.Consumer), q.Config.DeadLetter
+	if c != nil {
+		keepSettings(&q.Config, &c.Config)
+	}
+	switch other := a.otherFilterLocked(q); {
+	case c != nil && c.Config.Kind != q.Config.Kind:
+		return false, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[c.Config.Kind])}
+	case other != nil:
+		return false, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)}
+	case q.Config.DeadLetter != dead && byRules && !base.CoversFilters(c.Config.Filters, q.Config.Filters):
+		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
+		return false, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)}
+	case c != nil && c.Config.DeadLetter == q.Config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again
+	case dead != "" && a.consumers.Catalog.State().StreamOf(dead) == nil:
+		return false, &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
+			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
+	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
+		return false, &raft.NotLeaderError{Group: a.part.Group}
+	}
+	return c != nil && sameConfig(&c.Config, &q.Config), nil
+}
+
+// Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before.
+func (a *Partition) Join(m *Member, q *wire.Consume) (lost bool, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	m.of, m.budget = a, int64(q.Credit)
+	c := a.state.Consumer(q.Consumer)
+	switch {
+	case !a.leads || a.part.Gone.Load():
+		err = &raft.NotLeaderError{Group: a.part.Group}
+	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
+		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
+	case !slices.Equal(c.Config.Filters, m.Filters):
+		err = filterChanged(c.Name)
+	}
+	if m.gone = err != nil; m.gone {
+		return false, err
+	}
+	if g := a.groups[c.Name]; g != nil {
+		g.checkFiltersLocked()
+	}
+	g := a.groupLocked(c)
+	m.group = g
+	i := slices.IndexFunc(g.members, func(other *Member) bool { return other.Name == m.Name })
+	g.members = append(g.members, m)
+	if i >= 0 {
+		other := g.members[i]
+		g.leaveLocked(other, true)
+		other.gone = true
+		other.Client.Evict(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another program has joined consumer %q as %q", c.Name, m.Name)})
+	}
+	if c.Config.Kind != wire.KindQueue {
+		return g.joinPositionsLocked(m), nil
+	}
+	m.worker.Max, m.worker.Paused = int(min(q.MaxInFlight, 1<<30)), m.budget <= 0
+	g.joinQueueLocked(m)
+	return false, nil
+}
+
+// Leave ends the member. lost: its connection has ended, or it was silent for too long.
+func (m *Member) Leave(lost bool) {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	if !m.gone {
+		m.gone = true
+		m.group.leaveLocked(m, lost)
+	}
+}
+
+// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. attendance.flush stores that in the
+// log of the partition, and then calls Client.settled. The error says that the member does not hold the records; it goes on.
+func (m *Member) Acknowledge(c *wire.Consumed) error {
+	a := m.of
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if m.gone { // the error that ends the member is on its way
+		return nil
+	}
+	m.received++
+	held := false
+	switch g := m.group; {
+	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number:
+	case c.Outcome == wire.OutcomeNoted:
+		held = true
+		g.notedLocked(m, c.Offset+c.Count)
+	case g.queue != nil:
+		held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, c, nowMs(), &a.commands)
+		g.pumpLocked()
+		g.buryLocked()
+	default:
+		held = c.Outcome == wire.OutcomeDone && g.commitLocked(m, c.Offset+c.Count)
+	}
+	if !m.settling {
+		m.settling = true
+		a.settling = append(a.settling, m)
+	}
+	a.flushLocked()
+	if held {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeNotHeld, Value: m.received, Message: fmt.Sprintf(
+		"the member does not hold all records from offset %d to %d: it took too long, or has answered them before", c.Offset, c.Offset+c.Count-1)}
+}
+
+// AddCredit takes credit that the client gives.
+func (m *Member) AddCredit(c wire.Credit) {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	m.budget += int64(min(c.Bytes, 1<<62))
+	g := m.group
+	if m.gone || g.queue == nil {
+		return
+	}
+	m.pauseLocked()
+	if c.MaxInFlight > 0 {
+		m.worker.Max = int(min(c.MaxInFlight, 1<<30))
+		m.worker.Ready()
+		g.pumpLocked()
+	}
+	if c.OnDemand {
+		m.worker.Ask(int(min(c.Records, 1<<30)))
+		g.pumpLocked()
+	}
+}
+
+// Delivered says that so many bytes from Client.deliver are with the client. With parked, the queue gives the member nothing until a
+// call without it.
+func (m *Member) Delivered(bytes int, parked bool) {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	m.posted -= bytes
+	if m.parked = parked; !m.gone {
+		m.pauseLocked()
+	}
+}
+
+// Returned says that the client has returned the partition.
+func (m *Member) Returned() {
+	m.of.mu.Lock()
+	defer m.of.mu.Unlock()
+	if g := m.group; !m.gone && g.owner == m {
+		g.owner, m.had = nil, 0
+		g.balanceLocked()
+	}
+}
+
+// otherFilterLocked returns a member of the consumer that reads with another filter than q asks for. Each would pass over records that only the
+// other one wants, and a queue would give it records that only the other one may read.
+func (a *Partition) otherFilterLocked(q *wire.Consume) *Member {
+	g := a.groups[q.Consumer]
+	if g == nil {
+		return nil
+	}
+	i := slices.IndexFunc(g.members, func(m *Member) bool { return m.Name != q.Member && !slices.Equal(m.Filters, q.Config.Filters) })
+	if i < 0 {
+		return nil
+	}
+	return g.members[i]
+}
+
+var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "one with positions", wire.KindQueue: "a queue"}
+
+// Consumable returns the partition of a CONSUME, if the consumer makes sense there.
+func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
+	if err := wire.ValidConsumerName(q.Consumer); err != nil {
+		return nil, err
+	}
+	for _, f := range q.Config.Filters {
+		if err := wire.ValidFilter(f); err != nil {
+			return nil, err
+		}
+	}
+	p, err := cs.replicas.Find(q.Stream, q.Partition)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return base.Overlaps(p.Stream(), f) }) {
+		return nil, &wire.Error{Code: wire.CodeSubjectMismatch, Message: fmt.Sprintf(
+			"stream %q captures nothing that consumer %q wants (%q)", p.Stream().Name, q.Consumer, q.Config.Filters)}
+	}
+	dead := q.Config.DeadLetter
+	if dead == "" {
+		return p, nil
+	}
+	if err := wire.ValidSubject(dead); err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(q.Config.Filters, func(f string) bool { return wire.Match(f, dead) }); i >= 0 {
+		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+			"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", dead, q.Config.Filters[i])}
+	}
+	return p, nil
+}
+
+// keepSettings gives a consumer that exists its own settings if the client has set none.
+func keepSettings(asked, has *wire.ConsumerConfig) {
+	if asked.AckWait == 0 && asked.MaxDeliveries == 0 && len(asked.Backoff) == 0 && asked.DeadLetter == "" && asked.Expire == 0 && asked.Kind == has.Kind {
+		filters := asked.Filters
+		*asked = *has
+		asked.Filters = filters
+	}
+}
+
+func sameConfig(a, b *wire.ConsumerConfig) bool {
+	return a.Kind == b.Kind && slices.Equal(a.Filters, b.Filters) && a.AckWait == b.AckWait && a.MaxDeliveries == b.MaxDeliveries &&
+		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
+}
+
+// Configure makes the consumer, or changes its settings.
+func (a *Partition) Configure(q *wire.Consume) error {
+	at, err := a.part.Resolve(q.Start)
+	if err != nil {
+		return err
+	}
+	return a.Command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &q.Config) })
+}
+
+// leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.
+func (g *group) leaveLocked(m *Member, lost bool) {
+	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
+	if g.queue != nil {
+		g.queue.Leave(&m.worker, lost, nowMs(), &g.attendance.commands)
+	}
+	g.noteSkippedLocked()
+	g.attendance.flushLocked()
+	if g.owner == m {
+		g.owner = nil
+	}
+	switch {
+	case len(g.members) == 0:
+		g.closeUnusedLocked()
+	case g.queue != nil:
+		g.pumpLocked()
+		if g.told == m {
+			g.afterLocked(g.retellLocked)
+		}
+	default:
+		g.balanceLocked()
+	}
+}
+
+func nowMs() int64 { return time.Now().UnixMilli() }
+
+// DefaultSession is how long a member may be silent if it does not say it.
+const DefaultSession = 10 * time.Second

@@ -1,0 +1,162 @@
+package consume
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// joinPositionsLocked adds a member to a consumer with positions. It returns whether the client must forget how far it had read.
+//
+// A member that joins again may continue after the last record that its program got, but only if no other member has had the partition since.
+// That one may have repeated older records, and then the later ones have to follow once more.
+func (g *group) joinPositionsLocked(m *Member) (lost bool) {
+	g.awaitHolderLocked()
+	g.balanceLocked()
+	a := g.attendance
+	if !m.Notices {
+		return false
+	}
+	if g.owner == m && a.notesHolders() && g.consumer.Holder() == m.Name {
+		m.had = uint64(a.part.Raft.HighWatermark())
+		return false
+	}
+	return true
+}
+
+// notesHolders reports whether every leader of the partition notes who gets it. All versions can read these notes.
+func (a *Partition) notesHolders() bool {
+	return a.consumers.Catalog.State().AllRead(cluster.FormatHolders) == nil
+}
+
+// grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when the commits of the
+// earlier owner have arrived.
+func (g *group) grantLocked(m *Member) {
+	g.owner, g.recalled, g.granting, g.stalled = m, false, true, time.Time{}
+	g.grants++
+	grant := g.grants
+	if a := g.attendance; a.notesHolders() {
+		a.commands.Grant(g.consumer.ID, m.Name)
+	}
+	g.afterLocked(func() {
+		if g.grants != grant || g.owner != m {
+			return
+		}
+		at := g.finishedLocked()
+		g.position, g.granting, g.told = at, false, nil
+		g.retellLocked()
+		m.Client.Grant(at)
+		g.balanceLocked()
+	})
+}
+
+// finishedLocked returns the offset below which the consumer needs no record.
+func (g *group) finishedLocked() uint64 { return max(g.position, g.consumer.Floor) }
+
+// balanceLocked gives the partition to the member that should have it. If another one has it, that one has to return it first.
+func (g *group) balanceLocked() {
+	if len(g.members) == 0 || g.ended {
+		return
+	}
+	best := g.nextOwnerLocked()
+	switch {
+	case best == nil:
+	case g.owner == nil:
+		g.grantLocked(best)
+	case g.owner != best && !g.recalled && !g.granting:
+		g.recalled = true
+		if a := g.attendance; a.notesHolders() { // a new leader must not reserve the partition for a member that has to return it
+			a.commands.Grant(g.consumer.ID, "")
+			a.flushLocked()
+		}
+		g.owner.Client.Recall()
+	}
+}
+
+// Balance looks whether the partition should move.
+func (m *Member) Balance() {
+	a := m.of
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !m.gone && m.group.queue == nil {
+		m.group.balanceLocked()
+	}
+}
+
+// commitLocked notes that the member has finished with all records below to.
+func (g *group) commitLocked(m *Member, to uint64) bool {
+	if g.owner != m || to < g.position || to > max(m.Sent.Load(), m.had) {
+		return false
+	}
+	if to > g.position {
+		g.position, g.stalled = to, time.Time{}
+		g.attendance.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
+	}
+	return true
+}
+
+// owners remembers who owns the partitions of consumers with several members: the partitions of one stream ask one after the other.
+type owners struct {
+	mu    sync.Mutex
+	known map[string]*owned // by the name of the consumer
+}
+
+// owned is who owns the partitions of one consumer.
+type owned struct {
+	catalog *cluster.State
+	members string
+	filters string
+	by      map[replica.Key]string // the member's name
+}
+
+// mostOwned bounds the consumers that owners remembers.
+const mostOwned = 1024
+
+// of returns the member that should own the partition of the group.
+func (o *owners) of(g *group) *Member {
+	if len(g.members) == 1 {
+		return g.members[0]
+	}
+	names := make([]string, len(g.members))
+	for i, m := range g.members {
+		names[i] = m.Name
+	}
+	slices.Sort(names)
+	a := g.attendance
+	catalog, members, filters := a.consumers.Catalog.State(), strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	k := o.known[g.consumer.Name]
+	if k == nil || k.catalog != catalog || k.members != members || k.filters != filters {
+		k = &owned{catalog, members, filters, make(map[replica.Key]string)}
+		var parts []wire.PartitionRef
+		for _, st := range catalog.Living() {
+			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return base.Overlaps(st, f) }) {
+				for i := range st.Partitions {
+					parts = append(parts, wire.PartitionRef{Stream: st.ID, Partition: uint32(i)})
+				}
+			}
+		}
+		for i, owner := range consumers.Owners(names, parts) {
+			k.by[replica.Key{Stream: parts[i].Stream, Number: parts[i].Partition}] = names[owner]
+		}
+		if o.known == nil || len(o.known) >= mostOwned {
+			o.known = make(map[string]*owned)
+		}
+		o.known[g.consumer.Name] = k
+	}
+	name := k.by[replica.Key{Stream: a.part.Stream().ID, Number: a.part.Number}]
+	for _, m := range g.members {
+		if m.Name == name {
+			return m
+		}
+	}
+	return g.members[0] // this node does not know of a change of the stream yet
+}

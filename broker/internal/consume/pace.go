@@ -1,0 +1,88 @@
+package consume
+
+import (
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+)
+
+// pace measures how fast the consumers of one partition finish records. It is safe for concurrent use.
+type pace struct {
+	mu      sync.Mutex
+	samples []paceSample // the oldest first
+}
+
+// paceSample has the counters of the consumers at one time.
+type paceSample struct {
+	at        time.Time
+	consumers map[uint64]consumerSample // by id; only on the leader
+}
+
+type consumerSample struct {
+	finished uint64    // records
+	moved    time.Time // time of the latest sample in which it had finished more, or all
+}
+
+// SamplePace notes how far the consumers are. The node calls it whenever it samples the traffic of the partition.
+func (a *Partition) SamplePace(now time.Time) {
+	var all []State
+	if !a.part.Gone.Load() && a.part.Raft.IsLeader() && a.Any() {
+		all = a.States("")
+	}
+	a.pace.sample(now, all)
+}
+
+// sample adds a sample, and drops the oldest.
+func (p *pace) sample(now time.Time, all []State) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	next := paceSample{at: now}
+	if len(all) > 0 {
+		next.consumers = make(map[uint64]consumerSample, len(all))
+	}
+	for i := range all {
+		c := &all[i]
+		one, known := p.lastLocked(c.ID)
+		if finished := c.Floor + c.Above; !known || finished != one.finished || c.Unfinished() == 0 {
+			one = consumerSample{finished, now}
+		}
+		next.consumers[c.ID] = one
+	}
+	if len(p.samples) == replica.TrafficSamples {
+		p.samples = append(p.samples[:0], p.samples[1:]...)
+	}
+	p.samples = append(p.samples, next)
+}
+
+// lastLocked returns the latest sample of a consumer.
+func (p *pace) lastLocked(id uint64) (s consumerSample, known bool) {
+	if len(p.samples) > 0 {
+		s, known = p.samples[len(p.samples)-1].consumers[id]
+	}
+	return s, known
+}
+
+// addProgress sets the speed and the idle time of consumers whose unfinished records have been counted.
+func (p *pace) addProgress(all []State, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range all {
+		c := &all[i]
+		finished := c.Floor + c.Above
+		for _, s := range p.samples {
+			if old, known := s.consumers[c.ID]; known {
+				c.Speed = float64(finished-min(finished, old.finished)) / replica.RateSeconds(s.at, now)
+				break
+			}
+		}
+		last, known := p.lastLocked(c.ID)
+		if !known || last.finished != finished || c.Left == 0 {
+			continue
+		}
+		c.Idle = now.Sub(last.moved)
+		if c.Oldest != 0 { // until that record came, its filters may have left out all records
+			c.Idle = max(min(c.Idle, now.Sub(time.UnixMilli(c.Oldest))), 0)
+		}
+	}
+}

@@ -1,0 +1,230 @@
+package consume
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Partition is the consumers of one partition. Every replica has their state, which it gets through Raft. Only the leader has groups: the
+// members that are connected, and what they do.
+//
+// Loops and other goroutines call it. It never blocks, and calls nothing that may need mu while it holds mu.
+type Partition struct {
+	consumers *Consumers
+	part      *replica.Partition
+
+	hungry atomic.Int32 // queues that wait for later records
+	waking atomic.Bool  // a goroutine is about to wake them
+
+	counts counts
+	pace   pace
+
+	redriving sync.Mutex // held while dead letters in this partition are published again; taken before mu
+
+	mu       sync.Mutex
+	state    consumers.State
+	leads    bool
+	groups   map[string]*group // by the name of the consumer
+	commands consumers.Commands
+	settling []*Member      // have sent CONSUMED frames to which the commands belong
+	waiting  []chan<- error // wait until the commands are replicated
+	after    []func()       // are called then, with mu
+	flushing bool
+	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
+	earlier  earlierHolders
+
+	inheritance
+}
+
+// Attach returns the consumers of a partition that is being opened.
+func (cs *Consumers) Attach(p *replica.Partition) replica.Attachment {
+	return &Partition{consumers: cs, part: p}
+}
+
+// Of returns the consumers of a partition.
+func Of(p *replica.Partition) *Partition { return p.Attached.(*Partition) }
+
+// Apply implements raft.Attachment.
+func (a *Partition) Apply(data []byte) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state.Apply(data)
+}
+
+// Snapshot implements raft.Attachment.
+func (a *Partition) Snapshot() []byte {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state.Snapshot()
+}
+
+// Restore implements raft.Attachment.
+func (a *Partition) Restore(data []byte) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.state.Restore(data)
+}
+
+// Lead is called when this node begins to lead the partition, and when it stops.
+func (a *Partition) Lead(leads bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.leads = leads
+	if leads {
+		a.earlier = holdersOf(&a.state)
+	} else {
+		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
+	}
+	a.inheritLocked()
+}
+
+// resetLocked ends all members with err. What they had not settled comes again.
+func (a *Partition) resetLocked(err error) {
+	for _, g := range a.groups {
+		g.endLocked(err)
+	}
+	for _, w := range a.waiting {
+		w <- err
+	}
+	a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
+}
+
+// flushLocked has the commands go to Raft. While an entry is under way, the next one gathers.
+func (a *Partition) flushLocked() {
+	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after) > 0 {
+		a.flushing = a.consumers.Requests.Go(a.flush)
+	}
+}
+
+// settlement is how many CONSUMED frames of a member the commands of one entry cover.
+type settlement struct {
+	member *Member
+	count  uint64
+}
+
+func (a *Partition) flush() {
+	var answers []settlement
+	for {
+		a.mu.Lock()
+		entries, waiting, after := a.commands.Entries(), a.waiting, a.after
+		answers = answers[:0]
+		for _, m := range a.settling {
+			m.settling = false
+			answers = append(answers, settlement{m, m.received})
+		}
+		a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
+		a.flushing = len(entries)+len(answers)+len(waiting)+len(after) > 0
+		done := !a.flushing
+		a.mu.Unlock()
+		if done {
+			return
+		}
+		var err error
+		for i := 0; i < len(entries) && err == nil; i++ {
+			err = a.part.Raft.Control(entries[i])
+		}
+		for _, w := range waiting {
+			w <- err
+		}
+		if err != nil {
+			a.failed(err)
+			continue
+		}
+		for _, s := range answers {
+			s.member.Client.Settled(s.count)
+		}
+		a.mu.Lock()
+		for _, do := range after {
+			do()
+		}
+		a.mu.Unlock()
+	}
+}
+
+// failed ends all members after their commands were not replicated, as the groups have gone on without them.
+func (a *Partition) failed(err error) {
+	if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrUnknownOutcome) && !errors.Is(err, raft.ErrClosed) {
+		a.consumers.Log.Error("what consumers have done could not be stored", zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Error(err))
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.resetLocked(err)
+}
+
+// Command replicates commands, and returns when they are applied. It must not be called on a loop.
+func (a *Partition) Command(add func(*consumers.Commands)) error {
+	done := make(chan error, 1)
+	a.mu.Lock()
+	if !a.leads {
+		a.mu.Unlock()
+		return &raft.NotLeaderError{Group: a.part.Group, Leader: a.part.Raft.Group().Leader()}
+	}
+	add(&a.commands)
+	a.waiting = append(a.waiting, done)
+	a.flushLocked()
+	flushing := a.flushing
+	a.mu.Unlock()
+	if !flushing {
+		return base.ErrDraining
+	}
+	return <-done
+}
+
+// Advanced wakes the queues that wait for later records. The goroutine of the state machine calls it after each commit.
+func (a *Partition) Advanced() {
+	if a.hungry.Load() > 0 && a.waking.CompareAndSwap(false, true) {
+		a.consumers.Requests.Go(func() {
+			a.waking.Store(false)
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			for _, g := range a.groups {
+				if g.hungry {
+					g.pumpLocked()
+				}
+			}
+		})
+	}
+}
+
+// ExpireConsumers removes the consumers that had no members for as long as they say. After a change of the leader, the time begins anew.
+func (cs *Consumers) ExpireConsumers(now time.Time) {
+	for _, p := range cs.replicas.Partitions.All() {
+		Of(p).expire(now)
+	}
+}
+
+func (a *Partition) expire(now time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.leads {
+		a.unused = nil
+		return
+	}
+	unused := make(map[uint64]time.Time)
+	for _, c := range a.state.Consumers() {
+		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
+			g.noteSkippedLocked()
+		}
+		if c.Config.Expire == 0 || a.groups[c.Name] != nil {
+			continue
+		}
+		since, known := a.unused[c.ID]
+		if !known {
+			since = now
+		}
+		if unused[c.ID] = since; now.Sub(since) >= c.Config.Expire {
+			a.commands.Remove(c.ID)
+		}
+	}
+	a.unused = unused
+	a.flushLocked()
+}

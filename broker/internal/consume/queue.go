@@ -1,0 +1,338 @@
+package consume
+
+import (
+	"cmp"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// pumpsAtOnce is how many queues may read at the same time. Each takes up to a few MB while it does.
+	pumpsAtOnce = 16
+	// pumpRounds is how many frames a queue may send before others get their turn.
+	pumpRounds = 16
+	// damageRetry is how long a queue waits before it tries again to read records that another replica may have.
+	damageRetry = time.Second
+)
+
+// joinQueueLocked adds a worker to a queue.
+func (g *group) joinQueueLocked(m *Member) {
+	if g.queue == nil {
+		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the older one would come again.
+		g.queue, g.pumping = consumers.NewQueue(g.consumer), true
+		g.afterLocked(func() {
+			g.pumping = false
+			g.retellLocked()
+			g.pumpLocked()
+		})
+	}
+	g.queue.Join(&m.worker)
+	g.pumpLocked()
+	g.buryLocked()
+}
+
+// pumpLocked has a goroutine give out records, if the queue has any. An idle queue has no goroutine.
+func (g *group) pumpLocked() {
+	g.again = true
+	if g.pumping || g.ended {
+		return
+	}
+	g.setHungry(false)
+	g.pumping = g.attendance.consumers.Requests.Go(func() { g.attendance.consumers.pump(g) })
+}
+
+// pump gives out records of a queue, as long as workers have room.
+func (cs *Consumers) pump(g *group) {
+	p := pumps.Get().(*pump)
+	defer pumps.Put(p)
+	for more := true; more; {
+		cs.pumps <- struct{}{}
+		more = p.run(g)
+		<-cs.pumps
+	}
+}
+
+var pumps = sync.Pool{New: func() any { return new(pump) }}
+
+// pump reads records for a queue. It has the buffers that this needs.
+type pump struct {
+	reader  *storage.Reader
+	filters []string // of the consumer
+	records []found
+	stored  int64 // when the node got the records that it looks at, Unix ms
+	now     int64 // records that have expired at this time are left out; 0: none are
+	taken   []consumers.Delivery
+	frameBuilder
+}
+
+// found is a record that a queue wants.
+type found struct{ offset, key uint64 }
+
+// run gives out records for a few rounds. It returns false when the goroutine has to end.
+func (p *pump) run(g *group) (more bool) {
+	a := g.attendance
+	part := a.part.Raft
+	p.reader = part.Reader(0)
+	p.now = a.part.GapsBy()
+	defer func() { p.reader.Close(); p.reader = nil }()
+	for range pumpRounds {
+		a.mu.Lock()
+		from, ok := p.nextLocked(g)
+		a.mu.Unlock()
+		if !ok {
+			return false
+		}
+		p.reader.Seek(storage.Offset(from))
+		entries, err := p.reader.Next(part.HighWatermark(), replica.ChunkBytes)
+		end := uint64(p.reader.Position())
+		if err == nil && end <= from {
+			err = errNothing
+		}
+		if err == nil {
+			err = p.look(entries, from)
+		}
+		if err != nil {
+			if !g.unreadable(err) {
+				return false
+			}
+			continue
+		}
+		p.giveOut(g, from, end, entries)
+	}
+	return true
+}
+
+// errNothing stands for a read below the high watermark that did not get on. That should not happen; the queue tries again later, and does not spin.
+var errNothing = errors.New("there are no records below the high watermark")
+
+// nextLocked returns where to read next. If there is nothing to give out, it notes what will wake the queue, and ends the pump.
+func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
+	a := g.attendance
+	for g.checkFiltersLocked(); !g.ended; {
+		g.again = false
+		now := nowMs()
+		g.queue.Expire(now, &a.commands)
+		g.buryLocked()
+		a.flushLocked()
+		from, ok := g.queue.Next(now)
+		if ok && from < uint64(a.part.Raft.LogStart()) {
+			g.loseDeletedLocked()
+			continue
+		}
+		if ok && from < uint64(a.part.Raft.HighWatermark()) {
+			p.filters = g.filters
+			return from, true
+		}
+		// advanced looks at hungry after the high watermark has risen, so the watermark is read again after hungry is set.
+		g.setHungry(ok)
+		if ok && from < uint64(a.part.Raft.HighWatermark()) || g.again {
+			g.setHungry(false)
+			continue
+		}
+		if wake := g.queue.Wake(); wake != 0 {
+			g.wakeAfter(time.Duration(max(wake-now, 1)) * time.Millisecond)
+		}
+		break
+	}
+	g.pumping = false
+	return 0, false
+}
+
+// wakeAfter has the queue look again after some time.
+func (g *group) wakeAfter(wait time.Duration) {
+	if g.timer != nil {
+		g.timer.Reset(wait)
+		return
+	}
+	g.timer = time.AfterFunc(wait, func() {
+		g.attendance.mu.Lock()
+		defer g.attendance.mu.Unlock()
+		g.pumpLocked()
+	})
+}
+
+// look finds the records from offset from on that the queue wants.
+func (p *pump) look(entries []storage.Entry, from uint64) error {
+	p.records = p.records[:0]
+	for _, e := range entries {
+		p.stored = e.Time
+		baseOffset := uint64(e.Base)
+		for rest := raft.Batches(e); len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil {
+				return err
+			}
+			rest = rest[len(b.Bytes):]
+			end := baseOffset + uint64(b.Span)
+			if end > from && (b.Mixed() || base.Matches(p.filters, b.Subject)) {
+				if err := p.lookInto(&b, baseOffset, from); err != nil {
+					return err
+				}
+			}
+			baseOffset = end
+		}
+	}
+	return nil
+}
+
+func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
+	raw, err := p.open(b)
+	if err != nil {
+		return err
+	}
+	it := b.Iterate(raw)
+	for rec := (wire.Record{}); it.Next(&rec); {
+		offset := baseOffset + uint64(rec.OffsetDelta)
+		if offset < from || b.Mixed() && !base.Matches(p.filters, rec.Subject) || p.now != 0 && rec.Expired(p.stored, p.now) {
+			continue
+		}
+		key := uint64(0)
+		if len(rec.Key) > 0 {
+			key = max(maphash.Bytes(replica.KeySeed, rec.Key), 1)
+		}
+		p.records = append(p.records, found{offset, key})
+	}
+	return it.Err()
+}
+
+// giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
+func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
+	a := g.attendance
+	p.offer(g, end)
+	header := wire.RecordsHeader{Stream: a.part.Stream().ID, Partition: a.part.Number,
+		LogStart: uint64(a.part.Raft.LogStart()), HighWatermark: uint64(a.part.Raft.HighWatermark())}
+	for {
+		m := p.take(g, consumers.Range{Start: from, End: end})
+		if m == nil {
+			return
+		}
+		// Without the lock: loops wait for it.
+		frame, err := p.build((*replica.Frames.Get().(*[]byte))[:0], m, &header, p.taken, entries)
+		a.mu.Lock()
+		switch {
+		case m.gone:
+		case err != nil:
+			a.consumers.Log.Error("records of a queue cannot be sent", zap.String("stream", a.part.Stream().Name), zap.Error(err))
+			m.gone = true
+			g.leaveLocked(m, true)
+			m.Client.Evict(err)
+		default:
+			m.budget -= int64(len(frame))
+			m.posted += len(frame)
+			m.pauseLocked()
+		}
+		a.mu.Unlock()
+		if err == nil {
+			m.Client.Deliver(frame, uint64(len(p.taken)))
+		}
+	}
+}
+
+// offer tells the queue of the records that look has found.
+func (p *pump) offer(g *group, end uint64) {
+	a := g.attendance
+	now := nowMs()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if g.ended {
+		return
+	}
+	for _, r := range p.records {
+		if !g.queue.Offer(r.offset, r.key, now) {
+			end = r.offset + 1
+			break
+		}
+	}
+	g.queue.Skip(end, &a.commands)
+}
+
+// take gives records of r to a worker, in taken. It returns nil if there are none, or if no worker has room.
+func (p *pump) take(g *group, r consumers.Range) *Member {
+	g.attendance.mu.Lock()
+	defer g.attendance.mu.Unlock()
+	if g.ended {
+		return nil
+	}
+	g.queue.Exist(r, func(offset uint64) bool {
+		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
+		return found
+	}, &g.attendance.commands)
+	var w *consumers.Worker
+	if w, p.taken = g.queue.Take(r, nowMs(), p.taken[:0]); w == nil {
+		return nil
+	}
+	return g.memberOf(w)
+}
+
+func (g *group) memberOf(w *consumers.Worker) *Member {
+	for _, m := range g.members {
+		if &m.worker == w {
+			return m
+		}
+	}
+	panic("broker: a queue gave records to a worker that has left")
+}
+
+// mostPosted is how many bytes of frames may be on their way to a member's client.
+const mostPosted = 2 << 20
+
+// pauseLocked has the queue give the member nothing while it has no credit, or does not read. Only the loop can tell whether it reads, so the
+// queue also waits if it is far ahead of the loop.
+func (m *Member) pauseLocked() {
+	paused := m.budget <= 0 || m.parked || m.posted >= mostPosted
+	if was := m.worker.Paused; was != paused {
+		m.worker.Paused = paused
+		if was {
+			m.group.pumpLocked()
+		}
+	}
+}
+
+// unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
+func (g *group) unreadable(err error) (more bool) {
+	a := g.attendance
+	err = a.consumers.replicas.FindGoodCopy(a.part, err)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var corrupt *storage.CorruptError
+	if g.ended || len(g.members) == 0 { // the next member learns of the error
+		g.pumping = false
+		return false
+	}
+	switch {
+	case errors.Is(err, storage.ErrOutOfRange):
+		g.loseDeletedLocked()
+	case errors.As(err, &corrupt):
+		g.listenerLocked().Client.Warn(a.consumers.replicas.ReadError(a.part, corrupt))
+		a.consumers.Log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
+			zap.Uint32("partition", a.part.Number), zap.Error(err))
+		g.queue.Pass(consumers.Range{Start: uint64(corrupt.Start), End: uint64(corrupt.End)}, &a.commands)
+	case errors.Is(err, storage.ErrClosed):
+		g.endLocked(&raft.NotLeaderError{Group: a.part.Group})
+		g.pumping = false
+		return false
+	default:
+		if elsewhere, ok := errors.AsType[*replica.GoodCopyElsewhereError](err); ok {
+			a.consumers.replicas.YieldDamaged(a.part, elsewhere)
+		}
+		a.consumers.Log.Error("a queue cannot read its records and tries again", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
+			zap.Uint32("partition", a.part.Number), zap.Error(err))
+		g.pumping = false
+		g.wakeAfter(damageRetry)
+		return false
+	}
+	a.flushLocked()
+	return true
+}

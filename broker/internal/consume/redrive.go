@@ -1,0 +1,331 @@
+package consume
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It stands in the partitions
+// with the letters, so it is replicated with them.
+//
+// A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
+// ID, and does not publish it twice.
+const (
+	redriveSuffix = ".redrive"
+	// redriveNotes is how many letters are published before that is noted.
+	redriveNotes = 64
+	// redriveBytes is about how many bytes of records are read at a time.
+	redriveBytes = 1 << 20
+)
+
+// redriveAnswer is what one node says.
+type redriveAnswer struct {
+	admin.Redriven
+	Partitions []uint32 // with dead letters, that the node leads
+	Error      string   `json:",omitempty"` // why it has stopped
+	Code       wire.Code
+	Bits       wire.ErrorBits
+}
+
+// Redrive implements admin.Consumers. The leaders of the partitions with the dead letters do the work, one after the other.
+func (cs *Consumers) Redrive(ctx context.Context, r admin.Redrive) (out admin.Redriven, err error) {
+	state := cs.Catalog.State()
+	if err := state.AllRead(cluster.FormatRedrive); err != nil {
+		return out, err
+	}
+	st := state.StreamOf(r.DeadLetter)
+	if st == nil {
+		return out, cluster.UnknownStream(r.DeadLetter, "does not exist: no stream captures this subject of dead letters")
+	}
+	led := make(map[uint32]bool)
+	for _, server := range cs.peers.Everyone(state) {
+		var did redriveAnswer
+		if failed := cs.peers.Ask(ctx, server, peer.AskRedrive, r, &did); failed != nil {
+			err = errors.Join(err, failed)
+			continue
+		}
+		out.Published += did.Published
+		r.Count -= did.Published
+		for _, l := range did.Letters {
+			out.Add(l)
+		}
+		for _, p := range did.Partitions {
+			led[p] = true
+		}
+		switch {
+		case did.Error != "":
+			return out, &wire.Error{Code: did.Code, Bits: did.Bits, Message: did.Error}
+		case r.Count <= 0 && !r.Check:
+			return out, nil
+		}
+	}
+	if len(led) == len(st.Partitions) {
+		return out, nil // nodes that did not answer lead none of them
+	}
+	return out, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
+		"%d of %d partitions of stream %q, which has the dead letters, do not answer: %v", len(st.Partitions)-len(led), len(st.Partitions), st.Name, err)}
+}
+
+// redriveHere publishes dead letters of the partitions that this node leads.
+func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out redriveAnswer) {
+	left := *r
+	for _, p := range cs.replicas.Partitions.All() {
+		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Raft.IsLeader() {
+			continue
+		}
+		out.Partitions = append(out.Partitions, p.Number)
+		left.Count = r.Count - out.Published
+		if err := Of(p).redrive(ctx, &left, &out.Redriven); err != nil {
+			out.Error, out.Code = err.Error(), wire.CodeInternal
+			if we := base.ToWire(err); we != nil {
+				out.Code, out.Bits = we.Code, we.Bits
+				if we == err {
+					out.Error = we.Message
+				}
+			}
+			out.Error = fmt.Sprintf("stream %q partition %d: %s", p.Stream().Name, p.Number, out.Error)
+			return out
+		}
+	}
+	return out
+}
+
+// redrive publishes dead letters of this partition, and adds what it did to out.
+func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Redriven) error {
+	if !a.redriving.TryLock() {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
+	}
+	defer a.redriving.Unlock()
+	notes := redriveNote{Partition: a, name: r.Consumer + redriveSuffix, check: r.Check, from: uint64(a.part.Raft.LogStart())}
+	if err := notes.begin(r.DeadLetter); err != nil {
+		return err
+	}
+	published := 0
+	reader := a.part.Raft.Reader(storage.Offset(notes.from))
+	defer reader.Close()
+	high := a.part.Raft.HighWatermark()
+	for reader.Position() < high {
+		entries, err := reader.Next(high, redriveBytes)
+		damage, damaged := errors.AsType[*storage.CorruptError](err)
+		switch start := a.part.Raft.Log().Bounds().Start; {
+		case damaged && damage.End > reader.Position():
+			reader.Seek(damage.End)
+			continue
+		case errors.Is(err, storage.ErrOutOfRange) && start > reader.Position(): // retention has deleted them meanwhile
+			reader.Seek(start)
+			continue
+		case err != nil:
+			return err
+		}
+		if len(entries) == 0 {
+			break
+		}
+		for _, e := range entries {
+			letters, err := notes.letters(e, r)
+			if err != nil {
+				return err
+			}
+			for _, l := range letters {
+				switch {
+				case !l.wanted:
+					err = notes.upTo(l.offset)
+					notes.from = l.offset + 1 // it stays
+				case r.Check:
+					out.Add(admin.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
+				case published == r.Count:
+					return notes.upTo(l.offset)
+				default:
+					if err := a.publishAgain(ctx, &l); err != nil {
+						return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
+					}
+					published++
+					out.Published++
+					if published%redriveNotes == 0 {
+						err = notes.upTo(l.offset + 1)
+					}
+				}
+				if err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return notes.upTo(uint64(high))
+}
+
+// letter is a dead letter that was not published again.
+type letter struct {
+	offset          uint64
+	subject, reason string
+	key, batch      []byte // the batch has the record as it was
+	wanted          bool
+}
+
+// letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
+func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *admin.Redrive) (*letter, error) {
+	l, consumer, part := &letter{offset: offset}, "", ""
+	var headers []wire.Header
+	for h := range rec.Headers {
+		switch name := string(h.Name); {
+		case name == "Tidewire-Subject":
+			l.subject = string(h.Value)
+		case name == "Tidewire-Reason":
+			l.reason = string(h.Value)
+		case name == "Tidewire-Consumer":
+			consumer = string(h.Value)
+		case name == partHeader:
+			part = string(h.Value)
+		case !letterHeaders[name]:
+			headers = append(headers, h)
+		}
+	}
+	if consumer != r.Consumer || part == secondPart {
+		return nil, nil
+	}
+	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
+	l.wanted = wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) }) &&
+		strings.Contains(l.reason, r.Reason) && (r.Subject == "" || wire.Match(r.Subject, l.subject))
+	if !l.wanted || r.Check && part == "" {
+		return l, nil
+	}
+	key, value := rec.Key, rec.Value
+	if part != "" {
+		rest, err := secondHalf(p, offset, rec)
+		if l.wanted = rest != nil; !l.wanted {
+			return l, err
+		}
+		value = slices.Concat(value, rest)
+	}
+	if part == firstPacked {
+		packed := unpack(value)
+		if l.wanted = packed != nil; !l.wanted {
+			return l, nil
+		}
+		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
+	}
+	batch, err := batchOf(l.subject, key, value, headers, rec.Time)
+	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
+	return l, nil
+}
+
+// secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
+func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
+	place := placeOfLetter(slices.Collect(first.Headers))
+	reader := p.Raft.Reader(storage.Offset(offset))
+	defer reader.Close()
+	for high := p.Raft.HighWatermark(); value == nil && err == nil && reader.Position() < high; {
+		var entries []storage.Entry
+		if entries, err = reader.Next(high, redriveBytes); len(entries) == 0 {
+			break
+		}
+		for _, e := range entries {
+			err = errors.Join(err, raft.Records(e, func(at storage.Offset, rec *wire.Record) {
+				headers := slices.Collect(rec.Headers)
+				second := slices.ContainsFunc(headers, func(h wire.Header) bool { return string(h.Name) == partHeader && string(h.Value) == secondPart })
+				if value == nil && second && uint64(at) > offset && bytes.Equal(rec.Subject, first.Subject) && placeOfLetter(headers) == place {
+					value = append([]byte{}, rec.Value...)
+				}
+			}))
+		}
+	}
+	return value, err
+}
+
+// unpack returns the first record of a batch; nil if there is none.
+func unpack(batch []byte) *wire.Record {
+	b, err := wire.ParseBatch(batch)
+	if err != nil || b.Verify() != nil {
+		return nil
+	}
+	raw, err := b.Raw(nil)
+	if it, rec := b.Iterate(raw), new(wire.Record); err == nil && it.Next(rec) {
+		return rec
+	}
+	return nil
+}
+
+// publishAgain publishes a letter, unless that was done before.
+func (a *Partition) publishAgain(ctx context.Context, l *letter) error {
+	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d", a.part.Stream().ID, a.part.Number, l.offset))
+	return a.consumers.replicas.PublishOne(ctx, l.subject, l.key, l.batch, id[:])
+}
+
+// redriveNote notes which letters were published again.
+type redriveNote struct {
+	*Partition
+	name  string // of the queue that remembers them
+	check bool   // note nothing
+	from  uint64 // the records from here on are not noted yet
+}
+
+// begin makes the queue that remembers, unless there is one.
+func (n *redriveNote) begin(subject string) error {
+	n.mu.Lock()
+	c, used := n.state.Consumer(n.name), n.groups[n.name] != nil
+	isQueue := c == nil || c.Config.Kind == wire.KindQueue
+	if c != nil {
+		n.from = max(n.from, c.Floor)
+	}
+	n.mu.Unlock()
+	switch {
+	case used:
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: "programs read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
+	case !isQueue:
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer, but the redrive needs a queue of this name: remove the consumer"}
+	case c == nil && !n.check:
+		return n.Command(func(out *consumers.Commands) {
+			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{subject}})
+		})
+	}
+	return nil
+}
+
+// letters returns the letters of an entry that were not published again.
+func (n *redriveNote) letters(e storage.Entry, r *admin.Redrive) (all []letter, err error) {
+	var failed error
+	err = raft.Records(e, func(at storage.Offset, rec *wire.Record) {
+		if offset := uint64(at); failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
+			var l *letter
+			if l, failed = letterOf(n.part, offset, rec, r); l != nil {
+				all = append(all, *l)
+			}
+		}
+	})
+	return all, errors.Join(err, failed)
+}
+
+func (n *redriveNote) published(offset uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	c := n.state.Consumer(n.name)
+	return c != nil && c.Next(offset) != offset
+}
+
+// upTo notes all records below the offset that are not noted yet.
+func (n *redriveNote) upTo(to uint64) error {
+	r := consumers.Range{Start: n.from, End: to}
+	n.from = max(n.from, to)
+	if n.check || r.Start >= r.End {
+		return nil
+	}
+	return n.Command(func(out *consumers.Commands) {
+		if c := n.state.Consumer(n.name); c != nil && c.Next(r.Start) < r.End { // command holds mu
+			out.Done(c.ID, r)
+		}
+	})
+}

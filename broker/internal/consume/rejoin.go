@@ -1,0 +1,63 @@
+package consume
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/consumers"
+)
+
+// After an election, the members of a consumer join the new leader one after the other. If the first one got the partition, it would have to return
+// it a moment later, and a program that commits in batches keeps it for its whole session time. So the partition stays with its last holder until the
+// others have had time to join.
+
+const (
+	// rejoinTime is how long after the first member the others may join.
+	rejoinTime = time.Second
+	// rejoinWithin is how long after an election members are expected to join again.
+	rejoinWithin = DefaultSession
+)
+
+// earlierHolders are the members that had the partition when this node began to lead it.
+type earlierHolders struct {
+	since time.Time
+	names map[uint64]string // by the ID of the consumer; only until its first member joins
+}
+
+func holdersOf(state *consumers.State) earlierHolders {
+	h := earlierHolders{since: time.Now(), names: make(map[uint64]string)}
+	for _, c := range state.Consumers() {
+		if name := c.Holder(); name != "" {
+			h.names[c.ID] = name
+		}
+	}
+	return h
+}
+
+// awaitHolderLocked reserves the partition for its earlier holder, if the first member has just joined a new leader.
+func (g *group) awaitHolderLocked() {
+	earlier := &g.attendance.earlier
+	name := earlier.names[g.consumer.ID]
+	delete(earlier.names, g.consumer.ID)
+	if name == "" || time.Since(earlier.since) > rejoinWithin {
+		return
+	}
+	g.reserved = name
+	g.timer = time.AfterFunc(rejoinTime, func() {
+		g.attendance.mu.Lock()
+		defer g.attendance.mu.Unlock()
+		g.reserved = ""
+		g.balanceLocked()
+	})
+}
+
+// nextOwnerLocked returns the member that should have the partition; nil if it is reserved for one that has not joined.
+func (g *group) nextOwnerLocked() *Member {
+	if g.reserved == "" {
+		return g.attendance.consumers.owners.of(g)
+	}
+	if i := slices.IndexFunc(g.members, func(m *Member) bool { return m.Name == g.reserved }); i >= 0 {
+		return g.members[i]
+	}
+	return nil
+}

@@ -1,0 +1,157 @@
+package consume
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
+const previewBytes = 512 << 20
+
+// change moves or removes a consumer, or rejects one of its records. It notes the effect in s. With c.Check it does only that.
+func (a *Partition) change(s *State, c *admin.ConsumerChange, budget *int64) (err error) {
+	switch {
+	case c.Reject != nil:
+		err = a.reject(s, c, budget)
+	case c.Remove && !c.Check:
+		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
+	case !c.Remove:
+		err = a.seek(s, c, budget)
+	}
+	if err == nil && !c.Check {
+		a.consumers.OnConsumerChange(s.StreamID, s.Name)
+	}
+	return err
+}
+
+// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its
+// members end.
+func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
+	err := a.Command(func(out *consumers.Commands) {
+		if now := a.state.Consumer(name); now != nil {
+			add(now, out)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch g, now := a.groups[name], a.state.Consumer(name); {
+	case g == nil || g.consumer == now:
+	case now == nil: // without RETRIABLE, because its members would make it again
+		g.endLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", name)})
+	default:
+		g.endLocked(consumerMoved(name))
+	}
+	return nil
+}
+
+func consumerMoved(name string) error {
+	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was moved: consume again", name)}
+}
+
+// keepsFinished reports whether a seek to an offset only skips records. After any other seek, all records from that offset on come again.
+func keepsFinished(c *consumers.Consumer, start, to uint64) bool {
+	return c.Config.Kind == wire.KindQueue && to > max(c.Floor, start)
+}
+
+// seek has a consumer go on elsewhere.
+func (a *Partition) seek(s *State, c *admin.ConsumerChange, budget *int64) (err error) {
+	if s.To, err = a.part.Resolve(c.Start); err != nil {
+		return err
+	}
+	var skipped, repeated []consumers.Range
+	look := func(now *consumers.Consumer) (keeps bool) {
+		s.Floor, skipped = now.Floor, now.Left(s.Start, s.To)
+		if keeps = keepsFinished(now, s.Start, s.To); !keeps {
+			repeated = now.Finished(s.To)
+		}
+		return keeps
+	}
+	if c.Check {
+		a.mu.Lock()
+		if now := a.state.Consumer(s.Name); now != nil {
+			look(now)
+		}
+		a.mu.Unlock()
+	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { a.seekLocked(now, s.Start, s.To, look(now)) }); err != nil {
+		return err
+	}
+	var moreSkipped, moreRepeated bool
+	s.Moved = new(admin.Moved)
+	s.Moved.Skipped, moreSkipped = a.countMatching(s.Config.Filters, skipped, budget)
+	s.Moved.Repeated, moreRepeated = a.countMatching(s.Config.Filters, repeated, budget)
+	s.Moved.AtMost = moreSkipped || moreRepeated
+	return nil
+}
+
+// seekLocked adds the commands for a seek. start is that of the log.
+func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bool) {
+	if lost, count := consumers.Sum(c.Left(0, start)); count > 0 { // the count stays, but the operator has chosen the new place
+		a.noteLostLocked(c, lost, count)
+		a.noteToldLocked(c.ID, lost.End)
+	}
+	if !keeps {
+		a.commands.Seek(c.ID, to)
+		return
+	}
+	a.commands.Done(c.ID, consumers.Range{End: to})
+	switch g := a.groups[c.Name]; {
+	case g == nil:
+	case g.queue == nil || g.queue.HeldBelow(to): // its program may not have begun with the record
+		g.endLocked(consumerMoved(c.Name))
+	default:
+		g.queue.Pass(consumers.Range{End: to}, &a.commands)
+		g.pumpLocked()
+	}
+}
+
+// reject makes an unfinished record of a queue a dead letter. If there is no such record, s.Rejected stays nil.
+func (a *Partition) reject(s *State, c *admin.ConsumerChange, budget *int64) error {
+	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
+	one := consumers.Range{Start: d.Offset, End: d.Offset + 1}
+	a.mu.Lock()
+	now := a.state.Consumer(s.Name)
+	open := now != nil && d.Offset < s.High && now.Next(d.Offset) == d.Offset
+	if open {
+		d.Deliveries = now.Deliveries(d.Offset)
+	}
+	a.mu.Unlock()
+	if !open {
+		return nil
+	}
+	rec, err := a.part.Record(d.Offset)
+	if errors.Is(err, storage.ErrOutOfRange) {
+		return nil
+	}
+	if err != nil || rec == nil || !base.Matches(s.Config.Filters, rec.Subject) {
+		return err
+	}
+	if n, _ := a.countMatching(s.Config.Filters, []consumers.Range{one}, budget); n == 0 { // it has expired
+		return nil
+	}
+	s.Rejected = &admin.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}
+	if c.Check {
+		return nil
+	}
+	if err := a.publishDead(s.Name, s.Config.DeadLetter, d); err != nil {
+		return err
+	}
+	if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Done(now.ID, one) }); err != nil {
+		return err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if g := a.groups[s.Name]; g != nil && g.queue != nil {
+		g.queue.Drop(d.Offset, &a.commands)
+		g.pumpLocked()
+	}
+	return nil
+}

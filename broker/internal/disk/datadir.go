@@ -1,0 +1,251 @@
+package disk
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	IdentityFormat = 1
+	IdentityFile   = "node.json"
+	lockFile       = "lock"
+)
+
+// Dir is a data directory whose lock this process holds.
+type Dir struct {
+	Dir  string
+	Fs   storage.FS
+	Root *os.Root // the same directory, for files that package storage does not know
+	lock *os.File
+
+	Minted bool // the identity is new: the directory held no node's data before
+}
+
+// OpenDataDir takes the directory, creates it if necessary, and reads the node's identity. If the directory is empty, join gives the node
+// its identity. Without join the node begins a new cluster.
+func OpenDataDir(dir string, join func() (base.Identity, error)) (_ *Dir, id base.Identity, err error) {
+	abs, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, id, err
+	}
+	fsys, err := storage.OSFS(abs)
+	if err != nil {
+		return nil, id, err // the error names the directory
+	}
+	d := &Dir{Dir: abs, Fs: fsys}
+	defer func() {
+		if err != nil {
+			d.Close()
+		}
+	}()
+	if d.Root, err = os.OpenRoot(abs); err != nil {
+		return nil, id, err
+	}
+	// The node takes an empty directory. One with other files in it belongs to another program.
+	names, err := fsys.List(".")
+	if err != nil {
+		return nil, id, err
+	}
+	known, foreign := false, ""
+	for _, name := range names {
+		switch name {
+		case IdentityFile:
+			known = true
+		case lockFile, IdentityFile + ".new", base.CertsDir, base.CertsDir + ".new", base.CertsDir + ".expired", "lost+found":
+		default:
+			foreign = name
+		}
+	}
+	if !known && foreign != "" {
+		return nil, id, &base.DataDirError{ID: explain.DataDirForeign, Dir: abs, Reason: fmt.Sprintf("holds %q but no %s: it is not a node's, or that file was lost; "+
+			"name an empty directory, or put the file back", foreign, IdentityFile)}
+	}
+	if err := d.acquire(); err != nil {
+		return nil, id, err
+	}
+	if known {
+		id, err = d.readIdentity()
+		return d, id, err
+	}
+	if join != nil {
+		id, err = join()
+	} else {
+		id = NewCluster()
+	}
+	if err == nil {
+		id, err = d.writeIdentity(id)
+	}
+	d.Minted = err == nil
+	return d, id, err
+}
+
+// acquire takes the lock. If another process has it, the error names that process.
+func (d *Dir) acquire() error {
+	f, err := os.OpenFile(filepath.Join(d.Dir, lockFile), os.O_RDWR|os.O_CREATE, 0o640)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	if err := sys.TryLock(f); err != nil {
+		defer f.Close()
+		b := make([]byte, 32)
+		n, _ := f.ReadAt(b, 0)
+		pid, _ := strconv.Atoi(strings.TrimSpace(string(b[:n])))
+		return &base.DataDirError{ID: explain.DataDirInUse, Dir: d.Dir, Pid: pid, Reason: fmt.Sprintf("is in use by process %d: stop that one first, or name another directory", pid)}
+	}
+	d.lock = f
+	if err := f.Truncate(0); err != nil {
+		return err
+	}
+	_, err = f.WriteAt(strconv.AppendInt(nil, int64(os.Getpid()), 10), 0)
+	return err
+}
+
+func (d *Dir) readIdentity() (id base.Identity, err error) {
+	b, err := readAll(d.Fs, IdentityFile)
+	if err != nil {
+		return id, err
+	}
+	refuse := func(format string, args ...any) (base.Identity, error) {
+		return base.Identity{}, &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: IdentityFile + " " + fmt.Sprintf(format, args...)}
+	}
+	if err := json.Unmarshal(b, &id); err != nil {
+		return refuse("does not decode (%v): it is damaged; put it back from a copy", err)
+	}
+	if id.Format > IdentityFormat {
+		_, err := refuse("has format %d, this version reads up to %d: run the version that wrote it", id.Format, IdentityFormat)
+		err.(*base.DataDirError).ID = explain.DataDirVersion
+		return base.Identity{}, err
+	}
+	if n, err := hex.Decode(id.Cluster[:], []byte(id.ClusterHex[:min(len(id.ClusterHex), 32)])); err != nil || n != 16 || len(id.ClusterHex) != 32 ||
+		id.Format < 1 || id.Node == 0 || id.Incarnation == 0 {
+		return refuse("lacks a field or has a bad one: it is damaged; put it back from a copy")
+	}
+	return id, nil
+}
+
+// NewCluster returns the identity of the first node of a new cluster.
+func NewCluster() base.Identity {
+	var cluster [16]byte
+	_, _ = rand.Read(cluster[:]) // never fails: crypto/rand
+	return base.Identity{Format: IdentityFormat, ClusterHex: hex.EncodeToString(cluster[:]), Node: 1, Incarnation: 1}
+}
+
+// writeIdentity stores the identity in the directory, and reads it back.
+func (d *Dir) writeIdentity(id base.Identity) (base.Identity, error) {
+	b, err := json.MarshalIndent(id, "", "  ")
+	if err != nil {
+		return id, err
+	}
+	if err := d.Replace(IdentityFile, append(b, '\n')); err != nil {
+		return id, err
+	}
+	return d.readIdentity()
+}
+
+// Replace stores b in a file, durably. After a crash the file has its old content or b.
+func (d *Dir) Replace(name string, b []byte) error {
+	tmp := name + ".new"
+	if err := d.Fs.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f, err := d.Fs.Create(tmp)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(b, 0)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	if err := d.Fs.Rename(tmp, name); err != nil {
+		return err
+	}
+	return d.Fs.SyncDir(".")
+}
+
+// Path is the full path of a name in the directory, for libraries that open files themselves.
+func (d *Dir) Path(name string) string { return filepath.Join(d.Dir, name) }
+
+// Exists reports whether a file or directory exists. It returns true if that cannot be found out.
+func (d *Dir) Exists(name string) bool {
+	_, err := d.Fs.Size(name)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// Missing is the error for a file or directory that existed before and is gone.
+func (d *Dir) Missing(dir, what string) error {
+	return &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: fmt.Sprintf("%s (%s) is missing, though it held entries: put it back from a copy. "+
+		"Nothing was changed", dir, what)}
+}
+
+func (d *Dir) Close() {
+	if d.lock != nil {
+		_ = d.lock.Close()
+	}
+	if d.Root != nil {
+		_ = d.Root.Close()
+	}
+	_ = d.Fs.Close()
+}
+
+func readAll(fsys storage.FS, name string) ([]byte, error) {
+	f, err := fsys.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	size, err := f.Size()
+	if err != nil {
+		return nil, err
+	}
+	b := make([]byte, min(size, 1<<20))
+	_, err = f.ReadAt(b, 0)
+	return b, err
+}
+
+// RecoveringMark exists while Recover changes a data directory. The node does not start then.
+const RecoveringMark = "recovering"
+
+// RefuseHalfRecovered returns an error if Recover was interrupted.
+func (d *Dir) RefuseHalfRecovered() error {
+	if !d.Exists(RecoveringMark) {
+		return nil
+	}
+	return &base.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: "a recovery was interrupted: run `tidewire cluster recover` again"}
+}
+
+// certsPathFile holds the directory of the certificates with which the node last ran.
+const certsPathFile = "certs.path"
+
+// NeedCerts returns an error if the node ran with certificates before and has none now: without them it would let everybody do everything,
+// only because a flag was forgotten. Config.Insecure allows it.
+func (dk *Disk) NeedCerts() error {
+	b, err := readAll(dk.Data.Fs, certsPathFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	before := strings.TrimSpace(string(b))
+	switch {
+	case dk.Certs != nil:
+		path, err := filepath.Abs(dk.Certs.Path())
+		if err != nil || path == before {
+			return err
+		}
+		return dk.Data.Replace(certsPathFile, []byte(path+"\n"))
+	case before == "" || dk.Config().Insecure:
+		return nil
+	}
+	return &base.ClusterError{Id: explain.CertsForgotten, Err: fmt.Errorf("this node ran with the certificates in %s, and now it has none: name their directory with --certs", before)}
+}

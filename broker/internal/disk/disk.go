@@ -1,0 +1,109 @@
+package disk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Disk is the data directory of a node, and what its logs share.
+type Disk struct {
+	*base.Env
+
+	Data          *Dir
+	Pool          *storage.Pool
+	Hot           *storage.Memory
+	Syncs         *storage.SyncLimit
+	SyncTimes     SyncTimes
+	Budget        *raft.Budget
+	Trusted       atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
+	Space         Space
+	wasFull       bool      // the disk was almost full when lookAtDisk last ran
+	gaveAway      time.Time // when lookAtDisk last handed leaderships to other nodes
+	Stable        *raft.StableStore
+	CatalogLog    *storage.Log
+	catalogSeen   storage.Index // the index that was last noted; only NoteCatalog uses it once that runs
+	CatalogOld    atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
+	catalogStable *raft.CatalogStable
+	OnFull        func(context.Context) // lets other nodes lead; it is called again and again while the disk is almost full
+	ClockDoubt    atomic.Bool           // trusted was nil when keep looked last
+}
+
+// New returns the Disk of a node. It starts nothing.
+func New(env *base.Env) *Disk {
+	dk := &Disk{Env: env}
+	cfg := dk.Config()
+	dk.Syncs, dk.Hot, dk.Budget = storage.NewSyncLimit(concurrentSyncs), storage.NewMemory(cfg.HotMemory), raft.NewBudget(cfg.PublishMemory)
+	return dk
+}
+
+// concurrentSyncs is how many fdatasync run at once. More only make each slower.
+const concurrentSyncs = 16
+
+// Open opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
+// starts is what CountStart has returned, or 0.
+func (dk *Disk) Open(starts uint64) (_ *raft.Stable, err error) {
+	if dk.Pool, err = storage.NewPool(dk.Data.Fs, "pool", dk.Config().PoolBytes); err != nil {
+		return nil, fmt.Errorf("segment pool: %w", err)
+	}
+	if err := dk.openSpace(); err != nil {
+		return nil, err
+	}
+	if starts > 1 { // the first start has made both files
+		for _, name := range []string{"stable", "catalog"} {
+			if !dk.Data.Exists(name+".db") && !dk.Data.Exists(name+".copy.db") {
+				return nil, dk.Data.Missing(name+".db", "the votes of this node")
+			}
+		}
+	}
+	mended := func(path string, damage error) {
+		dk.Log.Warn("a file with this node's votes was damaged or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
+			zap.String("file", path), zap.Error(damage))
+	}
+	if dk.Stable, err = raft.OpenStableWith(dk.Data.Path("stable.db"), mended); err != nil {
+		return nil, err
+	}
+	if dk.catalogStable, err = raft.OpenCatalogStableWith(dk.Data.Path("catalog.db"), mended); err != nil {
+		return nil, err
+	}
+	stable, err := dk.catalogStable.Group(cluster.CatalogGroup)
+	if err != nil {
+		return nil, err
+	}
+	if stable.Voted() && !dk.Data.Exists("catalog") {
+		return nil, dk.Data.Missing("catalog", "the list of streams")
+	}
+	if dk.CatalogLog, err = dk.OpenLog("catalog", cluster.CatalogGroup, dk.Log.Named("catalog"), nil, new(atomic.Int64)); err != nil {
+		return nil, fmt.Errorf("catalog: %w", err)
+	}
+	return stable, dk.compareCatalog()
+}
+
+// Close closes what has been opened, and releases the data directory. The logs of partitions must be closed.
+func (dk *Disk) Close() (err error) {
+	if dk.CatalogLog != nil {
+		err = errors.Join(err, dk.CatalogLog.Close())
+	}
+	if dk.catalogStable != nil {
+		err = errors.Join(err, dk.catalogStable.Close())
+	}
+	if dk.Stable != nil {
+		err = errors.Join(err, dk.Stable.Close())
+	}
+	if dk.Pool != nil {
+		err = errors.Join(err, dk.Pool.Close())
+	}
+	if dk.Data != nil {
+		dk.Data.Close()
+	}
+	return err
+}

@@ -1,0 +1,78 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// PartitionDir is the directory of a partition's log. Its name is a number, never a name that a client has chosen.
+func PartitionDir(group uint64) string { return fmt.Sprintf("partitions/%d", group) }
+
+// OpenLog opens a log below the data directory, and logs what recovery found. sealed is called after the log has sealed a segment; it may
+// be nil. written counts the bytes that are appended.
+func (dk *Disk) OpenLog(dir string, group uint64, log *zap.Logger, sealed func(), written *atomic.Int64) (*storage.Log, error) {
+	l, err := storage.Open(storage.Config{
+		FS: dk.Data.Fs, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, SegmentBytes: dk.Config().SegmentBytes,
+		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: sealed, Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, written, &dk.SyncTimes},
+	})
+	if err != nil {
+		return nil, err
+	}
+	reportRecovery(log, l.Recovered())
+	dk.Metrics.DamagedAtStart(len(l.Recovered().Damaged))
+	return l, nil
+}
+
+// RemoveLog deletes the files of a log. If its directory does not exist, it was removed before.
+func (dk *Disk) RemoveLog(dir string, group uint64) error {
+	if !dk.Data.Exists(dir) {
+		return dk.Stable.Forget(group) // the node may have been killed between the two steps
+	}
+	l, err := storage.Open(storage.Config{FS: dk.Data.Fs, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool})
+	if err == nil {
+		err = l.Remove()
+	}
+	if err != nil && !errors.Is(err, storage.ErrRemoved) { // ErrRemoved: Open has finished a removal that a crash had interrupted
+		return err
+	}
+	return dk.Stable.Forget(group)
+}
+
+// reportRecovery logs what recovery found when it opened a log, if there is anything to say.
+func reportRecovery(log *zap.Logger, r storage.Report) {
+	if r.CutBytes > 0 {
+		say, why := log.Info, "no later write proves that these bytes were synced, so their records were never acknowledged"
+		if r.CutNonZero {
+			say, why = log.Warn, "the last write was not synced when the node ended, or it is damaged"
+		}
+		say("a torn tail was cut", zap.Int64("bytes", r.CutBytes), zap.Uint64("offset", uint64(r.CutOffset)), zap.Uint64("index", uint64(r.CutIndex)),
+			zap.String("file", r.CutPath), zap.Int64("position", r.CutPosition), zap.String("why", why))
+	}
+	for _, d := range r.Damaged {
+		log.Error("records are damaged on disk and are not served; all others are", zap.Error(d),
+			zap.Uint64("from_offset", uint64(d.Start)), zap.Uint64("to_offset", uint64(d.End)))
+	}
+	if r.ScannedBytes > 0 {
+		log.Debug("log recovered", zap.Bool("clean", r.Clean), zap.Int64("scanned", r.ScannedBytes), zap.Duration("took", r.ScanTime))
+	}
+}
+
+// LogObserver observes the log of one partition.
+type LogObserver struct {
+	diskObserver
+	written *atomic.Int64
+	syncs   *SyncTimes
+}
+
+// Appended implements storage.Observer.
+func (o LogObserver) Appended(entries int, bytes int64, sync time.Duration) {
+	o.diskObserver.Appended(entries, bytes, sync)
+	o.written.Add(bytes)
+	o.syncs.add(time.Now(), sync)
+}

@@ -1,0 +1,28 @@
+package engine
+
+import (
+	"sync"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+)
+
+// Engine does what clients ask for, whatever protocol they speak.
+type Engine struct {
+	*base.Env
+	disk     *disk.Disk
+	peers    *peer.Peers
+	replicas *replica.Replicas
+	placer   *placement.Placer
+
+	roomMu  sync.Mutex // guards pending
+	pending int        // partitions of streams that are being created or undeleted
+}
+
+// New returns the Engine of a node. It starts nothing.
+func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, pl *placement.Placer) *Engine {
+	return &Engine{Env: env, disk: dk, peers: ps, replicas: rs, placer: pl}
+}

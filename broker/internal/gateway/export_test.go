@@ -1,0 +1,15 @@
+package gateway
+
+import (
+	"net"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats"
+)
+
+func (gw *Gateways) Inside(id auth.Identity) (net.Conn, error) { return gw.inside(id) }
+func (gw *Gateways) Nats() *natsPort                           { return gw.nats }
+
+func (p *natsPort) Server() *nats.Server { return p.server }
+
+func (gw *Gateways) NATSNode() nats.Node { return natsNode{gw} }

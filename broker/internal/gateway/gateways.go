@@ -1,0 +1,41 @@
+package gateway
+
+import (
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
+	"github.com/tidewire/tidewire/broker/logapi"
+)
+
+// Gateways serve the clients of gRPC and NATS.
+type Gateways struct {
+	*base.Env
+	guard    *access.Guard
+	peers    *peer.Peers
+	replicas *replica.Replicas
+	keeper   *upkeep.Keeper
+	engine   *engine.Engine
+	port     *port.Port
+	server   *native.Server
+
+	nats      *natsPort                // nil: clients of NATS are not served
+	natsReady atomic.Pointer[natsPort] // the same, for goroutines that run before it is set
+	LogAPI    *logapi.Service
+}
+
+// New returns the Gateways of a node. It starts nothing.
+func New(env *base.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, kp *upkeep.Keeper, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
+	gw := &Gateways{Env: env, guard: gd, peers: ps, replicas: rs, keeper: kp, engine: en, port: pt, server: srv}
+	gw.peers.Offer(peer.ForClient, gw.relay)
+	gw.peers.Offer(peer.ForNATS, gw.natsClient)
+	gw.peers.Offer(peer.ForNATSRoute, gw.natsRoute)
+	gw.LogAPI = logapi.New(gw.LogNode(), gw.Log.Named("log-api"))
+	return gw
+}

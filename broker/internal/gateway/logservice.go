@@ -1,0 +1,48 @@
+package gateway
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/logapi"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// LogNode returns the node as LogService sees it.
+func (gw *Gateways) LogNode() logapi.Node { return logNode{gw} }
+
+// logNode is the node as LogService sees it (logapi.Node).
+type logNode struct{ gateways *Gateways }
+
+func (l logNode) Address() string { return l.gateways.Address }
+
+func (l logNode) DialAs(id auth.Identity) client.DialFunc { return l.gateways.dialAs(id) }
+
+func (l logNode) Sees(id *auth.Identity) func(*cluster.Stream) bool { return l.gateways.guard.Sees(id) }
+
+// Memory implements quota.Node.
+func (l logNode) Memory() *quota.Memory { return l.gateways.Memory }
+
+// Replicas implements logapi.Node.
+func (l logNode) Replicas() logapi.Replicas {
+	gw := l.gateways
+	state := gw.Catalog.State()
+	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.Stalled.Load() || gw.CutOff(), Nodes: gw.Nodes(state), State: state}
+	slices.SortFunc(out.Nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
+	for _, p := range gw.replicas.Partitions.All() {
+		r := logapi.Replica{Stream: p.Stream().ID, Partition: p.Number}
+		if p.Raft.IsLeader() {
+			_, term := p.Raft.Leader()
+			r.Epoch = uint64(term)
+		}
+		out.Partitions = append(out.Partitions, r)
+	}
+	slices.SortFunc(out.Partitions, func(a, b logapi.Replica) int {
+		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Partition, b.Partition))
+	})
+	return out
+}

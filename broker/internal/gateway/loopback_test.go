@@ -1,0 +1,21 @@
+package gateway_test
+
+import (
+	"errors"
+	"net"
+	"testing"
+
+	"github.com/tidewire/tidewire/auth"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+)
+
+// Another node's gateway can ask for a connection when the event loops have ended. It must learn so at once, or the node never stops.
+func TestInsideAStoppingNode(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	if err := n.Server.StopLoops(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Gateways.Inside(auth.Identity{}); !errors.Is(err, net.ErrClosed) {
+		t.Fatalf("a connection to a node without event loops: %v", err)
+	}
+}

@@ -1,0 +1,234 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/nats"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// natsPort listens for programs that speak the protocol of NATS. It needs a port of its own: there, the server speaks first.
+type natsPort struct {
+	gateways *Gateways
+	listener *net.TCPListener // nil: the node only serves clients of other nodes
+	server   *nats.Server
+	done     base.Tasks
+}
+
+// ListenNATS binds Config.NATSAddress, if there is one. A node for experiments goes on without it if the port is taken.
+func (gw *Gateways) ListenNATS() error {
+	address := gw.Config().NATSAddress
+	var l *net.TCPListener
+	var err error
+	if address != "" {
+		l, err = sys.ListenTCP(address)
+	}
+	switch {
+	case err != nil && gw.Config().Dev && errors.Is(err, syscall.EADDRINUSE):
+		gw.Log.Info("clients of NATS are not served, as the port is taken", zap.String("address", address))
+	case err != nil:
+		return fmt.Errorf("for clients of NATS: %w", err)
+	}
+	if l == nil && !gw.Clustered {
+		return nil
+	}
+	gw.nats = &natsPort{gateways: gw, listener: l, server: nats.New(natsNode{gw}, fmt.Sprintf("tidewire-%d", gw.Identity.Node), gw.Log.Named("nats"))}
+	if l != nil && gw.Clustered {
+		gw.nats.server.KeepRoutes(gw.Identity.Node)
+	}
+	gw.natsReady.Store(gw.nats)
+	if l != nil {
+		gw.nats.done.Go(gw.nats.run)
+	}
+	return nil
+}
+
+// NATSAddr returns where programs that speak the protocol of NATS are served, or nil.
+func (gw *Gateways) NATSAddr() net.Addr {
+	if gw.nats == nil || gw.nats.listener == nil {
+		return nil
+	}
+	return gw.nats.listener.Addr()
+}
+
+// StreamsChanged tells the listener that the streams of this node have changed.
+func (gw *Gateways) StreamsChanged() {
+	if p := gw.natsReady.Load(); p != nil {
+		gw.Requests.Go(p.server.StreamsChanged)
+	}
+}
+
+func (p *natsPort) run() {
+	gw := p.gateways
+	for {
+		c, err := p.listener.AcceptTCP()
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return
+		case err != nil: // for example, out of files: new connections wait in the kernel's queue
+			gw.Log.Warn("a client of NATS cannot be accepted", zap.Error(err))
+			gw.Pause(port.AcceptPause)
+			continue
+		}
+		gw.port.Counts().Accepted.Add(1)
+		limit := int64(gw.Config().MaxConnections)
+		if gw.Connections.Add(1) > limit || !sys.FilesFor(c) || !p.done.Go(func() { p.serve(c) }) {
+			gw.Connections.Add(-1)
+			_ = c.SetWriteDeadline(time.Now().Add(time.Second))
+			_, _ = c.Write([]byte("-ERR 'Maximum Connections Exceeded'\r\n"))
+			_ = c.Close()
+		}
+	}
+}
+
+func (p *natsPort) serve(c *net.TCPConn) {
+	gw := p.gateways
+	defer gw.Connections.Add(-1)
+	if gw.Certs == nil {
+		p.server.Serve(c, access.Anonymous(c.RemoteAddr()), nil)
+		return
+	}
+	p.server.Serve(c, access.Anonymous(c.RemoteAddr()), func() (net.Conn, auth.Identity, error) {
+		_ = c.SetDeadline(time.Now().Add(gw.Config().HandshakeTimeout))
+		s, err := gw.port.ShakeHands(c)
+		if err != nil {
+			return nil, auth.Identity{}, err
+		}
+		return s, s.Identity, c.SetDeadline(time.Time{})
+	})
+}
+
+// StopNATS ends what ListenNATS began. Only the first call does.
+func (gw *Gateways) StopNATS(ctx context.Context) {
+	if gw.nats != nil {
+		gw.nats.stop(ctx)
+	}
+}
+
+// stop disconnects the clients after their last answers.
+func (p *natsPort) stop(ctx context.Context) {
+	if p.listener != nil {
+		_ = p.listener.Close()
+	}
+	p.server.Close(ctx)
+	p.done.End()
+}
+
+// natsNode is the node as package nats sees it (nats.Node).
+type natsNode struct{ gateways *Gateways }
+
+// Limits implements nats.Node.
+func (a natsNode) Limits() nats.Limits {
+	c := a.gateways.Config()
+	return nats.Limits{Handshake: c.HandshakeTimeout, Idle: c.IdleTimeout, Frame: c.FrameTimeout, Slow: c.SlowConsumerTimeout, Settle: natsSettle}
+}
+
+// natsSettle is nats.Limits.Settle. Clients wait at least five seconds for a PONG.
+const natsSettle = 3 * time.Second
+
+// Unsent implements nats.Node.
+func (a natsNode) Unsent(more int64) (most int64) {
+	return a.gateways.Config().MostUnsent(a.gateways.Outbound.Add(more))
+}
+
+// Unserved implements nats.Node.
+func (a natsNode) Unserved(more int64) (fits bool) {
+	return a.gateways.Inbound.Add(more) <= a.gateways.Config().InboundMemory
+}
+
+// Memory implements quota.Node.
+func (a natsNode) Memory() *quota.Memory { return a.gateways.Memory }
+
+// Closed implements nats.Node.
+func (a natsNode) Closed(why nats.Cause) {
+	a.gateways.Closures[map[nats.Cause]base.CloseReason{nats.ClosedHandshake: base.ClosedHandshake, nats.ClosedIdle: base.ClosedIdle,
+		nats.ClosedFrame: base.ClosedFrame, nats.ClosedUnread: base.ClosedConsumer}[why]].Add(1)
+}
+
+// Secure implements nats.Node.
+func (a natsNode) Secure() bool { return a.gateways.Certs != nil }
+
+// Identify implements nats.Node. A certificate has said before who the client is, if it has one and no token.
+func (a natsNode) Identify(ctx context.Context, id *auth.Identity, token string) error {
+	if token == "" {
+		return access.Identified(id)
+	}
+	return a.gateways.guard.Bearer(ctx, id, "Bearer "+token)
+}
+
+// Valid implements nats.Node.
+func (a natsNode) Valid(id *auth.Identity) (rules any, err error) {
+	now := a.gateways.guard.Rules()
+	if now == nil {
+		return nil, nil
+	}
+	return now, now.Valid(id, time.Now())
+}
+
+// Rights implements nats.Node.
+func (a natsNode) Rights(id auth.Identity) nats.Rights {
+	if _, standard := a.gateways.Config().Authorizer.(auth.AllowClients); standard && a.gateways.Certs == nil {
+		return nil
+	}
+	known := new(access.Answers)
+	return func(action auth.Action, resource string, subjects ...string) error {
+		return a.gateways.guard.Authorize(known, &id, action, resource, subjects...)
+	}
+}
+
+// Catalog implements nats.Node.
+func (a natsNode) Catalog() *cluster.State { return a.gateways.Catalog.State() }
+
+// CreateStream implements nats.Node.
+func (a natsNode) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
+	return a.gateways.engine.Create(ctx, spec)
+}
+
+// UpdateStream implements nats.Node.
+func (a natsNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
+	return a.gateways.engine.UpdateStream(ctx, name, update, false)
+}
+
+// DeleteStream implements nats.Node.
+func (a natsNode) DeleteStream(ctx context.Context, name string) error {
+	_, err := a.gateways.Catalog.DeleteStream(ctx, name)
+	return err
+}
+
+// Connect implements nats.Node.
+func (a natsNode) Connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
+	return client.Connect(ctx, a.gateways.Address, client.WithDialer(a.gateways.dialAs(id)), client.WithName(native.NatsClientName))
+}
+
+// WireError implements nats.Node.
+func (a natsNode) WireError(err error) *wire.Error { return a.gateways.WireError(err) }
+
+// SetCutOff tells the clients of NATS that the node is cut off, or is not any more.
+func (gw *Gateways) SetCutOff(is bool) {
+	if p := gw.natsReady.Load(); p != nil {
+		p.server.SetCutOff(is)
+	}
+}
+
+// ConsumerChanged tells the clients of NATS that an operator has moved or removed a consumer.
+func (gw *Gateways) ConsumerChanged(stream uint64, name string) {
+	if p := gw.natsReady.Load(); p != nil {
+		p.server.ConsumerChanged(stream, name)
+	}
+}

@@ -1,0 +1,79 @@
+package gateway_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/nats"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// A NATS client reads a record that is newer than an unfinished erasure. The leader still knows that erasure afterwards.
+func TestNATSReadKeepsErasures(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "users", Replicas: 3})
+	leader := LeaderOf(t, nodes, st)
+	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]) // so that the erasure stays unfinished
+	p := leader.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+	log, err := leader.Gateways.NATSNode().Log(st.ID, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	Publish(t, leader, st, Message{Subject: "users", Key: "alice", Value: Secret}, Message{Subject: "users", Key: "bob", Value: "stays"})
+	if err := log.Erase("users", 1); err != nil {
+		t.Fatal(err)
+	}
+	for _, offset := range []uint64{1, 0} {
+		if found, err := log.At(offset, func(*nats.Record) {}); err != nil || found != (offset == 1) {
+			t.Errorf("offset %d: found %t, %v", offset, found, err)
+		}
+	}
+	if all := p.Erasures.All(); len(all) != 1 || all[0].Below != 1 {
+		t.Errorf("the leader has the erasures %+v", all)
+	}
+}
+
+// A NATS consumer gets the record that it wants, wherever its reader was before.
+func TestNATSConsumerSkipsNoRecord(t *testing.T) {
+	const create = "$JS.API.CONSUMER.DURABLE.CREATE.orders.billing"
+	config := func(filter string) string {
+		return `{"stream_name":"orders","config":{"durable_name":"billing","ack_policy":"explicit","filter_subject":"` + filter + `"}}`
+	}
+	for _, before := range []string{"deleted records", "a read that ends at the record", "another filter"} {
+		t.Run(before, func(t *testing.T) {
+			t.Parallel()
+			n := StartNode(t, t.TempDir(), ServeNATS)
+			st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+			c := ConnectNATS(t, n, "", nil)
+			c.Expect("PONG")
+			c.Ask(create, config("orders.new"), new(NatsInfo))
+			Publish(t, n, st, Message{Subject: "orders.new", Key: "", Value: "first"})
+			if before == "another filter" {
+				Publish(t, n, st, Message{Subject: "orders.new", Key: "", Value: "second"})
+			}
+			if got := c.NextOfBilling(); got != "first" {
+				t.Fatalf("got %q", got)
+			}
+			switch before {
+			case "deleted records":
+				Publish(t, n, st, Message{Subject: "orders.old", Key: "", Value: "other"})
+				DeleteBelow(t, n, st.ID, 2)
+				Publish(t, n, st, Message{Subject: "orders.new", Key: "", Value: "second"})
+			case "a read that ends at the record":
+				Publish(t, n, st, Message{Subject: "orders.old", Key: "", Value: strings.Repeat("x", replica.ChunkBytes)})
+				Publish(t, n, st, Message{Subject: "orders.new", Key: "", Value: "second"})
+			default:
+				c.Ask(create, config("orders.*"), new(NatsInfo))
+			}
+			Publish(t, n, st, Message{Subject: "orders.new", Key: "", Value: "third"})
+			if got := c.NextOfBilling(); !strings.HasSuffix(got, "second") {
+				t.Errorf("got %q, want second", got)
+			}
+		})
+	}
+}

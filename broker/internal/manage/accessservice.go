@@ -1,0 +1,152 @@
+package manage
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+// accessService implements AccessService of the admin API. The API has authorized a call before the call comes here.
+type accessService struct {
+	adminv1.UnsafeAccessServiceServer
+	manager *Manager
+}
+
+// How long a token is valid by default. A token for nodes gives its holder the cluster's secret, and is needed only once.
+const (
+	clientTokenLifetime = 30 * 24 * time.Hour
+	nodeTokenLifetime   = 24 * time.Hour
+)
+
+func ruleToProto(r *auth.Rule) *adminv1.Rule {
+	out := &adminv1.Rule{Id: r.ID, Effect: string(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}
+	for _, right := range r.Rights {
+		out.Rights = append(out.Rights, string(right))
+	}
+	return out
+}
+
+// ListRules implements adminv1.AccessServiceServer.
+func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest) (*adminv1.ListRulesResponse, error) {
+	rules := a.manager.Catalog.State().CurrentAccess().Rules
+	if r.Who != "" {
+		rules = auth.Concerning(rules, r.Who)
+	}
+	out := &adminv1.ListRulesResponse{Enforced: a.manager.guard.ByRules()}
+	for i := range rules {
+		out.Rules = append(out.Rules, ruleToProto(&rules[i]))
+	}
+	return out, nil
+}
+
+// AddRule implements adminv1.AccessServiceServer.
+func (a *accessService) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) (*adminv1.AddRuleResponse, error) {
+	in := r.GetRule()
+	rule := auth.Rule{Effect: auth.Effect(in.GetEffect()), Who: in.GetWho(), Subject: in.GetSubject(), Role: in.GetRole()}
+	for _, right := range in.GetRights() {
+		rule.Rights = append(rule.Rights, auth.Right(right))
+	}
+	added, err := a.manager.Catalog.AddRules(ctx, []auth.Rule{rule}, a.by(ctx)...)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: a.manager.guard.ByRules()}, nil
+}
+
+// RemoveRule implements adminv1.AccessServiceServer.
+func (a *accessService) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleRequest) (*adminv1.RemoveRuleResponse, error) {
+	removed, err := a.manager.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, a.by(ctx)...)
+	out := &adminv1.RemoveRuleResponse{}
+	if len(removed) > 0 {
+		out.Rule = ruleToProto(&removed[0])
+	}
+	return out, err
+}
+
+// by names the caller to the catalog, if the rules are what lets the caller change them.
+func (a *accessService) by(ctx context.Context) []cluster.Option {
+	if !a.manager.guard.ByRules() {
+		return nil
+	}
+	return []cluster.Option{cluster.By(admin.Caller(ctx).Name)}
+}
+
+// Explain implements adminv1.AccessServiceServer.
+func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*adminv1.ExplainResponse, error) {
+	asked := auth.Rule{Effect: auth.Allow, Who: r.Who, Rights: []auth.Right{auth.Right(r.Right)}, Subject: r.Subject} // the rule that would allow it
+	if err := asked.Check(); err != nil {
+		return nil, err
+	}
+	now := a.manager.Catalog.State().CurrentAccess()
+	policy, err := auth.NewPolicy(now.Version, auth.Concerning(now.Rules, r.Who))
+	if err != nil {
+		return nil, err
+	}
+	d := policy.Decide(r.Who, asked.Rights[0], r.Subject)
+	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: a.manager.guard.ByRules()}
+	if d.Rule != nil {
+		out.Rule = ruleToProto(d.Rule)
+	}
+	return out, nil
+}
+
+func tokenToProto(t *cluster.Token) *adminv1.Token {
+	return &adminv1.Token{Id: t.ID, Who: t.Name, Node: t.Node, CreateTime: timestamppb.New(time.UnixMilli(t.Created)),
+		ExpireTime: timestamppb.New(time.UnixMilli(t.Expires))}
+}
+
+// CreateToken implements adminv1.AccessServiceServer.
+func (a *accessService) CreateToken(ctx context.Context, r *adminv1.CreateTokenRequest) (*adminv1.CreateTokenResponse, error) {
+	if a.manager.Certs == nil {
+		return nil, admin.ErrNoTokens
+	}
+	lifetime := clientTokenLifetime
+	if r.Node {
+		lifetime = nodeTokenLifetime
+		if err := a.manager.peers.MakesCerts(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if r.Lifetime != nil {
+		lifetime = r.Lifetime.AsDuration() // the catalog refuses what is out of range
+	}
+	secret := creds.NewToken(creds.FingerprintOf(a.manager.Certs.CA()))
+	hash := secret.Hash()
+	t, err := a.manager.Catalog.AddToken(ctx, cluster.Token{ID: secret.ID, Name: r.Who, Node: r.Node, Hash: hash[:]}, lifetime)
+	if err != nil {
+		return nil, err
+	}
+	return &adminv1.CreateTokenResponse{Token: tokenToProto(t), Secret: secret.String()}, nil
+}
+
+// ListTokens implements adminv1.AccessServiceServer.
+func (a *accessService) ListTokens(context.Context, *adminv1.ListTokensRequest) (*adminv1.ListTokensResponse, error) {
+	out, now := &adminv1.ListTokensResponse{}, a.manager.Config().Clock().UnixMilli()
+	tokens := a.manager.Catalog.State().CurrentAccess().Tokens
+	for i := range tokens {
+		if now < tokens[i].Expires {
+			out.Tokens = append(out.Tokens, tokenToProto(&tokens[i]))
+		}
+	}
+	return out, nil
+}
+
+// RevokeToken implements adminv1.AccessServiceServer.
+func (a *accessService) RevokeToken(ctx context.Context, r *adminv1.RevokeTokenRequest) (*adminv1.RevokeTokenResponse, error) {
+	revoked, err := a.manager.Catalog.RevokeToken(ctx, r.TokenId)
+	if err != nil {
+		r.TokenId = "" // it may be the secret by mistake, and the audit log takes the request from here
+	}
+	out := &adminv1.RevokeTokenResponse{}
+	if revoked != nil {
+		out.Token = tokenToProto(revoked)
+	}
+	return out, err
+}

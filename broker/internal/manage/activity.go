@@ -1,0 +1,178 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// activity measures what this node does. It waits for no loop and no disk.
+func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
+	disk, segment := mg.disk.State(), mg.Config().SegmentBytes
+	node := &adminv1.NodeActivity{Node: mg.Identity.Node, Connections: uint64(max(mg.Connections.Load(), 0)), Sync: positive(mg.disk.SyncTimes.Median(now)),
+		WriteAge: durationpb.New(mg.replicas.WriteAge()), PublishMemory: min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1), DiskFull: disk.Full,
+		ClockDistrusted: mg.disk.ClockDoubt.Load(), CatalogOlder: mg.disk.CatalogOld.Load(), SegmentBytes: uint64(segment)}
+	if f := mg.foretold.Load(); f != nil {
+		node.DiskForecast, node.ConsumerForecasts = f.Disk, f.Consumers
+	}
+	out := &placement.NodeActivity{Replicas: make(map[uint64]replica.Rates)}
+	sizes := make(map[string]uint64)
+	var growing []forecast.Growth
+	for _, p := range mg.replicas.Partitions.All() {
+		if p.Gone.Load() {
+			continue
+		}
+		r, name, size := p.Traffic.Measure(now, p.Written.Load()), p.Stream().Name, p.Raft.Log().Bounds().Bytes
+		r.Subscriptions += uint32(p.Followers.Count.Load())
+		if r != (replica.Rates{}) {
+			out.Replicas[p.Group] = r
+		}
+		node.PublishedRecords += r.Records
+		node.StoredBytes += r.Written
+		if sizes[name] += uint64(size); sizes[name] > node.LargestBytes {
+			node.LargestStream, node.LargestBytes = name, sizes[name]
+		}
+		if r.Written > 0 && !p.Joining.Load() { // a new replica grows fast only until it has caught up
+			growing = append(growing, forecast.Growth{Stream: name, Rate: r.Written, Most: mostBytes(p, r.Written, segment) - float64(size)})
+		}
+	}
+	if after, stream := forecast.FullAtPresentRates(float64(disk.Free-disk.Floor+mg.disk.Pool.Bytes()), growing); after != forecast.Never && disk.Total > 0 {
+		node.FullAfter, node.FillingStream = durationpb.New(after), stream
+	}
+	out.Node, _ = proto.Marshal(node) // fails only for text that is not UTF-8, and names are ASCII
+	return out
+}
+
+// mostBytes is the size at which the log stops growing if it gets rate bytes a second. It is infinite if nothing limits the stream.
+func mostBytes(p *replica.Partition, rate float64, segment int64) float64 {
+	st, b, most := p.Stream(), p.Raft.Log().Bounds(), math.Inf(1)
+	limit := func(bytes uint64, age time.Duration) {
+		if bytes > 0 {
+			most = min(most, float64(bytes))
+		}
+		if age > 0 {
+			most = min(most, rate*age.Seconds())
+		}
+	}
+	limit(st.Retention.MaxBytes, st.Retention.MaxAge)
+	if st.Tiering != nil {
+		limit(st.Tiering.Bytes, st.Tiering.Age())
+	}
+	if records := float64(b.End - b.Start); st.Retention.MaxRecords > 0 && records > 0 {
+		most = min(most, float64(st.Retention.MaxRecords)*float64(b.Bytes)/records)
+	}
+	if st.KeepLatest > 0 { // compaction keeps about as much as there is
+		most = min(most, float64(b.Bytes))
+	}
+	return most + float64(segment) // retention deletes whole segments, so up to one more stays
+}
+
+// positive is d for the admin API; nil if d is 0.
+func positive(d time.Duration) *durationpb.Duration {
+	if d <= 0 {
+		return nil
+	}
+	return durationpb.New(d)
+}
+
+// clusterActivity asks all nodes what they do, and adds up their answers for each stream.
+func (mg *Manager) clusterActivity(ctx context.Context) *adminv1.GetActivityResponse {
+	state := mg.Catalog.State()
+	statuses := mg.placer.AskStatuses(ctx, state, placement.StatusRequest{Activity: true})
+	out := &adminv1.GetActivityResponse{Time: timestamppb.New(mg.Config().Clock())}
+	for _, id := range slices.Sorted(maps.Keys(statuses)) {
+		node := new(adminv1.NodeActivity)
+		if a := statuses[id].Activity; a != nil && proto.Unmarshal(a.Node, node) == nil {
+			out.Nodes = append(out.Nodes, node)
+		}
+	}
+	replicas := placement.ReplicasOf(statuses)
+	for _, st := range state.Living() {
+		one := &adminv1.StreamActivity{Name: st.Name}
+		mg.addReplicas(one, st, statuses, replicas)
+		addTraffic(one, st, statuses)
+		out.Streams = append(out.Streams, one)
+	}
+	slices.SortFunc(out.Streams, func(a, b *adminv1.StreamActivity) int { return cmp.Compare(a.Name, b.Name) })
+	return out
+}
+
+// addReplicas sets where a stream is, how large it is, and which of its partitions have no leader.
+func (mg *Manager) addReplicas(to *adminv1.StreamActivity, st *cluster.Stream, statuses map[uint64]placement.NodeStatus, replicas map[uint64]placement.GroupReplicas) {
+	for i := range st.Partitions {
+		p := &st.Partitions[i]
+		var furthest replica.State
+		complete, up, led := 0, 0, false
+		for id, r := range replicas[p.Group] {
+			led = led || mg.NodeOf(r.Leader) == id // what others say may be out of date
+			if r.High >= furthest.High {
+				furthest = r
+			}
+		}
+		for _, id := range p.Nodes {
+			if slices.Contains(p.Joining, id) || mg.Catalog.State().GivenUp(id) {
+				continue
+			}
+			complete++
+			if _, answers := statuses[id]; answers {
+				up++
+			}
+		}
+		switch {
+		case up <= complete/2:
+			to.Stopped = append(to.Stopped, uint32(i))
+		case !led:
+			to.Electing = append(to.Electing, uint32(i))
+		}
+		to.Records += furthest.High - min(furthest.Start, furthest.High)
+		to.Bytes += furthest.Bytes
+		to.Nodes = append(to.Nodes, p.Nodes...)
+	}
+	slices.Sort(to.Nodes)
+	to.Nodes = slices.Compact(to.Nodes)
+}
+
+// addTraffic sets the rates and the readers of a stream.
+func addTraffic(to *adminv1.StreamActivity, st *cluster.Stream, statuses map[uint64]placement.NodeStatus) {
+	var entries, waited float64
+	var published, read time.Duration
+	for i := range st.Partitions {
+		subscriptions := uint32(0)
+		for _, s := range statuses {
+			if s.Activity == nil {
+				continue
+			}
+			r := s.Activity.Replicas[st.Partitions[i].Group]
+			to.PublishedRecords += r.Records
+			to.PublishedBytes += r.Bytes
+			entries, waited, subscriptions = entries+r.Entries, waited+r.Waited, subscriptions+r.Subscriptions
+			published, read = shorter(published, r.SincePublished), shorter(read, r.SinceRead)
+		}
+		to.Subscriptions = max(to.Subscriptions, subscriptions)
+	}
+	to.SincePublished, to.SinceRead = positive(published), positive(read)
+	if entries > 0 {
+		to.Ack = durationpb.New(time.Duration(waited / entries * float64(time.Second)))
+	}
+}
+
+// shorter returns the shorter of two times, of which 0 means never.
+func shorter(a, b time.Duration) time.Duration {
+	if a == 0 || b == 0 {
+		return a + b
+	}
+	return min(a, b)
+}

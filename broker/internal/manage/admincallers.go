@@ -1,0 +1,36 @@
+package manage
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// adminCallers decides about the callers of the admin API (admin.Access).
+type adminCallers struct{ manager *Manager }
+
+// Authorize implements admin.Access.
+func (a *adminCallers) Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
+	return a.manager.guard.Authorize(new(access.Answers), id, action, stream, subjects...)
+}
+
+// Identify implements admin.Access.
+func (a *adminCallers) Identify(ctx context.Context, id *auth.Identity, header string) error {
+	err := a.manager.guard.Bearer(ctx, id, header)
+	if err != nil {
+		a.manager.guard.Audit.Refused(id, access.ActionConnect, "", err)
+	}
+	return err
+}
+
+// Sees implements admin.Access.
+func (a *adminCallers) Sees(id *auth.Identity) func(*cluster.Stream) bool {
+	return a.manager.guard.Sees(id)
+}
+
+// Acted implements admin.Access.
+func (a *adminCallers) Acted(id *auth.Identity, action, stream, request string, err error) {
+	a.manager.guard.Audit.Acted(id, action, stream, request, err)
+}

@@ -1,0 +1,130 @@
+package manage
+
+import (
+	"context"
+	"path"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// adminConfig connects the admin API with the node.
+func (mg *Manager) adminConfig() admin.Config {
+	node := &adminNode{Engine: mg.engine, manager: mg, began: time.Now()}
+	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
+		Access: &accessService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: mg.keeper,
+		ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Activity: mg.clusterActivity, Restore: mg.replicas.RestoreRecords, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog}
+}
+
+// confirmCatalog waits until this node knows every change of the catalog that was acknowledged before the call.
+func (mg *Manager) confirmCatalog(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
+	if err := mg.Catalog.Confirm(ctx); err != nil {
+		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+			Message: "no leader confirms the list of streams: is a majority of the nodes running? `tidewire cluster status` tells"}
+	}
+	return nil
+}
+
+// adminNode is the node as the admin API sees it (admin.Node).
+type adminNode struct {
+	*engine.Engine
+	manager *Manager
+	began   time.Time
+}
+
+// Memory implements quota.Node.
+func (a *adminNode) Memory() *quota.Memory { return a.manager.Memory }
+
+func (a *adminNode) State() *cluster.State { return a.manager.Catalog.State() }
+
+// Partitions implements admin.Node.
+func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {
+	ctx, cancel := context.WithTimeout(a.manager.Ctx, peer.StatusTime)
+	defer cancel()
+	all := a.manager.replicas.Describe(st, a.manager.replicas.LookAt(ctx, []*cluster.Stream{st}, false)).Partitions
+	for i := range all {
+		if all[i].Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
+			all[i].Leader = 0
+		}
+	}
+	return all
+}
+
+// archivedBytes returns what each partition of a stream has in the object store.
+func (a *adminNode) archivedBytes(st *cluster.Stream) []uint64 {
+	ctx, cancel := context.WithTimeout(a.manager.Ctx, peer.StatusTime)
+	defer cancel()
+	if st.Deleted != 0 { // its partitions do not run
+		return a.manager.replicas.ListedBytes(ctx, st)
+	}
+	looked, all := a.manager.replicas.LookAt(ctx, []*cluster.Stream{st}, false), a.manager.replicas.Partitions.All()
+	sizes := make([]uint64, len(st.Partitions))
+	for i := range st.Partitions {
+		sizes[i] = looked[st.Partitions[i].Group].Moved
+		if p := all[replica.Key{Stream: st.ID, Number: uint32(i)}]; p != nil {
+			sizes[i] = uint64(p.Tier.State().Bytes())
+		}
+	}
+	return sizes
+}
+
+// DeletedBytes implements admin.Node. A file that is removed meanwhile, for example by a purge, counts as 0.
+func (a *adminNode) DeletedBytes(st *cluster.Stream) (total uint64) {
+	for _, p := range st.Partitions {
+		dir := disk.PartitionDir(p.Group)
+		names, _ := a.manager.disk.Data.Fs.List(dir)
+		for _, name := range names {
+			if size, err := a.manager.disk.Data.Fs.Size(path.Join(dir, name)); err == nil {
+				total += uint64(size)
+			}
+		}
+	}
+	return total
+}
+
+// DeleteGrace implements admin.Node.
+func (a *adminNode) DeleteGrace() time.Duration { return a.manager.Config().DeleteGrace }
+
+// Authorize implements admin.Node.
+func (a *adminNode) Authorize(id *auth.Identity, action auth.Action, resource string) error {
+	return a.manager.guard.Authorize(new(access.Answers), id, action, resource)
+}
+
+// WireError implements admin.Node.
+func (a *adminNode) WireError(err error) *wire.Error { return a.manager.WireError(err) }
+
+// Info implements admin.Node.
+func (a *adminNode) Info() admin.Info {
+	mg, cfg := a.manager, a.manager.Config()
+	disk := mg.disk.State()
+	return admin.Info{
+		ID: mg.Identity.Node, Incarnation: mg.Identity.Incarnation, Cluster: mg.Identity.ClusterHex, Version: mg.Built,
+		Began: a.began, Addresses: []string{mg.Bound.String()}, Connections: mg.Connections.Load(),
+		Streams: len(mg.Catalog.State().Living()), Partitions: len(mg.replicas.Partitions.All()), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free),
+		Limits: []admin.Limit{
+			{Name: "max_connections", Value: int64(cfg.MaxConnections), Unit: "count"},
+			{Name: "max_requests", Value: int64(cfg.MaxRequests), Unit: "count"},
+			{Name: "max_conversations", Value: int64(cfg.MaxConversations), Unit: "count"},
+			{Name: "max_cursors", Value: int64(cfg.MaxCursors), Unit: "count"},
+			{Name: "publish_memory", Value: cfg.PublishMemory, Unit: "bytes"},
+			{Name: "hot_memory", Value: cfg.HotMemory, Unit: "bytes"},
+			{Name: "outbound_memory", Value: cfg.OutboundMemory, Unit: "bytes"},
+			{Name: "inbound_memory", Value: cfg.InboundMemory, Unit: "bytes"},
+			{Name: "in_flight_bytes", Value: cfg.InFlightBytes, Unit: "bytes"},
+			{Name: "credit", Value: cfg.Credit, Unit: "bytes"},
+			{Name: "idle_timeout", Value: cfg.IdleTimeout.Milliseconds(), Unit: "ms"},
+			{Name: "delete_grace", Value: cfg.DeleteGrace.Milliseconds(), Unit: "ms"},
+		},
+	}
+}

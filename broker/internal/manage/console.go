@@ -1,0 +1,107 @@
+package manage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/console"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// consoleNode is the node as the console sees it (console.Node).
+type consoleNode struct{ manager *Manager }
+
+// Settings implements console.Node.
+func (c consoleNode) Settings() console.Settings {
+	cfg := c.manager.Config()
+	s := console.Settings{Off: cfg.ConsoleMode == base.ConsoleOff, Writable: cfg.ConsoleMode == base.ConsoleWrite, TLS: c.manager.Certs != nil, Server: c.manager.Address}
+	for name := range strings.SplitSeq(cfg.ConsoleHosts, ",") {
+		s.Hosts = append(s.Hosts, strings.TrimSpace(name))
+	}
+	for _, address := range []string{cfg.Address, cfg.AdminAddress, cfg.Advertise} {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			s.Hosts = append(s.Hosts, host)
+		}
+	}
+	return s
+}
+
+// Memory implements quota.Node.
+func (c consoleNode) Memory() *quota.Memory { return c.manager.Memory }
+
+// Refused implements console.Node.
+func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {
+	c.manager.guard.Audit.Refused(id, action, "", err)
+}
+
+// A browser may talk only to the node that served the console. So that node collects the pulses of all nodes.
+
+// pulses is what a node needs to measure its pulse.
+type pulses struct {
+	ready     atomic.Bool        // the metrics can be collected; other nodes may ask before
+	measuring singleflight.Group // calls at the same time share one measurement
+}
+
+// pulseAnswer is a pulse on its way between nodes.
+type pulseAnswer struct {
+	Pulse    console.Pulse `json:"pulse"`
+	Forecast []byte        `json:"forecast"` // adminv1.Forecast; empty: there is none yet
+}
+
+// pulseTime is how long a node waits for the pulses of the others.
+const pulseTime = time.Second
+
+// answerPulse answers AskPulse.
+func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, err error) {
+	if !mg.pulses.ready.Load() {
+		return a, fmt.Errorf("%w: this node is starting", raft.ErrRefused)
+	}
+	shared, err, _ := mg.pulses.measuring.Do("", func() (any, error) { return console.Measure(mg.Metrics.Gatherer()) })
+	if err != nil {
+		return a, err
+	}
+	a.Pulse = shared.(console.Pulse)
+	a.Pulse.Node = mg.Identity.Node
+	a.Forecast, err = proto.Marshal(mg.latestForecast())
+	return a, err
+}
+
+// Pulses implements console.Node. A node of an older version does not answer.
+func (c consoleNode) Pulses(ctx context.Context, id *auth.Identity) (all []console.Pulse) {
+	mg := c.manager
+	ctx, cancel := context.WithTimeout(ctx, pulseTime)
+	defer cancel()
+	state, sees := mg.Catalog.State(), mg.guard.Sees(id)
+	for r := range peer.AskAll[pulseAnswer](ctx, mg.peers, mg.peers.ConnectedServers(), peer.AskPulse, nil) {
+		p := r.Reply.Pulse
+		if r.Err == nil && len(r.Reply.Forecast) > 0 {
+			p.Forecast = new(adminv1.Forecast)
+			r.Err = proto.Unmarshal(r.Reply.Forecast, p.Forecast)
+		}
+		if r.Err != nil {
+			continue
+		}
+		maps.DeleteFunc(p.Streams, func(name string, _ console.StreamCounts) bool {
+			st := state.Stream(name)
+			return st == nil || !sees(st)
+		})
+		all = append(all, p)
+	}
+	slices.SortFunc(all, func(a, b console.Pulse) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}

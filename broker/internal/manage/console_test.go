@@ -1,0 +1,227 @@
+package manage_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/manage"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const publishOne = `{"message": {"subject": "orders.new", "value": "aGk="}}`
+
+func setConsole(t *testing.T, n *node.Node, mode, hosts string) {
+	t.Helper()
+	cfg := *n.Config()
+	cfg.ConsoleMode, cfg.ConsoleHosts = mode, hosts
+	if _, restart, err := n.Reconfigure(cfg); err != nil || len(restart) > 0 {
+		t.Fatal(restart, err)
+	}
+}
+
+func TestConsoleFiles(t *testing.T) {
+	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.AdminAddress = "127.0.0.1:0" })
+	b := Browse(t, n)
+	for path, kind := range map[string]string{"/console": "text/html", "/console/": "text/html", "/console/console.js": "text/javascript",
+		"/console/console.css": "text/css", "/console/icon.svg": "image/svg+xml", "/console/licences.txt": "text/plain"} {
+		status, body, h := b.Do(http.MethodGet, path, "")
+		policy := h.Get("Content-Security-Policy")
+		if status != http.StatusOK || body == "" || !strings.HasPrefix(h.Get("Content-Type"), kind) || h.Get("X-Content-Type-Options") != "nosniff" ||
+			!strings.HasPrefix(policy, "default-src 'none';") || !strings.Contains(policy, "frame-ancestors 'none'") || strings.Contains(policy, "unsafe") {
+			t.Errorf("%s: %d %v", path, status, h)
+		}
+		if status, _, _ := b.Do(http.MethodGet, path, "", "If-None-Match", h.Get("ETag")); status != http.StatusNotModified {
+			t.Errorf("%s again: %d", path, status)
+		}
+	}
+	for _, path := range []string{"/console/nothing", "/console/../console.go", "/console//console.js", "/console/.", "/consoles"} {
+		if status, _, _ := b.Do(http.MethodGet, path, ""); status != http.StatusNotFound {
+			t.Errorf("%s: %d", path, status)
+		}
+	}
+	setConsole(t, n, base.ConsoleOff, "")
+	if status, body, _ := b.Do(http.MethodGet, "/console", ""); status != http.StatusNotFound || !strings.Contains(body, "console.mode") {
+		t.Errorf("off: %d %s", status, body)
+	}
+	b.Call("Session", "{}", http.StatusNotFound)
+}
+
+// An open node refuses what a page of another site can make a browser send, and requests that it cannot read.
+func TestConsoleRefuses(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	b := Browse(t, n)
+	for _, c := range []struct {
+		method, call, body string
+		headers            []string
+		want               int
+	}{
+		{"POST", "Produce", publishOne, []string{"Sec-Fetch-Site", "cross-site"}, http.StatusForbidden},
+		{"POST", "Produce", publishOne, []string{"Sec-Fetch-Site", "same-site"}, http.StatusForbidden},
+		{"POST", "Produce", publishOne, []string{"Origin", "http://other.example"}, http.StatusForbidden},
+		{"POST", "Produce", publishOne, []string{"Origin", "null"}, http.StatusForbidden},
+		{"POST", "Produce", publishOne, []string{"Content-Type", "text/plain; application/json"}, http.StatusUnsupportedMediaType},
+		{"POST", "Produce", publishOne, []string{"Host", "other.example", "Origin", "http://other.example", "Sec-Fetch-Site", "same-origin"}, http.StatusMisdirectedRequest},
+		{"GET", "Produce", publishOne, nil, http.StatusMethodNotAllowed},
+		{"OPTIONS", "Produce", "", []string{"Origin", "http://other.example", "Access-Control-Request-Method", "POST"}, http.StatusMethodNotAllowed},
+		{"POST", "Produce", `{"message": 7}`, nil, http.StatusBadRequest},
+		{"POST", "Produce", `{}`, nil, http.StatusBadRequest},
+		{"POST", "Produce", publishOne + strings.Repeat(" ", 2<<20), nil, http.StatusRequestEntityTooLarge},
+		{"POST", "Search", `null`, nil, http.StatusBadRequest},
+		{"POST", "PurgeStream", `{"name": "orders"}`, nil, http.StatusNotFound},
+	} {
+		if status, body, h := b.Do(c.method, "/console/api/"+c.call, c.body, c.headers...); status != c.want || h.Get("Access-Control-Allow-Origin") != "" {
+			t.Errorf("%s %s with %q: %d %s %v; want %d", c.method, c.call, c.headers, status, body, h, c.want)
+		}
+	}
+	setConsole(t, n, base.ConsoleWrite, "first.example, broker.example")
+	status, body, _ := b.Do("POST", "/console/api/Produce", publishOne, "Host", "broker.example:7420", "Origin", "http://broker.example:7420")
+	if status != http.StatusOK || !strings.Contains(body, `"offset":"0"`) { // no request before has stored a record
+		t.Errorf("%d %s", status, body)
+	}
+}
+
+// The calls of the console need the same rights as those over gRPC.
+func TestMatrixOfConsole(t *testing.T) {
+	t.Parallel()
+	m := NewMatrix(t)
+	setConsole(t, m.Node, base.ConsoleWrite, "")
+	consumer := m.Consumer("orders")
+	browsers := make(map[Role]*Browser)
+	for _, r := range Roles {
+		browsers[r] = m.Browse(r)
+	}
+	for _, c := range []struct {
+		call, request string
+		allowed       []Role
+	}{
+		{"Session", `{}`, Clients},
+		{"GetCluster", `{}`, Clients},
+		{"ListMoves", `{}`, Clients},
+		{"GetStream", `{"name": "orders"}`, Involved},
+		{"Produce", publishOne, Publishers},
+		{"Produce", `{"message": {"subject": "secret.plan"}}`, Admins},
+		{"Search", `{"stream": "orders", "limit": 1}`, Subscribers},
+		{"Search", `{"stream": "orders", "limit": 1, "filter": "orders.new"}`, Subscribers},
+		{"Search", `{"stream": "secret", "limit": 1}`, Admins},
+		{"GetConsumer", fmt.Sprintf(`{"consumer": %q}`, consumer), Subscribers},
+		{"SeekConsumer", fmt.Sprintf(`{"consumer": %q, "first": true}`, consumer), Subscribers},
+		{"ListConsumers", `{}`, Clients},
+		{"ListStreams", `{}`, Clients},
+		{"Pulses", `{}`, Clients},
+	} {
+		for r, b := range browsers {
+			want := []int{http.StatusForbidden, http.StatusNotFound} // a client may not learn that something exists
+			switch {
+			case slices.Contains(c.allowed, r):
+				want = []int{http.StatusOK}
+			case r == Stranger || r == OtherNode:
+				want = []int{http.StatusUnauthorized}
+			}
+			status, body, _ := b.Do(http.MethodPost, "/console/api/"+c.call, c.request)
+			if !slices.Contains(want, status) {
+				t.Errorf("%s %s by %s: %d %s", c.call, c.request, r, status, body)
+			}
+			if lists := c.call == "ListStreams" || c.call == "Pulses"; lists && strings.Contains(body, `"secret"`) != (r == Administrator) {
+				t.Errorf("%s by %s: %s", c.call, r, body)
+			}
+		}
+	}
+	if got := browsers[Reader].Call("Session", "{}", http.StatusOK); !strings.Contains(got, `"who":"report","method":"token","writable":true`) {
+		t.Error(got)
+	}
+	// A browser adds the user's certificate also to the requests of another site.
+	if status, _, _ := browsers[Administrator].Do(http.MethodPost, "/console/api/Produce", publishOne, "Sec-Fetch-Site", "cross-site"); status != http.StatusForbidden {
+		t.Errorf("from another site: %d", status)
+	}
+}
+
+// Without the setting the console changes nothing, whoever asks. The audit log has the refusals and the acts.
+func TestConsoleIsReadOnly(t *testing.T) {
+	path, ca := filepath.Join(t.TempDir(), "audit.log"), NewCA(t)
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *base.Config) { c.AuditLog, c.Dev = path, false }))
+	b, seek := m.Browse(Administrator), fmt.Sprintf(`{"consumer": %q, "next": true`, m.Consumer("orders"))
+	for call, request := range map[string]string{"Produce": publishOne, "SeekConsumer": seek + "}"} {
+		if got := b.Call(call, request, http.StatusForbidden); !strings.Contains(got, "read-only") {
+			t.Error(got)
+		}
+	}
+	b.Call("SeekConsumer", seek+`, "validateOnly": true}`, http.StatusOK)
+	setConsole(t, m.Node, base.ConsoleWrite, "")
+	if got := b.Call("Produce", publishOne, http.StatusOK); !strings.Contains(got, `"offset":"0"`) {
+		t.Error(got)
+	}
+	if got := b.Call("SeekConsumer", seek+"}", http.StatusOK); !strings.Contains(got, `"skipped":"1"`) {
+		t.Error(got)
+	}
+	m.Browse(NobodyKnown).Call("GetStream", `{"name": "orders"}`, http.StatusForbidden)
+	StopNode(t, m.Node)
+
+	lines, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for line := range strings.Lines(string(lines)) {
+		var e access.AuditEntry
+		if err := json.Unmarshal([]byte(line), &e); err != nil || !strings.HasPrefix(e.From, "127.0.0.1:") || e.Method != "certificate" {
+			t.Fatal(line, err)
+		}
+		got = append(got, fmt.Sprint(e.Who, " ", e.Action, " ", e.Outcome))
+	}
+	slices.Sort(got)
+	if want := []string{"admin SeekConsumer failed", "admin SeekConsumer ok", "admin SeekConsumer ok", "admin publish refused", "guest describe refused"}; !slices.Equal(got, want) {
+		t.Errorf("%q", got)
+	}
+}
+
+// One node answers with the counters and forecasts of all.
+func TestConsolePulses(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 2)
+	b := Browse(t, nodes[0])
+	got := ""
+	defer func() { t.Log(got) }()
+	Until(t, "the pulses of both nodes", func() bool {
+		b.Do(http.MethodPost, "/console/api/Produce", publishOne) // each time, as a new leader does not count the records of the last one
+		nodes[1].Manager.Foretold().Store(&adminv1.Forecast{Stored: &adminv1.RateForecast{Mean: []float64{1}},
+			Disk: &adminv1.DiskForecast{Stream: "orders", FullTime: manage.After(time.Now(), time.Hour)}})
+		var pulses []struct {
+			Node     uint64
+			Values   map[string]float64
+			Streams  map[string]struct{ Published float64 }
+			Forecast struct {
+				Node string
+				Disk struct{ Stream, FullTime string }
+			}
+		}
+		got = b.Call("Pulses", "{}", http.StatusOK)
+		if err := json.Unmarshal([]byte(got), &pulses); err != nil {
+			t.Fatal(err)
+		}
+		if len(pulses) < 2 || pulses[1].Forecast.Disk.Stream == "" { // the other node was slow, or has made a forecast of its own
+			return false
+		}
+		first, second := pulses[0], pulses[1]
+		if first.Node != 1 || second.Node != 2 || second.Forecast.Node != "2" || second.Forecast.Disk.FullTime == "" {
+			t.Fatal(got)
+		}
+		for _, name := range []string{"published", "publishedBytes", "ackCount", "ackSum", "fsyncCount", "connections"} {
+			if first.Values[name]+second.Values[name] == 0 {
+				return false // a node counts some after its answer
+			}
+		}
+		return first.Streams["orders"].Published+second.Streams["orders"].Published > 0
+	})
+}

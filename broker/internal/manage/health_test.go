@@ -1,0 +1,47 @@
+package manage_test
+
+import (
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A node that has started can serve, and says of each condition that it holds.
+func TestReady(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	Connect(t, n).StreamOf("orders")
+	AwaitHTTP(t, n, "/livez", 200, "ok")
+	AwaitHTTP(t, n, "/readyz?verbose", 200, "[+] loops\n[+] not-draining\n[+] catalog\n[+] partitions\n[+] disk\n[+] writes\nok\n")
+	AwaitHTTP(t, n, "/version", 200, `"version":"`+base.Version+`","commit":"unknown"`)
+	AwaitHTTP(t, n, "/debug/pprof/", 404, "nothing here")
+}
+
+// A stream that is being created already counts for the limit, and is not reported as a fault.
+func TestRoomForWhatIsBeingMade(t *testing.T) {
+	t.Parallel()
+	g := NewGate("first")
+	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+		c.Logger = zap.New(g)
+		c.MaxConnections = sys.OpenFileLimit() - sys.FileReserve(sys.OpenFileLimit()) - 303 // room for 101
+	})
+	p, q := Connect(t, n), Connect(t, n)
+	open := g.Shut()
+	defer open()
+	p.Send((&wire.CreateStream{Name: "first", Partitions: 60}).AppendTo(nil, p.Next()))
+	<-g.Waiting
+	if err := n.Manager.CheckPartitions(); err != nil {
+		t.Error(err)
+	}
+	q.Send((&wire.CreateStream{Name: "second", Partitions: 42}).AppendTo(nil, q.Next()))
+	if e := q.RecvError(wire.CodeLimit); e.Value != 101 {
+		t.Errorf("%+v", e)
+	}
+	q.Create(wire.CreateStream{Name: "second", Partitions: 41})
+	open()
+	p.Recv(wire.OpTopology)
+}

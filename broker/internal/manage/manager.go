@@ -1,0 +1,87 @@
+package manage
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/gateway"
+	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
+	"github.com/tidewire/tidewire/broker/web"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Manager serves what operators see and do.
+type Manager struct {
+	*base.Env
+	disk      *disk.Disk
+	guard     *access.Guard
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+	keeper    *upkeep.Keeper
+	placer    *placement.Placer
+	engine    *engine.Engine
+	port      *port.Port
+	server    *native.Server
+	gateways  *gateway.Gateways
+
+	web      *web.Server
+	Admin    *admin.Server
+	pulses   pulses
+	serving  sync.WaitGroup // the goroutines of web and admin
+	foretold atomic.Pointer[adminv1.Forecast]
+}
+
+// New returns the Manager of a node. It starts nothing.
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, kp *upkeep.Keeper, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways) *Manager {
+	mg := &Manager{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, keeper: kp, placer: pl, engine: en, port: pt, server: srv, gateways: gw}
+	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
+		return mg.status(r), nil
+	})
+	peer.Handle(mg.peers, peer.AskPulse, mg.answerPulse)
+	return mg
+}
+
+// StartHTTP starts the servers for HTTP and gRPC. Their connections come from the client port, or from the admin port.
+func (mg *Manager) StartHTTP() {
+	mg.Admin = admin.New(mg.adminConfig())
+	mg.web = web.New(mg.webConfig())
+	mg.pulses.ready.Store(true)
+	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
+		mg.serving.Go(func() {
+			if err := serve(l); err != nil && !mg.Draining.Load() {
+				mg.Log.Error("a server has ended unexpectedly", zap.String("server", what), zap.Error(err))
+			}
+		})
+	}
+	serve("web", mg.web.Serve, mg.port.HTTP1)
+	serve("admin", mg.Admin.Serve, mg.port.HTTP2)
+}
+
+// StopHTTP ends these servers. Calls under way may finish until ctx ends.
+func (mg *Manager) StopHTTP(ctx context.Context) (err error) {
+	mg.port.CloseAdminPort()
+	if mg.web != nil {
+		mg.gateways.LogAPI.Drain()
+		mg.Admin.Stop(ctx)
+		err = mg.web.Stop(ctx) // the console calls LogAPI too
+		mg.gateways.LogAPI.Close()
+		mg.serving.Wait()
+	}
+	return err
+}

@@ -1,0 +1,151 @@
+package manage_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/logapi"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+func search(t *testing.T, n *node.Node, q logapi.Search) (*logapi.Found, error) {
+	c, other := net.Pipe()
+	defer c.Close()
+	defer other.Close()
+	var found *logapi.Found
+	_, err := n.Manager.Admin.Intercept(t.Context(), c, "", logv1.LogService_Consume_FullMethodName, &q, func(ctx context.Context, _ any) (_ any, err error) {
+		found, err = n.Gateways.LogAPI.Search(ctx, &q)
+		return nil, err
+	})
+	return found, err
+}
+
+// The pages of a search together have each record that fits once and in order, however early each page ends.
+func TestSearch(t *testing.T) {
+	t.Parallel()
+	var ahead atomic.Int64 // of the node's clock
+	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	})
+	if _, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3}); err != nil {
+		t.Fatal(err)
+	}
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	type stored struct {
+		client.Message
+		client.Ack
+		late bool
+	}
+	var all []stored
+	for _, late := range []bool{false, true} {
+		if late {
+			ahead.Store(int64(time.Hour))
+		}
+		for i := range 24 {
+			m := client.Message{Subject: "orders.new", Key: fmt.Append(nil, "key", i%7), Value: make([]byte, 20<<10), Headers: []client.Header{{Name: "n"}}}
+			if i%11 == 3 {
+				m.Subject = "orders.rare"
+			}
+			ack, err := c.Publish(t.Context(), m)
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, stored{m, ack, late})
+		}
+	}
+	one := all[0].Partition
+	for name, c := range map[string]struct {
+		logapi.Search
+		fits func(stored) bool
+	}{
+		"all":             {logapi.Search{}, func(stored) bool { return true }},
+		"all, backward":   {logapi.Search{Backward: true}, func(stored) bool { return true }},
+		"subject":         {logapi.Search{Filter: "*.rare"}, func(s stored) bool { return s.Subject == "orders.rare" }},
+		"subject, back":   {logapi.Search{Filter: "*.rare", Backward: true}, func(s stored) bool { return s.Subject == "orders.rare" }},
+		"key":             {logapi.Search{Key: []byte("key2")}, func(s stored) bool { return string(s.Key) == "key2" }},
+		"key, backward":   {logapi.Search{Key: []byte("key2"), Backward: true}, func(s stored) bool { return string(s.Key) == "key2" }},
+		"no such key":     {logapi.Search{Key: []byte("key"), Backward: true}, func(stored) bool { return false }},
+		"partition":       {logapi.Search{Partition: &one}, func(s stored) bool { return s.Partition == one }},
+		"offset":          {logapi.Search{At: map[uint32]uint64{one: 4}}, func(s stored) bool { return s.Partition == one && s.Offset >= 4 }},
+		"after the end":   {logapi.Search{At: map[uint32]uint64{one: 1 << 40}}, func(stored) bool { return false }},
+		"time":            {logapi.Search{Time: time.Now().Add(time.Hour / 2)}, func(s stored) bool { return s.late }},
+		"time in a while": {logapi.Search{Time: time.Now().Add(2 * time.Hour)}, func(stored) bool { return false }},
+	} {
+		var want [3][]uint64
+		for _, s := range all {
+			if c.fits(s) {
+				want[s.Partition] = append(want[s.Partition], s.Offset)
+			}
+		}
+		for _, patience := range []time.Duration{0, time.Hour} {
+			q := c.Search
+			q.Stream, q.Limit, q.Patience = "orders", 5, patience
+			var got [3][]uint64
+			var times []time.Time
+			for more := true; more; more = len(q.At) > 0 {
+				found, err := search(t, n, q)
+				if err != nil || len(found.Hits) > q.Limit || patience > 0 && len(found.Hits) < q.Limit && len(found.Next) > 0 {
+					t.Fatalf("%s: %v %v", name, found, err)
+				}
+				for _, h := range found.Hits {
+					if len(h.Value) != 256 || h.ValueBytes != 20<<10 || h.Headers != nil {
+						t.Fatalf("%s: a preview has %d of %d bytes, and %v", name, len(h.Value), h.ValueBytes, h.Headers)
+					}
+					got[h.Partition], times = append(got[h.Partition], h.Offset), append(times, h.StoredTime.AsTime())
+				}
+				q.At = found.Next
+			}
+			if q.Backward {
+				slices.Reverse(times)
+				for _, offsets := range got {
+					slices.Reverse(offsets)
+				}
+			}
+			if fmt.Sprint(got) != fmt.Sprint(want) || patience > 0 && !slices.IsSortedFunc(times, time.Time.Compare) {
+				t.Errorf("%s, with the patience %s:\n got %v\nwant %v\nat %v", name, patience, got, want, times)
+			}
+		}
+	}
+
+	found, err := search(t, n, logapi.Search{Stream: "orders", At: map[uint32]uint64{one: 1}, Limit: 1, Whole: true})
+	if err != nil || len(found.Hits) != 1 || found.Hits[0].Offset != 1 || len(found.Hits[0].Value) != 20<<10 || len(found.Hits[0].Headers) != 1 {
+		t.Errorf("a whole record: %v", err)
+	}
+	many := make(map[uint32]uint64)
+	for i := range uint32(65) {
+		many[i] = 0
+	}
+	for says, c := range map[string]struct {
+		logapi.Search
+		code codes.Code
+	}{
+		"limit":         {logapi.Search{Stream: "orders", Limit: 101}, codes.InvalidArgument},
+		"whole":         {logapi.Search{Stream: "orders", Limit: 2, Whole: true}, codes.InvalidArgument},
+		"a..b":          {logapi.Search{Stream: "orders", Limit: 1, Filter: "a..b"}, codes.InvalidArgument},
+		"at most 64":    {logapi.Search{Stream: "orders", Limit: 1, At: many}, codes.InvalidArgument},
+		"there is no 3": {logapi.Search{Stream: "orders", Limit: 1, At: map[uint32]uint64{3: 0}}, codes.NotFound},
+		"odrers":        {logapi.Search{Stream: "odrers", Limit: 1}, codes.NotFound},
+	} {
+		if _, err := search(t, n, c.Search); status.Code(err) != c.code || !strings.Contains(err.Error(), says) {
+			t.Errorf("%s: %v", says, err)
+		}
+	}
+}

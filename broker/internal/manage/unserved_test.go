@@ -1,0 +1,74 @@
+package manage_test
+
+import (
+	"slices"
+	"testing"
+
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// A partition whose only replica is on a node that is down has no leader. Otherwise readers would take it for an empty one.
+func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3})
+	if err != nil {
+		t.Fatal(err)
+	}
+	holder := nodes[2].Identity.Node
+	asked := nodes[0]
+	Eventually(t, "it knows the stream", func() bool { return asked.Catalog.State().Stream("single") != nil })
+	a := asked.Manager
+	Eventually(t, "all partitions have leaders", func() bool {
+		info, err := a.Cluster(t.Context())
+		return err == nil && len(info.Leaderless) == 0
+	})
+	StopNode(t, nodes[2])
+
+	c, err := client.Connect(t.Context(), asked.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	listed, err := c.Streams(t.Context())
+	if err != nil || len(listed) != 1 {
+		t.Fatalf("%+v, %v", listed, err)
+	}
+	info, err := a.Cluster(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	told := asked.Manager.AdminNode().Partitions(st)
+	for i, p := range st.Partitions {
+		down := p.Nodes[0] == holder
+		if client, admin := listed[0].Partitions[i].Leader, told[i].Leader; (client == 0) != down || (admin == 0) != down || info.Leaderless[p.Group] != down {
+			t.Errorf("partition %d on node %d: leader %d, for the admin API %d; leaderless: %v", i, p.Nodes[0], client, admin, info.Leaderless[p.Group])
+		}
+	}
+}
+
+// New partitions get their replicas on nodes that are up, as long as there are enough.
+func TestNewReplicasAvoidNodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	n, down := nodes[0], nodes[2].Identity.Node
+	StopNode(t, nodes[2])
+	Eventually(t, "the node knows that the other one is down", func() bool { return len(n.Placer.NodesDown()) == 1 })
+	if st := CreateOn(t, n, cluster.StreamSpec{Name: "all", Partitions: 3}); st.Replicas != 3 || n.Catalog.State().Uses(9) {
+		t.Errorf("a stream for all nodes has %d replicas, and the catalog has format %d", st.Replicas, n.Catalog.State().Format)
+	}
+	CreateOn(t, n, cluster.StreamSpec{Name: "grown", Replicas: 2})
+	grown, err := n.Engine.Update(t.Context(), "grown", cluster.StreamUpdate{Partitions: new(uint32(4))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, st := range []*cluster.Stream{grown, CreateOn(t, n, cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3})} {
+		for i, p := range st.Partitions {
+			if slices.Contains(p.Nodes, down) {
+				t.Errorf("%s/%d is on the nodes %v, and node %d is down", st.Name, i, p.Nodes, down)
+			}
+		}
+	}
+}

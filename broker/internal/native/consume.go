@@ -1,0 +1,257 @@
+package native
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// consumption is a Corr that CONSUME made. It is the client of a member (consume.Client). Only its session's loop touches it.
+type consumption struct {
+	member   consume.Member
+	session  *session
+	corr     uint32
+	part     *replica.Partition
+	patience time.Duration  // how long its connection may be silent
+	leaving  bool           // the client has sent UNSUBSCRIBE
+	credit   int64          // bytes that may still be sent; the last frame may exceed them
+	catalog  *cluster.State // the streams when the members' shares were last looked at
+	parked   bool           // the queue waits until the client has read
+	positionsReader
+}
+
+// consume serves CONSUME.
+func (s *session) consume(corr uint32, q *wire.Consume) error {
+	if err := s.server.AllRead(cluster.FormatConsumers); err != nil {
+		return err
+	}
+	p, err := s.server.consumers.Consumable(q)
+	if err != nil {
+		return err
+	}
+	if err := s.mayConsume(q); err != nil {
+		return err
+	}
+	if err := s.grant(q.Credit); err != nil { // before the consumer is made; join grants it
+		return err
+	}
+	s.spend(int64(q.Credit))
+	a := consume.Of(p)
+	ready, err := a.Prepare(q, s.server.guard.ByRules())
+	if err != nil {
+		return err
+	}
+	if ready {
+		return s.join(corr, p, q)
+	}
+	if err := s.mayConsume(q); err != nil { // with the settings that the consumer keeps
+		return err
+	}
+	return s.later(corr, func(context.Context) error { return a.Configure(q) }, func() {
+		err := s.mayConsume(q) // the rules may have changed
+		if err == nil {
+			err = s.join(corr, p, q)
+		}
+		if err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+}
+
+// errNoConsumers refuses the frames for consumers.
+var errNoConsumers = &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr, Message: "the client has not announced the feature for consumers in HELLO"}
+
+func (s *session) knowsConsumers() bool { return s.features&wire.FeatureConsumers != 0 }
+
+// mayConsume returns an error if the client may not read all that the consumer wants, or not publish its dead letters.
+func (s *session) mayConsume(q *wire.Consume) error {
+	if err := s.mayKnow(q.Stream); err != nil {
+		return err
+	}
+	if err := s.authorize(auth.Read, "", q.Config.Filters...); err != nil {
+		return err
+	}
+	if q.Config.DeadLetter != "" {
+		return s.authorize(auth.Publish, "", q.Config.DeadLetter)
+	}
+	return nil
+}
+
+// join makes the client a member of a consumer that exists.
+func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error {
+	if err := s.grant(q.Credit); err != nil {
+		return err
+	}
+	m := &consumption{session: s, corr: corr, part: p, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
+	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0}
+	if err := s.converse(corr, m); err != nil {
+		s.spend(m.credit)
+		return err
+	}
+	s.members++
+	s.loop.count.Subscriptions.Add(1)
+	s.loop.shared = true
+	lost, err := consume.Of(p).Join(&m.member, q)
+	s.loop.shared = false
+	if err != nil {
+		s.finish(corr)
+		return err
+	}
+	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
+	if lost {
+		s.out = wire.Ownership{Change: wire.OwnershipLost}.AppendTo(s.output(), corr)
+	}
+	return nil
+}
+
+// post has the loop call do, unless the conversation has ended.
+func (m *consumption) post(do func()) {
+	s := m.session
+	s.loop.post(func() {
+		defer s.contain()
+		if s.state < stateClosing && s.conversations[m.corr] == conversation(m) {
+			do()
+		}
+	})
+}
+
+// Evict implements Client.
+func (m *consumption) Evict(err error) { m.post(func() { m.fail(err) }) }
+
+// fail ends the conversation with an error.
+func (m *consumption) fail(err error) {
+	m.session.finish(m.corr)
+	m.session.refuseRequest(m.corr, err)
+}
+
+// Warn implements Client.
+func (m *consumption) Warn(err *wire.Error) {
+	m.post(func() { m.session.out = err.AppendTo(m.session.output(), m.corr) })
+}
+
+// Deliver implements Client.
+func (m *consumption) Deliver(frame []byte, records uint64) {
+	m.post(func() {
+		defer replica.Frames.Put(&frame)
+		s := m.session
+		s.write(frame)
+		m.spend(len(frame))
+		s.account()
+		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
+		m.part.Count.Delivered.Add(1, records, uint64(len(frame)))
+		if !m.parked && !s.mayRead() {
+			m.park()
+		}
+		m.member.Delivered(len(frame), m.parked)
+	})
+}
+
+// park has the queue wait until the client has read what waits for it.
+func (m *consumption) park() {
+	m.parked = true
+	time.AfterFunc(parkRetry, func() {
+		m.post(func() {
+			if m.session.account(); !m.session.mayRead() {
+				m.park()
+				return
+			}
+			m.parked = false
+			m.member.Delivered(0, false)
+		})
+	})
+}
+
+// end implements conversation.
+func (m *consumption) end() {
+	s := m.session
+	s.members--
+	s.loop.count.Subscriptions.Add(-1)
+	if m.credit > 0 {
+		s.spend(m.credit)
+	}
+	m.stop()
+	m.member.Leave(!m.leaving)
+}
+
+// consumed serves CONSUMED.
+func (s *session) consumed(f wire.Frame) error {
+	var c wire.Consumed
+	if err := c.DecodeVersion(f.Body, f.Version); err != nil {
+		return err
+	}
+	m, ok := s.conversations[f.Corr].(*consumption)
+	if !ok {
+		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
+			Message: fmt.Sprintf("CONSUMED on Corr %d: no member of a consumer is there", f.Corr)})
+		return nil
+	}
+	s.loop.shared = true
+	err := m.member.Acknowledge(&c)
+	s.loop.shared = false
+	if err != nil {
+		s.refuse(f.Corr, err)
+	}
+	return nil
+}
+
+// Settled implements Client.
+func (m *consumption) Settled(count uint64) {
+	m.post(func() { m.session.out = wire.Settled{Count: count}.AppendTo(m.session.output(), m.corr) })
+}
+
+// more takes credit that the client gives.
+func (m *consumption) more(c wire.Credit) error {
+	bytes := c.Bytes
+	owed := uint64(max(-m.credit, 0)) // credit first pays back what was overdrawn
+	if bytes > owed {
+		if err := m.session.grant(bytes - owed); err != nil {
+			return err
+		}
+	}
+	m.credit += int64(min(bytes, 1<<62))
+	m.feed()
+	m.member.AddCredit(c)
+	return nil
+}
+
+// checkMembers ends the members of a connection that was silent for too long, and lets partitions move after streams have changed.
+func (s *session) checkMembers(now time.Time) {
+	if s.members == 0 || s.state >= stateClosing {
+		return
+	}
+	silent, catalog := now.Sub(s.heard), s.server.Catalog.State()
+	for corr, conv := range s.conversations {
+		m, ok := conv.(*consumption)
+		switch {
+		case !ok:
+		case silent > m.patience:
+			s.finish(corr)
+			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
+				Message: fmt.Sprintf("nothing came for %s: send PING more often, or ask for a longer session", m.patience)})
+		case !m.recalledAt.IsZero() && now.Sub(m.recalledAt) > m.patience:
+			s.finish(corr)
+			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
+				Message: fmt.Sprintf("the partition was not returned within %s", m.patience)})
+		case m.catalog != catalog:
+			m.catalog = catalog
+			m.member.Balance()
+		}
+	}
+}
+
+// filterOf returns the filter for cursors of the member; "" if it gets all records.
+func filterOf(filters []string) string {
+	if slices.Contains(filters, ">") {
+		return ""
+	}
+	return strings.Join(filters, "\n")
+}

@@ -1,0 +1,129 @@
+package native
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// fetchLatest serves a FETCH for the newest records of a key.
+func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
+	if p.Latest == nil {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest records "+
+			"of each key can find them by key", p.Stream().Name)}
+	}
+	wanted, least := q.Read, q.MinOffset
+	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
+		return s.unreadAnswers(waits)
+	}
+	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), storage.Offset(q.Below), s.frameLimit-frameHead
+	behind := func() bool {
+		return wanted == wire.ReadLinearizable && p.Replicated() || wanted == wire.ReadMinOffset && uint64(p.Raft.HighWatermark()) <= least
+	}
+	if s.conversations[corr] == nil && !behind() && below == 0 {
+		high := p.Raft.HighWatermark() // read first, so the answer has all records of the key below it
+		if runs, ok := p.Latest.GetCached([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {
+			s.sendLatest(corr, p, high, 0, runs)
+			return nil
+		}
+	}
+	key, subject := []byte(q.Key), q.Subject
+	var runs []*wire.Run
+	var high, next storage.Offset
+	return s.later(corr, func(ctx context.Context) (err error) {
+		if behind() && p.Replicated() {
+			if err := s.server.replicas.Confirm(ctx, []*replica.Partition{p}); err != nil {
+				return err
+			}
+		}
+		high = p.Raft.HighWatermark()
+		if wanted == wire.ReadMinOffset && uint64(high) <= least {
+			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: uint64(high),
+				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", least, high)}
+		}
+		if runs, next, err = p.Latest.GetPage(key, subject, count, below, room); err != nil {
+			return s.server.replicas.FindGoodCopy(p, err)
+		}
+		return nil
+	}, func() {
+		if err := s.authorize(auth.Read, "", p.Stream().Subjects...); err != nil { // the rules may have changed
+			s.refuseRequest(corr, err)
+			return
+		}
+		s.sendLatest(corr, p, high, next, runs)
+	})
+}
+
+// sendLatest answers a FETCH for the newest records of a key. next is that of latest.Keeper.GetPage.
+func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next storage.Offset, runs []*wire.Run) {
+	check := s.newReadCheck(p.Stream())
+	for _, run := range runs {
+		if err := check.batches(run.Batches); err != nil {
+			s.refuseRequest(corr, err)
+			return
+		}
+	}
+	h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: uint64(p.Raft.LogStart()), HighWatermark: uint64(high), Next: uint64(high)}
+	if s.features&wire.FeatureHistory != 0 {
+		h.First = uint64(next)
+	}
+	out, at := wire.BeginRecords(s.output(), corr, &h)
+	for _, run := range runs {
+		out = run.AppendTo(out)
+	}
+	s.out = wire.EndRecords(out, at)
+}
+
+// fetchNewest serves a FETCH for the newest record of each key.
+func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
+	switch {
+	case p.Latest == nil:
+		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest records "+
+			"of each key can find them", p.Stream().Name)}
+	case q.Start.From != wire.FromFirst && q.Start.From != wire.FromOffset:
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the newest records of all keys are read from the first record or an offset"}
+	}
+	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
+		return s.unreadAnswers(waits)
+	}
+	from, read, least := storage.Offset(q.Start.Value), q.Read, q.MinOffset
+	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
+	var runs []wire.Run
+	var next, high storage.Offset
+	return s.later(corr, func(ctx context.Context) (err error) {
+		if (read == wire.ReadLinearizable || uint64(p.Raft.HighWatermark()) <= max(least, uint64(from))) && p.Replicated() {
+			if err := s.server.replicas.Confirm(ctx, []*replica.Partition{p}); err != nil {
+				return err
+			}
+		}
+		runs, next, high, err = p.Latest.List(from, what)
+		if err != nil {
+			return s.server.replicas.FindGoodCopy(p, err)
+		}
+		if from > high || read == wire.ReadMinOffset && uint64(high) <= least {
+			return &wire.Error{Code: wire.CodeOffsetRange, Value: uint64(high), Message: fmt.Sprintf("offset %d is above the high watermark %d", max(uint64(from), least), high)}
+		}
+		return nil
+	}, func() {
+		if err := s.authorize(auth.Read, "", what.Filter); err != nil { // the rules may have changed
+			s.refuseRequest(corr, err)
+			return
+		}
+		h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: uint64(p.Raft.LogStart()), HighWatermark: uint64(high),
+			First: uint64(min(from, next)), Next: uint64(next)}
+		out, at := wire.BeginRecords(s.output(), corr, &h)
+		for i := range runs {
+			out = runs[i].AppendTo(out)
+		}
+		s.out = wire.EndRecords(out, at)
+	})
+}
+
+// frameHead is more than a RECORDS frame has besides its runs.
+const frameHead = 100

@@ -1,0 +1,99 @@
+package native
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync/atomic"
+
+	"github.com/panjf2000/gnet/v2"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/sniff"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// detach makes a connection from c that is independent of gnet. The caller closes c next. It runs on c's loop.
+func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.Conn, error) {
+	if c.OutboundBuffered() != 0 {
+		return nil, errors.New("the node has already written to it")
+	}
+	fd, err := c.Dup()
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), "detached")
+	defer f.Close()
+	nc, err := net.FileConn(f) // has a duplicate of its own, which joins Go's poller
+	if err != nil {
+		return nil, err
+	}
+	remote := net.Addr(&net.TCPAddr{})
+	if a := c.RemoteAddr(); a != nil {
+		remote = a
+	}
+	return srv.port.NewDetached(nc, bytes.Clone(first), remote, access.Anonymous(remote), speaks), nil // gnet's connection is subtracted when it closes
+}
+
+// handOver detaches the session's connection and gives it to the server behind h. The session ends.
+func (s *session) handOver(h *port.Handoff) {
+	first, _ := s.conn.Peek(-1)
+	c, err := s.server.detach(s.conn, first, &h.Open)
+	switch {
+	case err != nil:
+		s.log.Warn("a connection could not be detached", zap.Error(err))
+	case !h.Offer(c):
+		s.log.Info("too many connections wait for the HTTP server: this one is closed")
+		_ = c.Close()
+	}
+	s.hangUp() // if the connection was detached, this closes only gnet's descriptor
+}
+
+// redirectHTTP answers a client that speaks HTTP/1 on the client port, although the node has an admin port for it.
+func (s *session) redirectHTTP() {
+	s.log.Info("a client speaks HTTP on the client port, but this node has an admin address for that")
+	s.write(s.server.port.Misdirected())
+	s.closeAfterOutput()
+}
+
+// foreign ends a connection that speaks no protocol of this port. A client that begins with TLS learns that the node has none.
+func (s *session) foreign(b []byte) {
+	if b[0] == 0x16 && s.secured == nil { // the first record of a TLS handshake
+		s.log.Info("a client wants TLS, and this node has no certificates")
+		s.write(port.NoTLS())
+	} else {
+		s.log.Info("neither a Tidewire client nor HTTP", zap.String("first", sniff.Printable(b)), zap.Int("bytes", len(b)))
+	}
+	s.loop.count.Foreign.Add(1)
+	s.closeAfterOutput()
+}
+
+// peer serves the HELLO of another node. It removes the connection from its event loop, and gives it to Node.peers.
+func (s *session) peer(h *wire.Hello) error {
+	srv := s.server
+	if srv.Certs != nil {
+		return peer.ErrNotPeer
+	}
+	if !srv.Clustered { // otherwise the secret decides
+		if err := s.authorize(auth.Peer, ""); err != nil {
+			return err
+		}
+		return peer.ErrNoPeers
+	}
+	if h.Mechanism != peer.SecretMechanism {
+		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("nodes prove the cluster's secret by %s, not by %q", peer.SecretMechanism, h.Mechanism)}
+	}
+	c, err := srv.detach(s.conn, nil, &srv.peers.Open) // the other node sends nothing after HELLO until it has an answer
+	if err != nil {
+		return err
+	}
+	srv.peers.Accept(c, bytes.Clone(h.Credentials))
+	s.hangUp() // closes only gnet's descriptor
+	return nil
+}

@@ -1,0 +1,325 @@
+package native
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/panjf2000/gnet/v2"
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the mailbox, which mu guards.
+type Loop struct {
+	server    *Server
+	index     int
+	events    gnet.EventLoop // nil until its first connection, written under mu
+	sessions  map[*session]struct{}
+	touched   []*session            // sessions with output to write
+	parked    []*session            // sessions with parked cursors
+	unparked  []*session            // the slice of the last round, for reuse
+	unparking bool                  // unpark is scheduled
+	free      [][]byte              // output buffers, for reuse
+	freeSize  int                   // their capacity in bytes
+	yielded   []func()              // functions that gave way to others, in order
+	resuming  bool                  // resume is scheduled
+	began     time.Time             // when the current turn began: see over
+	filled    []*replica.Partition  // partitions with batches enqueued in this round
+	scratch   []byte                // for decompressing a batch, to check it
+	ids       []byte                // the result of subjectIDs
+	named     []byte                // scratch of subjectIDs
+	keys      raft.Keys             // scratch of producer.keysOf
+	subjects  map[string]struct{}   // the allowed subjects of a mixed batch
+	sweeping  bool                  // a sweep is scheduled or under way
+	unswept   []*session            // sessions that the sweep has yet to check
+	unsent    map[*session]struct{} // sessions that count in node.outbound
+	count     *telemetry.Loop
+	probe     loopProbe
+	shared    bool // the loop runs code that changes data of other loops too: a panic there ends the process
+
+	mu     sync.Mutex // guards mail, spare and waking; never held while anything blocks
+	mail   mailbox
+	waking bool    // gnet has been asked to call Run
+	spare  mailbox // the slices of the last round, for reuse
+
+	ending sync.RWMutex // held shared while gnet is asked to call Run; guards ended
+	ended  bool         // gnet's loop is about to end and must not be woken
+}
+
+func newLoop(srv *Server, index int) *Loop {
+	return &Loop{server: srv, index: index, sessions: make(map[*session]struct{}), unsent: make(map[*session]struct{}), count: srv.Metrics.Loop(index)}
+}
+
+// mailbox holds what other goroutines have posted to a loop.
+type mailbox struct {
+	done     []*publication // committed, refused or failed
+	advanced []*watch       // partitions whose high watermark moved
+	reads    []*cursor      // cursors whose read has ended
+	calls    []func()       // for rare events
+}
+
+func (l *Loop) postAdvanced(w *watch) {
+	l.mu.Lock()
+	l.mail.advanced = append(l.mail.advanced, w)
+	l.wakeLocked()
+}
+
+func (l *Loop) postRead(c *cursor) {
+	l.mu.Lock()
+	l.mail.reads = append(l.mail.reads, c)
+	l.wakeLocked()
+}
+
+// post has the loop call f.
+func (l *Loop) post(f func()) {
+	l.mu.Lock()
+	l.mail.calls = append(l.mail.calls, f)
+	l.wakeLocked()
+}
+
+// turn is how long a loop serves one connection, or its mailbox, before the others get their turn. It is enough for a thousand small
+// batches.
+const turn = 250 * time.Microsecond
+
+// over reports whether this turn has lasted long enough. The caller then yields with what is left. A turn that begins is not over, so every
+// turn gets something done.
+func (l *Loop) over() bool { return time.Since(l.began) > turn }
+
+// yield has the loop call f after it has served its other connections. All functions that yielded share one turn.
+func (l *Loop) yield(f func()) { l.yielded = append(l.yielded, f) }
+
+// resumeLater schedules resume. It is the last thing that the loop does before it returns to gnet. Another goroutine posts the call,
+// because gnet runs all posted calls, even those posted meanwhile, before it looks at its sockets again.
+func (l *Loop) resumeLater() {
+	if len(l.yielded) > 0 && !l.resuming {
+		l.resuming = true
+		go l.post(l.resume)
+	}
+}
+
+// resume calls the functions that yielded, in order, for one turn. They may yield again.
+func (l *Loop) resume() {
+	l.resuming = false
+	l.began = time.Now()
+	for len(l.yielded) > 0 && !l.over() {
+		f := l.yielded[0]
+		l.yielded[0] = nil
+		if l.yielded = l.yielded[1:]; len(l.yielded) == 0 {
+			l.yielded = nil
+		}
+		f()
+	}
+}
+
+// wakeLocked releases mu. It wakes the loop, unless the loop has already been woken for this mail.
+func (l *Loop) wakeLocked() {
+	if l.events == nil { // the loop has had no session yet, so there is nobody to serve
+		l.mail = mailbox{}
+		l.mu.Unlock()
+		return
+	}
+	wake := !l.waking
+	l.waking = true
+	events := l.events
+	l.mu.Unlock()
+	if wake {
+		l.wake(events)
+	}
+}
+
+// wake has gnet call Run. A loop that is about to end is not woken: its sessions are closed, and nobody waits. To wake a loop, gnet writes
+// to a file descriptor, which it closes when the loop ends. After that the number may belong to a segment.
+func (l *Loop) wake(events gnet.EventLoop) {
+	l.ending.RLock()
+	defer l.ending.RUnlock()
+	if l.ended {
+		return
+	}
+	if err := events.Execute(context.Background(), l); err != nil {
+		l.server.Log.Error("an event loop cannot be woken", zap.Error(err))
+	}
+}
+
+// end makes sure that no goroutine wakes the loop from now on.
+func (l *Loop) end() {
+	l.ending.Lock()
+	l.ended = true
+	l.ending.Unlock()
+}
+
+// serve does what gnet asks of the loop. Then it schedules the functions that yielded.
+func (l *Loop) serve(do func()) {
+	do()
+	l.resumeLater()
+}
+
+// Run empties the mailbox, on the loop. It implements gnet.Runnable.
+func (l *Loop) Run(context.Context) error {
+	l.serve(l.empty)
+	return nil
+}
+
+func (l *Loop) empty() {
+	l.mu.Lock()
+	mail := l.mail
+	l.mail, l.spare = l.spare, mailbox{}
+	l.waking = false
+	l.mu.Unlock()
+	l.began = time.Now()
+	for i, p := range mail.done {
+		p.producer.contained(p)
+		mail.done[i] = nil
+	}
+	for i, w := range mail.advanced {
+		w.posted.Store(false) // before feed reads the watermark, so that a later change is posted again
+		w.feed()
+		mail.advanced[i] = nil
+	}
+	for i, c := range mail.reads {
+		c.contained((*cursor).readDone)
+		mail.reads[i] = nil
+	}
+	for i, f := range mail.calls {
+		f()
+		mail.calls[i] = nil
+	}
+	l.flush()
+	l.mu.Lock()
+	l.spare = mailbox{mail.done[:0], mail.advanced[:0], mail.reads[:0], mail.calls[:0]}
+	l.mu.Unlock()
+}
+
+// enqueued has the partition's batches go to Raft when this round ends, all in one entry.
+func (l *Loop) enqueued(p *replica.Partition) {
+	if w := l.watchOf(p); !w.filled {
+		w.filled = true
+		l.filled = append(l.filled, p)
+	}
+}
+
+// flush sends the batches of this round to Raft, and writes the output of each session with one write.
+func (l *Loop) flush() {
+	for i, p := range l.filled {
+		l.watchOf(p).filled = false
+		p.Raft.Flush()
+		l.filled[i] = nil
+	}
+	l.filled = l.filled[:0]
+	for i := 0; i < len(l.touched); i++ { // a write that fails closes a session, which may touch others
+		l.touched[i].contained((*session).flush)
+		l.touched[i] = nil
+	}
+	l.touched = l.touched[:0]
+}
+
+// freeBytes bounds the output buffers that a loop keeps for reuse.
+const freeBytes = 8 << 20
+
+func (l *Loop) buffer() []byte {
+	n := len(l.free)
+	if n == 0 {
+		return make([]byte, 0, 4<<10)
+	}
+	b := l.free[n-1]
+	l.free[n-1] = nil
+	l.free = l.free[:n-1]
+	l.freeSize -= cap(b)
+	return b
+}
+
+func (l *Loop) release(b []byte) {
+	if l.freeSize+cap(b) <= int(min(freeBytes, l.server.Config().OutboundMemory/8)) {
+		l.free = append(l.free, b[:0])
+		l.freeSize += cap(b)
+	}
+}
+
+// parkRetry is how soon the loop checks parked cursors again. gnet does not tell when a client has read.
+const parkRetry = 5 * time.Millisecond
+
+// park has the loop check the session's parked cursors soon.
+func (l *Loop) park(s *session) {
+	l.parked = append(l.parked, s)
+	if !l.unparking {
+		l.unparking = true
+		l.unparkLater()
+	}
+}
+
+func (l *Loop) unparkLater() { time.AfterFunc(parkRetry, func() { l.post(l.unpark) }) }
+
+// unpark feeds the parked cursors of all sessions that may read again.
+func (l *Loop) unpark() {
+	for s := range l.unsent {
+		s.account()
+	}
+	parked := l.parked
+	l.parked, l.unparked = l.unparked, nil
+	l.began = time.Now() // parked cursors have a turn of their own, however long the loop took until now
+	for i, s := range parked {
+		if l.over() {
+			l.parked = slices.Insert(l.parked, 0, parked[i:]...) // they come first in the next round
+			clear(parked[i:])
+			break
+		}
+		s.unparking = false
+		s.contained((*session).unpark)
+		if len(s.parked) > 0 && !s.unparking {
+			s.unparking = true
+			l.parked = append(l.parked, s)
+		}
+		parked[i] = nil
+	}
+	l.unparked = parked[:0]
+	if l.unparking = len(l.parked) > 0; l.unparking {
+		l.unparkLater()
+	}
+}
+
+// sweepInterval is how long after one sweep the next begins.
+const sweepInterval = time.Second
+
+func (l *Loop) sweepLater() {
+	if !l.sweeping && len(l.sessions) > 0 {
+		l.sweeping = true
+		time.AfterFunc(sweepInterval, func() { l.post(l.sweep) })
+	}
+}
+
+// sweep checks the deadlines of all connections, and what their clients may still do.
+func (l *Loop) sweep() {
+	for s := range l.sessions {
+		l.unswept = append(l.unswept, s)
+	}
+	l.sweepOn()
+}
+
+// sweepOn goes on with the sweep for one turn, as there may be thousands of connections.
+func (l *Loop) sweepOn() {
+	now := time.Now()
+	for len(l.unswept) > 0 {
+		if l.over() {
+			l.yield(l.sweepOn)
+			return
+		}
+		last := len(l.unswept) - 1
+		s := l.unswept[last]
+		l.unswept[last] = nil
+		l.unswept = l.unswept[:last]
+		if s.state != stateClosed {
+			s.contained(func(s *session) {
+				s.account() // gnet goes on sending by itself and does not tell the session
+				s.countState()
+				s.checkDeadlines(now)
+				s.checkAccess(now)
+			})
+		}
+	}
+	l.sweeping = false
+	l.sweepLater()
+}

@@ -1,0 +1,59 @@
+package native
+
+import (
+	"slices"
+)
+
+// reading is what a session knows of the cursors that read for its client.
+type reading struct {
+	credit     int64     // granted by the client and not yet used, over all subscriptions
+	held       int64     // bytes that reads under way may take
+	cursors    int       // of all subscriptions and members
+	members    int       // conversations that are members of consumers
+	remembered int       // partitions of deleted streams in which subscriptions remember where they stood
+	parked     []*cursor // wait for the client to read, or for memory
+	ended      int       // of parked, have ended meanwhile
+	unparking  bool      // the session stands in loop.parked
+}
+
+// park has the cursor wait until its client has read something, or the node has memory again.
+func (s *session) park(c *cursor) {
+	s.parked = append(s.parked, c)
+	if !s.unparking {
+		s.unparking = true
+		s.loop.park(s)
+	}
+}
+
+// unpark feeds the session's parked cursors, each once at most, as long as they may read.
+func (s *session) unpark() {
+	if s.state == stateClosed {
+		s.parked = nil
+		return
+	}
+	for range len(s.parked) {
+		if len(s.parked) == 0 || s.state >= stateClosing || s.loop.over() || !s.mayRead() {
+			return
+		}
+		c := s.parked[0]
+		s.parked[0] = nil
+		if s.parked = s.parked[1:]; len(s.parked) == 0 {
+			s.parked = nil
+		}
+		if c.state != cursorParked {
+			s.ended--
+			continue
+		}
+		c.state = cursorIdle
+		c.feed()
+	}
+}
+
+// unparked notes that a parked cursor has ended. Those are forgotten when they are many: a client that reads nothing may end subscriptions
+// again and again.
+func (s *session) unparked() {
+	if s.ended++; s.ended >= max(64, len(s.parked)/2) {
+		s.parked = slices.DeleteFunc(s.parked, func(c *cursor) bool { return c.state != cursorParked })
+		s.ended = 0
+	}
+}

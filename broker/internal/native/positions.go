@@ -1,0 +1,151 @@
+package native
+
+import (
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// positionsReader is what a member needs to read the partition that it owns. Only its session's loop uses it.
+type positionsReader struct {
+	cursor   *cursor // nil while it does not own the partition
+	reserved int64   // bytes that a read under way may return
+	starving bool    // the cursor waits for credit
+
+	recalledAt time.Time
+}
+
+// Grant implements Client.
+func (m *consumption) Grant(at uint64) { m.post(func() { m.begin(at) }) }
+
+// begin tells the client that the partition belongs to it, and begins to read.
+func (m *consumption) begin(at uint64) {
+	s := m.session
+	s.out = wire.Ownership{Change: wire.OwnershipGranted, Offset: at}.AppendTo(s.output(), m.corr)
+	m.recalledAt, m.starving = time.Time{}, false
+	if start := uint64(m.part.Raft.LogStart()); at < start {
+		m.lose(consumers.Range{Start: at, End: start})
+		at = start
+	}
+	m.member.Skipped.Store(at)
+	m.member.Sent.Store(at)
+	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Filters), start: wire.Start{From: wire.FromOffset, Value: at}}
+	c.located, c.next, c.announced = true, at, at
+	c.reader = m.part.Raft.Reader(storage.Offset(at))
+	m.cursor = c
+	s.cursors++
+	c.feed()
+}
+
+// Recall implements Client.
+func (m *consumption) Recall() {
+	m.post(func() {
+		m.stop()
+		m.recalledAt = time.Now()
+		m.session.out = wire.Ownership{Change: wire.OwnershipRecalled}.AppendTo(m.session.output(), m.corr)
+	})
+}
+
+// lose gives up records that retention has deleted, and tells the client.
+func (m *consumption) lose(r consumers.Range) {
+	if notice := m.member.Lose(r); notice != nil {
+		m.session.out = notice.AppendTo(m.session.output(), m.corr)
+	}
+}
+
+// stop ends reading.
+func (m *consumption) stop() {
+	if m.cursor != nil {
+		m.cursor.end()
+		m.cursor = nil
+		m.session.cursors--
+	}
+}
+
+// ownership serves OWNERSHIP.
+func (s *session) ownership(f wire.Frame) error {
+	var o wire.Ownership
+	if err := o.Decode(f.Body); err != nil {
+		return err
+	}
+	m, ok := s.conversations[f.Corr].(*consumption)
+	if !ok || o.Change != wire.OwnershipReturned {
+		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr, Message: "OWNERSHIP: there is nothing to return"})
+		return nil
+	}
+	m.stop()
+	m.recalledAt = time.Time{}
+	m.member.Returned()
+	return nil
+}
+
+// open implements sink.
+func (m *consumption) open() bool { return m.credit > 0 }
+
+// room implements sink.
+func (m *consumption) room() int { return int(max(m.credit-m.reserved, 0)) }
+
+// starved implements sink.
+func (m *consumption) starved(*cursor) { m.starving = true }
+
+// reserve implements sink.
+func (m *consumption) reserve(bytes int) { m.reserved += int64(bytes) }
+
+// release implements sink.
+func (m *consumption) release(bytes int) { m.reserved -= int64(bytes) }
+
+// woken implements sink.
+func (m *consumption) woken() { m.feed() }
+
+// feed has the cursor go on after it got credit.
+func (m *consumption) feed() {
+	if c := m.cursor; c != nil && m.starving && c.state == cursorStarved && m.room() > 0 {
+		m.starving, c.state = false, cursorIdle
+		c.feed()
+	}
+}
+
+// ready implements sink.
+func (m *consumption) ready(c *cursor, size int) bool {
+	m.spend(size)
+	m.member.Sent.Store(max(m.member.Sent.Load(), c.next))
+	return true
+}
+
+// spend counts a frame that was sent.
+func (m *consumption) spend(size int) {
+	m.session.spend(min(int64(size), max(m.credit, 0)))
+	m.credit -= int64(size)
+}
+
+// caughtUp implements sink.
+func (m *consumption) caughtUp(c *cursor) bool {
+	m.member.Skipped.Store(c.next)
+	return true
+}
+
+// failed implements sink. The client is told of records that cannot be read, and the cursor goes on after them.
+func (m *consumption) failed(c *cursor, err error, passed bool) bool {
+	s := m.session
+	we := *s.server.replicas.ReadError(c.part, err)
+	if elsewhere, ok := errors.AsType[*replica.GoodCopyElsewhereError](err); ok { // the next leader goes on with these records
+		s.server.replicas.YieldDamaged(m.part, elsewhere)
+		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
+		passed = false
+	}
+	if !passed {
+		m.fail(&we)
+		return false
+	}
+	m.member.Sent.Store(max(m.member.Sent.Load(), c.next))
+	if errors.Is(err, storage.ErrOutOfRange) {
+		m.lose(consumers.Range{Start: c.failedAt, End: c.next})
+	} else {
+		s.out = we.AppendTo(s.output(), m.corr)
+	}
+	return true
+}

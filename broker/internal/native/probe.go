@@ -1,0 +1,75 @@
+package native
+
+import (
+	"fmt"
+	"sync"
+	"time"
+)
+
+const (
+	// loopAnswer is how long an event loop may take to answer. A loop never does anything long.
+	loopAnswer = time.Second
+	// WriteStall is how long a write to a log may take before the node is not ready. During a write, Raft sends heartbeats for the same
+	// time (raft.GroupConfig.DiskStall).
+	WriteStall = 5 * time.Second
+)
+
+// CheckLoops asks every event loop that has had a connection for an answer.
+func (srv *Server) CheckLoops() error {
+	late := time.NewTimer(loopAnswer)
+	defer late.Stop()
+	var asked []*probe
+	for _, l := range srv.loops {
+		asked = append(asked, l.probe.ask(l))
+	}
+	for i, b := range asked {
+		select {
+		case <-b.answered:
+			continue
+		default:
+		}
+		select {
+		case <-b.answered:
+		case <-late.C:
+			return fmt.Errorf("event loop %d has not answered for %s", i, time.Since(b.sent).Round(time.Millisecond))
+		}
+	}
+	return nil
+}
+
+// loopProbe finds out whether a loop answers. Only one question is on its way at a time, so that they do not pile up in a loop that hangs.
+type loopProbe struct {
+	mu      sync.Mutex
+	pending *probe // the question on its way; nil: none
+}
+
+// probe is a question to a loop.
+type probe struct {
+	sent     time.Time
+	answered chan struct{} // closed when the loop has answered
+}
+
+// ask posts a question to the loop, unless one is on its way. A loop that has had no connection yet is not running, and counts as alive.
+func (h *loopProbe) ask(l *Loop) *probe {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.pending != nil {
+		return h.pending
+	}
+	b := &probe{sent: time.Now(), answered: make(chan struct{})}
+	l.mu.Lock()
+	bound := l.events != nil
+	l.mu.Unlock()
+	if !bound {
+		close(b.answered)
+		return b
+	}
+	h.pending = b
+	l.post(func() {
+		h.mu.Lock()
+		h.pending = nil
+		h.mu.Unlock()
+		close(b.answered)
+	})
+	return b
+}

@@ -1,0 +1,72 @@
+package native
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// checkAccess ends what the client may not do any more: its connection if its token is no longer valid, and otherwise the subscriptions and
+// fetches that it has lost the right to. The rules decide about each batch when it comes, so producers stay open.
+func (s *session) checkAccess(now time.Time) {
+	rules := s.server.guard.Rules()
+	if rules == nil || s.state != stateReady && s.state != stateDraining {
+		return
+	}
+	if err := rules.Valid(&s.identity, now); err != nil {
+		s.fatal(s.unknown(err))
+		return
+	}
+	if s.checked != rules && s.server.guard.ByRules() {
+		s.checked = rules
+		s.recheckAll(slices.Collect(maps.Keys(s.conversations)))
+	}
+}
+
+// recheckAll ends those of the conversations that the client has lost the right to. There may be tens of thousands, so other connections
+// have their turns in between.
+func (s *session) recheckAll(corrs []uint32) {
+	for i, corr := range corrs {
+		if s.state >= stateClosing {
+			return
+		}
+		if i > 0 && s.loop.over() {
+			s.loop.yield(func() { s.contained(func(s *session) { s.recheckAll(corrs[i:]) }) })
+			return
+		}
+		switch conv := s.conversations[corr].(type) { // nil: it has ended
+		case *subscription:
+			s.recheck(corr, conv.pattern)
+		case *consumption:
+			s.recheck(corr, conv.member.Filters...)
+		case *streamWatch:
+			s.recheck(corr, conv.filter)
+		case *fetch:
+			s.recheck(corr, fetchedSubjects(conv.filter, conv.cursor.part)...)
+		}
+	}
+}
+
+// recheck ends a conversation if the client may not read the subjects any more.
+func (s *session) recheck(corr uint32, subjects ...string) {
+	if err := s.authorize(auth.Read, "", subjects...); err != nil {
+		s.finish(corr)
+		s.refuseRequest(corr, err)
+	}
+}
+
+// recheckFetches ends fetches in partitions of a stream that is about to capture subjects that the client may not read.
+func (s *session) recheckFetches(parts []*replica.Partition, st *cluster.Stream) {
+	if !s.server.guard.ByRules() {
+		return
+	}
+	for corr, conv := range s.conversations {
+		if f, ok := conv.(*fetch); ok && f.filter == "" && slices.Contains(parts, f.cursor.part) {
+			s.recheck(corr, st.Subjects...)
+		}
+	}
+}

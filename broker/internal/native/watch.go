@@ -1,0 +1,64 @@
+package native
+
+import (
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+)
+
+// watch holds what one loop has to do for one partition: cursors that wait for the high watermark to rise, and batches for Raft.
+type watch struct {
+	loop    *Loop
+	cursors []*cursor // only the loop uses cursors and spare
+	spare   []*cursor // for the next round
+	waiting atomic.Int32
+	posted  atomic.Bool
+	filled  bool // only the loop uses it: the partition stands in loop.filled
+}
+
+// watchOf returns what the loop has to do for a partition.
+func (l *Loop) watchOf(p *replica.Partition) *watch { return p.Wakers[l.index].(*watch) }
+
+// Advanced has the loop feed the cursors that wait.
+func (w *watch) Advanced() {
+	if w.waiting.Load() > 0 && w.posted.CompareAndSwap(false, true) {
+		w.loop.postAdvanced(w)
+	}
+}
+
+// add has the cursor wait. The watermark may have risen before advanced could see the cursor, so add looks at it again.
+func (w *watch) add(c *cursor) {
+	c.watchIndex = len(w.cursors)
+	w.cursors = append(w.cursors, c)
+	w.waiting.Store(int32(len(w.cursors)))
+	if c.readable() && w.posted.CompareAndSwap(false, true) {
+		w.loop.postAdvanced(w)
+	}
+}
+
+func (w *watch) remove(c *cursor) {
+	i, last := c.watchIndex, len(w.cursors)-1
+	if i > last || w.cursors[i] != c {
+		return // feed has taken it out
+	}
+	w.cursors[i] = w.cursors[last]
+	w.cursors[i].watchIndex = i
+	w.cursors[last] = nil
+	w.cursors = w.cursors[:last]
+	w.waiting.Store(int32(last))
+}
+
+// feed wakes every cursor that waits.
+func (w *watch) feed() {
+	cursors := w.cursors
+	w.cursors, w.spare = w.spare, nil
+	w.waiting.Store(0)
+	for i, c := range cursors {
+		if c.state == cursorWaiting { // a cursor before this one may have ended it
+			c.state = cursorIdle
+			c.contained((*cursor).feed)
+		}
+		cursors[i] = nil
+	}
+	w.spare = cursors[:0]
+}

@@ -1,0 +1,300 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/gateway"
+	"github.com/tidewire/tidewire/broker/internal/manage"
+	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Node is one broker: its parts, in the order in which they depend on each other. Start starts it, Stop ends it.
+type Node struct {
+	*base.Env
+	Disk      *disk.Disk
+	Guard     *access.Guard
+	Peers     *peer.Peers
+	Replicas  *replica.Replicas
+	Consumers *consume.Consumers
+	Keeper    *upkeep.Keeper
+	Placer    *placement.Placer
+	Engine    *engine.Engine
+	Port      *port.Port
+	Server    *native.Server
+	Gateways  *gateway.Gateways
+	Manager   *manage.Manager
+
+	cfgMu    sync.Mutex         // held while the settings are replaced
+	keeping  sync.WaitGroup     // the goroutines that run until Ctx ends
+	cancel   context.CancelFunc // ends Ctx
+	stopOnce sync.Once
+	stopErr  error
+}
+
+// build makes the parts of a node. It starts nothing.
+func build(cfg base.Config, built string) *Node {
+	ctx, cancel := context.WithCancel(context.Background())
+	n := &Node{Env: base.New(ctx, cfg, built), cancel: cancel}
+	n.Metrics = manage.NewMetrics(n.Env, port.Cores, func() telemetry.State { return n.Manager.Measure() })
+	n.Disk = disk.New(n.Env)
+	n.Guard = access.New(n.Env)
+	n.Peers = peer.New(n.Env, n.Disk, n.Guard)
+	n.Replicas = replica.New(n.Env, n.Disk, n.Peers)
+	n.Consumers = consume.New(n.Env, n.Peers, n.Replicas)
+	n.Keeper = upkeep.New(n.Env, n.Disk, n.Peers, n.Replicas, n.Consumers)
+	n.Placer = placement.New(n.Env, n.Disk, n.Peers, n.Replicas)
+	n.Engine = engine.New(n.Env, n.Disk, n.Peers, n.Replicas, n.Placer)
+	n.Port = port.New(n.Env, n.Guard, n.Peers)
+	n.Server = native.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Engine, n.Port)
+	n.Gateways = gateway.New(n.Env, n.Guard, n.Peers, n.Replicas, n.Keeper, n.Engine, n.Port, n.Server)
+	n.Manager = manage.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Keeper, n.Placer, n.Engine, n.Port, n.Server, n.Gateways)
+
+	// The lower parts call the higher ones only through these.
+	n.AddressOfPeer = n.Peers.AddressOfServer
+	n.Disk.OnFull = n.Placer.HandOver
+	n.Peers.Groups, n.Peers.OnLost = n.Replicas, n.Gateways.LinkLost
+	n.Replicas.Hooks = replica.Hooks{
+		Listener: n.Server.Listener(),
+		Attach:   n.Consumers.Attach,
+		OnChange: n.Gateways.StreamsChanged,
+		OnLead:   n.Placer.Wake,
+		OnCutOff: func(is bool) {
+			n.Manager.Admin.SetCutOff(is)
+			n.Gateways.SetCutOff(is)
+		},
+	}
+	n.Consumers.OnConsumerChange = n.Gateways.ConsumerChanged
+	n.Port.Door = n.Server
+	return n
+}
+
+// Start starts a node that reports the version built; see broker.Start.
+func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err error) {
+	cfg = cfg.WithDefaults()
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	n := build(cfg, built)
+	defer func() {
+		if err != nil {
+			n.Abort()
+		}
+	}()
+	sys.LimitHeap(cfg.MemoryLimit)
+	began := time.Now()
+	if err := n.Guard.OpenCerts(); err != nil {
+		return nil, err
+	}
+	if err := n.Port.TryAddress(); err != nil {
+		return nil, err
+	}
+	if err := n.Guard.OpenAudit(); err != nil {
+		return nil, err
+	}
+	if err := n.open(ctx); err != nil {
+		return nil, err
+	}
+	if err := n.Manager.StartTracing(); err != nil {
+		return nil, err
+	}
+	if err := n.Port.Listen(); err != nil {
+		return nil, err
+	}
+	if err := n.Server.StartLoops(); err != nil {
+		return nil, err
+	}
+	n.Port.Accept()
+	n.Manager.StartHTTP()
+	if n.Certs != nil {
+		n.keeping.Go(n.Peers.WatchCerts)
+	} else if !cfg.Dev {
+		n.Log.Warn("this node is open: it has no certificates, so everybody who reaches its address may do everything; `tidewire cert init` makes some")
+	}
+	n.keeping.Go(n.Keeper.Run)
+	n.keeping.Go(n.Disk.WatchDisk)
+	n.keeping.Go(n.Keeper.CoolLogs)
+	n.keeping.Go(n.Consumers.WatchBacklogs)
+	n.keeping.Go(n.Keeper.WatchTraffic)
+	n.keeping.Go(n.Manager.Foretell)
+	n.keeping.Go(n.Keeper.KeepLatest)
+	n.keeping.Go(n.Keeper.SweepErasures)
+	n.keeping.Go(n.Keeper.EndErasures)
+	n.keeping.Go(n.Keeper.KeepTiers)
+	n.keeping.Go(n.Disk.NoteCatalog)
+	n.keeping.Go(n.Replicas.RepairDamage)
+	n.keeping.Go(n.Keeper.Scrub)
+	if n.Clustered {
+		n.keeping.Go(n.Peers.WatchElections)
+	}
+	if err := n.Peers.Settle(ctx); err != nil {
+		return nil, err
+	}
+	if n.Clustered {
+		n.CaughtUp.Store(true)
+		if err := n.Replicas.StartAll(ctx); err != nil {
+			return nil, err
+		}
+		n.keeping.Go(n.Placer.KeepMembers)
+		n.keeping.Go(n.Placer.KeepPlan)
+		n.keeping.Go(n.Server.WatchWrites)
+		n.keeping.Go(n.Peers.KeepCounting)
+		n.keeping.Go(n.Placer.AwaitReplicas)
+	}
+	if err := n.Gateways.ListenNATS(); err != nil {
+		return nil, err
+	}
+	if n.Clustered {
+		n.keeping.Go(n.Replicas.WatchContact)
+		n.keeping.Go(n.Placer.KeepBridged)
+	}
+	n.Log.Info("ready", zap.Stringer("address", n.Bound), zap.String("data", n.Disk.Data.Dir), zap.String("cluster", n.Identity.ClusterHex),
+		zap.Uint64("node", n.Identity.Node), zap.Int("partitions", len(n.Replicas.Partitions.All())), zap.Bool("dev", cfg.Dev), zap.Duration("took", time.Since(began)))
+	return n, nil
+}
+
+// open opens the data directory, the catalog and the partitions.
+func (n *Node) open(ctx context.Context) (err error) {
+	var join func() (base.Identity, error)
+	if n.Config().Others() != "" {
+		join = func() (base.Identity, error) {
+			if err := n.Peers.GetCerts(ctx); err != nil {
+				return base.Identity{}, err
+			}
+			if n.Config().Nodes != "" {
+				return n.Peers.BeginOrJoin(ctx)
+			}
+			return n.Peers.JoinCluster(ctx)
+		}
+	}
+	if n.Disk.Data, n.Identity, err = disk.OpenDataDir(n.Config().DataDir, join); err != nil {
+		return err
+	}
+	if err := n.Disk.Data.RefuseHalfRecovered(); err != nil {
+		return err
+	}
+	if err := n.Peers.GetCerts(ctx); err != nil { // a node that was open before, or whose certificates are lost
+		return err
+	}
+	if err := n.Disk.NeedCerts(); err != nil {
+		return err
+	}
+	n.Self = n.Identity.Server()
+	if err := n.Replicas.OpenTiering(); err != nil {
+		return err
+	}
+	if err := n.Replicas.OpenSeeding(); err != nil {
+		return err
+	}
+	if err := n.Peers.Start(); err != nil {
+		return err
+	}
+	stable, err := n.Disk.Open(n.Peers.Boot)
+	if err != nil {
+		return err
+	}
+	if err := n.Peers.NeedSecret(); err != nil {
+		return err
+	}
+	// Each start of a lone node raises the term, and adds an entry of that term to the log.
+	older := n.Disk.CatalogOld.Load() || n.Disk.CatalogLog.Bounds().LastTerm < storage.Term(stable.Term())
+	cfg := cluster.CatalogConfig{Node: n.Identity.Node, Server: n.Self, Log: n.Disk.CatalogLog,
+		Stable: stable, Logger: n.Log.Named("catalog"), Fatal: n.Fatal, Clock: n.Config().Clock, Changed: n.Replicas.StreamChanged, AccessChanged: n.Guard.AccessChanged}
+	if n.Clustered {
+		cfg.Peers, cfg.Full = n.Peers.Mux, n.Disk.Space.Full.Load
+		cfg.NodesChanged, cfg.Down = n.Placer.NodesChanged, n.Placer.NodesDown
+		cfg.Join = n.Identity.Node != 1 || n.Identity.Incarnation != 1 // this node did not begin the cluster
+	}
+	if n.Catalog, err = cluster.OpenCatalog(ctx, cfg); err != nil {
+		return err
+	}
+	close(n.CatalogOpen)
+	n.Guard.AccessChanged()
+	if err := n.Replicas.StartAll(ctx); err != nil {
+		return err
+	}
+	if len(n.Catalog.State().Nodes) > 1 {
+		return nil // the other nodes have the catalog too, and notice an old copy
+	}
+	return n.skipNumbers(ctx, older)
+}
+
+// Addr is the address the node listens on.
+func (n *Node) Addr() net.Addr { return n.Bound }
+
+// Syncs is how many fdatasync of partitions have run at once, at most, since Syncs was last called.
+func (n *Node) Syncs() int { return n.Disk.Syncs.Most() }
+
+// Stop drains and ends the node; see broker.Node.Stop.
+func (n *Node) Stop(ctx context.Context) error {
+	n.stopOnce.Do(func() {
+		n.Draining.Store(true)
+		n.Manager.Admin.Drain()
+		n.Gateways.LogAPI.Drain()
+		n.Log.Info("stopping", zap.Int64("connections", n.Connections.Load()))
+		n.Peers.Leave()
+		draining, cancel := context.WithTimeout(ctx, n.Config().DrainTimeout)
+		defer cancel()
+		n.Gateways.StopNATS(draining)
+		n.Placer.HandOver(ctx)
+		n.Server.Drain(draining)
+		n.stopErr = n.close()
+		n.Log.Info("stopped")
+	})
+	return n.stopErr
+}
+
+// Abort ends the node without a word to clients or other nodes. A later Stop does nothing.
+func (n *Node) Abort() { n.stopOnce.Do(func() { n.stopErr = n.close() }) }
+
+// peersTime is how long a node that closes waits for the other nodes. Raft stops only after each entry is committed or its leader has stepped
+// down. A follower with a full disk keeps the leader from both: it answers heartbeats, and takes no entries. Without its connections, the
+// leader steps down within partitionHeartbeat.
+const peersTime = time.Second
+
+// close ends what open and listen started, in the opposite order. Fields are nil if Start did not get that far.
+func (n *Node) close() error {
+	n.Draining.Store(true)
+	n.Gateways.StopNATS(n.Ctx)
+	n.cancel()
+	if n.Clustered {
+		defer time.AfterFunc(peersTime, n.Peers.Mux.Close).Stop()
+	}
+	var errs []error
+	stopping, stopped := context.WithTimeout(context.Background(), 2*time.Second)
+	errs = append(errs, n.Manager.StopHTTP(stopping))
+	stopped()
+	n.Port.Unlisten()
+	errs = append(errs, n.Server.StopLoops())
+	n.keeping.Wait()
+	n.Requests.End()
+	n.Server.StopReaders()
+	errs = append(errs, n.Replicas.Close())
+	n.Manager.StopTracing()
+	if n.Catalog != nil {
+		n.Catalog.Stop()
+	}
+	n.Peers.Stop()
+	errs = append(errs, n.Disk.Close())
+	n.Guard.Audit.Close()
+	return errors.Join(errs...)
+}

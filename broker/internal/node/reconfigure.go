@@ -1,0 +1,83 @@
+package node
+
+import (
+	"reflect"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+)
+
+// reloadable are the fields of Config that Reconfigure can change while the node runs. Sessions read them when they need them, so a new
+// limit holds from the next connection or frame on. WELCOME has told each client some limits (bytes in flight, credit, idle time): these
+// hold as long as the connection, unless the new value is larger. All other fields need a restart.
+var reloadable = map[string]bool{
+	"Dev":                 true,
+	"ConsoleMode":         true,
+	"ConsoleHosts":        true,
+	"MaxConnections":      true,
+	"MaxRequests":         true,
+	"MaxConversations":    true,
+	"MaxCursors":          true,
+	"PublishMemory":       true,
+	"HotMemory":           true,
+	"OutboundMemory":      true,
+	"InboundMemory":       true,
+	"InFlightBytes":       true,
+	"Credit":              true,
+	"HandshakeTimeout":    true,
+	"IdleTimeout":         true,
+	"FrameTimeout":        true,
+	"SlowConsumerTimeout": true,
+	"ClockSettle":         true,
+	"MinFree":             true,
+	"MoveRate":            true,
+	"DrainTimeout":        true,
+	"DeleteGrace":         true,
+	"KeepInterval":        true,
+}
+
+// Reloadable reports whether the field of Config with this name can change while a node runs.
+func Reloadable(field string) bool { return reloadable[field] }
+
+// Reconfigure takes over the changes in cfg; see broker.Node.Reconfigure.
+func (n *Node) Reconfigure(cfg base.Config) (changed, restart []string, err error) {
+	n.cfgMu.Lock()
+	defer n.cfgMu.Unlock()
+	whole := cfg.WithDefaults()
+	if err := whole.Validate(); err != nil {
+		return nil, nil, err
+	}
+	next := *n.Config()
+	holds, given, said := reflect.ValueOf(&next).Elem(), reflect.ValueOf(&cfg).Elem(), reflect.ValueOf(whole)
+	for i := range holds.NumField() {
+		name := holds.Type().Field(i).Name
+		switch holds.Field(i).Kind() {
+		case reflect.Func, reflect.Interface, reflect.Pointer, reflect.Chan:
+			continue
+		}
+		if reloadable[name] {
+			continue
+		}
+		if !reflect.DeepEqual(holds.Field(i).Interface(), said.Field(i).Interface()) {
+			restart = append(restart, name)
+		}
+		given.Field(i).Set(holds.Field(i)) // the old value stays, and so do the defaults that follow from it, such as shares of the memory
+	}
+	cfg = cfg.WithDefaults()
+	for i := range holds.NumField() {
+		name := holds.Type().Field(i).Name
+		if reloadable[name] && !reflect.DeepEqual(holds.Field(i).Interface(), given.Field(i).Interface()) {
+			holds.Field(i).Set(given.Field(i))
+			changed = append(changed, name)
+		}
+	}
+	if err := next.Validate(); err != nil { // new values may not go with old ones that need a restart
+		return nil, restart, err
+	}
+	n.Configure(next)
+	n.Disk.Budget.SetLimit(next.PublishMemory)
+	n.Disk.Hot.SetLimit(next.HotMemory)
+	n.Replicas.MoveRate.SetRate(next.MoveRate)
+	n.Guard.RefreshCerts()
+	base.Signal(n.Keeper.Reconfigured)
+	return changed, restart, nil
+}

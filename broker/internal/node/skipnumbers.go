@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"strconv"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// skipNumbers keeps the catalog from giving out numbers that are in use. A catalog that was restored from a copy, or has lost its end,
+// could give a new stream the log of another one, or a new producer the id of another one. older says that the catalog does not reach to
+// the node's last start. Numbers in use can show the same.
+//
+// The log names partitions on disk that the catalog does not know. The node never deletes them, as the catalog may be what is wrong.
+func (n *Node) skipNumbers(ctx context.Context, older bool) error {
+	names, err := n.Disk.Data.Fs.List("partitions")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	state := n.Catalog.State()
+	known := make(map[uint64]bool)
+	for _, streams := range []map[uint64]*cluster.Stream{state.Streams, state.Purged} {
+		for _, st := range streams {
+			for _, p := range st.Partitions {
+				known[p.Group] = true
+			}
+		}
+	}
+	group := uint64(cluster.CatalogGroup)
+	for _, name := range names {
+		g, err := strconv.ParseUint(name, 10, 63)
+		if err == nil {
+			group = max(group, g)
+		}
+		if err != nil || !known[g] {
+			n.Log.Warn("the catalog does not know a partition on disk; the node leaves it alone", zap.String("directory", "partitions/"+name))
+		}
+	}
+	producer := uint64(0)
+	for _, p := range n.Replicas.Partitions.All() {
+		producer = max(producer, p.Raft.HighestProducer())
+	}
+	if older { // ids may be in use that only deleted partitions knew
+		producer = max(producer, state.NextProducer)
+	}
+	if group < state.NextGroup && producer < state.NextProducer {
+		return nil
+	}
+	n.Log.Warn("the catalog may be older than the data, for example because it was restored from a copy. Streams that were created since are not known. The node skips numbers that may be in use",
+		zap.Uint64("next_group", state.NextGroup), zap.Uint64("highest_group", group),
+		zap.Uint64("next_producer", state.NextProducer), zap.Uint64("highest_producer", producer))
+	return n.Catalog.Skip(ctx, group, producer)
+}

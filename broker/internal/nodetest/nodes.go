@@ -1,0 +1,106 @@
+package nodetest
+
+import (
+	"flag"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const testSecret = "a secret of the tests"
+
+// StartCluster runs several nodes of one cluster. It returns when all know each other.
+func StartCluster(t *testing.T, count int, change ...func(*base.Config)) []*node.Node {
+	t.Helper()
+	nodes := []*node.Node{StartNode(t, t.TempDir(), append(change, InCluster(nil))...)}
+	for len(nodes) < count {
+		nodes = append(nodes, StartNode(t, t.TempDir(), append(change, InCluster(nodes[0]))...))
+	}
+	for _, n := range nodes {
+		Eventually(t, "all nodes know each other, and the catalog has its voters", func() bool {
+			_, voters := n.Catalog.Group().Quorum()
+			return int(voters) == n.Catalog.State().Voters() && len(n.Catalog.State().Nodes) == count && (count == 1 || len(n.Placer.NodesDown()) == 0)
+		})
+	}
+	return nodes
+}
+
+// InCluster has a node join another one. Without another one, the node begins a cluster.
+func InCluster(other *node.Node) func(*base.Config) {
+	return func(c *base.Config) {
+		c.Secret = testSecret
+		if other != nil {
+			c.Join = other.Addr().String()
+		}
+	}
+}
+
+// Eventually waits for something that the nodes do by themselves.
+func Eventually(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	tick := time.NewTicker(2 * time.Millisecond)
+	defer tick.Stop()
+	for late := time.After(Patience); !done(); {
+		select {
+		case <-tick.C:
+		case <-late:
+			t.Fatalf("not within %v: %s", Patience, what)
+		}
+	}
+}
+
+// FetchAll reads a partition from one node, and sees everything that was acknowledged.
+func FetchAll(t *testing.T, n *node.Node, st *cluster.Stream) (values []string) {
+	t.Helper()
+	p := Connect(t, n)
+	for next := uint64(0); ; {
+		p.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: next}, MaxBytes: 1 << 20, Read: wire.ReadLinearizable}).AppendTo(nil, p.Next()))
+		h, got := Records(t, p.Recv(wire.OpRecords))
+		if len(got) == 0 {
+			return values
+		}
+		for _, r := range got {
+			values = append(values, r.Value)
+		}
+		next = h.Next
+	}
+}
+
+// Announce has the second node tell the others the newest format that it reads.
+func Announce(t *testing.T, nodes []*node.Node, formats int) {
+	t.Helper()
+	me := nodes[1].Peers.Member()
+	me.Formats = formats
+	if err := nodes[1].Catalog.Announce(t.Context(), me); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range nodes {
+		if err := n.Catalog.Confirm(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+var logLevel = zapcore.WarnLevel
+
+// Main runs the tests of a package that starts nodes. It fails if a goroutine outlives them.
+func Main(m *testing.M) {
+	verbose := flag.Bool("node.debug", false, "log all a node says")
+	_ = flag.Set("test.parallel", "2") // several packages run at once, on any number of cores; the command line may say otherwise
+	flag.Parse()
+	if *verbose {
+		logLevel = zapcore.DebugLevel
+	}
+	goleak.VerifyTestMain(m, // gnet's worker pool lives as long as the process
+		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
+		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"), // it ends by itself, see cluster.Gossip.Close
+		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))             // so does OpenCensus's
+}

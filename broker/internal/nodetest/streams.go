@@ -1,0 +1,73 @@
+package nodetest
+
+import (
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// ReplicaOn returns a node's replica of a stream's first partition, when the replica knows a leader.
+func ReplicaOn(t *testing.T, n *node.Node, st *cluster.Stream) (p *replica.Partition) {
+	t.Helper()
+	Eventually(t, "the replica knows its leader", func() bool {
+		p = n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+		return p != nil && p.Raft.Group().Leader() != ""
+	})
+	return p
+}
+
+// LeaderOf returns the node that leads a stream's first partition.
+func LeaderOf(t *testing.T, nodes []*node.Node, st *cluster.Stream) (leader *node.Node) {
+	t.Helper()
+	Eventually(t, "one node leads", func() bool {
+		for _, n := range nodes {
+			if p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]; p != nil && p.Raft.IsLeader() {
+				leader = n
+			}
+		}
+		return leader != nil
+	})
+	return leader
+}
+
+func CreateOn(t *testing.T, n *node.Node, spec cluster.StreamSpec) *cluster.Stream {
+	t.Helper()
+	st, err := n.Engine.Create(t.Context(), spec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return st
+}
+
+// Publish publishes records at the leader, each in a batch of its own.
+func Publish(t *testing.T, leader *node.Node, st *cluster.Stream, messages ...Message) {
+	t.Helper()
+	p := Connect(t, leader)
+	corr := p.Next()
+	p.Send((&wire.Open{Stream: st.ID, MapVersion: st.MapVersion}).AppendTo(nil, corr))
+	p.Recv(wire.OpOpened)
+	for i, m := range messages {
+		p.Send(wire.AppendPublish(nil, corr, Batch(t, uint64(i), m)))
+		p.Recv(wire.OpAck)
+	}
+}
+
+// DeleteBelow does what retention does in partition 0 of a stream.
+func DeleteBelow(t *testing.T, n *node.Node, stream, offset uint64) {
+	t.Helper()
+	if err := n.Replicas.Partitions.All()[replica.Key{Stream: stream, Number: 0}].Raft.DeleteBelow(storage.Offset(offset)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Grow gives a stream more partitions.
+func Grow(t *testing.T, n *node.Node, name string, partitions uint32) {
+	t.Helper()
+	if _, err := n.Engine.Update(t.Context(), name, cluster.StreamUpdate{Partitions: &partitions}); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,245 @@
+package peer
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/sniff"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Nodes with the same Config.Nodes and empty directories begin a cluster together. Only the first of the list may begin one, and only after each of
+// the others has said that it has no data either. So a node that has lost its disk never begins a second cluster: another node of the list is a member
+// of the old one, or does not answer. All others join.
+//
+// A node without a cluster therefore answers at its address before it has an identity. Other nodes shake hands with it as always, and its claim names no
+// cluster.
+
+// errNoCluster means that a node of the list has no data, and waits for a cluster as well.
+var errNoCluster = errors.New("it has no data yet, and waits as well")
+
+// errWaits is the answer of a node without data to a member of a cluster.
+var errWaits = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second,
+	Message: "this node has no data yet: it waits to join"}
+
+// beginAgain is how long a node waits before it asks the others again.
+const beginAgain = 300 * time.Millisecond
+
+// BeginOrJoin gives a node of Config.Nodes, whose directory is empty, its identity.
+func (ps *Peers) BeginOrJoin(ctx context.Context) (base.Identity, error) {
+	if ps.Secret == "" {
+		return base.Identity{}, errNoJoinSecret
+	}
+	w, err := ps.awaitCluster()
+	if err != nil {
+		return base.Identity{}, err
+	}
+	defer w.close()
+	nodes, told := base.SplitAddresses(ps.Config().Nodes), time.Time{}
+	for {
+		own, empty := slices.Index(nodes, advertised(ps.Config(), nil)), 0
+		var why []string
+		for i, address := range append(slices.Clone(nodes), w.members()...) {
+			if i == own {
+				continue
+			}
+			id, err := ps.joinAt(ctx, address, w.run)
+			switch {
+			case err == nil:
+				return id, nil
+			case errors.Is(err, errSelf): // the list names this node otherwise than Advertise
+				own = i
+				continue
+			case base.Final(err):
+				return base.Identity{}, base.RefusedByCluster(fmt.Errorf("joining the cluster at %s: %w", address, err))
+			case errors.Is(err, errNoCluster):
+				empty++
+			}
+			why = append(why, fmt.Sprintf("%s: %v", address, err))
+		}
+		if own == 0 && empty == len(nodes)-1 && len(w.members()) == 0 {
+			ps.Log.Info("no node of cluster.nodes has data: this one begins a new cluster, and the others join it", zap.Strings("nodes", nodes))
+			return disk.NewCluster(), nil
+		}
+		if own < 0 && empty == len(nodes) {
+			why = append(why, "this node's own address is not in the list, so it can only join")
+		}
+		if time.Since(told) > 10*time.Second {
+			told = time.Now()
+			ps.Log.Warn("waiting for a cluster: it begins when all nodes of cluster.nodes are there, or continues when most of its members are", zap.Strings("nodes", why))
+		}
+		select {
+		case <-time.After(beginAgain):
+		case <-ctx.Done():
+			return base.Identity{}, fmt.Errorf("waiting for the nodes of cluster.nodes: %w: %s", ctx.Err(), strings.Join(why, "; "))
+		}
+	}
+}
+
+// waiter answers at the address of a node that has no cluster yet: other nodes, and probes.
+type waiter struct {
+	peers     *Peers
+	run       string             // tells the node itself from others
+	listeners []*net.TCPListener // for clients and, if the node has a separate address for that, for HTTP
+	serving   sync.WaitGroup
+	places    chan struct{} // holds one item for each connection
+
+	mu    sync.Mutex
+	conns map[net.Conn]struct{}
+	known []string // addresses of members of a cluster that have connected
+}
+
+// waiterConnections is how many connections a waiter serves at once. More wait in the kernel's queue.
+const waiterConnections = 64
+
+// awaitCluster begins to answer at the node's addresses.
+func (ps *Peers) awaitCluster() (*waiter, error) {
+	name := make([]byte, 8)
+	_, _ = rand.Read(name) // never fails: crypto/rand
+	w := &waiter{peers: ps, run: hex.EncodeToString(name), places: make(chan struct{}, waiterConnections), conns: make(map[net.Conn]struct{})}
+	for _, address := range []string{ps.Config().Address, ps.Config().AdminAddress} {
+		if address == "" {
+			continue
+		}
+		l, err := sys.ListenTCP(address)
+		if err != nil {
+			w.close()
+			return nil, err
+		}
+		w.listeners = append(w.listeners, l)
+		w.serving.Go(func() { w.accept(l) })
+	}
+	return w, nil
+}
+
+func (w *waiter) accept(l *net.TCPListener) {
+	for {
+		c, err := l.AcceptTCP()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // out of files, for example
+			time.Sleep(beginAgain)
+			continue
+		}
+		w.places <- struct{}{}
+		w.mu.Lock()
+		w.conns[c] = struct{}{}
+		w.mu.Unlock()
+		w.serving.Go(func() {
+			w.serve(c)
+			_ = c.Close()
+			w.mu.Lock()
+			delete(w.conns, c)
+			w.mu.Unlock()
+			<-w.places
+		})
+	}
+}
+
+// close ends all connections, and frees the addresses.
+func (w *waiter) close() {
+	for _, l := range w.listeners {
+		_ = l.Close()
+	}
+	w.mu.Lock()
+	for c := range w.conns {
+		_ = c.Close()
+	}
+	w.mu.Unlock()
+	w.serving.Wait()
+}
+
+// members are the addresses of members of a cluster that have connected. They know the secret, so there is a cluster to join, whatever
+// Config.Nodes says.
+func (w *waiter) members() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.known)
+}
+
+func (w *waiter) serve(socket *net.TCPConn) {
+	ps := w.peers
+	_ = socket.SetDeadline(time.Now().Add(handshakeTime))
+	c := net.Conn(socket)
+	if ps.Certs != nil {
+		c = tls.Server(socket, ps.TLS)
+	}
+	said, first, err := sniff.Read(c)
+	if err != nil {
+		return
+	}
+	c = &replayed{c, io.MultiReader(bytes.NewReader(first), c)}
+	switch said {
+	case sniff.HTTP1:
+		w.probe(c)
+		sys.Linger(socket)
+		return
+	case sniff.Wire:
+	default:
+		return
+	}
+	h, err := ReadHello(c)
+	if err == nil && (h.Role != wire.RolePeer || h.Mechanism != SecretMechanism) {
+		err = errWaits
+	}
+	if err == nil {
+		_, err = acceptHandshake(c, ps.Secret, h.Credentials, Claim{Run: w.run}, w.admit)
+	}
+	if we, ok := errors.AsType[*wire.Error](err); ok {
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		sys.Linger(socket)
+	}
+}
+
+// admit lets other nodes without data see that this one has none. A member of a cluster must not see that: it would take it for a member of another.
+func (w *waiter) admit(theirs *Claim) error {
+	if theirs.Cluster == "" {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if theirs.Address != "" && !slices.Contains(w.known, theirs.Address) && len(w.known) < waiterConnections {
+		w.known = append(w.known, theirs.Address)
+	}
+	return errWaits
+}
+
+// probe answers an HTTP request: the process lives, and is not ready.
+func (w *waiter) probe(c net.Conn) {
+	r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(c, 16<<10)))
+	if err != nil {
+		return
+	}
+	status, body := "503 Service Unavailable", "[-] cluster: the node has no data yet: it waits for the nodes of cluster.nodes\nnot ok\n"
+	if r.URL.Path == "/livez" {
+		status, body = "200 OK", "ok\n"
+	}
+	_, _ = fmt.Fprintf(c, "HTTP/1.1 %s\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
+}
+
+// replayed is a connection from which some bytes were read before.
+type replayed struct {
+	net.Conn
+	all io.Reader
+}
+
+func (r *replayed) Read(b []byte) (int, error) { return r.all.Read(b) }

@@ -1,0 +1,223 @@
+package peer
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/raft"
+)
+
+// detector notices that another node is gone long before Raft's timers do. The groups that the node led then elect another leader at once.
+// One node alone may be wrong, as only its own link may be broken. So a replica stands for election only after a majority of its group's
+// voters have lost the leader.
+type detector struct {
+	peers  *Peers
+	ctx    context.Context
+	end    context.CancelFunc
+	checks sync.WaitGroup
+
+	mu   sync.Mutex
+	down map[raft.ServerID]time.Time // since when a server has no link; absent: it has one, or never had one
+	gone map[raft.ServerID]bool      // no process listens at its address
+}
+
+const (
+	// downAfter is how long a lost link may take to come back before the other node counts as gone. If its host says that nothing listens
+	// there, it counts as gone at once.
+	downAfter = 300 * time.Millisecond
+	// agreeTime is how long the other nodes may take to notice the same and to say so.
+	agreeTime = 300 * time.Millisecond
+	// campaignEvery is how long a voter waits for the one before it to be elected.
+	campaignEvery = 150 * time.Millisecond
+)
+
+func newDetector(ps *Peers) *detector {
+	d := &detector{peers: ps, down: make(map[raft.ServerID]time.Time), gone: make(map[raft.ServerID]bool)}
+	d.ctx, d.end = context.WithCancel(context.Background())
+	return d
+}
+
+func (d *detector) stop() {
+	d.mu.Lock()
+	d.end() // under the lock, so that linked starts nothing after this
+	d.mu.Unlock()
+	d.checks.Wait()
+}
+
+// linked is called for each change of a link. It does not block.
+func (d *detector) linked(l raft.Link) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if l.Up {
+		delete(d.down, l.To)
+		delete(d.gone, l.To)
+		if d.ctx.Err() == nil {
+			d.checks.Go(func() { d.returned(l.To) })
+		}
+		return
+	}
+	since, was := d.down[l.To]
+	if !was {
+		since = time.Now()
+		d.down[l.To] = since
+	}
+	if l.Refused && d.gone[l.To] || l.Heard.IsZero() || d.ctx.Err() != nil {
+		return // known already, or never connected
+	}
+	d.gone[l.To] = l.Refused
+	d.checks.Go(func() {
+		if l.Refused || d.pause(time.Until(since.Add(downAfter))) {
+			d.check(l.To)
+		}
+	})
+}
+
+// returned tells the groups that a server has a link again. The server may have been restarted: then it has forgotten what is committed.
+func (d *detector) returned(server raft.ServerID) {
+	select {
+	case <-d.peers.CatalogOpen:
+	case <-d.ctx.Done():
+		return
+	}
+	for _, g := range d.peers.Groups.Groups() {
+		g.Returned(server)
+	}
+}
+
+// failed is called when gossip says that a server does not answer any node. It does not block. The detector may have asked the other nodes
+// before a majority had lost the server, so it checks again. If this node still has a link to the server, nothing happens.
+func (d *detector) failed(server raft.ServerID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.ctx.Err() == nil {
+		d.checks.Go(func() { d.check(server) })
+	}
+}
+
+func (d *detector) check(server raft.ServerID) {
+	if d.suspects(server) {
+		d.replaceLeader(server)
+	}
+}
+
+// pause waits. It returns false if the node stops.
+func (d *detector) pause(wait time.Duration) bool {
+	select {
+	case <-time.After(wait):
+		return true
+	case <-d.ctx.Done():
+		return false
+	}
+}
+
+// suspects reports whether this node considers another one gone.
+func (d *detector) suspects(server raft.ServerID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	since, down := d.down[server]
+	return down && (d.gone[server] || time.Since(since) >= downAfter)
+}
+
+// suspectsSoon answers another node that asks the same. That node may have noticed the loss a moment earlier, so suspectsSoon waits a
+// little.
+func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool {
+	for until := time.Now().Add(agreeTime * 2 / 3); !d.suspects(server); {
+		if time.Now().After(until) || ctx.Err() != nil || !d.pause(5*time.Millisecond) {
+			return false
+		}
+	}
+	return true
+}
+
+// replaceLeader has the groups that a server led elect another leader.
+func (d *detector) replaceLeader(server raft.ServerID) {
+	var led []*raft.Group
+	for _, g := range d.peers.Groups.Groups() {
+		if g.Leader() == server {
+			led = append(led, g)
+		}
+	}
+	if len(led) == 0 {
+		return
+	}
+	agree := d.agreeing(server)
+	d.peers.Log.Warn("a node that led is gone", zap.String("node", string(server)), zap.Int("groups", len(led)), zap.Int("nodes_that_agree", len(agree)))
+	var turns [][]*raft.Group // by how long they wait before this node stands for election
+	for _, g := range led {
+		turn, stands := d.turn(g, server, agree)
+		if !stands {
+			continue
+		}
+		for len(turns) <= turn {
+			turns = append(turns, nil)
+		}
+		turns[turn] = append(turns[turn], g)
+	}
+	d.campaign(server, turns)
+}
+
+// campaign has this node's replicas stand for election, each group in its turn. It ends when the server is back, as the server may lead
+// again.
+func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
+	for i, groups := range turns {
+		if i > 0 && (!d.pause(campaignEvery) || !d.suspects(server)) {
+			return
+		}
+		for _, g := range groups {
+			if g.Leader() == server || g.Leader() == "" {
+				if err := g.Campaign(); err != nil {
+					d.peers.Log.Debug("cannot stand for election", zap.Uint64("group", g.ID()), zap.Error(err))
+				}
+			}
+		}
+	}
+}
+
+// turn is how many other voters of the group stand for election before this node does. stands is false if too few voters have lost the
+// leader.
+func (d *detector) turn(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (turn int, stands bool) {
+	var voters, left []raft.ServerID
+	for _, m := range g.Members() {
+		if m.Voter {
+			voters = append(voters, m.Server)
+			if m.Server != leader && slices.Contains(agree, m.Server) {
+				left = append(left, m.Server)
+			}
+		}
+	}
+	slices.Sort(left)
+	me := slices.Index(left, d.peers.Self)
+	if me < 0 || len(left) < len(voters)/2+1 {
+		return 0, false
+	}
+	first := int(g.ID() % uint64(len(left))) // so that the remaining nodes share what the lost node led
+	return (me - first + len(left)) % len(left), true
+}
+
+// agreeing returns the servers that have lost the other one too, including this one.
+func (d *detector) agreeing(server raft.ServerID) []raft.ServerID {
+	ctx, cancel := context.WithTimeout(d.ctx, agreeTime)
+	defer cancel()
+	agree := []raft.ServerID{d.peers.Self}
+	others := slices.DeleteFunc(d.peers.LinkedServers(), func(other raft.ServerID) bool { return other == server })
+	for r := range AskEach(ctx, d.peers, others, func(ctx context.Context, to raft.ServerID) ([]byte, error) {
+		return d.peers.askRaw(ctx, to, askSuspects, []byte(server))
+	}) {
+		if r.Err == nil && len(r.Reply) == 1 && r.Reply[0] == 1 {
+			agree = append(agree, r.From)
+		}
+	}
+	return agree
+}
+
+// answerSuspects answers askSuspects.
+func (d *detector) answerSuspects(ctx context.Context, server []byte) ([]byte, error) {
+	if d.suspectsSoon(ctx, raft.ServerID(server)) {
+		return []byte{1}, nil
+	}
+	return []byte{0}, nil
+}

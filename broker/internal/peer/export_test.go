@@ -1,0 +1,16 @@
+package peer
+
+import (
+	"sync"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+func (ps *Peers) CountAgain() error                                      { return ps.countAgain() }
+func (d *detector) Campaign(server raft.ServerID, turns [][]*raft.Group) { d.campaign(server, turns) }
+func (g *gossip) Mu() *sync.Mutex                                        { return &g.mu }
+func (g *gossip) Serf() *cluster.Gossip                                  { return g.serf }
+func (ps *Peers) Detector() *detector                                    { return ps.detector }
+func (ps *Peers) Gossip() *gossip                                        { return ps.gossip }
+func (ps *Peers) Reported(m cluster.Node)                                { ps.reported(m) }

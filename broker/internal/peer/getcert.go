@@ -1,0 +1,321 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/auth/ca"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/internal/plaintext"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A node gets its certificate from another one when it joins with a token, and again before the certificate expires:
+//
+//	asker     magic, HELLO (role peer, mechanism CertMechanism, certRequest)
+//	answerer  AUTH (certAnswer), or an ERROR that says why not
+//
+// Both go over TLS with the protocol of nodes. Only a node that has ca.key can make certificates. Another one passes on the request of a node
+// that joins, so the new node need not know which one has the key.
+const CertMechanism = "tidewire-certificate"
+
+// certRequest asks for a certificate. With a token it is for a new node. Without one it is for the holder of the asker's certificate, which
+// the asker has proved in its TLS handshake.
+type certRequest struct {
+	Token   string   `json:"token,omitempty"`   // creds.Token.Credentials
+	Request []byte   `json:"request,omitempty"` // from ca.Request
+	Hosts   []string `json:"hosts,omitempty"`   // more hosts for the certificate of the asker
+	Check   bool     `json:"check,omitempty"`   // the asker only wants to know whether the node can make certificates
+	Passed  bool     `json:"passed,omitempty"`  // another node passes the request on
+}
+
+// certAnswer has the files for a node. A renewal gives only Cert.
+type certAnswer struct {
+	CA     []byte `json:"ca,omitempty"`
+	Cert   []byte `json:"cert"`
+	Secret []byte `json:"secret,omitempty"`
+}
+
+// mostCertAnswer is the largest frame with a certAnswer. ca.crt may hold the certificates of several CAs.
+const mostCertAnswer = 256 << 10
+
+// ErrNoKey is the answer of a node that cannot make certificates, and knows no other node that can.
+var ErrNoKey = &wire.Error{Code: wire.CodeUnsupported, Message: "no node of this cluster that can be reached has " + creds.CAKeyFile +
+	", which makes certificates: start the one that has it, or make a certificate with `tidewire cert node`"}
+
+// GetCerts gets certificates for a node that has a token and no certificates yet, or only expired ones. It stores them in the data directory.
+func (ps *Peers) GetCerts(ctx context.Context) error {
+	cfg := ps.Config()
+	if ps.Certs != nil || !cfg.JoinsWithToken() {
+		return nil
+	}
+	token, err := readToken(cfg.Token)
+	if err != nil {
+		return base.CertsError(err)
+	}
+	if creds.Exposed(cfg.Token) { // false for the token itself
+		ps.Log.Warn("every user of this machine can read the file with the token: take that right from others with chmod", zap.String("file", cfg.Token))
+	}
+	request, key, err := ca.Request("", cfg.Hosts())
+	if err != nil {
+		return base.CertsError(err)
+	}
+	var answer *certAnswer
+	err = ps.untilOne(ctx, func(ctx context.Context, address string) error {
+		c, err := dialNode(ctx, address, token.CA.ClientConfig)
+		if err != nil {
+			return err
+		}
+		answer, err = askCert(ctx, c, &certRequest{Token: token.Credentials(), Request: request})
+		if err != nil && base.Final(err) {
+			return base.CertsError(err)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// The directory gets its name when it is complete. After a crash before that, the node begins again.
+	path := cfg.OwnCerts()
+	files := ca.Bundle{CA: answer.CA, Cert: answer.Cert, Key: key, Secret: answer.Secret}
+	err = errors.Join(os.RemoveAll(path+".new"), files.Write(path+".new", creds.Node), os.RemoveAll(path+".expired"))
+	if err == nil {
+		err = os.Rename(path, path+".expired")
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		err = os.Rename(path+".new", path)
+	}
+	if err != nil {
+		return base.CertsError(err)
+	}
+	ps.Log.Info("this node has got its certificate from the cluster", zap.String("directory", path))
+	return ps.guard.OpenCerts()
+}
+
+// readToken returns the token that is, or whose file is, the value of Config.Token.
+func readToken(value string) (creds.Token, error) {
+	if strings.HasPrefix(creds.Trim(value), "tw_") {
+		return creds.ParseToken(value)
+	}
+	b, err := os.ReadFile(value)
+	if err != nil && creds.HasSecret(value) { // err repeats the value
+		return creds.Token{}, errors.New("the setting token is neither a token, which begins with tw_, nor the path of a file that the node can read")
+	}
+	if err == nil {
+		b, err = plaintext.Decode(b)
+	}
+	if err != nil {
+		return creds.Token{}, fmt.Errorf("the file with the token: %w", err)
+	}
+	token, err := creds.ParseToken(string(b))
+	if err != nil {
+		err = fmt.Errorf("%s: %w", value, err)
+	}
+	return token, err
+}
+
+// askCert asks the node at the other end of c for a certificate, and closes c.
+func askCert(ctx context.Context, c net.Conn, r *certRequest) (*certAnswer, error) {
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	_ = c.SetDeadline(time.Now().Add(joinTime))
+	b, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RolePeer, FrameLimit: wire.MaxFrameLimit,
+		Client: "tidewire/" + base.Version, Mechanism: CertMechanism, Credentials: b}
+	if _, err := c.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
+		return nil, err
+	}
+	f, err := readFrame(c, mostCertAnswer)
+	if err != nil {
+		return nil, err
+	}
+	var a wire.Auth
+	if err := a.Decode(f.Body); err != nil {
+		return nil, err
+	}
+	answer := new(certAnswer)
+	return answer, json.Unmarshal(a.Data, answer)
+}
+
+// GiveCert answers a certRequest on c. who has asked.
+func (ps *Peers) GiveCert(c *tls.Conn, who *auth.Identity, request []byte) error {
+	ctx, cancel := context.WithTimeout(ps.Ctx, joinTime-time.Second)
+	defer cancel()
+	_ = c.SetDeadline(time.Now().Add(joinTime))
+	var r certRequest
+	if err := json.Unmarshal(request, &r); err != nil {
+		return &wire.Error{Code: wire.CodeMalformed, Message: "the request for a certificate does not decode: " + err.Error()}
+	}
+	answer, err := ps.makeCert(ctx, c, who, &r)
+	if err != nil {
+		return err
+	}
+	b, err := json.Marshal(answer)
+	if err != nil {
+		return err
+	}
+	_, err = c.Write((&wire.Auth{Mechanism: CertMechanism, Data: b}).AppendTo(nil, 0))
+	return err
+}
+
+func (ps *Peers) makeCert(ctx context.Context, c *tls.Conn, who *auth.Identity, r *certRequest) (*certAnswer, error) {
+	if r.Token == "" && !who.Node {
+		return nil, ErrNotPeer
+	}
+	if r.Token != "" {
+		if err := ps.Catalog.Confirm(ctx); err != nil { // otherwise a token that was just made or revoked might not be known here
+			return nil, err
+		}
+		if _, err := ps.guard.Token(r.Token, true); err != nil {
+			return nil, err
+		}
+	}
+	authority, err := ca.Open(ps.Certs.Path())
+	switch {
+	case errors.Is(err, ca.ErrNoKey) && r.Token != "" && !r.Passed:
+		r.Passed = true
+		return ps.askMembers(ctx, r)
+	case errors.Is(err, ca.ErrNoKey):
+		return nil, ErrNoKey
+	case err != nil:
+		return nil, err
+	}
+	if r.Check {
+		return &certAnswer{}, nil
+	}
+	if r.Token == "" {
+		if err := ca.CheckHosts(r.Hosts); err != nil {
+			return nil, &wire.Error{Code: wire.CodeMalformed, Message: err.Error()}
+		}
+		cert, err := authority.Again(c.ConnectionState().PeerCertificates[0], r.Hosts...)
+		if err != nil {
+			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the certificate " + err.Error()}
+		}
+		return &certAnswer{Cert: cert}, nil
+	}
+	request, err := ca.ParseRequest(r.Request)
+	if err != nil {
+		return nil, &wire.Error{Code: wire.CodeMalformed, Message: err.Error()}
+	}
+	files, err := authority.Sign(request)
+	if err != nil {
+		return nil, err
+	}
+	id, _, _ := strings.Cut(r.Token, "_")
+	ps.Log.Info("a node that joins gets a certificate", zap.String("name", request.Name), zap.String("token", id), zap.Stringer("asker", who.Remote))
+	return &certAnswer{CA: files.CA, Cert: files.Cert, Secret: []byte(ps.Secret)}, nil
+}
+
+// askMembers asks the other nodes of the cluster, in turn, until one has ca.key.
+func (ps *Peers) askMembers(ctx context.Context, r *certRequest) (*certAnswer, error) {
+	why := error(ErrNoKey)
+	for _, m := range ps.Catalog.State().Nodes {
+		address := ps.AddressOfServer(m.Server())
+		if m.Server() == ps.Self || address == "" {
+			continue
+		}
+		c, err := ps.dialPeer(ctx, address)
+		if err != nil {
+			ps.Log.Debug("a node cannot be asked for a certificate", zap.String("address", address), zap.Error(err))
+			continue
+		}
+		answer, err := askCert(ctx, c, r)
+		if err == nil {
+			return answer, nil
+		}
+		if !errors.Is(err, ErrNoKey) {
+			why = err
+		}
+	}
+	return nil, why
+}
+
+// MakesCerts returns an error if neither this node nor another one that can be reached has ca.key.
+func (ps *Peers) MakesCerts(ctx context.Context) error {
+	if !ps.Clustered {
+		return ErrNoPeers
+	}
+	_, err := ca.Open(ps.Certs.Path())
+	if !errors.Is(err, ca.ErrNoKey) {
+		return err
+	}
+	if _, err = ps.askMembers(ctx, &certRequest{Check: true}); errors.Is(err, ErrNoKey) {
+		return admin.ErrNoCA
+	}
+	return err
+}
+
+// RenewCert renews the node's certificate if less than a third of its lifetime is left, or if it lacks a host of the node, which may have
+// moved. A node with ca.key makes the new one itself. A node with certificates in its data directory asks the others. Certificates that an
+// operator keeps elsewhere are the operator's.
+func (ps *Peers) RenewCert(ctx context.Context) error {
+	cfg := ps.Config()
+	path := ps.Certs.Path()
+	if err := ca.EnsureNode(path, cfg.Hosts()); err != nil {
+		return err
+	}
+	ps.guard.RefreshCerts()
+	due, missing := ca.Due(ps.Certs.Leaf()), ca.Missing(ps.Certs.Leaf(), cfg.Hosts())
+	asks := ps.Clustered && cfg.UsesOwnCerts()
+	switch {
+	case !due && (len(missing) == 0 || !asks):
+		return nil
+	case !asks:
+		return fmt.Errorf("nobody renews %s: do it with `tidewire cert renew`", filepath.Join(path, creds.Node.CertFile()))
+	}
+	answer, err := ps.askMembers(ctx, &certRequest{Hosts: missing})
+	if err != nil {
+		return err
+	}
+	if err := ca.ReplaceCert(path, answer.Cert); err != nil {
+		return err
+	}
+	ps.guard.RefreshCerts()
+	return nil
+}
+
+// certsInterval is how often the node looks for new certificates.
+const certsInterval = 10 * time.Second
+
+// renewInterval is how long the node waits after an attempt to renew its certificate. It begins to try months before the end.
+const renewInterval = 10 * time.Minute
+
+// WatchCerts takes over new certificates, and renews the node's own, until the node stops. Connections that are open keep theirs.
+func (ps *Peers) WatchCerts() {
+	tick := time.NewTicker(certsInterval)
+	defer tick.Stop()
+	var tried time.Time
+	told := "" // the last error about a certificate that is valid for long
+	for {
+		ps.guard.RefreshCerts()
+		if time.Since(tried) > renewInterval {
+			tried = time.Now()
+			if err := ps.RenewCert(ps.Ctx); err != nil && ps.Ctx.Err() == nil && (ca.Due(ps.Certs.Leaf()) || err.Error() != told) {
+				told = err.Error()
+				ps.Log.Warn("the node's certificate could not be renewed; the node tries again", zap.Time("expires", ps.Certs.Leaf().NotAfter), zap.Error(err))
+			}
+		}
+		select {
+		case <-tick.C:
+		case <-ps.Ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package peer
+
+import (
+	"context"
+	"net"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// gossip lets the nodes tell each other where all of them run. It starts with the first connection to another node, so a lone node has
+// none.
+type gossip struct {
+	peers *Peers
+	joins base.Tasks
+
+	mu      sync.Mutex // guards the fields below
+	begun   bool
+	stopped bool
+	serf    *cluster.Gossip // nil: not started, or it could not start
+}
+
+// begin starts gossip if it has not been started. It returns nil if there is none.
+func (g *gossip) begin() *cluster.Gossip {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.begun || g.stopped {
+		return g.serf
+	}
+	g.begun = true
+	ps := g.peers
+	ctx, cancel := context.WithTimeout(ps.Ctx, handshakeTime)
+	defer cancel()
+	var err error
+	g.serf, err = cluster.StartGossip(ctx, cluster.GossipConfig{
+		Node:    ps.Member(),
+		Cluster: ps.Identity.ClusterHex, Secret: ps.Secret, Listen: ps.Bound, Logger: ps.Log.Named("gossip"),
+		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			c, _, err := ps.Reach(ctx, address, forGossip)
+			return c, err
+		},
+		Runs:   ps.reported,
+		Failed: func(m cluster.Node) { ps.detector.failed(m.Server()) },
+	})
+	if err != nil && ps.Ctx.Err() == nil {
+		ps.Log.Warn("this node cannot take part in gossip and goes on without it: if several nodes move at the same time, name them all with --join",
+			zap.Error(err))
+	}
+	return g.serf
+}
+
+// linked is called for each change of a link. It does not block. When a link comes up, both sides tell each other what they know.
+func (g *gossip) linked(l raft.Link) {
+	if !l.Up {
+		return
+	}
+	g.joins.Go(func() {
+		ps := g.peers
+		s := g.begin()
+		ps.mu.Lock()
+		at := ps.locations[l.To]
+		ps.mu.Unlock()
+		if s == nil || at.address == "" {
+			return
+		}
+		if err := s.Join(ps.Ctx, l.To, at.boot, at.address); err != nil {
+			ps.Log.Debug("another node does not gossip", zap.String("node", string(l.To)), zap.Error(err))
+		}
+	})
+}
+
+// serve serves a connection from the gossip of another node until it ends.
+func (g *gossip) serve(c net.Conn) {
+	if s := g.begin(); s != nil {
+		s.Serve(c)
+	}
+}
+
+// leave tells the other nodes that this one stops. That takes a moment, and only stop waits for it.
+func (g *gossip) leave() {
+	g.joins.Go(func() {
+		if s := g.end(); s != nil {
+			s.Leave()
+		}
+	})
+}
+
+// end keeps gossip from starting, and returns it if it has started.
+func (g *gossip) end() *cluster.Gossip {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.stopped = true
+	return g.serf
+}
+
+func (g *gossip) stop() {
+	if s := g.end(); s != nil {
+		s.Leave()
+		s.Close()
+	}
+	g.joins.End()
+}
+
+// reported is called when another node says that a start of a node runs, and where. The catalog decides whether that node belongs to the
+// cluster.
+func (ps *Peers) reported(m cluster.Node) {
+	if err := ps.Catalog.State().NodeKnown(m.ID, m.Incarnation, m.Boot, m.Run); err != nil {
+		ps.Log.Debug("another node reports one that does not belong to this cluster", zap.Uint64("node", m.ID), zap.Error(err))
+		return
+	}
+	server := m.Server()
+	before := ps.AddressOfServer(server)
+	ps.mu.Lock()
+	changed := ps.locateLocked(server, location{m.Address, m.Boot})
+	ps.mu.Unlock()
+	if changed && m.Address != before {
+		ps.Log.Info("another node reports that a node has moved", zap.String("node", string(server)), zap.String("address", m.Address))
+	}
+	if changed {
+		ps.Mux.Connect(server)
+	}
+}

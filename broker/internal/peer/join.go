@@ -1,0 +1,318 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// joinRequest is what a node with an empty directory asks of a node of the cluster.
+type joinRequest struct {
+	Address string `json:"address,omitempty"` // empty: not known before the node listens
+	Replace uint64 `json:"replace,omitempty"` // the node whose disk was lost
+	Lost    bool   `json:"lost,omitempty"`    // if Address belongs to a node, its disk was lost, and this one replaces it
+}
+
+// joinAnswer tells the new node its identity.
+type joinAnswer struct {
+	Cluster     string `json:"cluster"`
+	Node        uint64 `json:"node"`
+	Incarnation uint64 `json:"incarnation"`
+}
+
+// joinTime bounds one attempt to join at one address. The cluster may be electing a leader.
+const joinTime = 15 * time.Second
+
+// errNoJoinSecret is the error of a node that cannot join, because it has no secret.
+var errNoJoinSecret = &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New("a node has to prove that it belongs to the cluster: if the other nodes have certificates, give this one its own with --certs, " +
+	"or a token with --token, which `tidewire token create --node` makes; otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have")}
+
+// JoinCluster asks the nodes of Config.Join to take this one into their cluster.
+func (ps *Peers) JoinCluster(ctx context.Context) (id base.Identity, err error) {
+	if ps.Secret == "" {
+		return id, errNoJoinSecret
+	}
+	err = ps.untilOne(ctx, func(ctx context.Context, address string) error {
+		id, err = ps.joinAt(ctx, address, "")
+		return err
+	})
+	return id, err
+}
+
+// untilOne calls ask for the nodes of Config.Join, in turn and repeatedly, until one call succeeds or a node refuses this one for good.
+func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, address string) error) error {
+	told := time.Time{}
+	for {
+		var errs []error
+		for _, address := range base.SplitAddresses(ps.Config().Others()) {
+			err := ask(ctx, address)
+			if err == nil {
+				return nil
+			}
+			errs = append(errs, fmt.Errorf("%s: %w", address, err))
+			if base.Final(err) {
+				return base.RefusedByCluster(fmt.Errorf("joining the cluster at %w", errors.Join(errs...)))
+			}
+		}
+		if time.Since(told) > 10*time.Second {
+			told = time.Now()
+			ps.Log.Warn("no node of --join has taken this one in yet; trying again", zap.Error(errors.Join(errs...)))
+		}
+		select {
+		case <-time.After(500 * time.Millisecond):
+		case <-ctx.Done():
+			return fmt.Errorf("joining the cluster: %w: %w", ctx.Err(), errors.Join(errs...))
+		}
+	}
+}
+
+// joinAt asks the node at an address to take this one into its cluster. run is that of this node's waiter; "" if it has none.
+//
+// Errors: errNoCluster; errSelf; those of the other node.
+func (ps *Peers) joinAt(ctx context.Context, address, run string) (id base.Identity, err error) {
+	ctx, cancel := context.WithTimeout(ctx, joinTime)
+	defer cancel()
+	cfg := ps.Config()
+	c, err := ps.dialPeer(ctx, address)
+	if err != nil {
+		return id, err
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	theirs, err := DialHandshake(c, ps.Secret, Claim{Purpose: ForJoin, Run: run})
+	if err != nil {
+		return id, err
+	}
+	if theirs.Cluster == "" {
+		return id, errNoCluster
+	}
+	request := joinRequest{Replace: uint64(cfg.Replace), Address: advertised(cfg, nil), Lost: cfg.Nodes != ""}
+	b, err := json.Marshal(request)
+	if err != nil {
+		return id, err
+	}
+	if err := sendAuth(c, b); err != nil {
+		return id, err
+	}
+	if b, err = readAuth(c); err != nil {
+		return id, err
+	}
+	var a joinAnswer
+	if err := json.Unmarshal(b, &a); err != nil || a.Cluster != theirs.Cluster || a.Node == 0 || a.Incarnation == 0 {
+		return id, fmt.Errorf("it answers %q: does it run another version?", b)
+	}
+	return base.Identity{Format: disk.IdentityFormat, ClusterHex: a.Cluster, Node: a.Node, Incarnation: a.Incarnation}, nil
+}
+
+// admitJoiner adds the node at the other end of c to the cluster, and tells it its identity.
+func (ps *Peers) admitJoiner(c net.Conn) {
+	_ = c.SetDeadline(time.Now().Add(joinTime))
+	var request joinRequest
+	b, err := readAuth(c)
+	if err == nil {
+		err = json.Unmarshal(b, &request)
+	}
+	var member *cluster.Node
+	if err == nil {
+		ctx, cancel := context.WithTimeout(ps.Ctx, joinTime-time.Second)
+		if request.Lost && request.Replace == 0 {
+			request.Replace, err = ps.lostAt(ctx, request.Address)
+		} else {
+			err = ps.mayReplace(ctx, request.Replace)
+		}
+		if err == nil {
+			member, err = ps.Catalog.AddNode(ctx, request.Address, request.Replace)
+		}
+		cancel()
+	}
+	if err == nil {
+		b, err = json.Marshal(joinAnswer{Cluster: ps.Identity.ClusterHex, Node: member.ID, Incarnation: member.Incarnation})
+	}
+	if err != nil {
+		we := *ps.WireError(err)
+		we.Bits |= wire.ErrorEndsConnection
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		ps.Log.Warn("a node that wants to join is refused", zap.Stringer("address", c.RemoteAddr()), zap.Error(err))
+		return
+	}
+	ps.Log.Info("a node joins", zap.Uint64("node", member.ID), zap.Uint64("incarnation", member.Incarnation), zap.String("address", request.Address))
+	_ = sendAuth(c, b)
+}
+
+// lostAt returns the node of the cluster that had an address, and has lost its disk; 0 if no node had the address. It returns an error that says "try
+// again" while that node still seems to run: its connections may end a little later than the node.
+func (ps *Peers) lostAt(ctx context.Context, address string) (uint64, error) {
+	if err := ps.Catalog.Confirm(ctx); err != nil {
+		return 0, err
+	}
+	for id, m := range ps.Catalog.State().Nodes {
+		if address == "" || m.Address != address {
+			continue
+		}
+		err := ps.mayReplace(ctx, id)
+		if we, ok := errors.AsType[*wire.Error](err); ok {
+			err = &wire.Error{Code: we.Code, Bits: we.Bits | wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
+		}
+		return id, err
+	}
+	return 0, nil
+}
+
+// mayReplace returns an error if node is running: after a replacement, its data could never be used again.
+func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
+	if node == 0 {
+		return nil
+	}
+	if err := ps.Catalog.Confirm(ctx); err != nil {
+		return err
+	}
+	m := ps.Catalog.State().Nodes[node]
+	if m == nil {
+		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf("this cluster has no node %d to replace: leave out --replace to join as a new node", node)}
+	}
+	runs := m.Server() == ps.Self
+	for _, l := range ps.Mux.Links() {
+		runs = runs || l.To == m.Server() && l.Up
+	}
+	if runs {
+		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
+			"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
+	}
+	return nil
+}
+
+// countEvery is how often a running node adds one to its count of starts. So a copy of the data that was made while the node ran has a
+// lower count, and the cluster refuses it if it is restored later.
+const countEvery = time.Minute
+
+// KeepCounting does this until the node stops.
+func (ps *Peers) KeepCounting() {
+	for range ps.Every(countEvery) {
+		if len(ps.Catalog.State().Nodes) < 2 {
+			continue // there is no other node that would notice
+		}
+		if err := ps.countAgain(); err != nil && ps.Ctx.Err() == nil {
+			ps.Log.Info("this node's count of starts could not be raised: the cluster may not notice if a copy of the data that is made now is restored later", zap.Error(err))
+		}
+	}
+}
+
+func (ps *Peers) countAgain() error {
+	boot, err := ps.disk.Data.CountStart()
+	if err != nil {
+		return err
+	}
+	me := ps.Member()
+	me.Boot = boot
+	ctx, cancel := context.WithTimeout(ps.Ctx, base.RequestTimeout)
+	defer cancel()
+	return ps.Catalog.Announce(ctx, me)
+}
+
+// Settle announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
+func (ps *Peers) Settle(ctx context.Context) (err error) {
+	if !ps.Clustered {
+		return nil
+	}
+	defer func() {
+		if errors.Is(err, &wire.Error{Code: wire.CodeDenied}) {
+			err = errors.Join(err, ps.disk.Data.UncountStart(ps.Boot))
+		}
+	}()
+	ps.listens.Store(true)
+	ps.Follow()
+	met := make(chan error, 1)
+	ps.Requests.Go(func() { met <- ps.meet(ps.Config().Others()) })
+	me := ps.Member()
+	told := time.Now()
+	for {
+		try, cancel := context.WithTimeout(ctx, time.Second)
+		err := ps.Catalog.Announce(try, me)
+		if err == nil {
+			err = ps.Catalog.Confirm(try)
+		}
+		cancel()
+		refused := ps.refused()
+		if err == nil && !isReplaced(refused) {
+			break
+		}
+		if refused != nil {
+			if ps.isRemoved(refused) {
+				return ErrRemoved
+			}
+			return base.RefusedByCluster(refused)
+		}
+		if !transient(err) {
+			return base.RefusedByCluster(err)
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("waiting for a majority of the cluster: %w", ctx.Err())
+		}
+		if time.Since(told) > 10*time.Second {
+			told = time.Now()
+			ps.Log.Warn("waiting for a majority of the cluster's nodes: start the others, or name them with --join if they have moved", zap.Error(err))
+		}
+	}
+	ps.guard.RulesKnown()
+	ps.Follow()
+	if ps.disk.Data.Minted {
+		ps.awaitVoters(ctx)
+	}
+	select { // a lone node gets here without any other node, although --join may name nodes of another cluster
+	case err := <-met:
+		if errors.Is(err, &wire.Error{Code: wire.CodeWrongCluster}) {
+			return base.RefusedByCluster(err)
+		}
+	case <-time.After(meetTime):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// votersTime is how long a node that joins waits until the catalog has all its voters.
+const votersTime = 3 * time.Second
+
+// awaitVoters waits, after this node has joined, until the catalog has as many voters as its nodes allow. Voters are added one by one. With
+// two of them, the loss of either stops the catalog, so an operator should not take a new cluster for complete before.
+func (ps *Peers) awaitVoters(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, votersTime)
+	defer cancel()
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		if _, voters := ps.Catalog.Group().Quorum(); int(voters) >= ps.Catalog.State().Voters() {
+			return
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			ps.Log.Info("the catalog has fewer voters than it will have: stop no node until `tidewire cluster status` says that nothing is wrong")
+			return
+		}
+	}
+}
+
+// meetTime is how long a start waits for nodes of --join that do not answer, after a majority of the cluster has answered.
+const meetTime = 2 * time.Second
+
+// transient reports whether err only says that the cluster has no leader at the moment, or cannot be reached.
+func transient(err error) bool {
+	for _, may := range []error{context.DeadlineExceeded, raft.ErrNotLeader, raft.ErrUnknownOutcome, raft.ErrNoPeer} {
+		if errors.Is(err, may) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,50 @@
+package peer_test
+
+import (
+	"sync"
+	"testing"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// After a start of all nodes, partitions elect leaders before Raft's timers make them do so.
+func TestClusterElectsAfterStart(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}); err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range nodes {
+		Eventually(t, "all replicas run", func() bool { return len(n.Replicas.Groups()) == 7 })
+	}
+	for _, n := range nodes {
+		StopNode(t, n)
+	}
+	core, said := observer.New(zap.DebugLevel)
+	var starting sync.WaitGroup
+	for i, n := range nodes {
+		starting.Go(func() {
+			nodes[i] = StartNode(t, n.Disk.Data.Dir, InCluster(nil), func(c *base.Config) { c.Address, c.Logger = n.Addr().String(), zap.New(core) })
+		})
+	}
+	starting.Wait()
+	for _, n := range nodes {
+		Eventually(t, "all groups have a leader", func() bool {
+			for _, g := range n.Replicas.Groups() {
+				if g.Leader() == "" {
+					return false
+				}
+			}
+			return true
+		})
+	}
+	late := said.FilterMessage("heartbeat timeout reached, starting election").FilterFieldKey("partition")
+	if late.Len() > 0 {
+		t.Errorf("%d elections waited for a timer, the first of %v", late.Len(), late.All()[0].ContextMap())
+	}
+}

@@ -1,0 +1,493 @@
+package peer
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Peers connects a node with the other nodes of its cluster. In a node without a cluster secret, it knows only this node.
+type Peers struct {
+	*base.Env
+	disk  *disk.Disk
+	guard *access.Guard
+
+	Mux  *raft.Mux // nil unless the node is clustered
+	run  string    // names this start of the process
+	Boot uint64    // the number of this start, see CountStart
+
+	listens  atomic.Bool  // other nodes can be told this node's address: before that, it connects to none
+	Open     atomic.Int64 // connections from other nodes
+	serving  sync.WaitGroup
+	detector *detector
+	gossip   *gossip
+
+	// These are set before the node listens.
+	Groups    Groups
+	answerers map[Question]answerer
+	services  map[Purpose]Service
+	OnLost    func(address string) // a link has broken; it must not block
+
+	mu        sync.Mutex                 // guards the fields below
+	closed    bool                       // no more connections are accepted
+	conns     map[net.Conn]raft.ServerID // from other nodes; "" until the other node has proved which one it is
+	runs      map[raft.ServerID]*run     // the start of each server that has connections here
+	locations map[raft.ServerID]location // the latest address that each server has told, to this node or to another
+	hosts     map[raft.ServerID]net.IP   // the IP address of each server when it last shook hands
+	refusal   error                      // why another node refuses this one; nil: none does
+}
+
+// location is where one start of a server can be reached.
+type location struct {
+	address string
+	boot    uint64
+}
+
+// run is one start of another server that has connections here.
+type run struct {
+	name        string
+	connections int
+}
+
+// Groups are the Raft groups that run on this node.
+type Groups interface {
+	// Group returns the group with this number; nil if the node does not have it at present.
+	Group(id uint64) *raft.Group
+	// Groups returns all.
+	Groups() []*raft.Group
+}
+
+// Service serves a connection from another node until it ends. The handshake has proved the claim.
+type Service func(c net.Conn, theirs *Claim)
+
+// Offer has f serve the connections for a purpose. The parts of a node call it before the node listens.
+func (ps *Peers) Offer(what Purpose, f Service) { ps.services[what] = f }
+
+// New returns the Peers of a node. It starts nothing.
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
+	ps := &Peers{Env: env, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
+		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
+		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP)}
+	ps.detector = newDetector(ps)
+	ps.gossip = &gossip{peers: ps}
+	ps.answerers[askSuspects] = ps.detector.answerSuspects
+	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
+	Handle(ps, AskClock, func(context.Context, Nothing) (int64, error) { return ps.Config().Clock().UnixMilli(), nil })
+	return ps
+}
+
+// Start makes the node one that can have others, if it has a cluster secret. The data directory must be open.
+func (ps *Peers) Start() (err error) {
+	if ps.Secret == "" {
+		return nil
+	}
+	if ps.Boot, err = ps.disk.Data.CountStart(); err != nil {
+		return fmt.Errorf("counting this start: %w", err)
+	}
+	name := make([]byte, 8)
+	_, _ = rand.Read(name) // never fails: crypto/rand
+	ps.run = hex.EncodeToString(name)
+	ps.Clustered = true
+	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Group: ps.Groups.Group, Ask: ps.answer, Link: ps.linked, Logger: ps.Log.Named("peers")})
+	return nil
+}
+
+// Member describes this start of this node.
+func (ps *Peers) Member() cluster.Node {
+	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised()}
+}
+
+// Claim is what this node says about itself in a handshake.
+func (ps *Peers) Claim(what Purpose) Claim {
+	me := ps.Member()
+	return Claim{Cluster: ps.Identity.ClusterHex, Node: me.ID, Incarnation: me.Incarnation,
+		Boot: me.Boot, Run: me.Run, Address: me.Address, Purpose: what}
+}
+
+// dial connects to a server, at its latest address, for the requests of all groups.
+func (ps *Peers) dial(ctx context.Context, to raft.ServerID) (net.Conn, error) {
+	address := ps.AddressOfServer(to)
+	if address == "" {
+		return nil, fmt.Errorf("the address of node %s is not known", to)
+	}
+	c, theirs, err := ps.Reach(ctx, address, forRaft)
+	if err != nil {
+		return nil, err
+	}
+	if theirs.server() != to {
+		_ = c.Close()
+		return nil, fmt.Errorf("node %s answers at %s, which was the address of %s", theirs.server(), address, to)
+	}
+	return c, nil
+}
+
+// Reach dials an address and shakes hands. After that, both nodes know each other's address.
+func (ps *Peers) Reach(ctx context.Context, address string, what Purpose) (net.Conn, *Claim, error) {
+	return ps.ReachAs(ctx, address, ps.Claim(what))
+}
+
+func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.Conn, *Claim, error) {
+	c, err := ps.dialPeer(ctx, address)
+	if err != nil {
+		return nil, nil, fmt.Errorf("node at %s: %w", address, err)
+	}
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	theirs, err := DialHandshake(c, ps.Secret, mine)
+	if err == nil {
+		err = ps.checkClaim(&theirs, c.RemoteAddr())
+	} else {
+		ps.refusedBy(address, err)
+	}
+	if !stop() && err == nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		_ = c.Close()
+		return nil, nil, fmt.Errorf("node at %s: %w", address, err)
+	}
+	return c, &theirs, nil
+}
+
+// linked is called for each change of a link. It does not block.
+func (ps *Peers) linked(l raft.Link) {
+	ps.detector.linked(l)
+	ps.gossip.linked(l)
+	if !l.Up {
+		ps.OnLost(ps.AddressOfServer(l.To))
+	}
+}
+
+// AddressOfServer is the latest address of a server; "" if none is known.
+func (ps *Peers) AddressOfServer(of raft.ServerID) string {
+	ps.mu.Lock()
+	latest := ps.locations[of]
+	ps.mu.Unlock()
+	if n := ps.MemberOf(of); n != nil && (latest.address == "" || n.Boot > latest.boot) {
+		return n.Address
+	}
+	return latest.address
+}
+
+// locateLocked notes where a start of a server can be reached, unless a newer start is known.
+func (ps *Peers) locateLocked(server raft.ServerID, at location) (changed bool) {
+	if old := ps.locations[server]; at.address == "" || at.boot < old.boot || at == old {
+		return false
+	}
+	ps.locations[server] = at
+	return true
+}
+
+// checkClaim returns an error if the node at the other end of a connection does not belong to this cluster as it claims. Otherwise it notes
+// the node's address. The handshake has proved the claim.
+func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
+	switch {
+	case theirs.Cluster != ps.Identity.ClusterHex:
+		return &wire.Error{Code: wire.CodeWrongCluster, Message: fmt.Sprintf(
+			"the data directories belong to different clusters, %s and %s: start the node on an empty directory to have it join, or name nodes of its own cluster", ps.Identity.ClusterHex, theirs.Cluster)}
+	case theirs.Node == ps.Identity.Node:
+		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
+			"both nodes have the number %d: one data directory is a copy of the other; start the copy on an empty directory instead", theirs.Node)}
+	}
+	// A node that has just joined does not know yet which nodes belong to the cluster.
+	if state := ps.Catalog.State(); len(state.Nodes) > 0 {
+		if err := state.NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run); err != nil {
+			return err
+		}
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if r := ps.runs[theirs.server()]; r != nil && r.name != theirs.Run {
+		return &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
+			"node %d is already running, at %s: if this one has a copy of its data, start it on an empty directory instead", theirs.Node, ps.locations[theirs.server()].address)}
+	}
+	ps.locateLocked(theirs.server(), location{theirs.Address, theirs.Boot})
+	if tcp, ok := at.(*net.TCPAddr); ok {
+		ps.hosts[theirs.server()] = tcp.IP
+	}
+	return nil
+}
+
+// refusedBy notes that another node refuses this one for good.
+func (ps *Peers) refusedBy(address string, err error) {
+	we, ok := errors.AsType[*wire.Error](err)
+	if !base.Final(err) || ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
+		return
+	}
+	ps.mu.Lock()
+	first := ps.refusal == nil
+	ps.refusal = fmt.Errorf("the node at %s refuses this one: %w", address, err)
+	ps.mu.Unlock()
+	if first {
+		ps.Log.Error("another node refuses this one", zap.String("address", address), zap.Error(err))
+	}
+	switch ps := ps; {
+	case !ps.CaughtUp.Load(): // settle ends the start
+	case ps.isRemoved(err):
+		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })
+	case isReplaced(err):
+		ps.Requests.Go(func() { ps.Fatal(base.RefusedByCluster(ps.refused())) })
+	}
+}
+
+// isReplaced reports whether another node refuses this one because it was replaced. This node must then end, even if it has a majority: after a
+// recovery, the old nodes could form a second cluster.
+func isReplaced(refusal error) bool {
+	we, ok := errors.AsType[*wire.Error](refusal)
+	return ok && we.Code == wire.CodeDenied && we.Value == base.DeniedReplaced
+}
+
+func (ps *Peers) refused() error {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.refusal
+}
+
+// Accept serves a connection that another node has dialled. credentials are from its HELLO, which has been read.
+func (ps *Peers) Accept(c net.Conn, credentials []byte) {
+	ps.mu.Lock()
+	if ps.closed {
+		ps.mu.Unlock()
+		_ = c.Close()
+		return
+	}
+	ps.conns[c] = ""
+	ps.serving.Add(1)
+	ps.mu.Unlock()
+	go func() {
+		defer ps.serving.Done()
+		defer func() {
+			_ = c.Close()
+			ps.mu.Lock()
+			delete(ps.conns, c)
+			ps.mu.Unlock()
+		}()
+		ps.serve(c, credentials)
+	}()
+}
+
+func (ps *Peers) serve(c net.Conn, credentials []byte) {
+	theirs, err := acceptHandshake(c, ps.Secret, credentials, ps.Claim(""), func(theirs *Claim) error {
+		if theirs.Purpose == ForJoin {
+			return nil // admitJoiner decides
+		}
+		return ps.checkClaim(theirs, c.RemoteAddr())
+	})
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		return // the other node refuses this one, or this node has dialled itself
+	}
+	if err != nil {
+		we := *ps.WireError(err)
+		we.Bits |= wire.ErrorEndsConnection
+		_, _ = c.Write(we.AppendTo(nil, 0))
+		ps.Log.Warn("this node refuses another one", zap.Stringer("address", c.RemoteAddr()), zap.Uint64("node", theirs.Node), zap.Error(err))
+		return
+	}
+	if theirs.Purpose == ForJoin {
+		ps.admitJoiner(c)
+		return
+	}
+	from := theirs.server()
+	ps.mu.Lock()
+	ps.conns[c] = from
+	ps.mu.Unlock()
+	ps.Mux.Connect(from) // the node may be new, or back at another address
+	switch theirs.Purpose {
+	case forRaft:
+		ps.connected(from, theirs.Run)
+		defer ps.disconnected(from)
+		ps.Mux.Serve(c, from)
+	case forGossip:
+		ps.gossip.serve(c)
+	default:
+		if serve := ps.services[theirs.Purpose]; serve != nil {
+			serve(c, &theirs)
+		}
+	}
+}
+
+func (ps *Peers) connected(server raft.ServerID, name string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	r := ps.runs[server]
+	if r == nil || r.name != name {
+		r = &run{name: name}
+		ps.runs[server] = r
+	}
+	r.connections++
+}
+
+func (ps *Peers) disconnected(server raft.ServerID) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if r := ps.runs[server]; r != nil {
+		if r.connections--; r.connections == 0 {
+			delete(ps.runs, server)
+		}
+	}
+}
+
+// MayBePeer reports whether a connection may come from another node: one has been at the same IP address.
+func (ps *Peers) MayBePeer(from net.Addr) bool {
+	tcp, ok := from.(*net.TCPAddr)
+	if !ok {
+		return false
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, ip := range ps.hosts {
+		if tcp.IP.Equal(ip) {
+			return true
+		}
+	}
+	return false
+}
+
+// Follow keeps connections to the servers in the catalog, and to no others.
+func (ps *Peers) Follow() {
+	if !ps.listens.Load() {
+		return // settle calls follow later
+	}
+	state := ps.Catalog.State()
+	wanted := make(map[raft.ServerID]bool)
+	for _, m := range state.Nodes {
+		if server := m.Server(); server != ps.Self {
+			wanted[server] = true
+			ps.Mux.Connect(server)
+		}
+	}
+	for _, l := range ps.Mux.Links() {
+		if !wanted[l.To] && len(wanted) > 0 {
+			ps.Mux.Forget(l.To)
+		}
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for c, server := range ps.conns {
+		if hasLeft(state, server) { // when the node connects again, it learns that it was removed
+			_ = c.Close()
+		}
+	}
+}
+
+const (
+	// A node of --join that does not answer is tried again after meetAfter, then after twice as long each time, up to meetLimit. Nodes that
+	// have moved together may also start together.
+	meetAfter = 100 * time.Millisecond
+	meetLimit = 10 * time.Second
+)
+
+// meet connects to the nodes at the addresses, so that they and this node learn each other's address. That helps, for example, after all
+// nodes of a cluster have moved. It returns an error if one of them refuses this node. Those that do not answer are tried again later.
+func (ps *Peers) meet(addresses string) error {
+	var all errgroup.Group
+	for _, address := range base.SplitAddresses(addresses) {
+		all.Go(func() error {
+			again, err := ps.meetAt(address)
+			if again {
+				ps.Requests.Go(func() { ps.meetLater(address) })
+			}
+			return err
+		})
+	}
+	return all.Wait()
+}
+
+func (ps *Peers) meetAt(address string) (again bool, err error) {
+	c, theirs, err := ps.Reach(ps.Ctx, address, forMeet)
+	if err != nil && base.Final(err) {
+		return false, err
+	}
+	if err != nil {
+		ps.Log.Debug("no answer from a node of --join", zap.String("address", address), zap.Error(err))
+		return !errors.Is(err, errSelf), nil
+	}
+	ps.Mux.Connect(theirs.server())
+	return false, c.Close()
+}
+
+func (ps *Peers) meetLater(address string) {
+	for pause := meetAfter; ; pause = min(2*pause, meetLimit) {
+		if !ps.Pause(pause) {
+			return
+		}
+		if again, _ := ps.meetAt(address); !again {
+			return
+		}
+	}
+}
+
+// FirstUp returns the first of the servers that is this node, or to which this node has a connection; "" if there is none.
+func (ps *Peers) FirstUp(servers []raft.ServerID) raft.ServerID {
+	up := map[raft.ServerID]bool{ps.Self: true}
+	for _, l := range ps.Mux.Links() {
+		up[l.To] = l.Up
+	}
+	for _, server := range servers {
+		if up[server] {
+			return server
+		}
+	}
+	return ""
+}
+
+// Leave tells the other nodes that this one stops. It does not wait.
+func (ps *Peers) Leave() { ps.gossip.leave() }
+
+// Stop ends all connections with other nodes.
+func (ps *Peers) Stop() {
+	if !ps.Clustered {
+		return
+	}
+	ps.mu.Lock()
+	ps.closed = true
+	for c := range ps.conns {
+		_ = c.Close()
+	}
+	ps.mu.Unlock()
+	ps.gossip.stop()
+	ps.detector.stop()
+	ps.Mux.Close()
+	ps.serving.Wait()
+}
+
+// Advertised is the address at which other nodes reach this one.
+func (ps *Peers) Advertised() string { return advertised(ps.Config(), ps.Bound) }
+
+// advertised is the address at which other nodes reach a node. at is where the node listens, or nil before it does. The result is "" while
+// the port is not known.
+func advertised(cfg *base.Config, at net.Addr) string {
+	address := cfg.Address
+	if at != nil {
+		address = at.String()
+	}
+	if cfg.Advertise != "" {
+		address = cfg.Advertise
+	}
+	host, port, err := net.SplitHostPort(address)
+	if err != nil || port == "0" {
+		return ""
+	}
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		host = sys.OwnAddress()
+	}
+	return net.JoinHostPort(host, port)
+}

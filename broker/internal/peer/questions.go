@@ -1,0 +1,191 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Question is what one node asks another beside Raft. The request and the answer are JSON.
+type Question uint8
+
+// The questions, with what each sends and what it gets. Numbers are never used again.
+const (
+	askSuspects  Question = 1  // a server's name, not as JSON; 1 if this node has lost it too, else 0
+	AskReplicas  Question = 2  // groups; the states of their replicas
+	AskStatus    Question = 3  // what to include; the status of the node
+	AskTransfer  Question = 4  // a group and its next leader; nothing
+	AskClock     Question = 5  // nothing; the node's clock, Unix ms
+	AskUpdate    Question = 6  // a stream's id; nothing, when the node serves the stream as it is at present
+	AskReadable  Question = 7  // a group and an offset; whether the replica can read these records
+	AskPublish   Question = 8  // a batch; nothing, when it is stored
+	AskConsumers Question = 9  // a name, or a change; the consumers in the partitions that the node leads
+	AskErase     Question = 15 // a stream, and an erasure to begin; the erasures in the partitions that the node leads
+	AskErased    Question = 16 // a group; how far its replica is with the erasures
+	AskSees      Question = 17 // a chunk; why the store of the node lacks its object, or ""
+	AskChunks    Question = 18 // a group; its chunks in the object store
+	AskRedrive   Question = 20 // admin.Redrive; what the node has published again
+	AskRestore   Question = 25 // admin.Restore; where the partition ends
+	AskPulse     Question = 30 // nothing; the node's figures for the console
+	AskReached   Question = 35 // nothing; the servers that the node reaches
+)
+
+// StatusTime is how long another node may take to answer a question that needs no disk and no election.
+const StatusTime = 2 * time.Second
+
+// Nothing is the request or the answer of a question that has none.
+type Nothing struct{}
+
+// answerer answers one question.
+type answerer func(ctx context.Context, request []byte) ([]byte, error)
+
+// Handle has f answer a question. The parts of a node call it before the node listens.
+func Handle[Request, Reply any](ps *Peers, q Question, f func(context.Context, Request) (Reply, error)) {
+	ps.answerers[q] = func(ctx context.Context, b []byte) ([]byte, error) {
+		var request Request
+		if err := json.Unmarshal(b, &request); err != nil {
+			return nil, err
+		}
+		reply, err := f(ctx, request)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(reply)
+	}
+}
+
+// answer answers a question of another node, or of this one.
+func (ps *Peers) answer(ctx context.Context, _ raft.ServerID, kind uint8, request []byte) (reply []byte, err error) {
+	f := ps.answerers[Question(kind)]
+	if f == nil {
+		return nil, fmt.Errorf("%w: this version does not know question %d", raft.ErrRefused, kind)
+	}
+	err = ps.Guarded(func() error {
+		reply, err = f(ctx, request)
+		return err
+	})
+	return reply, err
+}
+
+// askRaw sends the bytes of a request to a server, which may be this one.
+func (ps *Peers) askRaw(ctx context.Context, to raft.ServerID, q Question, request []byte) ([]byte, error) {
+	switch {
+	case to == ps.Self:
+		return ps.answer(ctx, to, uint8(q), request)
+	case !ps.Clustered:
+		return nil, raft.ErrNoPeer
+	}
+	return ps.Mux.Ask(ctx, to, uint8(q), request)
+}
+
+// Ask asks a server, which may be this one, and decodes its reply. reply may be nil.
+//
+// Errors: raft.ErrNoPeer if there is no connection; raft.ErrRefused if the server does not know the question; those of the server.
+func (ps *Peers) Ask(ctx context.Context, to raft.ServerID, q Question, request, reply any) error {
+	b, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	b, err = ps.askRaw(ctx, to, q, b)
+	if err != nil || reply == nil || len(b) == 0 { // older versions send no bytes for nothing
+		return err
+	}
+	return json.Unmarshal(b, reply)
+}
+
+// Response is what one of several servers has said.
+type Response[Reply any] struct {
+	From  raft.ServerID
+	Node  uint64 // the number of the server; 0 if the catalog does not know it
+	Reply Reply  // valid if Err is nil
+	Err   error
+}
+
+// AskAll asks servers the same question, as AskEach does.
+func AskAll[Reply any](ctx context.Context, ps *Peers, servers []raft.ServerID, q Question, request any) iter.Seq[Response[Reply]] {
+	return AskEach(ctx, ps, servers, func(ctx context.Context, to raft.ServerID) (reply Reply, err error) {
+		err = ps.Ask(ctx, to, q, request, &reply)
+		return reply, err
+	})
+}
+
+// AskEach calls ask for all servers at once, so that one that hangs does not delay the others. It yields one response for each, in the order of
+// their arrival. ctx bounds the wait. If the caller ends the loop, the calls that still run are cancelled.
+func AskEach[Reply any](ctx context.Context, ps *Peers, servers []raft.ServerID, ask func(context.Context, raft.ServerID) (Reply, error)) iter.Seq[Response[Reply]] {
+	return func(yield func(Response[Reply]) bool) {
+		var asked sync.WaitGroup
+		defer asked.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		responses := make(chan Response[Reply], len(servers))
+		for _, server := range servers {
+			asked.Go(func() {
+				reply, err := ask(ctx, server)
+				responses <- Response[Reply]{server, ps.NodeOf(server), reply, err}
+			})
+		}
+		for range servers {
+			if !yield(<-responses) {
+				return
+			}
+		}
+	}
+}
+
+// Everyone returns this server, and after it all others that state knows.
+func (ps *Peers) Everyone(state *cluster.State) []raft.ServerID {
+	servers := []raft.ServerID{ps.Self}
+	for id, m := range state.Nodes {
+		if id != ps.Identity.Node {
+			servers = append(servers, m.Server())
+		}
+	}
+	return servers
+}
+
+// Links returns the links to the other servers. A lone node has none.
+func (ps *Peers) Links() []raft.Link {
+	if !ps.Clustered {
+		return nil
+	}
+	return ps.Mux.Links()
+}
+
+// LinkedServers returns the other servers to which this node has a link.
+func (ps *Peers) LinkedServers() (servers []raft.ServerID) {
+	for _, l := range ps.Links() {
+		if l.Up {
+			servers = append(servers, l.To)
+		}
+	}
+	return servers
+}
+
+// ConnectedServers returns this server, and those to which it has a link.
+func (ps *Peers) ConnectedServers() []raft.ServerID { return append(ps.LinkedServers(), ps.Self) }
+
+// If only the link between two nodes is broken, each has a majority, and Raft changes nothing. But neither gets the records of the groups
+// that the other leads. A third node that reaches both is a bridge, and the two let it lead.
+
+const (
+	// HeardWithin is how recently a node must have heard of another one to say that it reaches it. Nodes send pings more often.
+	HeardWithin = time.Second
+	// LinkTime is how much later than other nodes this one may connect to a node that is new or back.
+	LinkTime = 3 * time.Second
+)
+
+// reached returns the servers that this node has heard of just now.
+func (ps *Peers) reached() (servers []raft.ServerID) {
+	for _, l := range ps.Mux.Links() {
+		if l.Up && time.Since(l.Heard) < HeardWithin {
+			servers = append(servers, l.To)
+		}
+	}
+	return servers
+}

@@ -1,0 +1,52 @@
+package peer
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// hasLeft reports whether a server is a node that was removed from the cluster.
+func hasLeft(state *cluster.State, server raft.ServerID) bool {
+	name, _, _ := strings.Cut(string(server), ".")
+	id, err := strconv.ParseUint(name, 10, 64)
+	return err == nil && state.Nodes[id] == nil && id <= state.LastNode
+}
+
+// isRemoved reports whether another node refuses this one for good, after its removal had begun. A node that has left the cluster may not get
+// the last changes of the catalog.
+func (ps *Peers) isRemoved(refusal error) bool {
+	state := ps.Catalog.State()
+	me := state.Nodes[ps.Identity.Node]
+	return (me != nil && me.Removing || hasLeft(state, ps.Self)) && errors.Is(refusal, &wire.Error{Code: wire.CodeDenied}) && base.Final(refusal)
+}
+
+// ErrRemoved ends a node that was removed from the cluster and still runs.
+var ErrRemoved = &base.ClusterError{Id: explain.NodeRemoved, Err: errors.New("this node has left the cluster: its replicas are on other nodes, and this data directory can never be used again")}
+
+// ErrReplaced ends a node that still runs although another one has taken its place.
+var ErrReplaced = &base.ClusterError{Id: explain.ClusterRefused, Err: errors.New("another node has taken the place of this one: this data directory can never be used again")}
+
+// ErrNoSecret is the error of a node that belongs to a cluster and cannot prove that to the other nodes.
+var ErrNoSecret = &base.ClusterError{Id: explain.ClusterSecret, Err: errors.New("this node belongs to a cluster, and has no secret to prove that to the other nodes: " +
+	"if they have certificates, name the directory of this node's own with --certs; " +
+	"otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have")}
+
+// NeedSecret returns an error if this node belongs to a cluster and has no secret. It would wait for the other nodes for ever.
+func (ps *Peers) NeedSecret() error {
+	if ps.Clustered || !ps.disk.Data.Exists(disk.StartsFile) {
+		return nil
+	}
+	state, err := cluster.ReadCatalog(ps.disk.CatalogLog)
+	if err == nil && len(state.Nodes) > 1 {
+		err = ErrNoSecret
+	}
+	return err
+}

@@ -1,0 +1,73 @@
+package peer_test
+
+import (
+	"context"
+	"os"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// A copy of a node's data was made before the last start of the node, or some time ago while the node ran. The copy lacks what the node has
+// acknowledged since, so the cluster refuses it.
+func TestClusterRefusesOldCopy(t *testing.T) {
+	t.Parallel()
+	for name, later := range map[string]func(t *testing.T, n *node.Node, first *node.Node){
+		"before a start": func(t *testing.T, n, first *node.Node) {
+			StopNode(t, n)
+			StopNode(t, StartNode(t, n.Disk.Data.Dir, InCluster(first)))
+		},
+		"while it ran": func(t *testing.T, n, _ *node.Node) {
+			if err := n.Peers.CountAgain(); err != nil {
+				t.Fatal(err)
+			}
+			StopNode(t, n)
+		},
+	} {
+		t.Run(name, func(t *testing.T) { refusesOldCopy(t, later) })
+	}
+}
+
+func refusesOldCopy(t *testing.T, later func(t *testing.T, n, first *node.Node)) {
+	first := StartNode(t, t.TempDir(), InCluster(nil))
+	older := t.TempDir()
+	joined := StartNode(t, t.TempDir(), InCluster(first))
+	if err := os.CopyFS(older, os.DirFS(joined.Disk.Data.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	later(t, joined, first)
+	cfg := base.Config{Address: "127.0.0.1:0", DataDir: older}
+	InCluster(first)(&cfg)
+	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	defer cancel()
+	for attempt := range 3 { // a process manager may try again
+		n, err := node.Start(ctx, cfg, base.Version)
+		if n != nil {
+			StopNode(t, n)
+		}
+		if base.ErrorID(err) != explain.ClusterRefused {
+			t.Errorf("attempt %d: %v, want %s", attempt+1, err, explain.ClusterRefused)
+		}
+	}
+}
+
+// A node is gone for a moment. It leads again if it is back before the turn of another one to replace it.
+func TestClusterKeepsLeaderThatIsBack(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	leader := nodes[0]
+	Eventually(t, "the first node leads", leader.Catalog.Group().IsLeader)
+	term := leader.Catalog.Group().Term()
+	nodes[1].Peers.Detector().Campaign(leader.Self, [][]*raft.Group{nil, {nodes[1].Catalog.Group()}})
+	if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"}); err != nil {
+		t.Fatal(err)
+	}
+	if now := leader.Catalog.Group().Term(); now != term {
+		t.Errorf("term %d, want %d: the leader was deposed", now, term)
+	}
+}

@@ -1,0 +1,165 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+var (
+	ErrNoPeers = &wire.Error{Code: wire.CodeUnsupported,
+		Message: "this node takes no connections from other nodes: set cluster.secret, the same on all nodes, and start it again"}
+	ErrNotPeer = &wire.Error{Code: wire.CodeDenied,
+		Message: "only a node of this cluster can connect as one: it needs a node's certificate (tidewire cert node), and the protocol " + creds.ProtocolPeer + " in its TLS handshake"}
+)
+
+// dialPeer connects to another node; with TLS if this node has certificates.
+func (ps *Peers) dialPeer(ctx context.Context, address string) (net.Conn, error) {
+	if ps.Certs == nil {
+		return (&net.Dialer{Timeout: handshakeTime}).DialContext(ctx, "tcp", address)
+	}
+	return dialNode(ctx, address, ps.Certs.ClientConfig)
+}
+
+// dialNode connects to another node, with the TLS configuration that config returns for a host and a protocol.
+func dialNode(ctx context.Context, address string, config func(host, protocol string) *tls.Config) (net.Conn, error) {
+	c, err := (&net.Dialer{Timeout: handshakeTime}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(address) // has connected, so it is right
+	below := &gatherer{Conn: c}
+	t := tls.Client(below, config(host, creds.ProtocolPeer))
+	if err := shakeHandsWithNode(ctx, t); err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return &peerConn{t, below}, nil
+}
+
+// shakeHandsWithNode makes the TLS handshake with another node.
+func shakeHandsWithNode(ctx context.Context, t *tls.Conn) error {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
+	defer cancel()
+	err := t.HandshakeContext(ctx)
+	if plain, _ := errors.AsType[tls.RecordHeaderError](err); plain.Conn != nil {
+		return fmt.Errorf("it does not use TLS, and this node does: give both certificates of the same CA: %w", err)
+	}
+	if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return base.CertsError(fmt.Errorf("the other node has a certificate of another CA, %q: all nodes need certificates of the same CA", unknown.Cert.Issuer.CommonName))
+	}
+	if errors.Is(err, creds.ErrOtherCA) {
+		return base.CertsError(err)
+	}
+	if err != nil {
+		return explainAlert(fmt.Errorf("TLS: %w", err))
+	}
+	if h, err := creds.HolderOf(t.ConnectionState().PeerCertificates[0]); err != nil || h.Role != creds.Node {
+		return errors.New("its certificate is not that of a node: make one with `tidewire cert node`")
+	}
+	return nil
+}
+
+// peerConn is a connection with TLS to another node.
+type peerConn struct {
+	*tls.Conn
+	below *gatherer
+}
+
+// AcceptedConn makes a connection that another node has dialled ready for the traffic of nodes. It replaces *socket, which is below t.
+func AcceptedConn(t *tls.Conn, socket *net.Conn) net.Conn {
+	below := &gatherer{Conn: *socket}
+	*socket = below
+	return &peerConn{t, below}
+}
+
+// Close does not tell the other node first that nothing follows, because that could block.
+func (c *peerConn) Close() error { return c.below.Conn.Close() }
+
+// Write sends b with one write, however many records it takes.
+func (c *peerConn) Write(b []byte) (int, error) {
+	if len(b) <= RecordBytes {
+		return c.Conn.Write(b)
+	}
+	c.below.begin()
+	n, err := c.Conn.Write(b)
+	return n, errors.Join(err, c.below.end())
+}
+
+// gatherer is the socket below a peerConn. Between begin and end it keeps what is written.
+type gatherer struct {
+	net.Conn
+	mu        sync.Mutex // guards the fields below: reading may write too, for example when the keys change
+	gathering bool
+	out       []byte
+}
+
+func (g *gatherer) Write(b []byte) (int, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.gathering {
+		return g.Conn.Write(b)
+	}
+	g.out = append(g.out, b...)
+	return len(b), nil
+}
+
+func (g *gatherer) begin() {
+	g.mu.Lock()
+	g.gathering = true
+	g.mu.Unlock()
+}
+
+func (g *gatherer) end() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.gathering = false
+	_, err := g.Conn.Write(g.out)
+	if g.out = g.out[:0]; cap(g.out) > 1<<20 {
+		g.out = nil
+	}
+	return err
+}
+
+// Read returns a *ClusterError if the other node does not accept this node's certificate. With TLS 1.3, that is known only after the
+// handshake.
+func (c *peerConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	return n, explainAlert(err)
+}
+
+// explainAlert explains err if it is an alert of TLS from the other node.
+func explainAlert(err error) error {
+	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "remote error" { // the type of the alert itself is private to crypto/tls
+		return base.CertsError(fmt.Errorf("the other node does not accept this node's certificate: %w: all nodes need certificates of the same CA, which have not expired", e.Err))
+	}
+	return err
+}
+
+// ReadHello reads the magic and HELLO.
+func ReadHello(c net.Conn) (h wire.Hello, err error) {
+	magic := make([]byte, len(wire.Magic))
+	if _, err := io.ReadFull(c, magic); err != nil || string(magic) != wire.Magic {
+		return h, errors.Join(err, wire.ErrMalformed)
+	}
+	f, err := readFrame(c, wire.MaxHelloFrame)
+	if err != nil {
+		return h, err
+	}
+	if f.Op != wire.OpHello {
+		return h, &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("%s came before HELLO: HELLO must be the first frame", f.Op)}
+	}
+	return h, h.Decode(f.Body)
+}
+
+// RecordBytes is the most that one TLS record holds.
+const RecordBytes = 16 << 10

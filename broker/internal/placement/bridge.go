@@ -1,0 +1,94 @@
+package placement
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// bridges holds, for each server that this node does not reach, the servers that do.
+type bridges map[raft.ServerID][]raft.ServerID
+
+// KeepBridged gives this node's leaderships to bridges, until the node stops.
+func (pl *Placer) KeepBridged() {
+	var due map[raft.ServerID]time.Time // by lost server: from when on a bridge to it counts
+	for range pl.Every(peer.WatchEvery) {
+		links, found, still := pl.peers.Links(), make(bridges), make(map[raft.ServerID]time.Time)
+		reaching := sync.OnceValue(pl.askLinks)
+		for _, l := range links {
+			if l.Up {
+				continue
+			}
+			switch from, known := due[l.To]; {
+			case len(reaching()[l.To]) == 0, !known && (l.Refused || l.Heard.IsZero()):
+				still[l.To] = time.Now().Add(peer.LinkTime)
+			case known && time.Now().After(from):
+				still[l.To], found[l.To] = from, reaching()[l.To]
+			default: // a link that has just broken may be back at the next look
+				still[l.To] = from
+			}
+		}
+		due = still
+		pl.bridges.Store(&found)
+		if len(found) > 0 {
+			pl.handToBridges()
+		}
+	}
+}
+
+// askLinks asks the nodes to which this one has a link whom they reach. Nodes of older versions do not answer.
+func (pl *Placer) askLinks() bridges {
+	ctx, cancel := context.WithTimeout(pl.Ctx, peer.HeardWithin)
+	defer cancel()
+	all := make(bridges)
+	for r := range peer.AskAll[[]raft.ServerID](ctx, pl.peers, pl.peers.LinkedServers(), peer.AskReached, nil) {
+		for _, server := range r.Reply {
+			all[server] = append(all[server], r.From)
+		}
+	}
+	return all
+}
+
+// bridge returns a voter that should lead the group instead of this node, because it reaches a member that this node does not. It returns ""
+// if there is none.
+func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
+	found := pl.bridges.Load()
+	if found == nil || len(*found) == 0 {
+		return ""
+	}
+	members := g.Members()
+	for _, lost := range members {
+		for _, m := range members {
+			if node := pl.MemberOf(m.Server); m.Voter && node != nil && !node.Drained && slices.Contains((*found)[lost.Server], m.Server) {
+				return m.Server
+			}
+		}
+	}
+	return ""
+}
+
+// handToBridges hands over the leadership of each group that has a bridge. The node asks for it again when it reaches all members.
+func (pl *Placer) handToBridges() {
+	ctx, cancel := context.WithTimeout(pl.Ctx, replica.TransferTime)
+	defer cancel()
+	var all errgroup.Group
+	all.SetLimit(replica.StopParallel)
+	for _, g := range pl.replicas.Groups() {
+		if to := pl.bridge(g); to != "" && g.IsLeader() {
+			all.Go(func() error {
+				err := g.Transfer(ctx, to)
+				pl.Log.Info("this node does not reach a replica, and lets a node lead that does", zap.Uint64("group", g.ID()), zap.String("node", string(to)), zap.Error(err))
+				return nil
+			})
+		}
+	}
+	_ = all.Wait()
+}

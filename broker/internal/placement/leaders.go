@@ -1,0 +1,184 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// transferRequest asks a node to hand over the leadership of a group.
+type transferRequest struct {
+	Group uint64        `json:"group"`
+	To    raft.ServerID `json:"to,omitempty"` // empty: the most up-to-date voter
+}
+
+// TransferGroup hands over the leadership of a group. This node does not want it back by itself.
+func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.ServerID) error {
+	ctx, cancel := context.WithTimeout(ctx, replica.TransferTime)
+	defer cancel()
+	p := pl.replicas.Partitions.Group(g.ID())
+	if p != nil {
+		p.Lead.Given.Store(true)
+	}
+	err := g.Transfer(ctx, to)
+	if err != nil && p != nil {
+		p.Lead.Given.Store(false)
+	}
+	return err
+}
+
+// HandOver gives this node's leaderships to other nodes, so that these take publishes at once. A node does that when it stops, and when its
+// disk is almost full.
+func (pl *Placer) HandOver(ctx context.Context) {
+	if !pl.Clustered || pl.Catalog == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, replica.TransferTime)
+	defer cancel()
+	var all sync.WaitGroup
+	slots := make(chan struct{}, replica.StopParallel)
+	for _, g := range pl.replicas.Groups() {
+		if _, voters := g.Quorum(); voters < 2 || !g.IsLeader() {
+			continue
+		}
+		slots <- struct{}{}
+		all.Go(func() {
+			defer func() { <-slots }()
+			if err := pl.TransferGroup(ctx, g, ""); err != nil && ctx.Err() == nil {
+				pl.Log.Info("a leadership was not handed over; the others elect a leader when this node is gone", zap.Uint64("group", g.ID()), zap.Error(err))
+			}
+		})
+	}
+	all.Wait()
+}
+
+const (
+	// claimAfter is how long a node waits after it has lost a leadership, or asked for it in vain, before it asks again.
+	claimAfter = time.Second
+	// claimLimit is the longest wait.
+	claimLimit = 10 * time.Minute
+	// claimParallel is how many leaderships a node asks for, or gives up, at a time.
+	claimParallel = 8
+)
+
+// followLead has this node lead the partition, or stop leading it, as the catalog wants. It does not block. It returns whether it has to be
+// called again soon.
+func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *cluster.Partition) (again bool) {
+	l, now := &p.Lead, time.Now()
+	if pl.Drained(state) {
+		l.Preferred, l.Wanted = 0, false // as after a start, once the node is not drained any more
+		l.Lost.Store(false)
+		return p.Raft.IsLeader() && pl.giveUp(state, p.Raft.Group(), at.Wanted()[0], l)
+	}
+	if at.Target != nil {
+		return false
+	}
+	mine := at.Nodes[0] == pl.Identity.Node
+	if l.Preferred != at.Nodes[0] {
+		l.Preferred, l.Wanted, l.Next, l.Wait = at.Nodes[0], true, now, 0
+	}
+	if l.Lost.Swap(false) {
+		l.Wait = min(max(2*l.Wait, claimAfter), claimLimit)
+		l.Wanted, l.Next = true, now.Add(l.Wait)
+	}
+	if l.Wanted = l.Wanted && mine && !p.Raft.IsLeader(); !l.Wanted {
+		return false
+	}
+	if pl.Draining.Load() {
+		return false // this node has just handed over what it led
+	}
+	if pl.bridge(p.Raft.Group()) != "" {
+		return true
+	}
+	if now.Before(l.Next) || pl.disk.Space.Full.Load() || len(p.Damage.Kept(p.Raft.LocalStart())) > 0 || !l.Changes.CompareAndSwap(false, true) {
+		return true
+	}
+	l.Next = now.Add(max(l.Wait, claimAfter))
+	if !pl.Requests.Go(func() { defer l.Changes.Store(false); pl.claimLeadership(p) }) {
+		l.Changes.Store(false)
+	}
+	return true
+}
+
+// Drained reports whether an operator has drained this node, so that it must lead nothing.
+func (pl *Placer) Drained(state *cluster.State) bool {
+	me := state.Nodes[pl.Identity.Node]
+	return me != nil && me.Drained
+}
+
+// claimLeadership asks the leader of a partition to hand the leadership over to this node, if this replica has caught up.
+func (pl *Placer) claimLeadership(p *replica.Partition) {
+	pl.leading <- struct{}{}
+	defer func() { <-pl.leading }()
+	ctx, cancel := context.WithTimeout(pl.Ctx, replica.TransferTime)
+	defer cancel()
+	err := p.Raft.Group().Confirm(ctx) // succeeds if there is a leader and this replica has caught up
+	if leader, _ := p.Raft.Leader(); err == nil && leader != "" && leader != pl.Self {
+		err = pl.peers.Ask(ctx, leader, peer.AskTransfer, transferRequest{Group: p.Group, To: pl.Self}, nil)
+	}
+	if err != nil {
+		pl.Log.Debug("a leadership was not given back", zap.Uint64("group", p.Group), zap.Error(err))
+	}
+}
+
+// giveUp hands the leadership of a group to a node that is not drained. It does not block. It returns false if there is no such node; then
+// this one goes on, because somebody has to lead.
+func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
+	to := pl.heir(state, g, preferred)
+	if to == "" {
+		return false
+	}
+	if time.Now().Before(l.Next) || !l.Changes.CompareAndSwap(false, true) {
+		return true
+	}
+	l.Next = time.Now().Add(claimAfter)
+	taken := pl.Requests.Go(func() {
+		defer l.Changes.Store(false)
+		pl.leading <- struct{}{}
+		defer func() { <-pl.leading }()
+		if err := pl.TransferGroup(pl.Ctx, g, to); err != nil && pl.Ctx.Err() == nil {
+			pl.Log.Info("this node is drained, and could not hand over a leadership yet", zap.Uint64("group", g.ID()), zap.Error(err))
+		}
+	})
+	if !taken {
+		l.Changes.Store(false)
+	}
+	return true
+}
+
+// heir returns the voter that should lead the group instead of this node, or "" if every other one is drained or not connected.
+func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) raft.ServerID {
+	up := pl.peers.ConnectedServers()
+	able := slices.DeleteFunc(g.Members(), func(m raft.Member) bool {
+		node := state.Nodes[pl.NodeOf(m.Server)]
+		return !m.Voter || m.Server == pl.Self || node == nil || node.Drained || !slices.Contains(up, m.Server)
+	})
+	if len(able) == 0 {
+		return ""
+	}
+	return slices.MaxFunc(able, func(a, b raft.Member) int {
+		if is := pl.NodeOf(a.Server) == preferred; is != (pl.NodeOf(b.Server) == preferred) {
+			if is {
+				return 1
+			}
+			return -1
+		}
+		return cmp.Compare(a.Matched, b.Matched)
+	}).Server
+}
+
+// keepCatalogLed has another node lead the catalog if this one is drained.
+func (pl *Placer) keepCatalogLed(state *cluster.State) {
+	if g := pl.Catalog.Group(); pl.Drained(state) && g.IsLeader() {
+		pl.giveUp(state, g, 0, &pl.catalogLead)
+	}
+}

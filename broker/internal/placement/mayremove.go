@@ -1,0 +1,130 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// The catalog knows where replicas are, but not which nodes run. So what depends on that is checked where the request of an operator arrives.
+
+// mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a partition would be lost.
+// successor is the node that shall take its replicas, or 0.
+func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) error {
+	state := pl.Catalog.State()
+	up := pl.running(ctx, state)
+	if successor != 0 && state.Nodes[successor] != nil && !up[successor] {
+		return unsafe("node %d, which shall take the replicas, does not answer: start it first", successor)
+	}
+	var stay immovable
+	for _, st := range state.Living() {
+		for i := range st.Partitions {
+			if slices.Contains(st.Partitions[i].Nodes, node) {
+				stay.check(state, st, i, up)
+			}
+		}
+	}
+	return stay.err()
+}
+
+// MayShrink returns an error if the number of replicas of a stream cannot be changed at present.
+func (pl *Placer) MayShrink(ctx context.Context, st *cluster.Stream) error {
+	state := pl.Catalog.State()
+	up := pl.running(ctx, state)
+	var stay immovable
+	for i := range st.Partitions {
+		stay.check(state, st, i, up)
+	}
+	return stay.err()
+}
+
+// running returns the nodes that answer.
+func (pl *Placer) running(ctx context.Context, state *cluster.State) map[uint64]bool {
+	up := make(map[uint64]bool)
+	for id := range pl.Statuses(ctx, state) {
+		up[id] = true
+	}
+	return up
+}
+
+// immovable collects the streams that have partitions whose replicas cannot move, because too few of them run.
+type immovable struct {
+	lost, waiting   []string // names: no other replica has the records; most replicas do not answer
+	lostOn, waitsOn []uint64 // the nodes that do not answer
+}
+
+// check looks at one partition. up are the nodes that answer.
+func (s *immovable) check(state *cluster.State, st *cluster.Stream, number int, up map[uint64]bool) {
+	at := &st.Partitions[number]
+	var voters, down []uint64 // new replicas do not count: they may lack everything
+	for _, id := range at.Nodes {
+		if slices.Contains(at.Joining, id) || state.GivenUp(id) {
+			continue
+		}
+		voters = append(voters, id)
+		if !up[id] {
+			down = append(down, id)
+		}
+	}
+	switch {
+	case len(down) == 0 || len(voters)-len(down) > len(voters)/2:
+	case len(voters) == 1:
+		s.lost, s.lostOn = append(s.lost, st.Name), append(s.lostOn, down...)
+	default:
+		s.waiting, s.waitsOn = append(s.waiting, st.Name), append(s.waitsOn, down...)
+	}
+}
+
+// err names the streams, and says what helps. It is nil if all replicas can move.
+func (s *immovable) err() error {
+	switch {
+	case len(s.lost) > 0:
+		return unsafe("records would be lost, because the only replica is on a node that does not answer (%s). Start that node first, or delete the streams. Streams: %s",
+			nodeList(distinct(s.lostOn)), someOf(distinct(s.lost)))
+	case len(s.waiting) > 0:
+		return unsafe("partitions cannot change their replicas while most of them are on nodes that do not answer (%s). Start one of these nodes first. Streams: %s",
+			nodeList(distinct(s.waitsOn)), someOf(distinct(s.waiting)))
+	}
+	return nil
+}
+
+// distinct sorts a list and leaves out what is there twice.
+func distinct[T cmp.Ordered](all []T) []T {
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// someOf lists the first names, and counts the others.
+func someOf(names []string) string {
+	const most = 5
+	if more := len(names) - most; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+// unsafeError refuses a change that would lose records, or could not be finished.
+type unsafeError string
+
+func unsafe(format string, args ...any) error { return unsafeError(fmt.Sprintf(format, args...)) }
+
+func (e unsafeError) Error() string { return string(e) }
+
+func (e unsafeError) Unwrap() error { return cluster.ErrUnsafe }
+
+// nodeList names nodes, such as "2 and 3".
+func nodeList(nodes []uint64) string {
+	var names []string
+	for _, id := range nodes {
+		names = append(names, strconv.FormatUint(id, 10))
+	}
+	if len(names) < 2 {
+		return strings.Join(names, "")
+	}
+	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
+}

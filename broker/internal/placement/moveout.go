@@ -1,0 +1,69 @@
+package placement
+
+import (
+	"context"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// removeLeaving removes this node's replicas of partitions that have moved to other nodes.
+func (pl *Placer) removeLeaving(state *cluster.State) {
+	for id, st := range state.Streams {
+		for i := range st.Partitions {
+			if pl.replicas.Leaves(&st.Partitions[i]) && !pl.replicas.Partitions.Busy(id) {
+				pl.Requests.Go(func() { pl.leave(id) })
+				break
+			}
+		}
+	}
+}
+
+// leave removes this node's replicas of partitions of a stream that have moved to other nodes.
+//
+// Only the catalog's word that a replica has left makes a node delete data, and the node first makes sure that it knows the catalog as it is now.
+func (pl *Placer) leave(stream uint64) {
+	unlock, err := pl.replicas.Partitions.Work(pl.Ctx, stream)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
+	defer cancel()
+	if pl.Catalog.Confirm(ctx) != nil {
+		return // KeepMembers will try again
+	}
+	st := pl.Catalog.State().Streams[stream]
+	if st == nil {
+		return // it was purged, and stopStream removes the data
+	}
+	var left []int
+	for i := range st.Partitions {
+		if at := &st.Partitions[i]; pl.replicas.Leaves(at) && !pl.replicas.Holds(at) {
+			left = append(left, i)
+		}
+	}
+	pl.replicas.CloseMoved(st, left)
+	for _, i := range left {
+		group := st.Partitions[i].Group
+		log := pl.Log.With(zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group))
+		err := pl.disk.RemoveLog(disk.PartitionDir(group), group)
+		if err == nil {
+			err = pl.disk.Pool.Erase() // after a purge, nobody would look for the records here
+		}
+		if err != nil {
+			log.Error("the data of a replica that has moved could not be removed; the node will try again", zap.Error(err))
+			continue
+		}
+		if err := pl.Catalog.ReplicaRemoved(ctx, group); err != nil {
+			if pl.Ctx.Err() == nil {
+				log.Warn("the data of a replica that has moved was removed, but the catalog could not note that; the node will try again", zap.Error(err))
+			}
+			continue
+		}
+		log.Info("this node has removed its replica, which has moved to other nodes")
+	}
+}

@@ -1,0 +1,184 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// Drain implements admin.Mover.
+func (pl *Placer) Drain(ctx context.Context, node uint64, on, check bool) error {
+	_, err := pl.Catalog.DrainNode(ctx, node, on, onlyCheck(check)...)
+	return err
+}
+
+// Keep implements admin.Mover.
+func (pl *Placer) Keep(ctx context.Context, node uint64, check bool) error {
+	_, err := pl.Catalog.KeepNode(ctx, node, onlyCheck(check)...)
+	return err
+}
+
+func onlyCheck(check bool) []cluster.Option {
+	if check {
+		return []cluster.Option{cluster.CheckOnly()}
+	}
+	return nil
+}
+
+// Remove implements admin.Mover.
+func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []cluster.Move, err error) {
+	if err := pl.mayRemove(ctx, node, successor); err != nil {
+		return nil, err
+	}
+	if check {
+		_, err = pl.Catalog.RemoveNode(ctx, node, successor, cluster.Foresee(&ahead))
+		return ahead, err
+	}
+	_, err = pl.Catalog.RemoveNode(ctx, node, successor)
+	return pl.Catalog.State().Ahead(), err
+}
+
+// Rebalance implements admin.Mover.
+func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []cluster.Move, err error) {
+	on = on && len(pl.Catalog.State().Nodes) > 1 // a node that is alone does not plan, so it would never end the rebalance
+	if check {
+		err = pl.Catalog.Rebalance(ctx, on, cluster.Foresee(&ahead))
+		return ahead, err
+	}
+	err = pl.Catalog.Rebalance(ctx, on)
+	return pl.Catalog.State().Ahead(), err
+}
+
+// Moves implements admin.Mover.
+func (pl *Placer) Moves(ctx context.Context, ahead []cluster.Move, from uint64) (now []admin.Move, left admin.Work) {
+	state := pl.Catalog.State()
+	replicas := ReplicasOf(pl.Statuses(ctx, state))
+	left.Partitions = len(ahead)
+	targets := make(map[uint64][]uint64, len(ahead))
+	for _, m := range ahead {
+		targets[m.Group] = m.Target
+	}
+	for _, st := range state.Streams {
+		for i := range st.Partitions {
+			p := &st.Partitions[i]
+			on := replicas[p.Group]
+			if st.Deleted == 0 && len(p.Nodes) > 1 && pl.leavesLeader(state, pl.NodeOf(on.Leader()), from) {
+				left.Leaderships++
+			}
+			for _, node := range targets[p.Group] {
+				if on.copied(p, node) {
+					continue
+				}
+				size, copied := on.progress(node)
+				left.Replicas++
+				left.Bytes += size - copied
+			}
+			if p.Target != nil {
+				now = append(now, pl.moving(state, st, i, on))
+			} else if leader, reason := keepsLeading(state, st, i, on); reason != "" && (from == 0 || from == leader) {
+				now = append(now, admin.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
+			}
+		}
+	}
+	if _, voters := pl.Catalog.Group().Quorum(); voters > 1 && pl.leavesLeader(state, pl.NodeOf(pl.Catalog.Group().Leader()), from) {
+		left.Leaderships++
+	}
+	slices.SortFunc(now, func(a, b admin.Move) int {
+		return cmp.Or(cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Stream.ID, b.Stream.ID), cmp.Compare(a.Partition, b.Partition))
+	})
+	return now, left
+}
+
+// leavesLeader reports whether a leader should pass its leadership on: it is node from, or, if from is 0, it is drained or leaves.
+func (pl *Placer) leavesLeader(state *cluster.State, leader, from uint64) bool {
+	if from != 0 {
+		return leader == from
+	}
+	m := state.Nodes[leader]
+	return m != nil && (m.Drained || m.Removing)
+}
+
+// keepsLeading says why the leader of a partition cannot pass the leadership on although it is drained. The reason is empty if it can, or need
+// not. An only replica always leads.
+func keepsLeading(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) (leader uint64, reason string) {
+	p := &st.Partitions[number]
+	if st.Deleted != 0 || len(p.Nodes) < 2 {
+		return 0, ""
+	}
+	var drained, absent []uint64
+	for _, id := range p.Nodes {
+		switch n := state.Nodes[id]; {
+		case n == nil:
+		case n.Server() == on.Leader():
+			if !n.Drained {
+				return 0, ""
+			}
+			leader = id
+		case n.Drained:
+			drained = append(drained, id)
+		case on[id].Votes:
+			return 0, ""
+		default:
+			absent = append(absent, id)
+		}
+	}
+	switch {
+	case leader == 0:
+		return 0, ""
+	case len(absent) > 0:
+		return leader, fmt.Sprintf("node %d is drained, but has to lead until node %s is up and has all records", leader, nodeList(absent))
+	}
+	return leader, fmt.Sprintf("node %d is drained, but has to lead, because the other replicas are on drained nodes too: undrain one of them (%s)", leader, nodeList(drained))
+}
+
+// DrainProblems names the drained nodes that still have to lead.
+func DrainProblems(state *cluster.State, statuses map[uint64]NodeStatus) (problems []string) {
+	replicas := ReplicasOf(statuses)
+	leads := make(map[uint64]int)
+	reasons := make(map[uint64]string)
+	for _, st := range state.Living() {
+		for i := range st.Partitions {
+			if leader, reason := keepsLeading(state, st, i, replicas[st.Partitions[i].Group]); reason != "" {
+				leads[leader]++
+				reasons[leader] = fmt.Sprintf("stream %s, partition %d: %s", st.Name, i, reason)
+			}
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(leads)) {
+		problems = append(problems, fmt.Sprintf("Node %d is drained and still leads partitions (%d) that no other node can take. Do not stop it yet. For example, %s.", id, leads[id], reasons[id]))
+	}
+	return problems
+}
+
+// moving describes the move of a partition.
+func (pl *Placer) moving(state *cluster.State, st *cluster.Stream, number int, on GroupReplicas) admin.Move {
+	p := &st.Partitions[number]
+	m := admin.Move{Stream: st, Partition: number}
+	for _, node := range p.Nodes {
+		if !slices.Contains(p.Target, node) {
+			m.From = append(m.From, node)
+		}
+	}
+	for _, node := range p.Target {
+		if on.copied(p, node) {
+			continue
+		}
+		size, copied := on.progress(node)
+		m.To = append(m.To, node)
+		m.Bytes += size
+		m.Copied += copied
+		m.Rate += on[node].Rate
+		if _, answers := on[node]; !answers && m.WaitsFor == "" && state.Nodes[node] != nil {
+			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node, state.Nodes[node].Address)
+		}
+	}
+	if on.Leader() == "" {
+		m.WaitsFor = "the partition has no leader: start the nodes that do not answer"
+	}
+	return m
+}

@@ -1,0 +1,45 @@
+package placement
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Placer does this node's part in moving replicas and leaders.
+type Placer struct {
+	*base.Env
+	disk     *disk.Disk
+	peers    *peer.Peers
+	replicas *replica.Replicas
+
+	behind         atomic.Int64            // replicas that have not caught up since the start; -1: not known yet, see AwaitReplicas
+	bridges        atomic.Pointer[bridges] // see KeepBridged; nil before its first look
+	membersChanged chan struct{}           // wakes KeepMembers
+	planChanged    chan struct{}           // wakes KeepPlan
+	changes        chan struct{}           // holds one item for each partition whose members are being changed
+	leading        chan struct{}           // holds one item for each leadership that is being asked for or given up
+	catalogLead    replica.Leadership
+}
+
+// New returns the Placer of a node. It starts nothing.
+func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas) *Placer {
+	pl := &Placer{Env: env, disk: dk, peers: ps, replicas: rs}
+	pl.behind.Store(-1)
+	pl.membersChanged, pl.planChanged = make(chan struct{}, 1), make(chan struct{}, 1)
+	pl.changes, pl.leading = make(chan struct{}, membersParallel), make(chan struct{}, claimParallel)
+
+	peer.Handle(pl.peers, peer.AskTransfer, func(ctx context.Context, r transferRequest) (peer.Nothing, error) {
+		g := pl.replicas.Group(r.Group)
+		if g == nil || !g.IsLeader() {
+			return peer.Nothing{}, &raft.NotLeaderError{Group: r.Group}
+		}
+		return peer.Nothing{}, pl.TransferGroup(ctx, g, r.To)
+	})
+	return pl
+}

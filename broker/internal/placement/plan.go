@@ -1,0 +1,118 @@
+package placement
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+const (
+	// movesAtOnce is how many partitions of the cluster move at the same time.
+	movesAtOnce = 8
+	// planAgain is how often the node plans while something is unfinished: nodes that were down may be back.
+	planAgain = time.Second
+	// leadersPatience is how long a rebalance waits for the preferred leaders after the last move. Some may not lead for long, such as a node
+	// whose disk is full.
+	leadersPatience = 10 * time.Second
+)
+
+// KeepPlan runs until the node stops. While this node leads the catalog, it decides which replicas move next: those of nodes that are being
+// removed, those of streams that shall have more or fewer, and those that spread the load. When nothing is left to do, it sleeps until the catalog changes.
+func (pl *Placer) KeepPlan() {
+	var even time.Time // since when a rebalance only waits for leaders
+	for {
+		select {
+		case <-pl.Catalog.Group().Leading():
+		case <-pl.Ctx.Done():
+			return
+		}
+		err := pl.plan(&even)
+		if err != nil && pl.Ctx.Err() == nil {
+			pl.Log.Info("replicas could not be told to move; the node will try again", zap.Error(err))
+		}
+		var again <-chan time.Time
+		if err != nil || !pl.Catalog.State().Settled() {
+			again = time.After(planAgain)
+		}
+		select {
+		case <-pl.planChanged:
+		case <-again:
+		case <-pl.Ctx.Done():
+			return
+		}
+	}
+}
+
+// plan makes the next moves. even is when the replicas were spread evenly, while a rebalance goes on; zero: they are not.
+func (pl *Placer) plan(even *time.Time) error {
+	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
+	defer cancel()
+	state := pl.Catalog.State()
+	moves, forget, balanced := state.Plan(movesAtOnce, pl.NodesDown()...)
+	if len(moves) > 0 {
+		if err := pl.Catalog.MoveReplicas(ctx, moves); err != nil {
+			return err
+		}
+	}
+	for _, id := range forget {
+		if err := pl.Catalog.ForgetNode(ctx, id); err != nil {
+			return err
+		}
+		pl.Log.Info("a node has left the cluster", zap.Uint64("node", id))
+	}
+	if !balanced || !state.Rebalance {
+		*even = time.Time{}
+		return nil
+	}
+	if even.IsZero() {
+		*even = time.Now()
+	}
+	if time.Since(*even) < leadersPatience && !inPlace(state, pl.Statuses(ctx, state)) {
+		return nil // KeepPlan looks again
+	}
+	*even = time.Time{}
+	return pl.Catalog.Rebalance(ctx, false)
+}
+
+// NodesDown returns the nodes to which this one has no link. They get no new replicas.
+func (pl *Placer) NodesDown() (down []uint64) {
+	up := pl.peers.ConnectedServers()
+	for id, m := range pl.Catalog.State().Nodes {
+		if !slices.Contains(up, m.Server()) {
+			down = append(down, id)
+		}
+	}
+	return down
+}
+
+// inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or are drained do not count.
+func inPlace(state *cluster.State, statuses map[uint64]NodeStatus) bool {
+	if len(state.Nodes) < 2 {
+		return true
+	}
+	replicas := ReplicasOf(statuses)
+	for _, st := range state.Living() {
+		for i := range st.Partitions {
+			p := &st.Partitions[i]
+			on := replicas[p.Group]
+			for _, id := range p.Nodes {
+				if _, answers := statuses[id]; answers && !on[id].Votes {
+					return false
+				}
+			}
+			first := state.Nodes[p.Nodes[0]]
+			if first == nil || first.Drained {
+				continue
+			}
+			if _, answers := statuses[first.ID]; answers && on.Leader() != first.Server() {
+				return false
+			}
+		}
+	}
+	return true
+}

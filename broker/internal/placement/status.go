@@ -1,0 +1,113 @@
+package placement
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// NodeStatus is what a node tells the other nodes about itself.
+type NodeStatus struct {
+	Version   string          `json:"version"`
+	Now       int64           `json:"now"` // its clock, Unix ms
+	DiskTotal uint64          `json:"disk_total"`
+	DiskFree  uint64          `json:"disk_free"`
+	CertEnds  int64           `json:"cert_ends,omitempty"` // when the first certificate that the node needs expires, Unix ms; 0: it has none
+	Replicas  []replica.State `json:"replicas"`
+
+	Damaged     []replica.DamagedRecords `json:"damaged,omitempty"`
+	MoreDamaged int                      `json:"more_damaged,omitempty"` // ranges that Damaged leaves out
+
+	Tiering string `json:"tiering,omitempty"` // why old records do not move to the object store; empty: they do
+	Unread  string `json:"unread,omitempty"`  // why readers wait for the object store; empty: none does
+
+	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
+}
+
+// StatusRequest asks a node for its status.
+type StatusRequest struct {
+	Activity bool `json:"activity,omitempty"`
+}
+
+// Statuses asks every node for its status. Nodes that do not answer in time are left out.
+func (pl *Placer) Statuses(ctx context.Context, state *cluster.State) map[uint64]NodeStatus {
+	return pl.AskStatuses(ctx, state, StatusRequest{})
+}
+
+// AskStatuses is statuses with a request.
+func (pl *Placer) AskStatuses(ctx context.Context, state *cluster.State, request StatusRequest) map[uint64]NodeStatus {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	found := make(map[uint64]NodeStatus)
+	for r := range peer.AskAll[NodeStatus](ctx, pl.peers, pl.peers.Everyone(state), peer.AskStatus, request) {
+		if r.Err == nil && r.Node != 0 {
+			found[r.Node] = r.Reply
+		}
+	}
+	return found
+}
+
+// NodeActivity is what a node tells the other nodes about its present work.
+type NodeActivity struct {
+	Node     []byte                   `json:"node"`     // an adminv1.NodeActivity
+	Replicas map[uint64]replica.Rates `json:"replicas"` // by group; replicas without any traffic are missing
+}
+
+// GroupReplicas is the state of a partition's replicas, by node. Nodes that do not answer are missing.
+type GroupReplicas map[uint64]replica.State
+
+// ReplicasOf returns the replicas in statuses, by group.
+func ReplicasOf(statuses map[uint64]NodeStatus) map[uint64]GroupReplicas {
+	by := make(map[uint64]GroupReplicas)
+	for node, s := range statuses {
+		for _, r := range s.Replicas {
+			if by[r.Group] == nil {
+				by[r.Group] = make(GroupReplicas)
+			}
+			by[r.Group][node] = r
+		}
+	}
+	return by
+}
+
+// Leader returns the leader of the newest term that a replica knows; "" if none knows one.
+func (g GroupReplicas) Leader() (leader raft.ServerID) {
+	term := uint64(0)
+	for _, r := range g {
+		if r.Leader != "" && r.Term >= term {
+			leader, term = r.Leader, r.Term
+		}
+	}
+	return leader
+}
+
+// High returns the highest high watermark.
+func (g GroupReplicas) High() (high uint64) {
+	for _, r := range g {
+		high = max(high, r.High)
+	}
+	return high
+}
+
+// copied reports whether a node has a complete replica of p.
+func (g GroupReplicas) copied(p *cluster.Partition, node uint64) bool {
+	return g[node].Votes || slices.Contains(p.Nodes, node) && !slices.Contains(p.Joining, node)
+}
+
+// progress returns the size of a new replica in bytes, and how many of them the node has.
+func (g GroupReplicas) progress(node uint64) (size, copied uint64) {
+	var first, end uint64 // of the largest replica
+	for _, r := range g {
+		if r.Votes && r.Bytes >= size {
+			size, first, end = r.Bytes, r.Start, r.End
+		}
+	}
+	if r := g[node]; r.End > first && end > first { // by records, because the files of two replicas differ in size
+		copied = uint64(float64(size) * min(1, float64(r.End-first)/float64(end-first)))
+	}
+	return size, copied
+}

@@ -1,0 +1,85 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Transfer implements admin.Cluster.
+func (pl *Placer) Transfer(ctx context.Context, r admin.TransferRequest) (moved int, err error) {
+	state := pl.Catalog.State()
+	var to raft.ServerID
+	if r.To != 0 {
+		m := state.Nodes[r.To]
+		if m == nil {
+			return 0, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("there is no node %d: see `tidewire cluster status`", r.To)}
+		}
+		to = m.Server()
+	}
+	streams := state.Living()
+	if r.Stream != nil {
+		streams = []*cluster.Stream{r.Stream}
+	}
+	leaders := make(map[uint64]raft.ServerID)
+	terms := make(map[uint64]uint64)
+	for _, s := range pl.Statuses(ctx, state) {
+		for _, p := range s.Replicas {
+			if p.Leader != "" && p.Term >= terms[p.Group] {
+				leaders[p.Group], terms[p.Group] = p.Leader, p.Term
+			}
+		}
+	}
+	var errs []error
+	move := func(what string, group uint64, nodes []uint64) {
+		leader := leaders[group]
+		switch {
+		case leader == "":
+			errs = append(errs, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+				Message: what + " has no leader at present: is a majority of its replicas running?"})
+			return
+		case r.From != 0 && pl.NodeOf(leader) != r.From, to == leader, len(nodes) < 2:
+			return
+		case to != "" && !slices.Contains(nodes, r.To):
+			if r.From == 0 {
+				errs = append(errs, fmt.Errorf("%s has no replica on node %d", what, r.To))
+				return
+			}
+		}
+		target := to
+		if !slices.Contains(nodes, r.To) {
+			target = ""
+		}
+		if err := pl.peers.Ask(ctx, leader, peer.AskTransfer, transferRequest{Group: group, To: target}, nil); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", what, err))
+			return
+		}
+		moved++
+	}
+	if r.Stream == nil {
+		leaders[cluster.CatalogGroup] = pl.Catalog.Group().Leader()
+		var voters []uint64
+		for _, m := range pl.Catalog.Group().Members() {
+			if m.Voter {
+				voters = append(voters, pl.NodeOf(m.Server))
+			}
+		}
+		move("the catalog", cluster.CatalogGroup, voters)
+	}
+	for _, st := range streams {
+		for i := range st.Partitions {
+			if len(r.Partitions) == 0 || slices.Contains(r.Partitions, uint32(i)) {
+				move(fmt.Sprintf("stream %q partition %d", st.Name, i), st.Partitions[i].Group, st.Partitions[i].Nodes)
+			}
+		}
+	}
+	return moved, errors.Join(errs...)
+}

@@ -1,0 +1,209 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+const (
+	// membersTick is how often the replicas of this node are compared with the catalog, even if the catalog has not changed.
+	membersTick = 10 * time.Second
+	// membersParallel is how many of the partitions that this node leads get new replicas at a time. Each may have to send the whole log.
+	membersParallel = 4
+	// catchUpPause is how long the node waits before it looks again at partitions that have something to do.
+	catchUpPause = 100 * time.Millisecond
+)
+
+// KeepMembers runs until the node stops. The catalog says where replicas shall be and who shall lead, and KeepMembers has this node do its
+// part: it opens new replicas and removes old ones, brings the Raft groups that it leads to the members they shall have, and takes or gives
+// up leaderships. Nothing of this is remembered, so after a crash, or at another leader, it goes on where it was.
+func (pl *Placer) KeepMembers() {
+	tick := time.NewTicker(membersTick)
+	defer tick.Stop()
+	for {
+		state := pl.Catalog.State()
+		pl.openArriving(state)
+		pl.removeLeaving(state)
+		pl.keepCatalogLed(state)
+		var pending []*replica.Partition // have something to do soon
+		for _, p := range pl.replicas.Partitions.All() {
+			if pl.followCatalog(state, p) {
+				pending = append(pending, p)
+			}
+		}
+		for all := false; !all; {
+			var soon <-chan time.Time
+			if len(pending) > 0 {
+				soon = time.After(catchUpPause)
+			}
+			select {
+			case <-soon:
+				state := pl.Catalog.State()
+				pending = slices.DeleteFunc(pending, func(p *replica.Partition) bool { return !pl.followCatalog(state, p) })
+			case <-tick.C:
+				all = true
+			case <-pl.membersChanged:
+				all = true
+			case <-pl.Ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// Wake has KeepMembers look at all partitions. It does not block.
+func (pl *Placer) Wake() {
+	base.Signal(pl.membersChanged)
+}
+
+// followCatalog has one partition follow the catalog. It does not block. It returns whether it has to be called again soon.
+func (pl *Placer) followCatalog(state *cluster.State, p *replica.Partition) (again bool) {
+	at := p.PlaceIn(state)
+	if at == nil || p.Gone.Load() {
+		return false
+	}
+	again = pl.replicas.Arrive(p, at)
+	if p.Raft.IsLeader() && !asWanted(state, p, at) {
+		pl.changeMembers(p)
+		again = true
+	}
+	return pl.followLead(state, p, at) || again
+}
+
+// asWanted reports whether the partition's group has the members that the catalog wants, and the catalog knows that.
+func asWanted(state *cluster.State, p *replica.Partition, at *cluster.Partition) bool {
+	wanted := ServersOf(state, at)
+	return wanted == nil || at.Target == nil && Settled(p.Raft.Group().Members(), wanted)
+}
+
+// ServersOf returns the servers that should vote in the partition's group: the present incarnation of each of its nodes. It returns nil while
+// the catalog does not know all of them.
+func ServersOf(state *cluster.State, at *cluster.Partition) (servers []raft.ServerID) {
+	for _, id := range at.Wanted() {
+		m := state.Nodes[id]
+		if m == nil || m.Run == "" { // the node has joined and has yet to start
+			return nil
+		}
+		servers = append(servers, m.Server())
+	}
+	return servers
+}
+
+// Settled reports whether exactly the wanted servers are members, and vote.
+func Settled(now []raft.Member, wanted []raft.ServerID) bool {
+	return len(now) == len(wanted) && !slices.ContainsFunc(now, func(m raft.Member) bool { return !m.Voter || !slices.Contains(wanted, m.Server) })
+}
+
+// changeMembers begins to change the members of a partition's group, unless that is under way, or enough others are.
+func (pl *Placer) changeMembers(p *replica.Partition) {
+	if !p.Changing.CompareAndSwap(false, true) {
+		return
+	}
+	taken := false
+	select {
+	case pl.changes <- struct{}{}:
+		taken = pl.Requests.Go(func() {
+			defer func() { <-pl.changes; p.Changing.Store(false) }()
+			pl.change(p)
+		})
+		if !taken {
+			<-pl.changes
+		}
+	default:
+	}
+	if !taken {
+		p.Changing.Store(false)
+	}
+}
+
+// change changes the members of a partition's group, one after the other, as long as this node leads it and they get closer to what they
+// shall be. Otherwise it returns, so that another partition has its turn.
+func (pl *Placer) change(p *replica.Partition) {
+	log := pl.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+	for pl.Ctx.Err() == nil && !p.Gone.Load() {
+		done, err := pl.changeOnce(p)
+		switch {
+		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, cluster.ErrChanged), errors.Is(err, cluster.ErrUnknownStream):
+			return // the next leader goes on, or there is another target by now
+		case err != nil && pl.Ctx.Err() == nil:
+			log.Warn("the replicas of a partition could not be changed; the node will try again", zap.Error(err))
+			pl.Pause(time.Second)
+			return
+		case done:
+			return
+		}
+		pl.Pause(catchUpPause)
+	}
+}
+
+// changeOnce makes at most one change of members. It returns true if there is nothing to do at present.
+//
+// A node removes its data when the catalog says that it has left the group. From then on the group must not take it in again with what it had
+// before. So this leader first makes sure that it knows the catalog as it is now: only the leader can have reported that a node has left.
+func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
+	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
+	defer cancel()
+	if err := pl.Catalog.Confirm(ctx); err != nil {
+		return false, err
+	}
+	state := pl.Catalog.State()
+	at := p.PlaceIn(state)
+	if at == nil || asWanted(state, p, at) {
+		return true, nil
+	}
+	group, wanted := p.Raft.Group(), ServersOf(state, at)
+	settled, err := group.Reconcile(ctx, wanted, nil)
+	if err != nil || !settled {
+		return err == nil && pl.waitsForNode(group, wanted), err
+	}
+	if at.Target == nil {
+		pl.Log.Info("a new replica has caught up and votes", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+		return true, nil
+	}
+	if err := group.Barrier(ctx); err != nil { // the last change may have been made by a leader before this one, or after a timeout
+		return false, err
+	}
+	if err := pl.Catalog.Moved(ctx, at.Group, at.Target); err != nil {
+		return false, err
+	}
+	pl.Log.Info("the replicas of a partition have moved", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Uint64s("nodes", at.Target))
+	return true, nil
+}
+
+// waitsForNode reports whether a server that shall vote in the group is not connected, so that it cannot catch up.
+func (pl *Placer) waitsForNode(g *raft.Group, wanted []raft.ServerID) bool {
+	up, members := pl.peers.ConnectedServers(), g.Members()
+	return slices.ContainsFunc(wanted, func(id raft.ServerID) bool {
+		votes := slices.ContainsFunc(members, func(m raft.Member) bool { return m.Server == id && m.Voter })
+		return !votes && !slices.Contains(up, id)
+	})
+}
+
+// NodesChanged is called by the catalog's state machine after nodes have joined, moved, been replaced or left, and after replicas were told to
+// move. It must not block.
+func (pl *Placer) NodesChanged() {
+	select {
+	case <-pl.CatalogOpen:
+		pl.Requests.Go(pl.peers.Follow)
+		state := pl.Catalog.State()
+		switch me := state.Nodes[pl.Identity.Node]; {
+		case me != nil && me.Incarnation > pl.Identity.Incarnation:
+			pl.Requests.Go(func() { pl.Fatal(peer.ErrReplaced) })
+		case me == nil && pl.Identity.Node <= state.LastNode:
+			pl.Requests.Go(func() { pl.Fatal(peer.ErrRemoved) })
+		}
+	default: // settle will look at the nodes
+	}
+	pl.Wake()
+	base.Signal(pl.planChanged)
+}

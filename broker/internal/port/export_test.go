@@ -1,0 +1,28 @@
+package port
+
+import (
+	"net"
+	"sync"
+)
+
+func (pt *Port) Accepting() *acceptor { return pt.accepting }
+
+const AcceptBurst = acceptBurst
+const AcceptCost = acceptCost
+const AcceptShare = acceptShare
+
+func (a *acceptor) Refused() *[16]*net.TCPConn { return &a.refused }
+func (a *acceptor) Throttle()                  { a.throttle() }
+
+const AdminHeader = adminHeader
+
+func (a *AdminPort) Done() *sync.WaitGroup { return &a.done }
+func (a *AdminPort) Take(c net.Conn)       { a.take(c) }
+
+const MaxRefused = maxRefused
+
+var NewAcceptor = newAcceptor
+
+const OnlyTLS = onlyTLS
+const TLSCertificate = tlsCertificate
+const TLSPlain = tlsPlain

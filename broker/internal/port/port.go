@@ -1,0 +1,104 @@
+package port
+
+import (
+	"crypto/tls"
+	"net"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/telemetry"
+)
+
+// Port listens on the addresses of a node.
+type Port struct {
+	*base.Env
+	guard *access.Guard
+	peers *peer.Peers
+
+	HTTP1      *Handoff   // connections from the client port, or from the admin port
+	HTTP2      *Handoff   // connections from the client port, or from the admin port
+	AdminPort  *AdminPort // nil: HTTP and gRPC come to the client port
+	Door       Door
+	accepting  *acceptor
+	Handshakes Handshakes
+}
+
+// New returns the Port of a node. It starts nothing.
+func New(env *base.Env, gd *access.Guard, ps *peer.Peers) *Port {
+	pt := &Port{Env: env, guard: gd, peers: ps}
+	pt.Handshakes.port = pt
+	pt.HTTP1, pt.HTTP2 = newHandoff(pt.AdminAddr), newHandoff(pt.AdminAddr)
+	return pt
+}
+
+// Door serves the connections that speak Tidewire's protocol, and those without TLS whose protocol is not known yet.
+type Door interface {
+	// Take takes over a connection that is counted in the node, also if it returns an error.
+	Take(c net.Conn, e Entrant) error
+}
+
+// Entrant is what the node knows of a connection when a door takes it.
+type Entrant struct {
+	TLS      *tls.Conn     // nil without TLS
+	Below    *TLSRecords   // carries the records of tls
+	First    []byte        // what was read after the TLS handshake
+	Identity auth.Identity // what the client's certificate says, if it has one
+	Inside   bool          // the client is a gateway in a node, which says who it is: identity
+}
+
+// Listen binds Config.Address, and Config.AdminAddress if there is one. Connections wait in the kernel's queue until accept is called.
+func (pt *Port) Listen() error {
+	if err := pt.listenAdmin(); err != nil {
+		return err
+	}
+	l, err := sys.ListenTCP(pt.Config().Address)
+	if err != nil {
+		return err
+	}
+	pt.accepting, pt.Bound, pt.Address = newAcceptor(pt, l), l.Addr(), l.Addr().String()
+	if pt.Clustered || pt.Config().Advertise != "" {
+		pt.Address = pt.peers.Advertised()
+	}
+	return nil
+}
+
+// Accept begins to give connections to the door, and to the listeners for HTTP and gRPC.
+func (pt *Port) Accept() {
+	pt.accepting.done.Go(pt.accepting.run)
+	if pt.AdminPort != nil {
+		pt.AdminPort.done.Go(pt.AdminPort.run)
+	}
+}
+
+// Counts has the metrics of connections that no loop has. They are so few that those of any loop will do.
+func (pt *Port) Counts() *telemetry.Loop { return pt.Metrics.Loop(0) }
+
+// TryAddress reports whether the node can listen on its addresses. Start calls it first: a node that cannot listen must leave its data
+// alone. The node does not go on listening, so that clients are refused while it recovers, and do not wait.
+func (pt *Port) TryAddress() error {
+	for _, address := range []string{pt.Config().Address, pt.Config().AdminAddress} {
+		if address == "" {
+			continue
+		}
+		l, err := sys.ListenTCP(address)
+		if err != nil {
+			return err
+		}
+		if err := l.Close(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Unlisten closes the client port. After that no connection is on its way from there to the door.
+func (pt *Port) Unlisten() {
+	if pt.accepting != nil {
+		_ = pt.accepting.listener.Close()
+		pt.accepting.done.Wait()
+		pt.Handshakes.stop()
+	}
+}

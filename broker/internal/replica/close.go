@@ -1,0 +1,176 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// closePartition ends the group and closes its log.
+func (rs *Replicas) closePartition(p *Partition) error {
+	p.Raft.Close()
+	if p.Latest != nil {
+		p.Latest.Close()
+	}
+	rs.Partitions.groups.Delete(p.Group)
+	return p.Raft.Log().Close()
+}
+
+// stopStream closes the stream's partitions on this node. With remove it also deletes their data.
+func (rs *Replicas) stopStream(st *cluster.Stream, remove bool) {
+	unlock, err := rs.Partitions.Work(rs.Ctx, st.ID)
+	if err != nil {
+		return // a node that is closing stops everything anyway
+	}
+	defer unlock()
+	if rs.Ctx.Err() != nil || remove && rs.Catalog.State().Purged[st.ID] == nil { // another call has removed it meanwhile
+		return
+	}
+	now := rs.Catalog.State().Streams[st.ID]
+	lives := now != nil && now.Deleted == 0 // it was undeleted meanwhile, so partitions that are not gone are new ones
+	var stopped []*Partition
+	rs.Partitions.change(func(next map[Key]*Partition) {
+		for i := range st.Partitions {
+			key := Key{st.ID, uint32(i)}
+			if p := next[key]; p != nil && (!lives || p.Gone.Load()) {
+				delete(next, key)
+				p.meta.Store(st)
+				p.Gone.Store(true)
+				stopped = append(stopped, p)
+			}
+		}
+	})
+	if len(stopped) > 0 {
+		rs.Hooks.Listener.Stopped(stopped)
+		rs.Hooks.OnChange()
+	}
+	rs.parallel(len(stopped), func(i int) {
+		p := stopped[i]
+		rs.Metrics.Release(p.Count)
+		if err := rs.closePartition(p); err != nil {
+			rs.Log.Error("a partition of a deleted stream did not close properly", zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		}
+	})
+	if !remove || !rs.HasData(st) {
+		return
+	}
+	rs.Hooks.Listener.Purged(st.ID)
+	var left atomic.Bool
+	rs.parallel(len(st.Partitions), func(i int) {
+		if at := &st.Partitions[i]; !rs.Holds(at) && !rs.Leaves(at) {
+			return
+		}
+		group := st.Partitions[i].Group
+		if err := rs.disk.RemoveLog(disk.PartitionDir(group), group); err != nil {
+			left.Store(true)
+			rs.Log.Error("the data of a purged stream could not be removed; the node will try again",
+				zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group), zap.Error(err))
+		}
+	})
+	if left.Load() {
+		return
+	}
+	if err := rs.removeTiers(st); err != nil && rs.Ctx.Err() == nil {
+		rs.Log.Error("the records of a purged stream could not be removed from the object store; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		return
+	}
+	if err := rs.disk.Pool.Erase(); err != nil { // retention has recycled some of its segments before
+		rs.Log.Error("the data of a purged stream could not be removed from recycled files; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+		return
+	}
+	if err := rs.Catalog.StreamRemoved(rs.Ctx, st.ID); err != nil && rs.Ctx.Err() == nil {
+		rs.Log.Warn("the data of a purged stream was removed, but the catalog could not note that; the node will try again", zap.String("stream", st.Name), zap.Error(err))
+	}
+}
+
+// parallel calls work with 0 to count-1 and waits for all calls. At most streamParallel run at a time, within the node's slots.
+func (rs *Replicas) parallel(count int, work func(i int)) {
+	var g errgroup.Group
+	g.SetLimit(streamParallel)
+	for i := range count {
+		g.Go(func() error { // without a context that ends: a partition that has left the set must be closed
+			return rs.Partitions.slot(context.Background(), func() error { work(i); return nil })
+		})
+	}
+	_ = g.Wait()
+}
+
+// Close closes all partitions and the object stores. The node's context must have ended.
+func (rs *Replicas) Close() error {
+	if rs.Tiering.cache != nil {
+		rs.Tiering.cache.Close()
+	}
+	rs.Partitions.working.Lock() // a stream that would start later finds that the context has ended
+	defer rs.Partitions.working.Unlock()
+	var closing errgroup.Group
+	closing.SetLimit(StopParallel)
+	all := slices.Collect(maps.Values(rs.Partitions.All()))
+	errs := make([]error, len(all))
+	for i, p := range all {
+		closing.Go(func() error {
+			errs[i] = rs.closePartition(p)
+			return nil
+		})
+	}
+	_ = closing.Wait()
+	objects.Release(rs.Tiering.Store)
+	objects.Release(rs.seeding.store)
+	return errors.Join(errs...)
+}
+
+// RemovePurged removes data of purged streams that could not be removed at once, or that were left when the node was stopped or killed.
+func (rs *Replicas) RemovePurged() {
+	for _, st := range rs.Catalog.State().Purged {
+		if rs.HasData(st) && !rs.Partitions.Busy(st.ID) {
+			rs.Requests.Go(func() { rs.stopStream(st, true) })
+		}
+	}
+}
+
+// CloseMoved closes replicas that have moved, and sends their clients on.
+func (rs *Replicas) CloseMoved(st *cluster.Stream, numbers []int) {
+	var stopped []*Partition
+	rs.Partitions.change(func(next map[Key]*Partition) {
+		for _, i := range numbers {
+			key := Key{st.ID, uint32(i)}
+			if p := next[key]; p != nil {
+				delete(next, key)
+				p.Moved.Store(true) // before gone: clients are told where the partition is
+				p.Gone.Store(true)
+				stopped = append(stopped, p)
+			}
+		}
+	})
+	if len(stopped) == 0 {
+		return
+	}
+	rs.Hooks.Listener.Stopped(stopped)
+	rs.Hooks.OnChange()
+	rs.parallel(len(stopped), func(i int) {
+		p := stopped[i]
+		rs.Metrics.Release(p.Count)
+		if err := rs.closePartition(p); err != nil {
+			rs.Log.Error("a replica that has moved did not close properly", zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		}
+	})
+}
+
+// GoneError is the error for a client that uses a partition which this node serves no more.
+func (rs *Replicas) GoneError(p *Partition) error {
+	if p.Moved.Load() {
+		if at := p.PlaceIn(rs.Catalog.State()); at != nil {
+			return &raft.NotLeaderError{Group: p.Group, Leader: rs.replicaElsewhere(at)}
+		}
+	}
+	return cluster.UnknownStream(p.Stream().Name, "was deleted")
+}

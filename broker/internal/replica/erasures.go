@@ -1,0 +1,219 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// An erasure removes records of a partition from all its replicas. It has three steps, and goes on after any node was down or killed:
+//
+//  1. The leader commits what has to go (eraseHere).
+//  2. Each replica removes these records from its files (SweepErasures). A replica that is down does it when it is back.
+//  3. When no replica has them any more, not even one that moves away, the leader commits the end of the erasure (EndErasures).
+
+// replicated is the state that is replicated together with a partition: its consumers, its erasures, and which of its records are in the object
+// store (raft.Attachment).
+type replicated Partition
+
+// Apply implements raft.Attachment.
+func (r *replicated) Apply(data []byte) error {
+	switch {
+	case erase.Written(data):
+		return r.Erasures.apply(data)
+	case tier.Written(data):
+		return r.Tier.Apply(data)
+	}
+	return r.Attached.Apply(data)
+}
+
+// Snapshot implements raft.Attachment. What is in the object store and the erasures have a line each, if there are any, before the consumers.
+func (r *replicated) Snapshot() []byte {
+	all := r.Attached.Snapshot()
+	for _, line := range [][]byte{r.Erasures.snapshot(), r.Tier.Snapshot()} {
+		if line != nil {
+			all = slices.Concat(line, []byte("\n"), all)
+		}
+	}
+	return all
+}
+
+// Restore implements raft.Attachment.
+func (r *replicated) Restore(data []byte) error {
+	var moved, erased []byte
+	if tier.Written(data) {
+		moved, data, _ = bytes.Cut(data, []byte("\n"))
+	}
+	if erase.Written(data) {
+		erased, data, _ = bytes.Cut(data, []byte("\n"))
+	}
+	if err := errors.Join(r.Tier.Restore(moved), r.Erasures.restore(erased)); err != nil {
+		return err
+	}
+	return r.Attached.Restore(data)
+}
+
+// Erasures is what this node knows of the erasures of one partition.
+type Erasures struct {
+	replicas *Replicas
+	run      uint64 // another one each time the partition is opened
+
+	Expire atomic.Bool // the partition may have records that expire
+	asking atomic.Bool // a goroutine is about to note that
+
+	mu     sync.Mutex
+	state  erase.State
+	clean  map[string]bool // erasures whose records are gone here, by ID
+	filled uint64          // Partition.Restored plus repaired when clean was begun; records that came later may have to go
+	why    string          // why the others are not gone; empty: nobody knows yet
+	sweep  *erase.Sweep    // the present one, or nil
+
+	// Only SweepErasures uses these fields.
+	sweeping []erase.Erasure
+	began    time.Time
+
+	expiring sync.Mutex // held by ExpireRecords; guards the fields below
+	expiry   *erase.Expiry
+	expired  time.Time // when expiry ran last
+
+	repairing atomic.Int32  // repairs that may bring erased records from another replica
+	repaired  atomic.Uint64 // those that have ended
+}
+
+// repair says that a repair begins. The caller calls ended when it has ended.
+func (e *Erasures) repair() (ended func()) {
+	e.repairing.Add(1)
+	return func() {
+		e.repaired.Add(1)
+		e.repairing.Add(-1)
+		e.replicas.ErasuresChanged()
+	}
+}
+
+// below returns the offset from which on no replica removes records because they were erased or have expired.
+func (e *Erasures) below() (to storage.Offset) {
+	if e.Expire.Load() {
+		return math.MaxUint64
+	}
+	for _, one := range e.All() {
+		to = max(to, one.Below)
+	}
+	return to
+}
+
+func (e *Erasures) apply(data []byte) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer e.replicas.ErasuresChanged()
+	err := e.state.Apply(data)
+	e.Expire.Store(e.state.Expire())
+	return err
+}
+
+func (e *Erasures) snapshot() []byte {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.Snapshot()
+}
+
+func (e *Erasures) restore(data []byte) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer e.replicas.ErasuresChanged()
+	err := e.state.Restore(data)
+	e.Expire.Store(e.state.Expire())
+	return err
+}
+
+func (e *Erasures) All() []erase.Erasure {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.Erasures()
+}
+
+// ErasuresChanged wakes the goroutines that sweep partitions and end erasures. It does not block.
+func (rs *Replicas) ErasuresChanged() {
+	base.Signal(rs.SweepSoon)
+	base.Signal(rs.EndSoon)
+}
+
+// begin returns the erasures whose records may still be here. filled is the present value of Partition.Restored plus repaired.
+func (e *Erasures) begin(filled uint64) (left []erase.Erasure) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.clean == nil || e.filled != filled {
+		e.clean, e.filled, e.sweep = make(map[string]bool), filled, nil
+	}
+	for _, one := range e.state.Erasures() {
+		if !e.clean[one.ID] {
+			left = append(left, one)
+		}
+	}
+	return left
+}
+
+func (e *Erasures) Wait(why string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.why = why
+}
+
+// swept notes that the records of erasures are gone.
+func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.filled != filled {
+		return
+	}
+	known := make(map[string]bool)
+	for _, one := range e.state.Erasures() { // not those that have ended
+		known[one.ID] = e.clean[one.ID] || slices.ContainsFunc(gone, func(g erase.Erasure) bool { return g.ID == one.ID })
+	}
+	e.clean, e.why, e.sweep = known, "", nil
+}
+
+// ErasureProgress is what a replica says about the erasures of its partition.
+type ErasureProgress struct {
+	Clean []string `json:"clean,omitempty"` // those whose records are gone here
+	// Run changes when records come to the replica from others, and when the node starts.
+	Run  uint64 `json:"run"`
+	Left int64  `json:"left,omitempty"` // about how many bytes it still has to look at
+	Why  string `json:"why,omitempty"`  // why it does not go on
+}
+
+// answerErased answers AskErased.
+func (rs *Replicas) answerErased(_ context.Context, group uint64) (ErasureProgress, error) {
+	p := rs.Partitions.Group(group)
+	if p == nil { // its files may be here nevertheless
+		return ErasureProgress{Why: "the replica is starting, or has moved and is not removed yet"}, nil
+	}
+	return rs.ErasuresHere(p), nil
+}
+
+// ErasuresHere says how far this node's replica is with the erasures.
+func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
+	e := &p.Erasures
+	importing, filled := p.Raft.Importing() || e.repairing.Load() > 0, p.Raft.Restored()+e.repaired.Load()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	r := ErasureProgress{Run: e.run + filled, Why: e.why}
+	if e.sweep != nil {
+		r.Left = e.sweep.Left()
+	}
+	for _, one := range e.state.Erasures() {
+		if e.clean[one.ID] && e.filled == filled && !importing {
+			r.Clean = append(r.Clean, one.ID)
+		}
+	}
+	return r
+}

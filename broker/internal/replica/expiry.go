@@ -1,0 +1,119 @@
+package replica
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// ExpiredBy returns the time at which readers find out whether a record has expired, in Unix milliseconds. It returns 0 if no record of the
+// partition can expire.
+func (p *Partition) ExpiredBy() int64 {
+	if !p.Erasures.Expire.Load() {
+		return 0
+	}
+	return p.Erasures.replicas.Config().Clock().UnixMilli()
+}
+
+// A record that has expired is a gap for readers. But if the stream keeps the newest records of each key, readers get a deletion of the key in
+// its place (wire.Record.Deletion). Otherwise the key's older value would be the last one that they see.
+
+// GapsBy is ExpiredBy if expired records are gaps, and otherwise 0.
+func (p *Partition) GapsBy() int64 {
+	if p.Latest != nil {
+		return 0
+	}
+	return p.ExpiredBy()
+}
+
+// DeletionsBy is ExpiredBy if expired records are deletions, and otherwise 0.
+func (p *Partition) DeletionsBy() int64 {
+	if p.Latest == nil {
+		return 0
+	}
+	return p.ExpiredBy()
+}
+
+// AsRead returns a record as readers get it at the time now, which ExpiredBy has returned; nil if they get none.
+func (p *Partition) AsRead(r *wire.Record, stored, now int64) *wire.Record {
+	switch {
+	case now == 0 || !r.Expired(stored, now):
+		return r
+	case p.Latest == nil:
+		return nil
+	}
+	deletion := r.Deletion()
+	return &deletion
+}
+
+// expiryNote is how long the client waits until it sends its first batch with records that expire again.
+const expiryNote = 20 * time.Millisecond
+
+// ExpectExpiry has the partition note that it has records that expire. Until that is committed, their batches are refused: a new leader would not know
+// of them. It runs on a loop.
+func (p *Partition) ExpectExpiry() error {
+	e := &p.Erasures
+	if p.Tiered() {
+		return errNoExpiry(p.Stream())
+	}
+	if err := e.replicas.AllRead(cluster.FormatErasures); err != nil {
+		return err
+	}
+	if e.asking.CompareAndSwap(false, true) && !e.replicas.Requests.Go(func() {
+		defer e.asking.Store(false)
+		if err := p.Raft.Control(erase.Expire()); err != nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+			e.replicas.Log.Warn("a partition cannot note that its records expire", zap.String("stream", p.Stream().Name), zap.Error(err))
+		}
+	}) {
+		e.asking.Store(false)
+	}
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: expiryNote,
+		Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
+}
+
+const (
+	// expiryInterval is how often a replica removes expired records.
+	expiryInterval = 5 * time.Minute
+	// expiryDelay is how old the records of a segment get before the segment is sealed for that.
+	expiryDelay = time.Hour
+)
+
+// ExpireRecords removes expired records from one replica. now is the time by a clock that is trusted.
+func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
+	e := &p.Erasures
+	if !e.Expire.Load() {
+		return
+	}
+	e.expiring.Lock()
+	defer e.expiring.Unlock()
+	if now.Sub(e.expired).Abs() < expiryInterval || !rs.disk.MayDelete() || rs.disk.Space.Full.Load() {
+		return
+	}
+	e.expired = now
+	if e.expiry == nil {
+		e.expiry = erase.NewExpiry(p.Raft, p.Latest, rs.HalfTime())
+	}
+	err := rs.expireBefore(p, now)
+	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+		rs.Log.Warn("expired records could not be removed; the node will try again", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+	}
+}
+
+func (rs *Replicas) expireBefore(p *Partition, now time.Time) error {
+	old, err := p.Raft.Log().FindTime(now.Add(-expiryDelay).UnixMilli())
+	if err != nil {
+		return err
+	}
+	if _, err := p.Raft.SettleBelow(min(old, p.Raft.HighWatermark()), false); err != nil { // if it is not settled yet, the next call removes its records
+		return err
+	}
+	// The log start stays, even if nothing is left of the oldest records. Otherwise, consumers that have not read them would get an error.
+	return p.Erasures.expiry.Run(now.UnixMilli())
+}

@@ -1,0 +1,30 @@
+package replica
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+func (rs *Replicas) AnswerReadable(ctx context.Context, r readableRequest) (bool, error) {
+	return rs.answerReadable(ctx, r)
+}
+
+const ExpiryInterval = expiryInterval
+
+func (f *failedRead) At() time.Time { return f.at }
+
+const FailedReadLasts = failedReadLasts
+
+func (ps *Set) Locks() map[uint64]*streamLock            { return ps.locks }
+func (ps *Set) Mu() *sync.Mutex                          { return &ps.mu }
+func (ps *Set) Set() *atomic.Pointer[map[Key]*Partition] { return &ps.set }
+
+type ReadableRequest = readableRequest
+
+func (s *streamLock) Users() int { return s.users }
+
+const StreamParallel = streamParallel
+
+func (t *Tiering) Unread() *atomic.Pointer[failedRead] { return &t.unread }

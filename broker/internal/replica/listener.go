@@ -1,0 +1,63 @@
+package replica
+
+import (
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Listener is the part that has clients in the node's partitions. It learns of each change that concerns them. The methods do not block,
+// unless they say so.
+type Listener interface {
+	// Wakers returns what a new partition calls after each commit.
+	Wakers() []Waker
+	// Committed takes the batches that are done. Raft calls it once for each commit, on the goroutine of the state machine.
+	Committed(done []*raft.Pending)
+
+	// Started says that partitions were opened.
+	Started(parts []*Partition)
+	// Narrow says that the partitions of a stream are about to serve st. It returns when no client can read a record with a new subject
+	// without the right to it.
+	Narrow(parts []*Partition, st *cluster.Stream)
+	// Updated says that the partitions of a stream serve a change. It returns when subscriptions that match them now follow them.
+	Updated(parts []*Partition)
+	// Arrived says that clients can read a new replica from now on.
+	Arrived(p *Partition)
+	// Stopped says that partitions are closing.
+	Stopped(parts []*Partition)
+	// Stranded says that replicas are cut off: clients that wait there wait in vain.
+	Stranded()
+
+	// Changed says that a stream has appeared or changed.
+	Changed(st *cluster.Stream)
+	// Grown says that a stream has more partitions, and that they take publishes. looked is what their replicas have said.
+	Grown(st *cluster.Stream, looked map[uint64]State)
+	// Incomplete says that clients cannot read all partitions of a stream on this node.
+	Incomplete(st *cluster.Stream)
+	// Purged says that a stream cannot be undeleted.
+	Purged(stream uint64)
+}
+
+// Waker wakes readers of one partition.
+type Waker interface {
+	// Advanced says that the high watermark has risen. Raft calls it once for each commit, on the goroutine of the state machine.
+	Advanced()
+}
+
+// Attachment is state that a part above keeps in the log of a partition: its consumers.
+type Attachment interface {
+	raft.Attachment
+	Waker
+	// Opened says that the log can be written.
+	Opened()
+	// Lead says that this node begins to lead the partition, or stops.
+	Lead(leads bool)
+}
+
+// Hooks connect the replicas with the parts above them. The node sets all before it opens a partition. None may block.
+type Hooks struct {
+	Listener Listener
+	Attach   func(*Partition) Attachment
+	OnChange func()        // partitions were opened or closed, or serve a change, or have another leader
+	OnLead   func()        // this node begins to lead a partition, or stops
+	OnCutOff func(is bool) // the node is cut off, or is not any more
+}

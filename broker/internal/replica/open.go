@@ -1,0 +1,297 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+const (
+	// StartParallel is how many partitions the node starts, stops or removes at a time. Each waits for a few fsyncs.
+	StartParallel = 16
+	// streamParallel is how many of those may belong to one stream. So a large stream leaves room for others, which wait for a few of its
+	// partitions and not for all.
+	streamParallel = StartParallel / 2
+	// StopParallel is how many partitions are closed at a time when the node stops. Each takes a thread while it waits for the disk, and
+	// memory for its state.
+	StopParallel = 64
+)
+
+// StartStream opens those of the stream's partitions that are not open, and returns when all take publishes.
+func (rs *Replicas) StartStream(ctx context.Context, st *cluster.Stream) error {
+	unlock, err := rs.Partitions.Work(ctx, st.ID)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if rs.Ctx.Err() != nil {
+		return base.ErrDraining // close has already closed all partitions
+	}
+	// The stream may have been deleted meanwhile. stopStream runs after the catalog has noted the deletion, and waits for the lock. So
+	// either the deletion is seen here, or stopStream stops what is started here.
+	now := rs.Catalog.State().Streams[st.ID]
+	if now == nil || now.Deleted != 0 {
+		return cluster.UnknownStream(st.Name, "was deleted meanwhile")
+	}
+	return rs.startPartitions(ctx, streamParallel, now)
+}
+
+// StartAll opens the partitions of all living streams that are not open. A node calls it before it serves clients, and again when it knows the
+// latest catalog.
+func (rs *Replicas) StartAll(ctx context.Context) error {
+	rs.Partitions.working.RLock()
+	defer rs.Partitions.working.RUnlock()
+	living := rs.Catalog.State().Living()
+	for _, st := range living { // stopStream may run at the same time, but holds only one lock
+		unlock, err := rs.Partitions.Lock(ctx, st.ID)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
+	now := rs.Catalog.State() // some may have been deleted before they were locked
+	living = slices.DeleteFunc(slices.Clone(living), func(st *cluster.Stream) bool { return now.Streams[st.ID] == nil || now.Streams[st.ID].Deleted != 0 })
+	return rs.startPartitions(ctx, StartParallel, living...)
+}
+
+// startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of the streams.
+func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams ...*cluster.Stream) error {
+	var mu sync.Mutex
+	started := make(map[Key]*Partition)
+	all := rs.Partitions.All()
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallel)
+	for _, st := range streams {
+		for i, meta := range st.Partitions {
+			key := Key{st.ID, uint32(i)}
+			if all[key] != nil || !rs.Holds(&meta) {
+				continue
+			}
+			g.Go(func() error {
+				return rs.Partitions.slot(gctx, func() error {
+					p, err := rs.startPartition(gctx, st, key.Number, &meta)
+					if errors.Is(err, errNotCaughtUp) {
+						return nil // StartMissing follows when the catalog is known
+					}
+					if err != nil {
+						return fmt.Errorf("stream %q partition %d: %w", st.Name, key.Number, err)
+					}
+					mu.Lock()
+					started[key] = p
+					mu.Unlock()
+					return nil
+				})
+			})
+		}
+	}
+	err := g.Wait()
+	if len(started) == 0 {
+		return err
+	}
+	rs.Partitions.change(func(next map[Key]*Partition) { maps.Copy(next, started) }) // after an error too: what has started is kept
+	rs.ErasuresChanged()
+	parts := slices.Collect(maps.Values(started))
+	for _, p := range parts { // an update may have come before the set had the partition
+		if now := rs.Catalog.State().Streams[p.Stream().ID]; now != nil && now.Revision > p.Stream().Revision {
+			rs.StreamUpdated(now) // waits for the loops, which never wait for a stream's lock
+		}
+	}
+	rs.Hooks.Listener.Started(parts)
+	rs.Hooks.OnChange()
+	for _, p := range parts {
+		if p.Joining.Load() { // clients that subscribe here read it from another node
+			st := p.Stream()
+			rs.Hooks.Listener.Incomplete(st)
+		}
+	}
+	return err
+}
+
+// Raft's timers for partitions, of which a node may have thousands. The detector notices a lost leader sooner than they do, and followers
+// are told at once what is committed. So the timers only repair what gets lost on the way.
+const (
+	partitionHeartbeat = 3 * time.Second
+	partitionCommit    = 5 * time.Second
+)
+
+// startPartition opens a log and its Raft group. If this replica is the only one, it leads when startPartition returns. Otherwise the group
+// may still have to elect a leader.
+func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, number uint32, meta *cluster.Partition) (*Partition, error) {
+	group := meta.Group
+	p := &Partition{Number: number, Group: group}
+	p.meta.Store(st)
+	p.Traffic.samples = []trafficSample{{at: time.Now()}}
+	p.Attached = rs.Hooks.Attach(p)
+	p.Erasures.replicas, p.Erasures.run = rs, uint64(time.Now().UnixNano())
+	p.Tier = tier.NewPartition(rs.Tiering.cache, rs.tierPrefix(st.ID, group))
+	p.Wakers = rs.Hooks.Listener.Wakers()
+	log := rs.Log.With(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
+	stable, err := rs.disk.Stable.Group(group)
+	if err != nil {
+		return nil, err
+	}
+	if stable.Voted() && !rs.disk.Data.Exists(disk.PartitionDir(group)) {
+		return nil, rs.disk.Data.Missing(disk.PartitionDir(group), fmt.Sprintf("stream %q, partition %d", st.Name, number))
+	}
+	data, err := rs.disk.OpenLog(disk.PartitionDir(group), group, log.With(zap.Uint64("group", group)), func() { rs.segmentSealed(p) }, &p.Written)
+	if err != nil {
+		return nil, err
+	}
+	for _, found := range data.Recovered().Damaged {
+		rs.FoundDamage(p, found)
+	}
+	p.Count = rs.Metrics.Stream(st.Name)
+	cfg := raft.PartitionConfig{
+		ID: group, Server: rs.Self, Log: data, Stable: stable, Logger: log,
+		Fatal: rs.Fatal, Committed: func(done []*raft.Pending) { rs.Hooks.Listener.Committed(answerOwn(done)) },
+		Advanced: p.Advanced, Budget: rs.disk.Budget, Clock: rs.Config().Clock,
+		Observer: publishObserver{rs.Metrics.Partition(p.Count), &p.Traffic}, Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
+		Leadership: func(leads bool, term storage.Term) {
+			p.Attached.Lead(leads)
+			p.Followers.lead(leads, term)
+			rs.leadershipChanged(p, leads)
+		},
+	}
+	isNew := data.Bounds().Last == 0
+	switch {
+	case rs.Clustered:
+		if isNew && !rs.CaughtUp.Load() {
+			return nil, errors.Join(errNotCaughtUp, data.Close())
+		}
+		cfg.Peers, cfg.Full, cfg.Learners = rs.peers.Mux, rs.disk.Space.Full.Load, rs.MoveRate
+		cfg.HeartbeatTimeout, cfg.CommitTimeout = partitionHeartbeat, partitionCommit
+		if len(meta.Nodes) > 1 { // the only replica of a partition begins anew if its disk was lost
+			cfg.Voters = meta.Servers
+			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self) // this replica is new, or takes the place of one that was lost
+		}
+		p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
+		if isNew && !p.Joining.Load() {
+			p.Lead.Preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
+		}
+	case len(meta.Nodes) > 1:
+		return nil, errors.Join(peer.ErrNoSecret, data.Close())
+	}
+	p.Raft, err = raft.StartPartition(cfg)
+	if err != nil {
+		rs.Metrics.Release(p.Count)
+		return nil, errors.Join(err, data.Close())
+	}
+	if st.KeepLatest > 0 {
+		if p.Latest, err = rs.newKeeper(p, st); err != nil {
+			rs.Metrics.Release(p.Count)
+			return nil, errors.Join(err, rs.closePartition(p))
+		}
+	}
+	if cfg.Join && rs.seeding.backups != nil {
+		p.Raft.UseSeed(rs.seeding.backups.Partition(st.ID, number, log))
+	}
+	rs.Partitions.groups.Store(group, p)
+	p.Attached.Opened()
+	if !p.alone(rs.Self) {
+		if isNew && !cfg.Join && rs.peers.FirstUp(meta.Servers) == rs.Self && meta.Servers[0] != rs.Self {
+			_ = p.Raft.Group().Campaign() // the replica that should lead is down; if this fails, Raft's timers decide
+		}
+		return p, nil
+	}
+	select {
+	case <-p.Raft.Leading():
+		return p, nil
+	case <-rs.Failed():
+		err = rs.Err()
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	rs.Metrics.Release(p.Count)
+	return nil, errors.Join(err, rs.closePartition(p))
+}
+
+// errNotCaughtUp keeps a partition without a log closed until the node knows the catalog as it is now. The catalog that the node had when it
+// last stopped may place a replica here that has moved away since. It would begin a second group, with other records.
+var errNotCaughtUp = errors.New("the node must know the latest catalog before it begins a new log")
+
+// mostSealed is how many partitions may wait to be looked at by themselves. The others are looked at with all.
+const mostSealed = 256
+
+// segmentSealed is called by the goroutine that writes to the partition's log. It does not block.
+func (rs *Replicas) segmentSealed(p *Partition) {
+	select {
+	case rs.Sealed <- p:
+	default:
+	}
+}
+
+// StartMissing starts partitions that could not be started when their stream was created.
+func (rs *Replicas) StartMissing() {
+	if rs.Clustered && !rs.CaughtUp.Load() {
+		return // Start calls it again
+	}
+	for _, st := range rs.Catalog.State().Living() {
+		if !rs.Serves(st) {
+			rs.tryStart(st)
+		}
+	}
+}
+
+// StartHere starts this node's new replicas of a stream. The node stays ready meanwhile.
+func (rs *Replicas) StartHere(st *cluster.Stream) {
+	defer rs.Partitions.Starting(st.ID)()
+	rs.tryStart(st)
+}
+
+// tryStart starts this node's replicas of a stream. It logs errors, as no caller waits for them.
+func (rs *Replicas) tryStart(st *cluster.Stream) {
+	ctx, cancel := context.WithTimeout(rs.Ctx, base.RequestTimeout)
+	defer cancel()
+	if err := rs.reopen(ctx, st); err != nil && rs.Ctx.Err() == nil && !errors.Is(err, cluster.ErrUnknownStream) {
+		rs.Log.Error("a stream could not be started", zap.String("stream", st.Name), zap.Error(err))
+	}
+}
+
+// Revive starts the partitions of an undeleted stream. The node stays ready meanwhile.
+func (rs *Replicas) Revive(ctx context.Context, st *cluster.Stream) error {
+	defer rs.Partitions.Starting(st.ID)()
+	return rs.reopen(ctx, st)
+}
+
+// reopen starts the partitions of a stream. First it closes those that a deletion has left open, so that their logs are free.
+func (rs *Replicas) reopen(ctx context.Context, st *cluster.Stream) error {
+	rs.stopStream(st, false) // closes only the partitions that the deletion has marked
+	return rs.StartStream(ctx, st)
+}
+
+// latestMemory is how much memory the node has for the newest records of keys, in bytes.
+const latestMemory = 32 << 20
+
+// newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
+func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
+	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.ExpiredBy, Pause: rs.HalfTime(),
+		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {
+			ctx, cancel := context.WithTimeout(rs.Ctx, fetchRecordsTime)
+			defer cancel()
+			return p.Raft.Group().Records(ctx, from, to)
+		},
+		Damaged: func(c *storage.CorruptError) bool {
+			rs.FoundDamage(p, c)
+			return p.Replicated() && p.Damage.repairable()
+		},
+	})
+}
+
+// fetchRecordsTime bounds how long the records of a damaged range may take to arrive from another node.
+const fetchRecordsTime = time.Minute

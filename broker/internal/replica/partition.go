@@ -1,0 +1,151 @@
+package replica
+
+import (
+	"fmt"
+	"sync/atomic"
+
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Partition is this node's replica of one partition of a stream.
+type Partition struct {
+	Number   uint32
+	Group    uint64
+	Raft     *raft.Partition
+	meta     atomic.Pointer[cluster.Stream]
+	Upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
+	Wakers   []Waker                        // what listener.wakers has returned
+	Gone     atomic.Bool
+	Moved    atomic.Bool // it is gone because its replicas are on other nodes
+	Count    *telemetry.Stream
+	Damage   Damage
+	Written  atomic.Int64 // bytes appended to the log since the partition was opened
+	Traffic  Traffic
+
+	Followers Followers
+	Attached  Attachment // its consumers
+	Erasures  Erasures
+	Tier      *tier.Partition // its records in the object store
+
+	Latest   *latest.Keeper // nil if the stream keeps all records of each key
+	learning atomic.Bool    // a goroutine runs latest.Advance for conditions on keys
+
+	Lead     Leadership
+	Changing atomic.Bool   // a goroutine changes the members of the group
+	Joining  atomic.Bool   // the replica is new: clients read from others until it has arrived
+	arriving atomic.Uint64 // bytes a second that a new replica gets
+	arrival  arrival       // only KeepMembers uses it
+}
+
+func (p *Partition) Stream() *cluster.Stream { return p.meta.Load() }
+
+// Tombstone is what a producer keeps of a partition that is gone. It is enough to refuse batches, and holds nothing of the log.
+func (p *Partition) Tombstone() *Partition {
+	r := &Partition{Number: p.Number, Group: p.Group}
+	r.meta.Store(p.Stream())
+	r.Gone.Store(true)
+	r.Moved.Store(p.Moved.Load())
+	return r
+}
+
+// Advanced tells all readers that the high watermark has risen. Raft calls it once for each commit, on the goroutine of
+// the state machine.
+func (p *Partition) Advanced() {
+	p.Attached.Advanced()
+	p.Followers.wake()
+	for _, w := range p.Wakers {
+		w.Advanced()
+	}
+}
+
+// alone reports whether this server is the only member of the partition's group. Then it leads at once.
+func (p *Partition) alone(me raft.ServerID) bool {
+	members := p.Raft.Group().Members()
+	return len(members) == 1 && members[0].Server == me
+}
+
+// CheckLeads returns a *raft.NotLeaderError unless this replica leads.
+func (p *Partition) CheckLeads() error {
+	if p.Raft.IsLeader() {
+		return nil
+	}
+	leader, _ := p.Raft.Leader()
+	return &raft.NotLeaderError{Group: p.Group, Leader: leader}
+}
+
+// Replicated reports whether other nodes have replicas of the partition too.
+func (p *Partition) Replicated() bool { return !p.Raft.Group().OnlyVoter() }
+
+// Lags reports whether this replica may lack the position where a reader wants to begin, although the partition has it.
+func (p *Partition) Lags(start wire.Start) bool {
+	if p.Tiered() && (start.From == wire.FromFirst || start.From == wire.FromOffset && start.Value < uint64(p.Raft.LocalStart())) {
+		return true // this replica may not know yet which of its older records are in the object store
+	}
+	switch start.From {
+	case wire.FromNext, wire.FromLast, wire.FromTime: // this replica may lack the record of that time
+		return true
+	case wire.FromOffset:
+		return start.Value > uint64(p.Raft.HighWatermark())
+	}
+	return false
+}
+
+// FollowerLag is how many entries the slowest follower lacks of a log that ends at last. Only the leader knows.
+func (p *Partition) FollowerLag(last uint64) (lag uint64) {
+	if !p.Replicated() {
+		return 0
+	}
+	for _, m := range p.Raft.Group().Members() {
+		if held := uint64(m.Matched); held < last {
+			lag = max(lag, last-held)
+		}
+	}
+	return lag
+}
+
+// Resolve returns the offset for a starting point. It may read the disk.
+func (p *Partition) Resolve(start wire.Start) (uint64, error) {
+	high, first := uint64(p.Raft.HighWatermark()), uint64(p.Raft.LogStart())
+	switch start.From {
+	case wire.FromLast:
+		return max(first, high-min(high, 1)), nil
+	case wire.FromNext:
+		return high, nil
+	case wire.FromOffset:
+		if start.Value > high {
+			return 0, &wire.Error{Code: wire.CodeOffsetRange, Value: high, Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, high)}
+		}
+		return max(first, start.Value), nil
+	case wire.FromTime:
+		at, err := p.FindTime(start.Value)
+		return uint64(min(at, storage.Offset(high))), err
+	}
+	return first, nil
+}
+
+// PlaceIn returns where the catalog places the partition, or nil if the stream is deleted.
+func (p *Partition) PlaceIn(state *cluster.State) *cluster.Partition {
+	st := state.Streams[p.Stream().ID]
+	if st == nil || st.Deleted != 0 || int(p.Number) >= len(st.Partitions) {
+		return nil
+	}
+	return &st.Partitions[p.Number]
+}
+
+// Serves reports whether the partition takes publishes, here or at a leader that this replica knows.
+func (p *Partition) Serves() bool {
+	if p.Raft.IsLeader() {
+		return true
+	}
+	leader, _ := p.Raft.Leader()
+	return p.Replicated() && leader != ""
+}
+
+// CutOff reports whether the replica is cut off. It may then lack any number of records.
+func (p *Partition) CutOff() bool { return p.Raft.Group().CutOff() }

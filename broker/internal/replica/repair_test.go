@@ -1,0 +1,199 @@
+package replica_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// harm flips a bit of a record in the files of a node's replica.
+func harm(t *testing.T, n *node.Node, p *replica.Partition, value string) {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(n.Disk.Data.Dir, disk.PartitionDir(p.Group), "*.seg"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names {
+		b, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if at := bytes.Index(b, []byte(value)); at >= 0 {
+			f, err := os.OpenFile(name, os.O_WRONLY, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer f.Close()
+			if _, err := f.WriteAt([]byte{b[at] ^ 1}, int64(at)); err != nil {
+				t.Fatal(err)
+			}
+			return
+		}
+	}
+	t.Fatalf("%q is not on the disk of node %d", value, n.Identity.Node)
+}
+
+// problems returns what `cluster status` says about damage.
+func problems(t *testing.T, n *node.Node) string {
+	t.Helper()
+	info, err := (n.Manager).Cluster(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Join(slices.DeleteFunc(info.Problems, func(p string) bool { return !strings.Contains(p, "damaged") }), "\n")
+}
+
+// Each node finds the damage of its disk by itself, and fetches the records again. What is damaged everywhere is reported by its offsets.
+func TestClusterRepairsDamage(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, func(c *base.Config) { c.HotMemory = 1 })
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	leader := LeaderOf(t, nodes, st)
+	value := func(i int) string { return fmt.Sprintf("record %d %s", i, strings.Repeat("x", 1000)) }
+	var messages []Message
+	for i := range 20 {
+		messages = append(messages, Message{Subject: "orders", Value: value(i)})
+	}
+	Publish(t, leader, st, messages...)
+	parts := make([]*replica.Partition, len(nodes))
+	for i, n := range nodes {
+		parts[i] = ReplicaOn(t, n, st)
+		Eventually(t, "the replica has all records", func() bool { return parts[i].Raft.HighWatermark() == 20 })
+		if err := parts[i].Raft.Log().Roll(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	week := func() {
+		for _, n := range nodes {
+			n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
+		}
+	}
+	harm(t, nodes[0], parts[0], value(3))
+	harm(t, nodes[1], parts[1], value(3))
+	harm(t, nodes[1], parts[1], value(12))
+	for i, n := range nodes {
+		harm(t, n, parts[i], value(7))
+	}
+	week()
+	for i, n := range nodes {
+		Eventually(t, "the node repairs what it can", func() bool {
+			damage, err := parts[i].Raft.Log().Verify()
+			return err == nil && len(damage) == 1 && damage[0].Start == 7 && damage[0].End == 8
+		})
+		Eventually(t, "the health check says what is lost", func() bool {
+			return n.Manager.NoteDamage() == "damaged on disk and not served, the rest is: orders/0: offsets 7 to 7"
+		})
+	}
+	const lost = "Offsets 7 to 7 of stream orders, partition 0, are damaged on the disk of nodes 1, 2 and 3. No node has a good copy, so these records are lost. Check the disk."
+	Eventually(t, "the status says what is lost", func() bool { return problems(t, nodes[2]) == lost })
+	if got := Expect(t, nodes[1], Figures{"tidewire_repaired_ranges_total": 2}); got["tidewire_damaged_ranges_total{by=check}"] < 3 {
+		t.Errorf("%v ranges were found", got["tidewire_damaged_ranges_total{by=check}"])
+	}
+
+	// A reader finds damage too. It gets the records from another node, and soon from this one.
+	harm(t, nodes[2], parts[2], value(15))
+	readable := func() bool {
+		ok, _ := nodes[2].Replicas.AnswerReadable(t.Context(), replica.ReadableRequest{Group: parts[2].Group, Offset: 15})
+		return ok
+	}
+	if readable() {
+		t.Fatal("the record is not damaged")
+	}
+	Eventually(t, "the record is good again", readable)
+}
+
+// Old records of a stream that keeps only the newest ones of each key differ between the replicas. Damage goes there too.
+func TestClusterRepairsLatest(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, func(c *base.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
+	client := ConnectLatest(t, nodes[0])
+	st := client.Create(wire.CreateStream{Name: "users", Replicas: 3, KeepLatest: 1})
+	leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
+	writer := ConnectLatest(t, leader)
+	writer.Put(st, 0, 300, 300)
+	writer.Put(st, 300, 1500, 5)
+	n := nodes[1]
+	p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+	Eventually(t, "all records are here", func() bool { return p.Raft.HighWatermark() == 1500 })
+	Eventually(t, "old records go", func() bool { // until nothing is left to do: a pass in the background could replace the harmed file
+		done, err := p.Latest.Pass()
+		all := p.Raft.Log().Settled()
+		return err == nil && done.Segments == 0 && len(all) > 0 && all[0].Compacted && all[0].End > 200
+	})
+	harm(t, n, p, "key-123")
+	n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
+	Eventually(t, "the segment is good again", func() bool {
+		damage, err := p.Raft.Log().Verify()
+		return err == nil && len(damage) == 0 && n.Manager.NoteDamage() == ""
+	})
+	runs, err := p.Latest.Get([]byte("key-123"), "", 1)
+	if err != nil || len(runs) != 1 || runs[0].Base != 123 {
+		t.Errorf("%v, %v", runs, err)
+	}
+	Expect(t, n, Figures{"tidewire_repaired_ranges_total": 1})
+}
+
+// After an erasure, no replica has the entries any more. The records are repaired all the same, and the erased ones do not come back.
+func TestClusterRepairsErased(t *testing.T) {
+	t.Parallel()
+	for _, keep := range []uint32{0, 64} {
+		t.Run(fmt.Sprintf("keep=%d", keep), func(t *testing.T) {
+			nodes := StartCluster(t, 3, func(c *base.Config) { c.SegmentBytes, c.HotMemory = 64<<10, 1 })
+			st := ConnectLatest(t, nodes[0]).Create(wire.CreateStream{Name: "users", Subjects: []string{"users.>"}, Replicas: 3, KeepLatest: keep})
+			leader := LeaderOf(t, nodes, &cluster.Stream{ID: st.ID})
+			var d Diary
+			d.Publish(Connect(t, leader), st, 25)
+			if _, err := (leader.Keeper).Erase(t.Context(), admin.Erase{ID: "e", Stream: st.ID, Subject: "users.alice"}); err != nil {
+				t.Fatal(err)
+			}
+			Erased(t, st.ID, nodes...)
+			n := nodes[2]
+			p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+			harm(t, n, p, "14 diary")
+			n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
+			Eventually(t, "the segment is good again", func() bool {
+				damage, err := p.Raft.Log().Verify()
+				return err == nil && len(damage) == 0 && n.Manager.NoteDamage() == ""
+			})
+			if got := FetchAll(t, n, n.Catalog.State().Streams[st.ID]); !slices.Equal(got, d.Stays) {
+				t.Errorf("the node has %d records, want %d", len(got), len(d.Stays))
+			}
+		})
+	}
+}
+
+// Each segment is checked once in a period, whenever the node runs.
+func TestScrubTurns(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	p := Connect(t, n)
+	p.Fill(p.StreamOf("orders"), 0, Values("orders", 3, "%d"))
+	var part *replica.Partition
+	for _, part = range n.Replicas.Partitions.All() {
+	}
+	if err := part.Raft.Log().Roll(); err != nil {
+		t.Fatal(err)
+	}
+	harm(t, n, part, "orders")
+	from := time.Now()
+	for range 14 {
+		n.Keeper.ScrubFrom(from, upkeep.ScrubPeriod/14)
+		from = from.Add(upkeep.ScrubPeriod / 14)
+	}
+	Expect(t, n, Figures{"tidewire_damaged_ranges_total{by=check}": 1})
+}

@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Replicas are the partitions of which this node has a replica.
+type Replicas struct {
+	*base.Env
+	disk  *disk.Disk
+	peers *peer.Peers
+
+	Sealed      chan *Partition // partitions that have sealed a segment, for the keeper
+	Tiering     Tiering
+	seeding     seeding
+	latestCache *latest.Cache
+	SweepSoon   chan struct{}  // wakes SweepErasures
+	EndSoon     chan struct{}  // wakes EndErasures
+	MoveRate    *raft.Throttle // of what goes to new replicas
+	Partitions  Set
+	Hooks       Hooks
+	damageFound chan struct{} // wakes RepairDamage
+}
+
+// New returns the Replicas of a node. It starts nothing.
+func New(env *base.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
+	rs := &Replicas{Env: env, disk: dk, peers: ps}
+	rs.Partitions.init()
+	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(latestMemory)
+	rs.Sealed, rs.damageFound = make(chan *Partition, mostSealed), make(chan struct{}, 1)
+	rs.SweepSoon, rs.EndSoon = make(chan struct{}, 1), make(chan struct{}, 1)
+
+	peer.Handle(rs.peers, peer.AskReplicas, rs.answerReplicas)
+	peer.Handle(rs.peers, peer.AskUpdate, rs.answerUpdate)
+	peer.Handle(rs.peers, peer.AskReadable, rs.answerReadable)
+	peer.Handle(rs.peers, peer.AskErased, rs.answerErased)
+	peer.Handle(rs.peers, peer.AskSees, rs.answerSees)
+	peer.Handle(rs.peers, peer.AskChunks, rs.answerChunks)
+	peer.Handle(rs.peers, peer.AskRestore, rs.answerRestore)
+	peer.Handle(rs.peers, peer.AskPublish, func(ctx context.Context, r publishRequest) (peer.Nothing, error) {
+		return peer.Nothing{}, rs.publishHere(ctx, r)
+	})
+	return rs
+}

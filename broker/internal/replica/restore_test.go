@@ -1,0 +1,167 @@
+package replica_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A stream gets the records of a backup through a node that does not lead it. Meanwhile nobody can publish to it. All replicas then have the
+// records with their offsets and times.
+func TestRestoreRecords(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3, Restoring: true, Retention: wire.Retention{MaxRecords: 1}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var leader, other *node.Node
+	Eventually(t, "the stream has a leader", func() bool {
+		for _, n := range nodes {
+			if p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]; p != nil && p.Raft.IsLeader() {
+				leader = n
+			} else {
+				other = n
+			}
+		}
+		return leader != nil
+	})
+	publisher := Connect(t, leader)
+	info := publisher.StreamOf("orders")
+	publisher.Send((&wire.Open{Stream: info.ID, MapVersion: info.MapVersion}).AppendTo(nil, publisher.Next()))
+	if e := publisher.RecvError(wire.CodeOverloaded); !e.Retriable() || e.RetryAfter == 0 {
+		t.Fatalf("publishers are told %+v", e)
+	}
+
+	first := wire.Run{Base: 10, Time: 5000, Batches: slices.Concat(Batch(t, 3, Values("old.orders", 2, "a%d")...), Batch(t, 9, Values("old.orders", 1, "b%d")...))}
+	second := wire.Run{Base: 20, Time: 6000, Batches: Batch(t, 0, Values("old.orders", 2, "c%d")...)}
+	runs := second.AppendTo(first.AppendTo(nil))
+	for range 2 { // the second time changes nothing
+		end, err := other.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 25, Start: 10})
+		if err != nil || end != 25 {
+			t.Fatal(end, err)
+		}
+	}
+	if _, err := other.Engine.Update(t.Context(), "orders", cluster.StreamUpdate{Restored: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := other.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
+		t.Fatal("a stream that is complete took records of a backup")
+	}
+	publisher = Connect(t, leader)
+	corr, _ := publisher.Open(publisher.StreamOf("orders"), wire.Open{})
+	publisher.Send(wire.AppendPublish(nil, corr, Batch(t, 0, Values("orders", 1, "new%d")...)))
+	var ack wire.Ack
+	if err := ack.Decode(publisher.Recv(wire.OpAck).Body); err != nil || ack.Offset != 25 {
+		t.Fatalf("the first new record has offset %d: %v", ack.Offset, err)
+	}
+	for _, n := range nodes {
+		p := Connect(t, n)
+		p.Send((&wire.Fetch{Stream: st.ID, MaxBytes: 1 << 20, Read: wire.ReadLinearizable}).AppendTo(nil, p.Next()))
+		h, got := Records(t, p.Recv(wire.OpRecords))
+		var found []string
+		for _, r := range got {
+			found = append(found, r.Value)
+		}
+		if want := []string{"a0", "a1", "b0", "c0", "c1", "new0"}; !slices.Equal(found, want) || h.LogStart != 10 || h.Next != 26 || got[3].Offset != 20 {
+			t.Fatalf("%+v: %v", h, got)
+		}
+	}
+}
+
+// A program has saved positions. Then the stream is restored from a backup that is older than some of them, and gets new records.
+func TestPositionsFromBeforeARestore(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	publish := func(from, to int) {
+		t.Helper()
+		for i := from; i < to; i++ {
+			if _, err := c.Publish(t.Context(), client.Message{Subject: "orders", Value: fmt.Append(nil, i)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	read := func(count int, options ...client.SubscribeOption) (values []string, at []client.Position, err error) {
+		t.Helper()
+		s, err := c.Subscribe(t.Context(), "orders", options...)
+		if err != nil {
+			return nil, nil, err
+		}
+		defer s.Close()
+		for r, err := range s.All(t.Context()) {
+			if err != nil {
+				return values, nil, err
+			}
+			if values = append(values, string(r.Value)); len(values) == count {
+				return values, s.Positions(), nil
+			}
+		}
+		return values, nil, nil
+	}
+	st, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	publish(0, 5)
+	_, early, err := read(3, client.FromFirst())
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := c.FetchRuns(t.Context(), "orders", 0, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var backup []byte
+	for i := range got.Runs {
+		backup = got.Runs[i].AppendTo(backup)
+	}
+	publish(5, 10)
+	_, late, err := read(8, client.FromFirst())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Catalog.PurgeStream(t.Context(), st.ID, cluster.WithForce()); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "the number of the stream is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil })
+	again, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID})
+	if err != nil || again.ID != st.ID {
+		t.Fatal("the stream did not get its number back", err)
+	}
+	if _, err := n.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: backup}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Engine.Update(t.Context(), "orders", cluster.StreamUpdate{Restored: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := read(1, client.FromPositions(late)); !errors.Is(err, client.ErrOffsetRange) {
+		t.Errorf("a position above the end: %v", err)
+	}
+	publish(20, 30)
+	if values, _, err := read(3, client.FromPositions(early)); err != nil || !slices.Equal(values, []string{"3", "4", "20"}) {
+		t.Errorf("a position from before the backup continues with %v: %v", values, err)
+	}
+	_, _, err = read(1, client.FromPositions(late))
+	e, ok := errors.AsType[*client.Error](err)
+	if !ok || !errors.Is(err, client.ErrOtherRecords) || !errors.Is(err, client.ErrOffsetRange) || e.Value != 5 {
+		t.Fatalf("a position from after the backup: %v", err)
+	}
+	late[0].Offset, late[0].Seen, late[0].SeenTime = e.Value, 0, 0
+	if values, _, err := read(1, client.FromPositions(late)); err != nil || values[0] != "20" {
+		t.Errorf("the program continues with %v: %v", values, err)
+	}
+}

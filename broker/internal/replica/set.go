@@ -1,0 +1,247 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Set are what this node serves. Readers take a snapshot of the set. A goroutine that starts or stops a stream holds the lock of
+// that stream. Opening and closing partitions takes long, so it is done under that lock alone, and no stream waits for another.
+type Set struct {
+	mu  sync.Mutex // guards replacing set, and firstStart and locks; never held for long
+	set atomic.Pointer[map[Key]*Partition]
+
+	groups sync.Map // *partition by the number of its Raft group, as soon as the group runs: other nodes ask for it before the partition serves
+
+	firstStart map[uint64]int         // streams that start for the first time, and how many goroutines start each
+	locks      map[uint64]*streamLock // by stream, while a goroutine holds the lock or waits for it
+	working    sync.RWMutex           // held shared while a stream is started or stopped; close takes it alone, to wait for those
+	slots      chan struct{}          // holds one item for each partition that is being started, stopped or removed
+}
+
+// streamLock is held while a stream is started or stopped.
+type streamLock struct {
+	held  chan struct{} // full while it is held
+	users int           // goroutines that hold the lock or wait for it; guarded by partitions.mu
+}
+
+func (ps *Set) init() {
+	ps.set.Store(&map[Key]*Partition{})
+	ps.firstStart = make(map[uint64]int)
+	ps.locks = make(map[uint64]*streamLock)
+	ps.slots = make(chan struct{}, StartParallel)
+}
+
+// Lock waits until no other goroutine starts or stops the stream, or until ctx ends.
+func (ps *Set) Lock(ctx context.Context, stream uint64) (unlock func(), err error) {
+	ps.mu.Lock()
+	l := ps.locks[stream]
+	if l == nil {
+		l = &streamLock{held: make(chan struct{}, 1)}
+		ps.locks[stream] = l
+	}
+	l.users++
+	ps.mu.Unlock()
+	leave := func() {
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		if l.users--; l.users == 0 {
+			delete(ps.locks, stream)
+		}
+	}
+	select {
+	case l.held <- struct{}{}:
+		return func() { <-l.held; leave() }, nil
+	case <-ctx.Done():
+		leave()
+		return nil, ctx.Err()
+	}
+}
+
+// Work is lock for a caller that opens or closes partitions. The end of the node waits for such callers.
+func (ps *Set) Work(ctx context.Context, stream uint64) (done func(), err error) {
+	ps.working.RLock()
+	unlock, err := ps.Lock(ctx, stream)
+	if err != nil {
+		ps.working.RUnlock()
+		return nil, err
+	}
+	return func() {
+		unlock()
+		ps.working.RUnlock()
+	}, nil
+}
+
+// Starting marks the stream as about to serve, until done is called.
+func (ps *Set) Starting(stream uint64) (done func()) {
+	add := func(n int) {
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		if ps.firstStart[stream] += n; ps.firstStart[stream] == 0 {
+			delete(ps.firstStart, stream)
+		}
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// Busy reports whether a goroutine starts or stops the stream, or waits to do so.
+func (ps *Set) Busy(stream uint64) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.locks[stream] != nil
+}
+
+// change replaces the set with a copy that edit has changed.
+func (ps *Set) change(edit func(map[Key]*Partition)) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	next := maps.Clone(ps.All())
+	edit(next)
+	ps.set.Store(&next)
+}
+
+// slot calls work, which starts, stops or removes one partition, when fewer than StartParallel other calls run.
+func (ps *Set) slot(ctx context.Context, work func() error) error {
+	select {
+	case ps.slots <- struct{}{}:
+		defer func() { <-ps.slots }()
+		return work()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+type Key struct {
+	Stream uint64
+	Number uint32
+}
+
+func (ps *Set) All() map[Key]*Partition { return *ps.set.Load() }
+
+// Group returns the partition of a Raft group that runs here, or nil.
+func (ps *Set) Group(id uint64) *Partition {
+	p, _ := ps.groups.Load(id)
+	found, _ := p.(*Partition)
+	return found
+}
+
+// Find returns a partition by its numbers.
+func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
+	all := rs.Partitions.All()
+	p := all[Key{stream, number}]
+	if p != nil && !p.Gone.Load() && (!p.Joining.Load() || p.Raft.IsLeader()) {
+		return p, nil
+	}
+	st := rs.Catalog.State().Streams[stream]
+	switch {
+	case st == nil || st.Deleted != 0:
+		return nil, cluster.UnknownStream(fmt.Sprintf("#%d", stream), "does not exist: ask METADATA again")
+	case int(number) >= len(st.Partitions):
+		return nil, &wire.Error{Code: wire.CodeUnknownPart, Value: uint64(len(st.Partitions)),
+			Message: fmt.Sprintf("stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), number)}
+	}
+	at := &st.Partitions[number]
+	if p != nil && p.Joining.Load() {
+		leader, _ := p.Raft.Leader()
+		return nil, &raft.NotLeaderError{Group: at.Group, Leader: leader}
+	}
+	if rs.reads(at, p) { // it is starting
+		return nil, &raft.NotLeaderError{Group: at.Group}
+	}
+	return nil, &raft.NotLeaderError{Group: at.Group, Leader: rs.replicaElsewhere(at)}
+}
+
+// Serves reports whether every partition of the stream that has a replica here is open.
+func (rs *Replicas) Serves(st *cluster.Stream) bool {
+	all := rs.Partitions.All()
+	for i := range st.Partitions {
+		if p := all[Key{st.ID, uint32(i)}]; (p == nil || p.Gone.Load()) && rs.Holds(&st.Partitions[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+// Arrived returns the partitions from which clients read. The caller must not change the map.
+func (ps *Set) Arrived() map[Key]*Partition {
+	all := ps.All()
+	joining := func(_ Key, p *Partition) bool { return p.Joining.Load() }
+	for key, p := range all {
+		if joining(key, p) {
+			some := maps.Clone(all)
+			maps.DeleteFunc(some, joining)
+			return some
+		}
+	}
+	return all
+}
+
+// Groups returns all Raft groups that run here.
+func (rs *Replicas) Groups() []*raft.Group {
+	all := []*raft.Group{rs.Catalog.Group()}
+	for _, p := range rs.Partitions.All() {
+		all = append(all, p.Raft.Group())
+	}
+	return all
+}
+
+// FindLed returns a partition that this node leads. Errors: those of find; *raft.NotLeaderError.
+func (rs *Replicas) FindLed(stream uint64, number uint32) (*Partition, error) {
+	p, err := rs.Find(stream, number)
+	if err != nil {
+		return nil, err
+	}
+	return p, p.CheckLeads()
+}
+
+// Group returns the Raft group that another node's request is for; nil if this node does not have it at present.
+func (rs *Replicas) Group(id uint64) *raft.Group {
+	if id == cluster.CatalogGroup {
+		if rs.Catalog == nil {
+			return nil
+		}
+		return rs.Catalog.Group()
+	}
+	if p := rs.Partitions.Group(id); p != nil {
+		return p.Raft.Group()
+	}
+	return nil
+}
+
+// EachPartition calls f for every partition of every living stream that has a replica here. p is nil if the partition is not open. A
+// partition that is just being created or undeleted is left out, until it serves or could not be started.
+func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition)) {
+	rs.Partitions.mu.Lock()
+	fresh := maps.Clone(rs.Partitions.firstStart)
+	rs.Partitions.mu.Unlock()
+	all := rs.Partitions.All() // read after firstStart: streams that are missing there have started, and are in all
+	for _, st := range rs.Catalog.State().Living() {
+		for i := range st.Partitions {
+			p := all[Key{st.ID, uint32(i)}]
+			if !rs.reads(&st.Partitions[i], p) { // a new replica serves nobody yet
+				continue
+			}
+			if p != nil || fresh[st.ID] == 0 {
+				f(st.Name, i, p)
+			}
+		}
+	}
+}
+
+// WriteAge is how long the oldest write under way has been running.
+func (rs *Replicas) WriteAge() time.Duration {
+	oldest := rs.disk.CatalogLog.WriteAge()
+	for _, p := range rs.Partitions.All() {
+		oldest = max(oldest, p.Raft.Log().WriteAge())
+	}
+	return oldest
+}

@@ -1,0 +1,110 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// replicasRequest asks for the state of a node's replicas.
+type replicasRequest struct {
+	Groups  []uint64 `json:"groups"`
+	Confirm bool     `json:"confirm,omitempty"` // the replicas first apply all that was acknowledged before
+}
+
+// State is the state of one replica of a partition.
+type State struct {
+	Group  uint64        `json:"group"`
+	Leader raft.ServerID `json:"leader"` // as this replica knows it; empty if the leader was asked to confirm the rest and did not
+	Term   uint64        `json:"term"`
+	Start  uint64        `json:"start"`
+	High   uint64        `json:"high"`
+	End    uint64        `json:"end"` // offset after the last record on its disk, committed or not
+	Bytes  uint64        `json:"bytes"`
+	Votes  bool          `json:"votes,omitempty"` // only in NodeStatus; a new replica does not vote before it has caught up
+	Rate   uint64        `json:"rate,omitempty"`  // bytes a second that a new replica gets
+	Moved  uint64        `json:"moved,omitempty"` // size of the records in the object store
+}
+
+// ConfirmTime bounds the wait for a leader's confirmation. An election takes less.
+const ConfirmTime = 4 * time.Second
+
+// replicaStates describes replicas of this node. With confirm they first apply all that was acknowledged before the call.
+func replicaStates(ctx context.Context, parts []*Partition, confirm bool) []State {
+	ctx, cancel := context.WithTimeout(ctx, ConfirmTime)
+	defer cancel()
+	states := make([]State, len(parts))
+	var all errgroup.Group
+	all.SetLimit(confirmParallel)
+	for i, p := range parts {
+		all.Go(func() error {
+			confirmed := !confirm || p.Raft.Group().Confirm(ctx) == nil
+			if states[i] = p.State(); !confirmed {
+				states[i].Leader = ""
+			}
+			return nil
+		})
+	}
+	_ = all.Wait()
+	return states
+}
+
+func (p *Partition) State() State {
+	leader, term := p.Raft.Leader()
+	b := p.Raft.Log().Bounds()
+	return State{Group: p.Group, Leader: leader, Term: uint64(term), Start: uint64(p.Raft.LogStart()),
+		High: uint64(p.Raft.HighWatermark()), End: uint64(b.End), Bytes: uint64(b.Bytes), Rate: p.arriving.Load(), Moved: uint64(p.Tier.State().Bytes())}
+}
+
+// confirmParallel is how many partitions are confirmed at a time for one request.
+const confirmParallel = 64
+
+// Confirm waits until replicas of this node have applied all that was acknowledged before the call.
+func (rs *Replicas) Confirm(ctx context.Context, parts []*Partition) error {
+	ctx, cancel := context.WithTimeout(ctx, ConfirmTime)
+	defer cancel()
+	var all errgroup.Group
+	all.SetLimit(confirmParallel)
+	for _, p := range parts {
+		all.Go(func() error { return p.Raft.Group().Confirm(ctx) })
+	}
+	err := all.Wait()
+	if err != nil && ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) {
+		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
+			Message: "no leader confirms what is committed: is a majority of the replicas running? " + err.Error()}
+	}
+	return err
+}
+
+// answerReplicas answers AskReplicas. It leaves out the groups that this node does not have.
+func (rs *Replicas) answerReplicas(ctx context.Context, r replicasRequest) ([]State, error) {
+	var parts []*Partition
+	for _, group := range r.Groups {
+		if p := rs.Partitions.Group(group); p != nil {
+			parts = append(parts, p)
+		}
+	}
+	return replicaStates(ctx, parts, r.Confirm), nil
+}
+
+// AwaitLeaders waits up to 3 s until the new partitions of a stream, from number first on, have leaders. Otherwise the client's first requests
+// would have to be repeated. It returns what lookFrom does.
+func (rs *Replicas) AwaitLeaders(ctx context.Context, st *cluster.Stream, first int) map[uint64]State {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	looked := rs.lookFrom(ctx, []*cluster.Stream{st}, first, true)
+	for _, s := range looked {
+		if s.Leader == "" {
+			rs.Log.Info("a new partition still has no leader", zap.String("stream", st.Name), zap.Uint64("group", s.Group))
+			break
+		}
+	}
+	return looked
+}

@@ -1,0 +1,180 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Tiering moves old records to the object store and reads them there. Package tier says in which steps.
+type Tiering struct {
+	Store objects.Store // nil: the node has no setting tiering.store
+	cache *tier.Cache   // nil likewise
+
+	Problem atomic.Pointer[string]
+	unread  atomic.Pointer[failedRead] // the last one
+	unseen  atomic.Pointer[failedRead] // the last object that Release did not find
+
+	Moved, Failures atomic.Uint64 // bytes that were moved; attempts that failed
+}
+
+// failedRead says why and when the store could not be read for a client.
+type failedRead struct {
+	why string
+	at  time.Time
+}
+
+// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one sooner.
+const failedReadLasts = 30 * time.Second
+
+// WhyUnread returns why readers wait for the store; "" if none does.
+func (t *Tiering) WhyUnread(now time.Time) string {
+	if last := t.unread.Load(); last != nil && now.Sub(last.at) < failedReadLasts {
+		return last.why
+	}
+	return ""
+}
+
+// noteFailedRead remembers why a reader has to wait. Clients try again silently, so the node tells the operator. It logs only the first failure of
+// a series.
+func (rs *Replicas) noteFailedRead(why string) {
+	now := time.Now()
+	if last := rs.Tiering.unread.Swap(&failedRead{why, now}); last == nil || now.Sub(last.at) >= failedReadLasts {
+		rs.Log.Warn("readers of old records wait, because the node cannot read the object store", zap.String("error", why))
+	}
+}
+
+// Measure returns what metrics say, except for Stored.
+func (t *Tiering) Measure() telemetry.Tiering {
+	m := telemetry.Tiering{Moved: t.Moved.Load(), MoveFailures: t.Failures.Load(), Stuck: t.Problem.Load() != nil}
+	if t.cache != nil {
+		m.Reads, m.ReadBytes, m.ReadFailures = t.cache.Reads()
+	}
+	return m
+}
+
+func (rs *Replicas) OpenTiering() error {
+	address := rs.Config().TieringStore
+	if address == "" {
+		return nil
+	}
+	store, err := objects.Open(address)
+	if err != nil {
+		return err
+	}
+	rs.Tiering.Store, rs.Tiering.cache = store, tier.NewCache(rs.Ctx, store)
+	return nil
+}
+
+// MayTier refuses a stream whose records shall move while this node has no store.
+func (rs *Replicas) MayTier(stream string, t *cluster.Tiering) error {
+	if !t.Moves() || rs.Tiering.Store != nil {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object store in their setting tiering.store first", stream)}
+}
+
+// tierPrefix begins the names of all objects of a partition. The number of a group is never used again, but that of a stream is if the stream is
+// restored from a backup.
+func (rs *Replicas) tierPrefix(stream, group uint64) string {
+	return fmt.Sprintf("%s/%d/%d/", rs.Identity.ClusterHex, stream, group)
+}
+
+// NoteTiering says for an operator why old records stay on the disks; "" if nothing is wrong.
+func (rs *Replicas) NoteTiering() string {
+	if why := rs.Tiering.Problem.Load(); why != nil {
+		return "old records stay on the disks, because they cannot be moved to the object store: " + *why
+	}
+	return ""
+}
+
+// removeTiers removes all objects of a stream that is purged.
+func (rs *Replicas) removeTiers(st *cluster.Stream) error {
+	if st.Tiering == nil {
+		return nil
+	}
+	if rs.Tiering.Store == nil {
+		return tier.ErrNoStore
+	}
+	for i := range st.Partitions {
+		for o, err := range rs.Tiering.Store.List(rs.Ctx, rs.tierPrefix(st.ID, st.Partitions[i].Group), "") {
+			if err == nil {
+				err = rs.Tiering.Store.Delete(rs.Ctx, o.Name)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ListedBytes returns the size of the objects of each partition of a stream; nil if the store does not tell.
+func (rs *Replicas) ListedBytes(ctx context.Context, st *cluster.Stream) []uint64 {
+	if rs.Tiering.Store == nil {
+		return nil
+	}
+	sizes := make([]uint64, len(st.Partitions))
+	for i := range st.Partitions {
+		for o, err := range rs.Tiering.Store.List(ctx, rs.tierPrefix(st.ID, st.Partitions[i].Group), "") {
+			if err != nil {
+				return nil
+			}
+			sizes[i] += uint64(o.Size)
+		}
+	}
+	return sizes
+}
+
+// FindTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the object store.
+func (p *Partition) FindTime(ms uint64) (storage.Offset, error) {
+	at, ok, err := p.Tier.FindTime(int64(min(ms, 1<<62)))
+	if ok || err != nil {
+		return at, err
+	}
+	return p.Raft.Log().FindTime(int64(min(ms, 1<<62)))
+}
+
+// Tiered reports whether records of the partition may be in the object store, now or soon. The partition can know it before the catalog of this
+// node does.
+func (p *Partition) Tiered() bool { return p.Stream().Tiering != nil || p.Tier.State().Count > 0 }
+
+// tierError is the error of a client whose records are in the object store and cannot be read there; nil if err has another reason.
+func (rs *Replicas) tierError(where string, err error) *wire.Error {
+	damage, damaged := errors.AsType[*tier.DamageError](err)
+	switch {
+	case damaged:
+		rs.Metrics.DamagedForReader()
+		rs.Log.Error("a reader met damaged records in the object store", zap.Error(err))
+		return &wire.Error{Code: wire.CodeDataLoss, Value: uint64(damage.Chunk.End), Message: where + ": " + damage.Error()}
+	case errors.Is(err, tier.ErrNoStore), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
+		if !errors.Is(err, context.Canceled) {
+			rs.noteFailedRead(where + ": " + err.Error())
+		}
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: where + ": " + err.Error()}
+	}
+	return nil
+}
+
+// ErrNoErasure refuses to erase single records of a stream whose records may be in the object store.
+func ErrNoErasure(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to an object store, where single records cannot be erased: "+
+		"lower its limits to delete the oldest records, or copy what shall stay to another stream and purge this one", st.Name)}
+}
+
+// errNoExpiry refuses records with a time to live for the same reason.
+func errNoExpiry(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to an object store, so single records cannot expire: "+
+		"publish without a time to live, and limit the age of all records with --max-age", st.Name)}
+}

@@ -1,0 +1,130 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Nodes with the same setting tiering.store may still have different stores, for example if a shared file system is not mounted. So the
+// records of a chunk stay on the disks until the replicas have seen its object themselves:
+//
+//   - The leader commits a chunk only if a majority sees the object, and no replica says that it does not (SeenByReplicas).
+//   - Each replica looks again before it drops its copy (Release). That also covers a replica that was away.
+
+// seeTime bounds how long a node looks for one object.
+const seeTime = 10 * time.Second
+
+// seeRequest asks a node whether its store has the object of a chunk. The answer says why not, or is empty.
+type seeRequest struct {
+	Stream uint64     `json:"stream"`
+	Group  uint64     `json:"group"`
+	Chunk  tier.Chunk `json:"chunk"`
+}
+
+// see returns nil if the store of this node has the object.
+func (rs *Replicas) see(ctx context.Context, r seeRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, seeTime)
+	defer cancel()
+	err := tier.See(ctx, rs.Tiering.Store, rs.tierPrefix(r.Stream, r.Group)+r.Chunk.Object(), r.Chunk.Bytes)
+	if errors.Is(err, objects.ErrNotFound) { // without the name, which changes with each attempt: the node logs each new text
+		return fmt.Errorf("%s lacks the object with the records from offset %d on", rs.Tiering.Store, r.Chunk.First)
+	}
+	return err
+}
+
+// answerSees answers AskSees.
+func (rs *Replicas) answerSees(ctx context.Context, r seeRequest) (why string, _ error) {
+	if err := rs.see(ctx, r); err != nil {
+		return err.Error(), nil
+	}
+	return "", nil
+}
+
+// answerChunks answers AskChunks.
+func (rs *Replicas) answerChunks(_ context.Context, group uint64) ([]tier.Chunk, error) {
+	p := rs.Partitions.Group(group)
+	if p == nil {
+		return nil, &raft.NotLeaderError{Group: group}
+	}
+	return p.Tier.State().Chunks, nil
+}
+
+// errUnseen is the error for a node that does not find an object.
+func errUnseen(node uint64, why string) error {
+	return fmt.Errorf("node %d does not see an object that the leader has stored, so check that all nodes share the store of tiering.store: %s", node, why)
+}
+
+// SeenByReplicas returns nil if the leader may commit a chunk whose object it has stored and read back.
+func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chunk) error {
+	ctx, cancel := context.WithTimeout(ctx, seeTime+peer.StatusTime)
+	defer cancel()
+
+	voters, seen := 0, 0
+	said := make(map[raft.ServerID]peer.Response[string])
+	for r := range peer.AskAll[string](ctx, rs.peers, rs.otherMembers(p), peer.AskSees, seeRequest{p.Stream().ID, p.Group, c}) {
+		said[r.From] = r
+	}
+	for _, m := range p.Raft.Group().Members() {
+		switch r, asked := said[m.Server]; {
+		case r.Reply != "":
+			return errUnseen(rs.NodeOf(m.Server), r.Reply)
+		case errors.Is(r.Err, raft.ErrRefused):
+			return fmt.Errorf("the version of Tidewire on node %d cannot check that it sees the store: upgrade that node", rs.NodeOf(m.Server))
+		case m.Voter:
+			if voters++; m.Server == rs.Self || asked && r.Err == nil {
+				seen++
+			}
+		}
+	}
+	if 2*seen <= voters {
+		return fmt.Errorf("only %d of %d replicas say that they see the store: are the other nodes running?", seen, voters)
+	}
+	return nil
+}
+
+// Release implements raft.Releaser. It must not use the field raft, which is not set while the partition starts.
+func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leader raft.ServerID) error {
+	p, rs := (*Partition)(r), r.Erasures.replicas
+	chunks := p.Tier.State().Chunks
+	if leader != "" && rs.Clustered {
+		asking, cancel := context.WithTimeout(ctx, peer.StatusTime)
+		defer cancel()
+		var known []tier.Chunk
+		switch err := rs.peers.Ask(asking, leader, peer.AskChunks, p.Group, &known); {
+		case err == nil:
+			chunks = known
+		case !errors.Is(err, raft.ErrRefused): // a leader of an older version does not tell
+			return err
+		}
+	}
+	for _, c := range chunks {
+		if c.End <= from || c.First >= to {
+			continue
+		}
+		if err := rs.see(ctx, seeRequest{p.Stream().ID, p.Group, c}); err != nil {
+			if ctx.Err() == nil {
+				why := fmt.Sprintf("stream %s partition %d: %v", p.Stream().Name, p.Number, errUnseen(rs.Identity.Node, err.Error()))
+				rs.Tiering.unseen.Store(&failedRead{why, time.Now()})
+			}
+			return err
+		}
+		rs.Tiering.unseen.Store(nil)
+	}
+	return nil
+}
+
+// WhyUnseen returns why a replica of this node keeps records that have moved to the store; nil if none does.
+func (t *Tiering) WhyUnseen(now time.Time) error {
+	if last := t.unseen.Load(); last != nil && now.Sub(last.at) < failedReadLasts {
+		return errors.New(last.why)
+	}
+	return nil
+}

@@ -1,0 +1,57 @@
+package replica
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// followerPatience is how long a leader waits for slow followers before it removes records. After that, they fetch the rest by offset.
+const followerPatience = 10 * time.Second
+
+// SweepPartition removes records from one replica. They may still be in recycled files. done notes that they are gone there, too. It returns
+// nil if there is nothing to do, or if the caller has to try again.
+func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
+	e := &p.Erasures
+	filled := p.Raft.Restored() + e.repaired.Load()
+	left := e.begin(filled)
+	if len(left) == 0 {
+		return nil
+	}
+	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, func(a, b erase.Erasure) bool { return a.ID == b.ID }) {
+		e.sweeping, e.began = left, time.Now()
+		next := erase.NewSweep(erase.Config{Partition: p.Raft, Latest: p.Latest, Erasures: left, Room: rs.roomToSweep, Pause: rs.HalfTime()})
+		e.mu.Lock()
+		e.sweep = next
+		e.mu.Unlock()
+	}
+	settled, err := p.Raft.SettleBelow(e.sweep.Below(), time.Since(e.began) < followerPatience)
+	if err == nil && settled {
+		err = e.sweep.Run()
+	}
+	switch {
+	case errors.Is(err, storage.ErrClosed) || errors.Is(err, storage.ErrNotFound) || rs.Ctx.Err() != nil: // retention, or another pass, has changed the segments
+		return nil
+	case err != nil:
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
+			rs.FoundDamage(p, damage)
+		}
+		rs.Log.Warn("records could not be erased; the node will try again", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		e.Wait(err.Error())
+		return nil
+	case !settled || p.Raft.Log().Leaving() > 0:
+		e.Wait("")
+		return nil
+	}
+	return func() { e.swept(left, filled) }
+}
+
+// roomToSweep reports whether a segment may be written again. That needs space for a moment, and then frees some.
+func (rs *Replicas) roomToSweep(bytes int64) bool {
+	return !rs.disk.Space.Full.Load() || rs.disk.Space.Free.Load() > 4*bytes
+}

@@ -1,0 +1,118 @@
+package replica
+
+import (
+	"context"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// StreamChanged is called by the catalog's state machine. It must not block. When the node starts, the state machine also calls it for
+// changes that it applies again; then there is nothing to do yet. A node that is closing stops everything anyway, and ignores the call.
+// What it has not purged, it purges after the next start.
+func (rs *Replicas) StreamChanged(st *cluster.Stream, gone bool) {
+	select {
+	case <-rs.CatalogOpen:
+	default:
+		return
+	}
+	all := rs.Partitions.All()
+	if st.Deleted == 0 {
+		rs.Requests.Go(func() {
+			if len(all) > 0 {
+				rs.StreamUpdated(st)
+			}
+			if rs.Clustered && !rs.Serves(st) { // another node may have made it
+				rs.StartHere(st)
+			}
+			if !rs.ReadsAll(st) {
+				rs.Hooks.Listener.Incomplete(st)
+			}
+			rs.Hooks.Listener.Changed(st)
+		})
+		return
+	}
+	for i := range st.Partitions {
+		if p := all[Key{st.ID, uint32(i)}]; p != nil {
+			p.Gone.Store(true) // at once, so that no batch is taken after the answer to STREAM_DELETE
+		}
+	}
+	rs.Requests.Go(func() { rs.stopStream(st, gone) })
+}
+
+// update has the partition serve st, unless the partition already serves a later change of the stream. It returns what the partition served
+// before.
+func (p *Partition) update(st *cluster.Stream) *cluster.Stream {
+	for {
+		old := p.meta.Load()
+		if old.Revision >= st.Revision || p.meta.CompareAndSwap(old, st) {
+			return old
+		}
+	}
+}
+
+// Announce tells subscriptions that begin from now on what the stream is about to become.
+func (p *Partition) Announce(st *cluster.Stream) {
+	for {
+		old := p.Upcoming.Load()
+		if old != nil && old.Revision >= st.Revision || p.Upcoming.CompareAndSwap(old, st) {
+			return
+		}
+	}
+}
+
+// StreamUpdated takes over a change of a stream, in three steps. First, cursors that read without a filter get one if they may not see the
+// new subjects. Then publishers may use the change. Then subscriptions that match the stream for the first time follow it.
+func (rs *Replicas) StreamUpdated(st *cluster.Stream) {
+	var parts []*Partition
+	all := rs.Partitions.All()
+	for i := range st.Partitions {
+		if p := all[Key{st.ID, uint32(i)}]; p != nil && !p.Gone.Load() && p.Stream().Revision < st.Revision {
+			parts = append(parts, p)
+		}
+	}
+	if len(parts) == 0 {
+		return
+	}
+	for _, p := range parts {
+		p.Announce(st) // before narrow, so that a subscription that begins after narrow has its filter
+	}
+	rs.Hooks.Listener.Narrow(parts, st)
+	had := len(st.Partitions)
+	for i, p := range parts {
+		if old := p.update(st); i == 0 { // so that only one of several calls sees that there are more now
+			had = len(old.Partitions)
+		}
+		if p.Latest != nil {
+			p.Latest.Keep(func() int { return int(p.Stream().KeepLatest) })
+		}
+	}
+	rs.Hooks.Listener.Updated(parts)
+	rs.Hooks.OnChange()
+	if had < len(st.Partitions) {
+		rs.Requests.Go(func() { rs.grown(st, had) })
+	}
+}
+
+// answerUpdate answers AskUpdate.
+func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothing, error) {
+	if err := rs.Catalog.Confirm(ctx); err != nil {
+		return peer.Nothing{}, err
+	}
+	if st := rs.Catalog.State().Streams[stream]; st != nil {
+		rs.StreamUpdated(st)
+	}
+	return peer.Nothing{}, nil
+}
+
+// grown tells the clients that publish to a stream that it has more partitions than before. First it waits until these take publishes, so that no
+// client has to.
+func (rs *Replicas) grown(st *cluster.Stream, before int) {
+	if !rs.Serves(st) {
+		rs.StartHere(st)
+	}
+	looked := rs.AwaitLeaders(rs.Ctx, st, before)
+	if st = rs.Catalog.State().Streams[st.ID]; st != nil && st.Deleted == 0 {
+		rs.Hooks.Listener.Grown(st, looked)
+	}
+}

@@ -1,0 +1,185 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Holds reports whether this node has a replica of the partition.
+func (rs *Replicas) Holds(p *cluster.Partition) bool {
+	return slices.Contains(p.Nodes, rs.Identity.Node)
+}
+
+// HoldsAny reports whether this node has a replica of any partition of the stream.
+func (rs *Replicas) HoldsAny(st *cluster.Stream) bool {
+	return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return rs.Holds(&p) })
+}
+
+// HasData reports whether this node may have data of any partition of the stream, also of replicas that have moved to other nodes.
+func (rs *Replicas) HasData(st *cluster.Stream) bool {
+	return rs.HoldsAny(st) || slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return rs.Leaves(&p) })
+}
+
+// replicaElsewhere returns a server that has a replica of a partition, if clients cannot read it here. It is the preferred leader, which knows
+// the present one.
+func (rs *Replicas) replicaElsewhere(p *cluster.Partition) raft.ServerID {
+	state := rs.Catalog.State()
+	for _, id := range rs.readNodes(p, nil) {
+		if m := state.Nodes[id]; m != nil && id != rs.Identity.Node {
+			return m.Server()
+		}
+	}
+	return ""
+}
+
+// Describe is what the node tells clients about a stream. looked is the result of LookAt, or nil.
+func (rs *Replicas) Describe(st *cluster.Stream, looked map[uint64]State) wire.StreamInfo {
+	info := wire.StreamInfo{ID: st.ID, Name: st.Name, MapVersion: st.MapVersion, Created: uint64(st.Created),
+		Replicas: st.Replicas, Retention: st.Retention, Subjects: st.Subjects}
+	if st.Deleted != 0 {
+		info.Bits |= wire.StreamDeleted
+	}
+	all := rs.Partitions.All()
+	info.Partitions = make([]wire.PartitionInfo, 0, len(st.Partitions))
+	for i := range st.Partitions {
+		at, p := &st.Partitions[i], all[Key{st.ID, uint32(i)}]
+		pi := wire.PartitionInfo{Replicas: wire.NodeListOf(rs.readNodes(at, p)...)}
+		s, asked := looked[at.Group]
+		if p != nil && !asked && (!p.Joining.Load() || p.Raft.IsLeader()) {
+			s, asked = p.State(), true
+		}
+		switch {
+		case asked:
+			pi.Leader, pi.Epoch, pi.Start, pi.HighWatermark, pi.Bytes = rs.NodeOf(s.Leader), s.Term, s.Start, s.High, s.Bytes
+		case !rs.reads(at, p):
+			pi.Leader = rs.NodeOf(rs.replicaElsewhere(at)) // if that node does not lead, it knows the leader
+		}
+		info.Partitions = append(info.Partitions, pi)
+	}
+	return info
+}
+
+// LookAt asks other nodes about the partitions of streams that this node does not hold. With confirm, the replicas, also those of this
+// node, first apply all that was acknowledged before the call. If the leader of one does not confirm that within ConfirmTime, the result
+// has no leader for it. A partition is left out if no node answers for it.
+func (rs *Replicas) LookAt(ctx context.Context, streams []*cluster.Stream, confirm bool) map[uint64]State {
+	return rs.lookFrom(ctx, streams, 0, confirm)
+}
+
+// lookFrom is LookAt for the partitions of each stream from number first on.
+func (rs *Replicas) lookFrom(ctx context.Context, streams []*cluster.Stream, first int, confirm bool) map[uint64]State {
+	if !rs.Clustered {
+		return nil
+	}
+	all := rs.Partitions.All()
+	groups := make(map[raft.ServerID][]uint64)
+	for _, st := range streams {
+		for i := first; i < len(st.Partitions); i++ {
+			at := &st.Partitions[i]
+			if p := all[Key{st.ID, uint32(i)}]; p != nil && !p.Joining.Load() {
+				if confirm {
+					groups[rs.Self] = append(groups[rs.Self], at.Group)
+				}
+			} else if !rs.reads(at, p) {
+				server := rs.reachable(at)
+				groups[server] = append(groups[server], at.Group)
+			}
+		}
+	}
+	found := make(map[uint64]State)
+	for r := range peer.AskEach(ctx, rs.peers, slices.Collect(maps.Keys(groups)), func(ctx context.Context, to raft.ServerID) (states []State, err error) {
+		request := replicasRequest{Groups: groups[to], Confirm: confirm}
+		if to == rs.Self { // without JSON: clients ask often
+			return rs.answerReplicas(ctx, request)
+		}
+		err = rs.peers.Ask(ctx, to, peer.AskReplicas, request, &states)
+		return states, err
+	}) {
+		for _, s := range r.Reply {
+			found[s.Group] = s
+		}
+	}
+	return found
+}
+
+// AtLeader asks the leader of a partition a question. The leader may be this node.
+func (rs *Replicas) AtLeader(ctx context.Context, st *cluster.Stream, number uint32, q peer.Question, request, reply any) error {
+	_, err := rs.FindLed(st.ID, number)
+	to := rs.Self
+	if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok {
+		one := *st
+		one.Partitions = st.Partitions[:min(int(number)+1, len(st.Partitions))]
+		to = elsewhere.Leader
+		if p := rs.Partitions.Group(elsewhere.Group); p == nil || to == "" { // another replica knows the leader
+			to = rs.lookFrom(ctx, []*cluster.Stream{&one}, int(number), true)[elsewhere.Group].Leader
+		}
+		if to == "" {
+			return err
+		}
+	} else if err != nil {
+		return err
+	}
+	return rs.peers.Ask(ctx, to, q, request, reply)
+}
+
+// reachable returns a server with a replica of a partition that this node does not hold. It prefers one to which this node has a
+// connection.
+func (rs *Replicas) reachable(p *cluster.Partition) raft.ServerID {
+	state := rs.Catalog.State()
+	for _, l := range rs.peers.Links() {
+		for _, id := range rs.readNodes(p, nil) {
+			if m := state.Nodes[id]; m != nil && m.Server() == l.To && l.Up {
+				return l.To
+			}
+		}
+	}
+	return rs.replicaElsewhere(p)
+}
+
+// otherMembers returns the other servers in the group of a partition.
+func (rs *Replicas) otherMembers(p *Partition) (servers []raft.ServerID) {
+	for _, m := range p.Raft.Group().Members() {
+		if m.Server != rs.Self {
+			servers = append(servers, m.Server)
+		}
+	}
+	return servers
+}
+
+// Leaves reports whether the partition has moved to other nodes, and this one must still remove its data.
+func (rs *Replicas) Leaves(at *cluster.Partition) bool {
+	return slices.Contains(at.Leaving, rs.Identity.Node)
+}
+
+// reads reports whether clients read the partition here. p is this node's replica, or nil if it is not open.
+func (rs *Replicas) reads(at *cluster.Partition, p *Partition) bool {
+	return rs.Holds(at) && !slices.Contains(at.Joining, rs.Identity.Node) && (p == nil || !p.Joining.Load())
+}
+
+// ReadsAll reports whether clients can read every partition of the stream here.
+func (rs *Replicas) ReadsAll(st *cluster.Stream) bool {
+	all := rs.Partitions.All()
+	for i := range st.Partitions {
+		if !rs.reads(&st.Partitions[i], all[Key{st.ID, uint32(i)}]) {
+			return false
+		}
+	}
+	return true
+}
+
+// readNodes returns the nodes from which clients can read a partition. p is this node's replica, or nil.
+func (rs *Replicas) readNodes(at *cluster.Partition, p *Partition) []uint64 {
+	if len(at.Joining) == 0 && (p == nil || !p.Joining.Load()) {
+		return at.Nodes
+	}
+	return slices.DeleteFunc(slices.Clone(at.Nodes), func(id uint64) bool {
+		return slices.Contains(at.Joining, id) || id == rs.Identity.Node && !rs.reads(at, p)
+	})
+}

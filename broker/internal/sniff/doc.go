@@ -1,0 +1,2 @@
+// Package sniff recognises the protocol of a connection by its first bytes.
+package sniff

@@ -1,0 +1,78 @@
+package sniff
+
+import (
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Protocol is the protocol of a connection.
+type Protocol uint8
+
+const (
+	Undecided Protocol = iota // more bytes are needed
+	Foreign                   // none that this port serves
+	Wire                      // Tidewire's own
+	HTTP1                     // metrics and health
+	HTTP2                     // with prior knowledge: gRPC
+)
+
+// Http2Preface opens every HTTP/2 connection that was not negotiated (RFC 9113, 3.4).
+const Http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+
+var http1Methods = []string{"GET ", "HEAD ", "POST ", "PUT ", "DELETE ", "OPTIONS ", "PATCH ", "TRACE ", "CONNECT "}
+
+// Of recognises the protocol by the first bytes of a connection. More bytes never change a decision.
+func Of(b []byte) Protocol {
+	begins := func(opening string) (whole, possible bool) {
+		n := min(len(b), len(opening))
+		possible = string(b[:n]) == opening[:n]
+		return possible && n == len(opening), possible
+	}
+	undecided := false
+	for _, known := range []struct {
+		opening string
+		Protocol
+	}{{wire.Magic, Wire}, {Http2Preface, HTTP2}} {
+		whole, possible := begins(known.opening)
+		if whole {
+			return known.Protocol
+		}
+		undecided = undecided || possible
+	}
+	for _, method := range http1Methods {
+		whole, possible := begins(method)
+		if whole {
+			return HTTP1
+		}
+		undecided = undecided || possible
+	}
+	if undecided {
+		return Undecided
+	}
+	return Foreign
+}
+
+// Printable is the beginning of the first line that a foreign client sent, for the log.
+func Printable(b []byte) string {
+	line, _, _ := strings.Cut(string(b[:min(len(b), 32)]), "\n")
+	return string(slices.DeleteFunc([]rune(line), func(r rune) bool { return r < ' ' || r > '~' }))
+}
+
+// Read reads the first bytes of a connection, until they decide about its protocol.
+func Read(c net.Conn) (said Protocol, first []byte, err error) {
+	b := make([]byte, len(Http2Preface)) // enough for any decision
+	have := 0
+	for {
+		n, err := c.Read(b[have:])
+		have += n
+		if said := Of(b[:have]); have > 0 && said != Undecided {
+			return said, b[:have], nil
+		}
+		if err != nil {
+			return Foreign, b[:have], err
+		}
+	}
+}

@@ -1,0 +1,2 @@
+// Package sys asks the operating system: limits of files and memory, sockets, locks and priorities.
+package sys

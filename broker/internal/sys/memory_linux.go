@@ -1,0 +1,15 @@
+package sys
+
+import (
+	"math"
+
+	"golang.org/x/sys/unix"
+)
+
+func machineMemory() int64 {
+	var info unix.Sysinfo_t
+	if err := unix.Sysinfo(&info); err != nil {
+		return math.MaxInt64
+	}
+	return int64(info.Totalram) * int64(info.Unit)
+}

@@ -1,0 +1,11 @@
+package sys
+
+import (
+	"golang.org/x/sys/unix"
+)
+
+// ReadOnly reports whether the file system that holds path is mounted read-only.
+func ReadOnly(path string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(path, &st) == nil && st.Flags&unix.ST_RDONLY != 0
+}

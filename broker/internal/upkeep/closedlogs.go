@@ -1,0 +1,76 @@
+package upkeep
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// closedLogs removes erased records from logs that are not open, which storage.Pool.Erase does not reach. Any log can have a segment in a
+// recycled file, with records of another stream after its end. Only SweepErasures uses it.
+type closedLogs struct {
+	clean map[uint64]int64 // the deleted streams that have no such bytes, by id: when they were deleted
+}
+
+// erase returns nil if no closed log of this node has bytes of other logs.
+func (c *closedLogs) erase(kp *Keeper) error {
+	state := kp.Catalog.State()
+	if c.clean == nil {
+		c.clean = make(map[uint64]int64)
+	}
+	maps.DeleteFunc(c.clean, func(id uint64, deleted int64) bool {
+		return state.Streams[id] == nil || state.Streams[id].Deleted != deleted
+	})
+	for _, streams := range []map[uint64]*cluster.Stream{state.Streams, state.Purged} {
+		for id, st := range streams {
+			if _, clean := c.clean[id]; clean || !kp.replicas.HasData(st) {
+				continue
+			}
+			if err := kp.eraseClosed(st, state.Purged[id] != nil); err != nil {
+				return fmt.Errorf("the files of stream %s (number %d) may hold erased bytes: %w", st.Name, id, err)
+			}
+			if st.Deleted != 0 {
+				c.clean[id] = st.Deleted
+			}
+		}
+	}
+	return nil
+}
+
+// eraseClosed looks after the replicas of a stream that is deleted, and those that have moved away.
+func (kp *Keeper) eraseClosed(st *cluster.Stream, purged bool) error {
+	for i := range st.Partitions {
+		at := &st.Partitions[i]
+		if st.Deleted == 0 && !purged && !kp.replicas.Leaves(at) {
+			continue
+		}
+		if err := kp.eraseClosedLog(st.ID, at.Group, purged || kp.replicas.Leaves(at)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eraseClosedLog looks after one replica. If that goes anyway, the erasure waits until it is gone.
+func (kp *Keeper) eraseClosedLog(stream, group uint64, goes bool) error {
+	unlock, err := kp.replicas.Partitions.Lock(kp.Ctx, stream)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	switch dir := disk.PartitionDir(group); {
+	case !kp.disk.Data.Exists(dir):
+		return nil
+	case goes || kp.replicas.Partitions.Group(group) != nil:
+		return fmt.Errorf("the node has yet to close or remove %s", dir)
+	default:
+		err := storage.EraseClosed(storage.Config{FS: kp.disk.Data.Fs, Dir: dir, Cluster: kp.Identity.Cluster, Partition: group, SegmentBytes: kp.Config().SegmentBytes})
+		if err != nil {
+			return fmt.Errorf("%w: purge or undelete that stream", err)
+		}
+		return nil
+	}
+}

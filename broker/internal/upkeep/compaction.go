@@ -1,0 +1,68 @@
+package upkeep
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// passInterval is how often the node looks for records that are no longer among the newest of their key.
+const passInterval = 5 * time.Second
+
+// KeepLatest removes older records from streams that keep only the newest of each key, and expired records from all streams, until the node stops.
+func (kp *Keeper) KeepLatest() {
+	sys.LowerPriority()
+	for range kp.Every(passInterval) {
+		for _, p := range kp.replicas.Partitions.All() {
+			if now := kp.disk.Trusted.Load(); now != nil && kp.Ctx.Err() == nil {
+				kp.replicas.ExpireRecords(p, *now)
+			}
+			if p.Latest != nil && kp.Ctx.Err() == nil {
+				kp.PassOver(p)
+			}
+		}
+	}
+}
+
+// PassOver looks at one partition.
+func (kp *Keeper) PassOver(p *replica.Partition) {
+	if !kp.disk.MayDelete() || kp.disk.Space.Full.Load() {
+		return
+	}
+	var done latest.Result
+	err := kp.settleBeyondLimits(p)
+	if err == nil {
+		done, err = p.Latest.Pass()
+	}
+	log := kp.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+	if done.Segments > 0 {
+		log.Debug("removed records that are not among the newest of their key", zap.Uint64("records", done.Removed), zap.Int64("bytes", done.Bytes))
+	}
+	if err != nil && kp.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
+		log.Warn("records that are not among the newest of their key could not be removed", zap.Error(err))
+	}
+}
+
+// leastSettled is how many bytes of new records are worth sealing a segment for.
+const leastSettled = 1 << 20
+
+// settleBeyondLimits applies the limits by size and number to a stream that keeps the newest records of each key. A pass leaves the last
+// segments alone, which may have hundreds of MiB. If these exceed a limit, the next pass removes the replaced records from them too.
+func (kp *Keeper) settleBeyondLimits(p *replica.Partition) error {
+	limit, b := p.Stream().Retention, p.Raft.Log().Bounds()
+	for _, s := range p.Raft.Log().Settled() {
+		b.Bytes -= s.Bytes
+	}
+	beyond := limit.MaxBytes > 0 && uint64(b.Bytes) > limit.MaxBytes || limit.MaxRecords > 0 && uint64(b.End-b.Settled) > limit.MaxRecords
+	if !beyond || b.Bytes < min(leastSettled, kp.Config().SegmentBytes) {
+		return nil
+	}
+	_, err := p.Raft.SettleBelow(p.Raft.HighWatermark(), true) // if it has to wait, the next pass tries again
+	return err
+}

@@ -1,0 +1,196 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// eraseRequest asks a node about the partitions of a stream that it leads.
+type eraseRequest struct {
+	Stream uint64       `json:"stream"`
+	Begin  *admin.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
+}
+
+// eraseAnswer is what a node says about the partitions that it leads.
+type eraseAnswer struct {
+	Led      []uint32        `json:"led"`
+	Erasures []admin.Erasure `json:"erasures,omitempty"`
+	Refused  *wire.Error     `json:"refused,omitempty"` // why the node did not do all; nil: it did
+}
+
+// eraseHere answers for the partitions that this node leads.
+func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
+	var parts []*replica.Partition
+	for key, p := range kp.replicas.Partitions.All() {
+		if key.Stream == r.Stream && !p.Gone.Load() && p.Raft.IsLeader() && (r.Begin == nil || r.Begin.Partition == nil || *r.Begin.Partition == p.Number) {
+			parts = append(parts, p)
+		}
+	}
+	if r.Begin == nil {
+		found := make([][]admin.Erasure, len(parts))
+		var asked sync.WaitGroup
+		for i, p := range parts {
+			a.Led = append(a.Led, p.Number)
+			asked.Go(func() { found[i] = kp.unfinished(ctx, p) })
+		}
+		asked.Wait()
+		a.Erasures = slices.Concat(found...)
+		return a, nil
+	}
+	for _, p := range parts {
+		one, err := kp.EraseIn(ctx, p, r.Begin, countTime/time.Duration(len(parts)))
+		if err != nil {
+			return a, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
+		}
+		a.Led = append(a.Led, p.Number)
+		a.Erasures = append(a.Erasures, one)
+	}
+	return a, nil
+}
+
+// EraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
+func (kp *Keeper) EraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
+	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: uint64(p.Raft.HighWatermark())}
+	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
+		return out, replica.ErrNoErasure(st)
+	}
+	if r.Before != nil {
+		if out.Below, err = p.Resolve(*r.Before); err != nil {
+			return out, err
+		}
+	}
+	switch {
+	case r.Count:
+		return out, countErased(p, ctx, r, count, &out)
+	case r.Check:
+		return out, nil
+	}
+	if err := kp.AllRead(cluster.FormatErasures); err != nil {
+		return out, err
+	}
+	if len(p.Erasures.All()) >= erase.MaxErasures {
+		return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
+			Message: fmt.Sprintf("%d erasures of the partition are not finished: wait for them, or erase more records at a time with a wider filter", erase.MaxErasures)}
+	}
+	if r.Subject == "" && len(r.Key) == 0 {
+		// Nobody can read the records from now on. The erasure then removes what is left of them on the disks.
+		if err := p.Raft.DeleteBelow(storage.Offset(out.Below)); err != nil {
+			return out, err
+		}
+	}
+	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
+	e.Began = kp.Config().Clock().UnixMilli()
+	return out, p.Raft.Control(erase.Begin(&e))
+}
+
+// countTime is for how long a node counts records, at most.
+const countTime = 4 * time.Second
+
+// countErased counts the records that an erasure would remove.
+func countErased(p *replica.Partition, ctx context.Context, r *admin.Erase, most time.Duration, out *admin.Erasure) error {
+	start, high, below := p.Raft.LogStart(), p.Raft.HighWatermark(), storage.Offset(out.Below)
+	match := erase.NewMatcher([]erase.Erasure{erase.New(r.ID, r.Subject, r.Key, below)})
+	reader := p.Raft.Reader(start)
+	defer reader.Close()
+	for began := time.Now(); reader.Position() < below && time.Since(began) < most && ctx.Err() == nil; {
+		entries, err := reader.Next(below, replica.ChunkBytes)
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > reader.Position() {
+			reader.Seek(damage.End)
+			continue
+		}
+		if errors.Is(err, storage.ErrOutOfRange) { // retention was faster
+			reader.Seek(max(reader.Position()+1, p.Raft.LogStart()))
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			err := raft.Records(e, func(o storage.Offset, rec *wire.Record) {
+				if o >= start && match.Match(o, rec) {
+					out.Records++
+					out.Bytes += uint64(len(rec.Subject) + len(rec.Key) + len(rec.Value))
+				}
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	out.Complete = reader.Position() >= below
+	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // the offsets tell about how many there are
+		out.Records, out.Complete = uint64(below-start), true
+		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(below-start) / float64(high-start))
+	}
+	return nil
+}
+
+// unfinished returns the erasures of a partition that this node leads, with the replicas that may still have the records.
+func (kp *Keeper) unfinished(ctx context.Context, p *replica.Partition) (out []admin.Erasure) {
+	all := p.Erasures.All()
+	if len(all) == 0 {
+		return nil
+	}
+	replicas := kp.erasuresOfAll(ctx, p)
+	for _, e := range all {
+		one := admin.Erasure{ID: e.ID, Partition: p.Number, Below: uint64(e.Below), Began: e.Began}
+		for server, r := range replicas {
+			switch {
+			case r == nil:
+				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server)})
+			case !slices.Contains(r.Clean, e.ID):
+				one.Replicas = append(one.Replicas, admin.ErasingReplica{Node: kp.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
+			}
+		}
+		slices.SortFunc(one.Replicas, func(a, b admin.ErasingReplica) int { return int(a.Node) - int(b.Node) })
+		out = append(out, one)
+	}
+	return out
+}
+
+// everywhere asks all nodes, each for the partitions that it leads. The error says what went wrong on some; the answers of the others are
+// valid.
+func (kp *Keeper) everywhere(ctx context.Context, request eraseRequest) (all eraseAnswer, err error) {
+	for r := range peer.AskAll[eraseAnswer](ctx, kp.peers, kp.peers.Everyone(kp.Catalog.State()), peer.AskErase, request) {
+		all.Led, all.Erasures = append(all.Led, r.Reply.Led...), append(all.Erasures, r.Reply.Erasures...)
+		if r.Err == nil && r.Reply.Refused != nil {
+			r.Err = r.Reply.Refused
+		}
+		if r.Err != nil && !errors.Is(r.Err, raft.ErrNoPeer) { // a node that is down leads nothing
+			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
+		}
+	}
+	return all, err
+}
+
+// Erase implements admin.Erasures.
+func (kp *Keeper) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+	all, err := kp.everywhere(ctx, eraseRequest{Stream: e.Stream, Begin: &e})
+	return all.Erasures, err
+}
+
+// Erasures implements admin.Erasures.
+func (kp *Keeper) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
+	ctx, cancel := context.WithTimeout(ctx, 2*peer.StatusTime) // a leader waits up to StatusTime for the other replicas
+	defer cancel()
+	all, _ := kp.everywhere(ctx, eraseRequest{Stream: st.ID})
+	for i := range st.Partitions {
+		if !slices.Contains(all.Led, uint32(i)) {
+			unknown = append(unknown, uint32(i))
+		}
+	}
+	return all.Erasures, unknown
+}

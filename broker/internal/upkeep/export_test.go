@@ -1,0 +1,3 @@
+package upkeep
+
+func (kp *Keeper) ClocksAgree() bool { return kp.clocksAgree() }

@@ -1,0 +1,109 @@
+package upkeep
+
+import (
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/nats"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Retain has each partition delete the records that its stream does not keep. now decides about their age only if it is trusted.
+func (kp *Keeper) Retain(now time.Time, trusted bool) {
+	if !kp.disk.MayDelete() {
+		return
+	}
+	if !trusted {
+		now = time.Time{}
+	}
+	for _, p := range kp.replicas.Partitions.All() {
+		kp.retainIn(p, now)
+	}
+}
+
+// retainIn is retain for one partition. If now is zero, only size and number count. The leader decides for all replicas.
+func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
+	if !p.Raft.IsLeader() {
+		return
+	}
+	st := kp.Catalog.State().Streams[p.Stream().ID]                   // p takes over an update a moment later
+	if st == nil || st.Restoring || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
+		return
+	}
+	if keep := retentionOf(st, now); keep != (raft.Retention{}) {
+		kp.retainLocal(p, keep)
+	}
+}
+
+// retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count.
+func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
+	r := st.Retention
+	var keep raft.Retention
+	if (r.MaxBytes > 0 || r.MaxRecords > 0) && !nats.KeepsWhenFull(st) {
+		keep.Bytes, keep.Records = int64(min(r.MaxBytes, 1<<62)), r.MaxRecords
+	}
+	if !now.IsZero() && r.MaxAge > 0 {
+		keep.Since = now.Add(-r.MaxAge)
+	}
+	return keep
+}
+
+func (kp *Keeper) retainLocal(p *replica.Partition, keep raft.Retention) {
+	_, err := p.Raft.RetainWith(keep, consume.Of(p).CountLost)
+	kp.retentionFailed(p, err)
+}
+
+// retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
+func (kp *Keeper) retentionFailed(p *replica.Partition, err error) {
+	if err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
+		kp.Log.Warn("retention failed", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+	}
+}
+
+// retainTiered applies the stream's retention to a partition that this node leads. The oldest records go first, so those in the store.
+func (kp *Keeper) retainTiered(p *replica.Partition, st *cluster.Stream) {
+	if !kp.disk.MayDelete() {
+		return
+	}
+	now := time.Time{}
+	if trusted := kp.disk.Trusted.Load(); trusted != nil {
+		now = *trusted
+	}
+	keep := retentionOf(st, now)
+	state := p.Tier.State()
+	if keep == (raft.Retention{}) {
+		return
+	}
+	local := p.Raft.Log().Bounds()
+	if len(state.Chunks) > 0 && local.Start < state.End {
+		keep.Bytes = 0 // the log still has records that are in the store, and they would count twice
+	}
+	left := state.Bytes() + local.Bytes
+	to, kept := storage.Offset(0), len(state.Chunks)
+	for _, c := range state.Chunks {
+		left -= c.Bytes
+		records := uint64(p.Raft.HighWatermark() - c.End)
+		if !(keep.Bytes > 0 && left >= keep.Bytes || keep.Records > 0 && records >= keep.Records || !keep.Since.IsZero() && c.Time < keep.Since.UnixMilli()) {
+			break
+		}
+		to = c.End
+		kept--
+	}
+	if to > 0 {
+		consume.Of(p).CountLost(state.Chunks[0].First, to)
+		if err := p.Raft.Control(tier.Delete(to)); err != nil {
+			kp.retentionFailed(p, err)
+			return
+		}
+	}
+	if kept == 0 && p.Raft.LocalStart() >= state.End {
+		kp.retainLocal(p, keep)
+	}
+}

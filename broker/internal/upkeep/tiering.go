@@ -1,0 +1,152 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// tierTime bounds what the node does with one object, with all its attempts.
+const tierTime = 2 * time.Minute
+
+// KeepTiers moves old records of the partitions that this node leads, until the node stops. It also applies retention to streams with tiering:
+// so nothing else moves the start of a partition while an object is made.
+func (kp *Keeper) KeepTiers() {
+	sys.LowerPriority()
+	for kp.Pause(kp.Config().KeepInterval) {
+		var first error // one problem is enough: mostly all partitions have the same
+		for _, p := range kp.replicas.Partitions.All() {
+			st := kp.Catalog.State().Streams[p.Stream().ID]
+			if st == nil || st.Tiering == nil || st.Restoring || p.Gone.Load() || !p.Raft.IsLeader() {
+				continue
+			}
+			kp.retainTiered(p, st)
+			err := kp.tierPartition(p, st, first == nil)
+			if err == nil || kp.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
+				continue
+			}
+			kp.replicas.Tiering.Failures.Add(1)
+			if first == nil {
+				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
+			}
+		}
+		kp.noteTierProblem(cmp.Or(first, kp.replicas.Tiering.WhyUnseen(time.Now())))
+	}
+}
+
+// noteTierProblem remembers why old records do not move; nil: they do. It logs only what is new.
+func (kp *Keeper) noteTierProblem(err error) {
+	if kp.Ctx.Err() != nil {
+		return
+	}
+	before := kp.replicas.Tiering.Problem.Load()
+	if err == nil {
+		if before != nil {
+			kp.replicas.Tiering.Problem.Store(nil)
+			kp.Log.Info("old records move to the object store again")
+		}
+		return
+	}
+	text := err.Error()
+	if before == nil || *before != text {
+		kp.Log.Warn("old records stay on the disks of the nodes, because they cannot be moved to the object store; the node tries again", zap.Error(err))
+	}
+	kp.replicas.Tiering.Problem.Store(&text)
+}
+
+// tierPartition moves records of a partition that this node leads. With up false the store has just failed, so it is not asked again.
+func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up bool) error {
+	state := p.Tier.State()
+	if state.End > p.Raft.LocalStart() { // the node that led before has not come to this
+		if err := p.Raft.DeleteBelow(state.End); err != nil {
+			return err
+		}
+	}
+	if !up || len(state.Deleted) == 0 && !st.Tiering.Moves() {
+		return nil
+	}
+	if kp.replicas.Tiering.Store == nil {
+		return tier.ErrNoStore
+	}
+	if err := kp.removeDeleted(p, state); err != nil {
+		return err
+	}
+	if !st.Tiering.Moves() || len(p.Erasures.All()) > 0 { // records that are being erased must not get into the store
+		return nil
+	}
+	if p.Erasures.Expire.Load() {
+		return errors.New("it has records with a time to live, which have to stay on the nodes: turn tiering off for this stream, or copy its other records to a new one")
+	}
+	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
+	if st.Tiering.After > 0 {
+		old.Since = kp.Config().Clock().Add(-st.Tiering.Age())
+	}
+	to, err := p.Raft.Exceeds(old)
+	if err != nil {
+		return err
+	}
+	for from := p.Raft.LocalStart(); from < to && kp.Ctx.Err() == nil; from = p.Raft.LocalStart() {
+		if err := kp.moveChunk(p, from, to); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// moveChunk moves records from the log to the store, beginning with the first. See package tier.
+func (kp *Keeper) moveChunk(p *replica.Partition, from, to storage.Offset) error {
+	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
+		return fmt.Errorf("the store has the records below offset %d, and the log begins at %d", s.End, from)
+	}
+	chunk, data, err := tier.Make(p.Raft.Log(), from, to, time.Now())
+	if err != nil {
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
+			kp.replicas.FoundDamage(p, damage)
+		}
+		return err
+	}
+	ctx, cancel := context.WithTimeout(kp.Ctx, tierTime)
+	defer cancel()
+	if err := tier.Store(ctx, kp.replicas.Tiering.Store, p.Tier.Object(&chunk), data); err != nil {
+		return err
+	}
+	if err := kp.replicas.SeenByReplicas(ctx, p, chunk); err != nil {
+		_ = kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
+		return err
+	}
+	if err := p.Raft.Control(tier.Add(chunk)); err != nil {
+		return err // if it was committed nevertheless, the next leader goes on
+	}
+	if added := p.Tier.State().Find(from); added == nil || *added != chunk {
+		_ = kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
+		return fmt.Errorf("offsets %d to %d were moved by another node meanwhile", chunk.First, chunk.End-1)
+	}
+	kp.replicas.Tiering.Moved.Add(uint64(chunk.Bytes))
+	return p.Raft.DeleteBelow(chunk.End)
+}
+
+// removeDeleted removes the objects of chunks that retention has deleted.
+func (kp *Keeper) removeDeleted(p *replica.Partition, state *tier.State) error {
+	if len(state.Deleted) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(kp.Ctx, tierTime)
+	defer cancel()
+	for i := range state.Deleted {
+		if err := kp.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&state.Deleted[i])); err != nil {
+			return err
+		}
+	}
+	return p.Raft.Control(tier.Removed(state.Deleted[len(state.Deleted)-1].End))
+}

@@ -1,6 +1,0 @@
-//go:build !linux
-
-package broker
-
-// machineMemory is not known on this system. Config.MemoryLimit sets the limit.
-func machineMemory() int64 { return 4 << 30 }

@@ -1,0 +1,89 @@
+package layout
+
+import (
+	"bytes"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const brokerParts = module + "/broker/internal/"
+
+// parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
+var parts = []string{"quota", "sys", "sniff", "base", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine",
+	"port", "native", "gateway", "manage", "node", "nodetest"}
+
+func TestOrderOfBroker(t *testing.T) {
+	for _, p := range list(t, "./broker/...") {
+		name, isPart := strings.CutPrefix(p.ImportPath, brokerParts)
+		at := slices.Index(parts, name)
+		if isPart && at < 0 {
+			t.Errorf("%s has no place in the order: add it to parts", p.ImportPath)
+		}
+		for _, imported := range p.Imports {
+			other, ours := strings.CutPrefix(imported, brokerParts)
+			switch {
+			case strings.Contains(imported, "/gnet") && name != "native":
+				t.Errorf("%s imports %s: only native runs event loops", p.ImportPath, imported)
+			case !ours:
+			case other == "nodetest":
+				t.Errorf("%s imports nodetest: only tests may", p.ImportPath)
+			case isPart && slices.Index(parts, other) > at:
+				t.Errorf("%s imports %s, which comes after it: let the later part register a hook instead", name, other)
+			}
+		}
+	}
+}
+
+// The limits keep each part small enough to be read as a whole.
+const (
+	mostLines  = 6000 // of a package, without its tests
+	mostFields = 40   // of a struct
+)
+
+func TestSizesInBroker(t *testing.T) {
+	for _, p := range list(t, "./broker/...") {
+		lines := 0
+		for _, name := range slices.Concat(p.GoFiles, p.IgnoredGoFiles) {
+			if strings.HasSuffix(name, "_test.go") {
+				continue
+			}
+			source, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			lines += bytes.Count(source, []byte("\n"))
+			for typ, fields := range structsOf(t, source) {
+				if fields > mostFields && p.ImportPath+"."+typ != brokerParts+"base.Config" { // its fields are promised
+					t.Errorf("%s.%s has %d fields, more than %d: is there a second concept in it?", p.ImportPath, typ, fields, mostFields)
+				}
+			}
+		}
+		if lines > mostLines && p.ImportPath != module+"/broker/nats" {
+			t.Errorf("%s has %d lines, more than %d: split it", p.ImportPath, lines, mostLines)
+		}
+	}
+}
+
+// structsOf returns the number of fields of each struct type in a file.
+func structsOf(t *testing.T, source []byte) map[string]int {
+	t.Helper()
+	file, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := make(map[string]int)
+	for n := range ast.Preorder(file) {
+		if spec, ok := n.(*ast.TypeSpec); ok {
+			if s, ok := spec.Type.(*ast.StructType); ok {
+				found[spec.Name.Name] = s.Fields.NumFields()
+			}
+		}
+	}
+	return found
+}
