@@ -206,6 +206,11 @@ func (q *call) accountInfo() (any, error) {
 			consumers += len(keptConsumers(st))
 		}
 	}
+	return accountOf(streams, consumers), nil
+}
+
+// accountOf returns the answer to INFO, for an account without limits.
+func accountOf(streams, consumers int) any {
 	type limits struct {
 		MaxMemory     int64 `json:"max_memory"`
 		MaxStorage    int64 `json:"max_storage"`
@@ -225,7 +230,7 @@ func (q *call) accountInfo() (any, error) {
 		Consumers int            `json:"consumers"`
 		Limits    limits         `json:"limits"`
 		API       map[string]int `json:"api"`
-	}{Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}, nil
+	}{Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}
 }
 
 // apiError is how JetStream refuses something. Clients show the description word for word.
@@ -264,3 +269,8 @@ func (q *call) later(bytes int, f func()) {
 
 // requestTime bounds how long a request waits for the cluster.
 const requestTime = 15 * time.Second
+
+// apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
+func (s *Server) apiErrorOf(err error, number int) *apiError {
+	return errorOf(err, number, s.node.WireError)
+}

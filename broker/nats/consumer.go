@@ -47,7 +47,7 @@ type consumer struct {
 	push     push
 	used     time.Time // when somebody last used it
 	progress progress
-	untold   Loss // no client knows of it yet
+	untold   loss // no client knows of it yet
 	over     bool
 	resumed  uint64 // an earlier leader may have delivered the records below this offset
 
@@ -73,7 +73,7 @@ type delivery struct {
 func newConsumer(s *stream, c *consumerConfig, created time.Time) *consumer {
 	k := &consumer{stream: s, name: c.Name, config: c, created: created, pending: make(map[uint64]*delivery), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", s.log.Stream().Name), zap.String("consumer", c.Name))}
-	k.state, k.transit, k.baseBytes = s.server.consumers.Part(), s.server.memory.Transit.Open(), consumerBytes+c.size()
+	k.state, k.transit, k.baseBytes = s.server.consumers.Part(), s.server.memory.Transit.Open(), consumerBytes+configSize(c)
 	k.inbox.wake = make(chan struct{}, 1)
 	return k
 }

@@ -171,7 +171,7 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 		switch {
 		case state != nil:
 			k.progress.id, k.progress.floor = state.ID, state.From
-			k.untold, k.cursor.missed = state.Untold, x.missedSince(state)
+			k.untold, k.cursor.missed = loss(state.Untold), x.missedSince(state.Open, state.To)
 			k.cursor.next = max(state.To, x.first)
 			for _, offset := range state.Open {
 				if id := x.at(offset); id != 0 && k.cursor.want.wants(x, id) {
@@ -408,7 +408,7 @@ func (k *consumer) reconfigure(c *consumerConfig) error {
 	if err := has.changes(c); err != nil {
 		return err
 	}
-	if err := k.state.Take(c.size() - has.size()); err != nil {
+	if err := k.state.Take(configSize(c) - configSize(has)); err != nil {
 		return err
 	}
 	if c.Durable != "" {
@@ -420,7 +420,7 @@ func (k *consumer) reconfigure(c *consumerConfig) error {
 		}
 	}
 	if !k.ask(func() {
-		k.config, k.baseBytes = c, consumerBytes+c.size()
+		k.config, k.baseBytes = c, consumerBytes+configSize(c)
 		k.shown.Store(c)
 		k.stream.mu.Lock()
 		defer k.stream.mu.Unlock()

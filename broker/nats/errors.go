@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
-func (s *Server) apiErrorOf(err error, number int) *apiError {
+// errorOf returns how clients learn of an error. number is for errors that have none of their own. native returns how native clients learn of it.
+func errorOf(err error, number int, native func(error) *wire.Error) *apiError {
 	if own, ok := errors.AsType[*apiError](err); ok {
 		return own
 	}
@@ -22,7 +22,7 @@ func (s *Server) apiErrorOf(err error, number int) *apiError {
 		}
 	}
 	if !ok {
-		we = s.node.WireError(err)
+		we = native(err)
 	}
 	known := map[wire.Code]apiError{
 		wire.CodeUnknownStream:  {404, 10059, "stream not found"},

@@ -46,6 +46,9 @@ type block struct {
 
 const blockSize = 4096
 
+// subjectBytes is about how much memory a subject needs, without its name.
+const subjectBytes = 200
+
 func newIndex(first uint64, per int) *index {
 	return &index{first: first, next: first, per: per, names: make([]subject, 1), byName: make(map[string]uint32), cursors: make(map[*cursor]struct{})}
 }
@@ -360,7 +363,7 @@ type cursor struct {
 	next uint64   // then all from this offset on
 	left uint64
 
-	missed Loss // records that retention has deleted before the cursor came to them
+	missed loss // records that retention has deleted before the cursor came to them
 }
 
 // open begins to count for c.
@@ -388,7 +391,7 @@ func (c *cursor) lost(x *index, offset uint64, id uint32) {
 // miss notes a hidden record that the cursor wanted, unless a newer one has replaced it.
 func (c *cursor) miss(x *index, offset uint64) {
 	if offset < x.deleted {
-		c.missed.add(Loss{offset, offset + 1, 1})
+		c.missed.add(loss{offset, offset + 1, 1})
 	}
 }
 

@@ -8,13 +8,17 @@ import (
 // Loss is Count records in [Start, End) that retention has deleted before a consumer came to them.
 type Loss struct{ Start, End, Count uint64 }
 
-func (l *Loss) add(more Loss) {
+// loss is Count records in [Start, End) that retention has deleted before a cursor came to them.
+type loss struct{ Start, End, Count uint64 }
+
+// add widens the loss so that it includes another one.
+func (l *loss) add(more loss) {
 	switch {
 	case more.Start >= more.End:
 	case l.Start >= l.End:
 		*l = more
 	default:
-		*l = Loss{min(l.Start, more.Start), max(l.End, more.End), l.Count + more.Count}
+		*l = loss{min(l.Start, more.Start), max(l.End, more.End), l.Count + more.Count}
 	}
 }
 
@@ -32,27 +36,27 @@ func (x *index) noteDeleted(start, first uint64) {
 	if unread := max(x.next, x.deleted); unread < start { // nobody knows the subjects of these
 		for c := range x.cursors {
 			from := max(c.next, unread)
-			c.missed.add(Loss{from, start, start - from})
+			c.missed.add(loss{from, start, start - from})
 		}
 	}
 	x.deleted = max(x.deleted, start, first)
 }
 
-// missedSince returns what a durable consumer has lost while it did not run.
-func (x *index) missedSince(state *ConsumerState) (missed Loss) {
-	for _, offset := range state.Open {
+// missedSince returns what a durable consumer has lost while it did not run. It has finished with the records below to, except for open.
+func (x *index) missedSince(open []uint64, to uint64) (missed loss) {
+	for _, offset := range open {
 		if offset < x.deleted {
-			missed.add(Loss{offset, offset + 1, 1})
+			missed.add(loss{offset, offset + 1, 1})
 		}
 	}
-	missed.add(Loss{state.To, x.deleted, x.deleted - state.To})
+	missed.add(loss{to, x.deleted, x.deleted - to})
 	return missed
 }
 
 // takeMissedLocked takes over what the cursor has missed. The caller holds stream.mu.
 func (k *consumer) takeMissedLocked() {
 	if missed := k.cursor.missed; missed.Count > 0 {
-		k.cursor.missed = Loss{}
+		k.cursor.missed = loss{}
 		k.untold.add(missed)
 		k.progress.lost.add(missed)
 		k.progress.changed(time.Now())
@@ -87,7 +91,7 @@ func (k *consumer) withMissed(head []byte) []byte {
 // toldMissed notes that a client has got the message with that header.
 func (k *consumer) toldMissed(now time.Time) {
 	if k.untold.Start < k.untold.End {
-		k.progress.told, k.untold = k.untold.End, Loss{}
+		k.progress.told, k.untold = k.untold.End, loss{}
 		k.progress.changed(now)
 	}
 }

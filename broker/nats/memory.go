@@ -22,7 +22,6 @@ const (
 	recordBytes       = 128 // without its subject, headers and data
 	workBytes         = 256 // a request for records, or an ack
 	deliveryBytes     = 96
-	subjectBytes      = 200 // of an index, without the name
 )
 
 func (s *subscription) size() int64 {
@@ -31,7 +30,7 @@ func (s *subscription) size() int64 {
 
 func (p *pull) size() int64 { return int64(workBytes + len(p.reply)) }
 
-func (c *consumerConfig) size() int64 {
+func configSize(c *consumerConfig) int64 {
 	b, _ := json.Marshal(c) // it was decoded from JSON
 	return int64(jsonFactor * len(b))
 }

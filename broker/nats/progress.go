@@ -37,17 +37,17 @@ type progress struct {
 type update struct {
 	floor    uint64 // all records below it are finished or lost; it stays when the rest was stored
 	finished []uint64
-	lost     Loss
+	lost     loss
 	told     uint64 // a client knows of the losses below this offset; 0: nothing new
 }
 
 // store has the cluster remember u.
 func (u *update) store(log Log, name string, id uint64) error {
 	if losses, ok := log.(LossLog); ok && (u.lost.Count > 0 || u.told > 0) {
-		if err := losses.Lose(name, id, u.lost, u.told); err != nil {
+		if err := losses.Lose(name, id, Loss(u.lost), u.told); err != nil {
 			return err
 		}
-		u.lost, u.told = Loss{}, 0
+		u.lost, u.told = loss{}, 0
 	}
 	return log.Finish(name, id, u.floor, u.finished)
 }
