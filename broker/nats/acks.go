@@ -7,6 +7,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // ackPrefix begins the reply subjects of records. The rest is the stream, the consumer, how often and where the record was delivered, its time in
@@ -16,35 +19,35 @@ import (
 const ackPrefix = "$JS.ACK."
 
 // ack serves what a client says of a record: nothing or +ACK, -NAK, +WPI (it still works), +TERM, or +NXT (it wants the next one).
-func (c *conn) ack(o *operation) error {
-	f := strings.Split(string(o.subject[len(ackPrefix):]), ".")
-	reply := string(o.reply)
+func (c *conn) ack(o *protocol.Operation) error {
+	f := strings.Split(string(o.Subject[len(ackPrefix):]), ".")
+	reply := string(o.Reply)
 	if len(f) < 7 {
-		return errNoConsumer
+		return jsapi.ErrNoConsumer
 	}
 	seq, err := strconv.ParseUint(f[3], 10, 64)
 	if err != nil || seq == 0 {
-		return errNoConsumer
+		return jsapi.ErrNoConsumer
 	}
 	k, err := c.server.consumer(f[0], f[1])
 	if err != nil {
 		return err
 	}
 	if err := c.mayConsume(k.stream.log.Stream(), k.shown.Load()); err != nil {
-		c.violates("Publish", string(o.subject), err)
+		c.violates("Publish", string(o.Subject), err)
 		return err
 	}
-	word, argument, _ := bytes.Cut(bytes.TrimSpace(o.data), []byte(" "))
+	word, argument, _ := bytes.Cut(bytes.TrimSpace(o.Data), []byte(" "))
 	verb, argument := string(word), bytes.Clone(argument)
 	offset := seq - 1
-	taken := c.tell(k, len(o.data)+len(reply), func() {
+	taken := c.tell(k, len(o.Data)+len(reply), func() {
 		k.used = time.Now()
 		switch verb {
 		case "-NAK":
 			k.refuse(offset, argument)
 		case "+WPI":
 			if d := k.pending[offset]; d != nil && !d.queued {
-				k.extend(d, k.used.Add(k.config.wait(d.count)))
+				k.extend(d, k.used.Add(k.config.Wait(d.count)))
 			}
 		case "+ACK", "+OK", "+TERM", "+NXT", "": // nats.py says nothing
 			k.acknowledge(offset)
@@ -52,14 +55,14 @@ func (c *conn) ack(o *operation) error {
 		if reply != "" && verb != "+NXT" {
 			size := int64(workBytes + len(reply))
 			if len(k.progress.answers) > 0 && k.state.Take(size) != nil {
-				c.send(reply, status("503"), nil)
+				c.send(reply, protocol.Status("503"), nil)
 				return
 			}
 			k.progress.whenKept(size, func() { c.send(reply, nil, nil) })
 		}
 	})
 	if !taken {
-		return errNoConsumer
+		return jsapi.ErrNoConsumer
 	}
 	if verb == "+NXT" {
 		c.pull(f[0], f[1], argument, reply)
@@ -93,15 +96,15 @@ func (k *consumer) acknowledgeEarlier(offset uint64) {
 	k.stream.mu.Lock()
 	defer k.stream.mu.Unlock()
 	x, c := k.stream.index, &k.cursor
-	for c.next <= offset {
-		at, found := x.find(c.next, c.want)
+	for c.Next <= offset {
+		at, found := x.Find(c.Next, c.Want)
 		if !found || at > offset {
 			break
 		}
-		c.only, c.next = append(c.only, at), at+1
+		c.Only, c.Next = append(c.Only, at), at+1
 	}
-	k.last = max(k.last, min(c.next, sequence(offset)))
-	from, found := slices.BinarySearch(c.only, offset)
+	k.last = max(k.last, min(c.Next, sequence(offset)))
+	from, found := slices.BinarySearch(c.Only, offset)
 	to := from
 	if found {
 		to++
@@ -109,11 +112,11 @@ func (k *consumer) acknowledgeEarlier(offset uint64) {
 	if k.config.Ack == "all" {
 		from = 0
 	}
-	for _, done := range c.only[from:to] {
+	for _, done := range c.Only[from:to] {
 		k.progress.done(done)
 	}
-	c.only = slices.Delete(c.only, from, to)
-	c.left -= uint64(to - from)
+	c.Only = slices.Delete(c.Only, from, to)
+	c.Left -= uint64(to - from)
 }
 
 // refuse has a record be delivered again, at once or after a delay.

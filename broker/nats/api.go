@@ -3,11 +3,13 @@ package nats
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // apiPrefix begins the subjects of requests to JetStream. The answer is a message on the reply subject.
@@ -60,13 +62,13 @@ type call struct {
 }
 
 // jetstream serves what clients send to JetStream: requests, acks, and answers to flow control.
-func (c *conn) jetstream(o *operation) {
+func (c *conn) jetstream(o *protocol.Operation) {
 	switch {
-	case bytes.HasPrefix(o.subject, []byte(apiPrefix)):
+	case bytes.HasPrefix(o.Subject, []byte(apiPrefix)):
 		c.api(o)
-	case bytes.HasPrefix(o.subject, []byte(ackPrefix)):
+	case bytes.HasPrefix(o.Subject, []byte(ackPrefix)):
 		c.atLeader(o, c.ack)
-	case bytes.HasPrefix(o.subject, []byte(flowPrefix)):
+	case bytes.HasPrefix(o.Subject, []byte(flowPrefix)):
 		c.atLeader(o, c.flow)
 	default:
 		c.noResponders(o)
@@ -74,8 +76,8 @@ func (c *conn) jetstream(o *operation) {
 }
 
 // atLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
-func (c *conn) atLeader(o *operation, serve func(*operation) error) {
-	passed, err := c.elsewhere(streamOf(o.subject, 2), o)
+func (c *conn) atLeader(o *protocol.Operation, serve func(*protocol.Operation) error) {
+	passed, err := c.elsewhere(protocol.StreamOf(o.Subject, 2), o)
 	if !passed && err == nil {
 		err = serve(o)
 	}
@@ -85,8 +87,8 @@ func (c *conn) atLeader(o *operation, serve func(*operation) error) {
 }
 
 // api serves a request to JetStream. Clients wait for seconds if there is no answer, so each request gets one.
-func (c *conn) api(o *operation) {
-	name, args := string(o.subject[len(apiPrefix):]), []string(nil)
+func (c *conn) api(o *protocol.Operation) {
+	name, args := string(o.Subject[len(apiPrefix):]), []string(nil)
 	words := strings.Split(name, ".")
 	var f *function
 	for n := min(len(words), mostWords); n > 0 && f == nil; n-- {
@@ -94,14 +96,14 @@ func (c *conn) api(o *operation) {
 			args = words[n:]
 		}
 	}
-	q := &call{conn: c, function: f, reply: string(o.reply)}
+	q := &call{conn: c, function: f, reply: string(o.Reply)}
 	switch {
 	case f == nil:
 		q.function = &function{answer: "error"}
-		q.respond(nil, refuse(400, 10003, "Tidewire does not have the function %s of JetStream", name))
+		q.respond(nil, jsapi.Refuse(400, 10003, "Tidewire does not have the function %s of JetStream", name))
 		return
 	case len(args) < f.args || f.args == 0 && len(args) > 0:
-		q.respond(nil, refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
+		q.respond(nil, jsapi.Refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
 		return
 	case f.args > 0 && len(args) > f.args:
 		args = append(args[:f.args-1:f.args-1], strings.Join(args[f.args-1:], "."))
@@ -111,7 +113,7 @@ func (c *conn) api(o *operation) {
 		switch passed, err := c.elsewhere(stream, o); {
 		case passed:
 			return
-		case err != nil && bytes.HasPrefix(o.subject, []byte(nextPrefix)):
+		case err != nil && bytes.HasPrefix(o.Subject, []byte(nextPrefix)):
 			q.later(0, q.askAgain)
 			return
 		case err != nil && f.answer == "": // the client would take JSON for a record
@@ -124,11 +126,11 @@ func (c *conn) api(o *operation) {
 	}
 	q.args = args
 	if f.quick {
-		q.body = o.data
+		q.body = o.Data
 		q.run()
 		return
 	}
-	q.body = bytes.Clone(o.data)
+	q.body = bytes.Clone(o.Data)
 	q.later(len(q.body), q.run)
 }
 
@@ -146,7 +148,7 @@ const answerType = "io.nats.jetstream.api.v1."
 func (q *call) respond(result any, err error) {
 	if err != nil {
 		result = struct {
-			Error *apiError `json:"error"`
+			Error *jsapi.Error `json:"error"`
 		}{q.server.apiErrorOf(err, q.function.number)}
 		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
 	}
@@ -175,75 +177,21 @@ func (q *call) decode(into any) error {
 		return nil
 	}
 	if err := json.Unmarshal(q.body, into); err != nil {
-		return refuse(400, 10025, "invalid JSON: %v", err)
+		return jsapi.Refuse(400, 10025, "invalid JSON: %v", err)
 	}
 	return nil
-}
-
-// page is what requests for lists have in common.
-type page struct {
-	Total  int `json:"total"`
-	Offset int `json:"offset"`
-	Limit  int `json:"limit"`
-}
-
-// paged cuts a list to the part that the client has asked for.
-func paged[T any](all []T, offset, limit int) ([]T, page) {
-	offset = min(max(offset, 0), len(all))
-	part := all[offset:min(offset+limit, len(all))]
-	if part == nil {
-		part = []T{} // clients expect a list
-	}
-	return part, page{len(all), offset, limit}
 }
 
 // accountInfo serves INFO. nats.js and the key-value clients ask it first.
 func (q *call) accountInfo() (any, error) {
 	streams, consumers := 0, 0
 	for _, st := range q.server.node.Catalog().Living() {
-		if served(st) == nil {
+		if jsapi.Served(st) == nil {
 			streams++
-			consumers += len(keptConsumers(st))
+			consumers += len(jsapi.KeptConsumers(st))
 		}
 	}
-	return accountOf(streams, consumers), nil
-}
-
-// accountOf returns the answer to INFO, for an account without limits.
-func accountOf(streams, consumers int) any {
-	type limits struct {
-		MaxMemory     int64 `json:"max_memory"`
-		MaxStorage    int64 `json:"max_storage"`
-		MaxStreams    int   `json:"max_streams"`
-		MaxConsumers  int   `json:"max_consumers"`
-		MaxAckPending int   `json:"max_ack_pending"`
-		MemoryMax     int64 `json:"memory_max_stream_bytes"`
-		StorageMax    int64 `json:"storage_max_stream_bytes"`
-		BytesRequired bool  `json:"max_bytes_required"`
-	}
-	return struct {
-		Memory    uint64         `json:"memory"`
-		Storage   uint64         `json:"storage"`
-		Reserved1 uint64         `json:"reserved_memory"`
-		Reserved2 uint64         `json:"reserved_storage"`
-		Streams   int            `json:"streams"`
-		Consumers int            `json:"consumers"`
-		Limits    limits         `json:"limits"`
-		API       map[string]int `json:"api"`
-	}{Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}
-}
-
-// apiError is how JetStream refuses something. Clients show the description word for word.
-type apiError struct {
-	Code        int    `json:"code"` // as in HTTP
-	Number      int    `json:"err_code"`
-	Description string `json:"description"`
-}
-
-func (e *apiError) Error() string { return e.Description }
-
-func refuse(code, number int, format string, args ...any) *apiError {
-	return &apiError{code, number, fmt.Sprintf(format, args...)}
+	return jsapi.AccountOf(streams, consumers), nil
 }
 
 // mostCalls is how many requests of one client run at a time. The next one waits, and so does what the client sends after it.
@@ -254,7 +202,7 @@ func (q *call) later(bytes int, f func()) {
 	size := int64(callBytes + jsonFactor*bytes)
 	if err := q.transit.Take(size); err != nil {
 		if q.function.answer == "" { // the client would take JSON for a record
-			q.send(q.reply, status("500 "+err.Error()), nil)
+			q.send(q.reply, protocol.Status("500 "+err.Error()), nil)
 		} else {
 			q.respond(nil, err)
 		}
@@ -271,6 +219,6 @@ func (q *call) later(bytes int, f func()) {
 const requestTime = 15 * time.Second
 
 // apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
-func (s *Server) apiErrorOf(err error, number int) *apiError {
-	return errorOf(err, number, s.node.WireError)
+func (s *Server) apiErrorOf(err error, number int) *jsapi.Error {
+	return jsapi.ErrorOf(err, number, s.node.WireError)
 }

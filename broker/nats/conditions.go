@@ -2,64 +2,27 @@ package nats
 
 import (
 	"errors"
-	"strconv"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 )
-
-// expectations are what a publisher believes about a stream. Its message is stored only if all hold. nil: the publisher does not say.
-type expectations struct {
-	last        *uint64 // the sequence of the last message
-	subjectLast *uint64 // the same among those with this message's subject; 0: there is none
-	lastID      *string // the id of the last message
-}
-
-func parseExpectations(headers []client.Header) (e expectations, err error) {
-	number := func(name string) *uint64 {
-		value, ok := headerOf(headers, name)
-		if !ok {
-			return nil
-		}
-		n, bad := strconv.ParseUint(value, 10, 64)
-		if bad != nil {
-			err = refuse(400, 10003, "%s is %q, and not a number", name, value)
-		}
-		return &n
-	}
-	e.last, e.subjectLast = number(expectedLast), number(expectedSubjectLast)
-	if id, _ := headerOf(headers, expectedLastID); id != "" {
-		e.lastID = &id
-	}
-	return e, err
-}
-
-// looksBack reports whether the node has to look at the records before the message. Only the leader has all of them.
-func (e expectations) looksBack() bool { return e.subjectLast != nil || e.lastID != nil }
-
-func wrongLast(has uint64) error { return refuse(400, 10071, "wrong last sequence: %d", has) }
-
-// failedCondition returns the sequence that the partition has found, if err says that a condition did not hold.
-func failedCondition(err error) (has uint64, failed bool) {
-	if e, ok := errors.AsType[*client.Error](err); ok && (errors.Is(e, client.ErrUnexpectedOffset) || errors.Is(e, client.ErrNewerRecord)) {
-		return e.Value, true
-	}
-	return 0, false
-}
 
 // lastOf returns the sequence of the last message with a subject that clients can see, and the end of the log. It is 0 if there is none,
 // or if the last one is a deletion.
 func (s *stream) lastOf(subject string) (last, end uint64, err error) {
-	err = s.look(func(x *index) {
-		end = x.next
-		if id := x.byName[subject]; id != 0 {
-			last = sequence(x.names[id].last)
+	err = s.look(func(x *index.Index) {
+		end = x.Next
+		if id := x.ByName[subject]; id != 0 {
+			last = sequence(x.Names[id].Last)
 		}
 	})
 	if err == nil && last > 0 && s.deleting.Load() {
 		_, err = s.log.At(last-1, func(r *Record) {
-			if deletes(r.Record) {
+			if protocol.Deletes(r.Record) {
 				last = 0
 			}
 		})
@@ -75,14 +38,14 @@ func (p *publication) publishIfNewest(s *stream, want uint64) {
 	case err != nil:
 		p.answer(client.Ack{}, err)
 	case want > 0 && want <= end && has == 0:
-		p.answer(client.Ack{}, wrongLast(0))
+		p.answer(client.Ack{}, jsapi.WrongLast(0))
 	case want > 0:
 		p.publishIf(client.NewestAt(want-1), p.answer)
 	case has > 0:
 		p.publishIf(client.NoneYet(), p.answer)
 	default:
 		p.publishIf(client.NoneYet(), func(ack client.Ack, err error) {
-			if hidden, failed := failedCondition(err); failed && hidden > 0 && hidden <= end {
+			if hidden, failed := jsapi.FailedCondition(err); failed && hidden > 0 && hidden <= end {
 				p.publishIf(client.NewestAt(hidden-1), p.answer)
 				return
 			}
@@ -96,12 +59,12 @@ const checkTime = 4 * time.Second
 
 // publishChecked compares the expectations with the log, and publishes under the condition that the log has not grown since. If it has, it compares
 // again. It returns after the answer.
-func (p *publication) publishChecked(s *stream, e expectations) {
+func (p *publication) publishChecked(s *stream, e jsapi.Expectations) {
 	s.checking.Lock() // otherwise such messages would keep taking each other's place
 	defer s.checking.Unlock()
 	for began := time.Now(); time.Since(began) < checkTime; {
 		end, refusal := p.check(s, e)
-		if _, wrong := errors.AsType[*apiError](refusal); refusal != nil && (!wrong || p.ID == "" || end == 0) {
+		if _, wrong := errors.AsType[*jsapi.Error](refusal); refusal != nil && (!wrong || p.ID == "" || end == 0) {
 			p.answer(client.Ack{}, refusal)
 			return
 		}
@@ -115,10 +78,10 @@ func (p *publication) publishChecked(s *stream, e expectations) {
 		select {
 		case err = <-answered:
 		case <-s.server.ctx.Done():
-			p.answer(client.Ack{}, refuse(503, 10077, "the node is stopping, and does not know whether the message is stored"))
+			p.answer(client.Ack{}, jsapi.Refuse(503, 10077, "the node is stopping, and does not know whether the message is stored"))
 			return
 		}
-		switch _, failed := failedCondition(err); {
+		switch _, failed := jsapi.FailedCondition(err); {
 		case !failed:
 			p.answer(ack, err)
 			return
@@ -127,21 +90,21 @@ func (p *publication) publishChecked(s *stream, e expectations) {
 			return
 		}
 	}
-	p.answer(client.Ack{}, refuse(503, 10077, "other messages kept coming between the comparison and this one: try again. "+
+	p.answer(client.Ack{}, jsapi.Refuse(503, 10077, "other messages kept coming between the comparison and this one: try again. "+
 		"That does not happen in a stream with max_msgs_per_subject"))
 }
 
 // check returns the end of the log, and an *apiError if an expectation does not hold there.
-func (p *publication) check(s *stream, e expectations) (end uint64, err error) {
+func (p *publication) check(s *stream, e jsapi.Expectations) (end uint64, err error) {
 	last, end, err := s.lastOf(p.Subject)
 	switch {
 	case err != nil:
 		return 0, err
-	case e.subjectLast != nil && *e.subjectLast != last:
-		return end, wrongLast(last)
-	case e.last != nil && *e.last != end:
-		return end, wrongLast(end)
-	case e.lastID == nil:
+	case e.SubjectLast != nil && *e.SubjectLast != last:
+		return end, jsapi.WrongLast(last)
+	case e.Last != nil && *e.Last != end:
+		return end, jsapi.WrongLast(end)
+	case e.LastID == nil:
 		return end, nil
 	}
 	id, subject := "", ""
@@ -149,17 +112,17 @@ func (p *publication) check(s *stream, e expectations) (end uint64, err error) {
 		_, err = s.log.At(end-1, func(r *Record) {
 			subject = string(r.Subject)
 			for h := range r.Headers {
-				if string(h.Name) == idHeader {
+				if string(h.Name) == protocol.IDHeader {
 					id = string(h.Value)
 				}
 			}
 		})
 	}
 	switch {
-	case err != nil || id == *e.lastID:
+	case err != nil || id == *e.LastID:
 		return end, err
 	case id != "" && p.conn.may(auth.Read, "", subject) != nil: // the id is a part of that message
-		return end, refuse(400, 10070, "wrong last msg ID")
+		return end, jsapi.Refuse(400, 10070, "wrong last msg ID")
 	}
-	return end, refuse(400, 10070, "wrong last msg ID: %s", id)
+	return end, jsapi.Refuse(400, 10070, "wrong last msg ID: %s", id)
 }

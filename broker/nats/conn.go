@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -37,7 +38,7 @@ type conn struct {
 	// Only the reading goroutine uses these.
 	usual     int  // size of the buffer between large messages
 	crowded   bool // the last message to a stream found no room
-	options   options
+	options   protocol.Options
 	unserved  int64 // bytes that the node counts for this connection
 	capturing capturing
 	ahead     bool // much waits for a subscriber of the last messages
@@ -67,7 +68,7 @@ type conn struct {
 	mu   sync.Mutex // guards subs
 	subs map[string]*subscription
 
-	outbox
+	out outbox.Box
 	links
 }
 
@@ -82,9 +83,9 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
-	c.options = options{Verbose: true, Echo: true}
+	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.heard.Store(c.since.UnixNano())
-	c.outbox.init()
+	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
 	return c
 }
 
@@ -149,17 +150,17 @@ func (c *conn) countUnserved(size int64) bool {
 
 // serve serves the operations in b, and returns how many bytes they have. need is how many bytes there must be before the next call.
 func (c *conn) serve(b []byte, need *int) (used int, err error) {
-	next := parse
+	next := protocol.Parse
 	if c.route != nil {
-		next = parseFrame
+		next = protocol.ParseFrame
 	}
-	for o := new(operation); used < len(b); {
+	for o := new(protocol.Operation); used < len(b); {
 		if c.route == nil && (b[used] == '\r' || b[used] == '\n') { // empty lines do not pile up in the buffer
 			used++
 			continue
 		}
 		n, err := next(b[used:], o)
-		if errors.Is(err, errShort) {
+		if errors.Is(err, protocol.ErrShort) {
 			*need = n
 			return used, nil
 		}
@@ -176,38 +177,38 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 }
 
 // do serves one operation. An error ends the connection.
-func (c *conn) do(o *operation) error {
+func (c *conn) do(o *protocol.Operation) error {
 	if c.route != nil {
 		c.routed(o)
 		return nil
 	}
-	if !c.connected.Load() && o.verb != verbConnect {
+	if !c.connected.Load() && o.Verb != protocol.VerbConnect {
 		if c.server.node.Secure() {
 			return errAuthorization
 		}
 		c.connected.Store(true) // an open node does not have to know who the client is
 	}
-	switch o.verb {
-	case verbConnect:
-		if err := c.connect(o.options); err != nil {
+	switch o.Verb {
+	case protocol.VerbConnect:
+		if err := c.connect(o.Options); err != nil {
 			return err
 		}
-	case verbPing: // clients use it to wait until the server has served all before it
+	case protocol.VerbPing: // clients use it to wait until the server has served all before it
 		c.flushLinks()
 		c.settle()
 		c.awaitStored(c.server.node.Limits().Settle)
 		c.say("PONG\r\n")
 		return nil
-	case verbPong:
+	case protocol.VerbPong:
 		c.pinged.Store(false)
 		return nil
-	case verbSub:
+	case protocol.VerbSub:
 		if !c.subscribe(o) {
 			return nil
 		}
-	case verbUnsub:
-		c.unsub(string(o.sid), o.max)
-	case verbPub:
+	case protocol.VerbUnsub:
+		c.unsub(string(o.SID), o.Max)
+	case protocol.VerbPub:
 		if c.options.Verbose {
 			c.say("+OK\r\n")
 		}
@@ -235,22 +236,22 @@ func (c *conn) violates(what, subject string, err error) {
 }
 
 // publish serves PUB and HPUB.
-func (c *conn) publish(o *operation) {
-	if bytes.HasPrefix(o.subject, []byte("$JS.")) {
+func (c *conn) publish(o *protocol.Operation) {
+	if bytes.HasPrefix(o.Subject, []byte("$JS.")) {
 		c.usedStreams.Store(true)
 		c.jetstream(o)
 		return
 	}
-	if err := c.mayPublish(o.subject); err != nil {
-		c.violates("Publish", string(o.subject), err)
+	if err := c.mayPublish(o.Subject); err != nil {
+		c.violates("Publish", string(o.Subject), err)
 		return
 	}
-	if t := c.target(o.subject); t != nil {
+	if t := c.target(o.Subject); t != nil {
 		c.usedStreams.Store(true)
 		c.store(t, o)
 		return
 	}
-	m := message{subject: o.subject, reply: o.reply, head: o.head, data: o.data}
+	m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data}
 	if !c.options.Echo {
 		m.without = c
 	}
@@ -262,7 +263,7 @@ func (c *conn) publish(o *operation) {
 
 // mayPublish returns an error if the client may not publish to the subject.
 func (c *conn) mayPublish(subject []byte) error {
-	if c.open || private(subject) {
+	if c.open || protocol.Private(subject) {
 		return nil
 	}
 	return c.may(auth.Publish, "", string(subject))
@@ -284,7 +285,7 @@ func (c *conn) end() {
 		c.awaitStored(lastWrites)
 	}
 	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
-	c.outbox.stop()
+	c.out.Stop()
 	c.mu.Lock()
 	subs := c.subs
 	c.subs = make(map[string]*subscription)
@@ -305,9 +306,9 @@ func (c *conn) end() {
 
 // fatal tells the client why the connection ends.
 func (c *conn) fatal(err error) {
-	text, ok := errors.AsType[protocolError](err)
+	text, ok := errors.AsType[protocol.Error](err)
 	if !ok {
-		text = protocolError(err.Error())
+		text = protocol.Error(err.Error())
 	}
 	c.log.Info("connection closed", zap.String("reason", string(text)))
 	if c.route == nil {
@@ -341,7 +342,7 @@ func (c *conn) recheck() {
 	}
 	c.mu.Unlock()
 	for _, s := range subs {
-		if private(s.filter) {
+		if protocol.Private(s.filter) {
 			continue
 		}
 		if err := c.may(auth.Read, "", s.filter); err != nil {
@@ -363,7 +364,7 @@ func (c *conn) look(now time.Time, l *Limits) {
 		c.lookAtRoute(now)
 	case !c.connected.Load() && now.Sub(c.since) > l.Handshake:
 		c.drop(ClosedHandshake, "the client did not say who it is")
-	case c.stuck(now, l.Slow):
+	case c.out.Stuck(now, l.Slow):
 		c.drop(ClosedUnread, "the client does not read what it gets")
 	case partial != 0 && since(partial) > l.Frame && silent > l.Frame/4:
 		c.drop(ClosedFrame, "a message has not arrived whole")
@@ -392,5 +393,3 @@ func (c *conn) identify(token string) error {
 	defer cancel()
 	return c.server.node.Identify(ctx, &c.identity, token)
 }
-
-func appendCount(b []byte, n int) []byte { return strconv.AppendInt(b, int64(n), 10) }

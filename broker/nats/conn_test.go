@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -256,11 +257,11 @@ func TestLargeMessages(t *testing.T) {
 	n := &fakeNode{most: 8 << 20}
 	c := talk(t, serve(t, n))
 	c.say("CONNECT {\"verbose\":false}\r\nSUB a 1\r\n")
-	for _, size := range []int{maxPayload, 0, 70000, 10} {
-		c.say("PUB a " + string(appendCount(nil, size)) + "\r\n" + strings.Repeat("x", size) + "\r\n")
-		c.expect("MSG a 1 "+string(appendCount(nil, size)), strings.Repeat("x", size))
+	for _, size := range []int{protocol.MaxPayload, 0, 70000, 10} {
+		c.say("PUB a " + string(protocol.AppendCount(nil, size)) + "\r\n" + strings.Repeat("x", size) + "\r\n")
+		c.expect("MSG a 1 "+string(protocol.AppendCount(nil, size)), strings.Repeat("x", size))
 	}
-	c.say("PUB a " + string(appendCount(nil, maxPayload+1)) + "\r\n")
+	c.say("PUB a " + string(protocol.AppendCount(nil, protocol.MaxPayload+1)) + "\r\n")
 	c.expect("-ERR 'Maximum Payload Violation'")
 }
 

@@ -10,6 +10,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // consumer delivers the records of a stream. One goroutine does all its work; others give it things to do with do.
@@ -18,9 +21,9 @@ type consumer struct {
 	name    string
 	created time.Time
 	log     *zap.Logger
-	shown   atomic.Pointer[consumerConfig] // config, for other goroutines
-	removed atomic.Bool                    // somebody has removed it, or it has expired
-	stopped chan struct{}                  // closed when it has ended
+	shown   atomic.Pointer[jsapi.ConsumerConfig] // config, for other goroutines
+	removed atomic.Bool                          // somebody has removed it, or it has expired
+	stopped chan struct{}                        // closed when it has ended
 	state   *quota.Account
 	transit *quota.Account // ahead and reader
 
@@ -32,8 +35,8 @@ type consumer struct {
 	}
 
 	// Only the goroutine uses these fields, and cursor under stream.mu.
-	config   *consumerConfig
-	cursor   cursor
+	config   *jsapi.ConsumerConfig
+	cursor   index.Cursor
 	reader   Reader
 	ahead    []*record // was read and not delivered yet; ascending
 	through  uint64    // where the reader is: it has passed all records below this offset, and no others
@@ -47,19 +50,12 @@ type consumer struct {
 	push     push
 	used     time.Time // when somebody last used it
 	progress progress
-	untold   loss // no client knows of it yet
+	untold   index.Loss // no client knows of it yet
 	over     bool
 	resumed  uint64 // an earlier leader may have delivered the records below this offset
 
 	baseBytes  int64 // of the consumer with its settings
 	aheadBytes int64 // of ahead when it was read
-}
-
-// place is a position, for a client.
-type place struct {
-	Consumer uint64     `json:"consumer_seq"`
-	Stream   uint64     `json:"stream_seq"`
-	Active   *time.Time `json:"last_active,omitempty"`
 }
 
 // delivery is a record that a client has and has not acknowledged.
@@ -70,7 +66,7 @@ type delivery struct {
 	queued bool // it stands in again
 }
 
-func newConsumer(s *stream, c *consumerConfig, created time.Time) *consumer {
+func newConsumer(s *stream, c *jsapi.ConsumerConfig, created time.Time) *consumer {
 	k := &consumer{stream: s, name: c.Name, config: c, created: created, pending: make(map[uint64]*delivery), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", s.log.Stream().Name), zap.String("consumer", c.Name))}
 	k.state, k.transit, k.baseBytes = s.server.consumers.Part(), s.server.memory.Transit.Open(), consumerBytes+configSize(c)
@@ -164,7 +160,7 @@ func (k *consumer) stop() {
 	}
 	k.stream.mu.Lock()
 	if k.stream.index != nil {
-		delete(k.stream.index.cursors, &k.cursor)
+		delete(k.stream.index.Cursors, &k.cursor)
 	}
 	if k.stream.consumers[k.name] == k {
 		delete(k.stream.consumers, k.name)
@@ -210,7 +206,7 @@ func (k *consumer) serve() (next time.Time) {
 		k.retry = time.Time{}
 	}
 	k.takeBack(now)
-	if err := k.stream.look(func(*index) {}); err != nil {
+	if err := k.stream.look(func(*index.Index) {}); err != nil {
 		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
 		return now.Add(time.Second)
 	}
@@ -313,7 +309,7 @@ func (k *consumer) next() (r *record, left uint64) {
 				return nil, 0
 			}
 			k.stream.mu.Lock()
-			offset, after, ok := k.stream.index.take(&k.cursor)
+			offset, after, ok := k.stream.index.Take(&k.cursor)
 			k.stream.mu.Unlock()
 			if !ok {
 				return nil, 0
@@ -343,7 +339,7 @@ func (k *consumer) dropDeleted() {
 	var gone []uint64
 	k.stream.mu.Lock()
 	for offset := range k.pending {
-		if k.stream.index.at(offset) == 0 {
+		if k.stream.index.At(offset) == 0 {
 			gone = append(gone, offset)
 		}
 	}
@@ -367,24 +363,24 @@ func (k *consumer) giveBack(r *record) {
 func (k *consumer) untake(offset uint64) bool {
 	k.stream.mu.Lock()
 	defer k.stream.mu.Unlock()
-	if k.stream.index.at(offset) == 0 {
+	if k.stream.index.At(offset) == 0 {
 		return false
 	}
-	k.cursor.only = slices.Insert(k.cursor.only, 0, offset)
-	k.cursor.left++
+	k.cursor.Only = slices.Insert(k.cursor.Only, 0, offset)
+	k.cursor.Left++
 	return true
 }
 
 func (k *consumer) left() uint64 {
 	k.stream.mu.Lock()
 	defer k.stream.mu.Unlock()
-	return k.cursor.left
+	return k.cursor.Left
 }
 
 // single reads one record. It returns nil if the record is gone.
 func (k *consumer) single(offset uint64) (r *record, err error) {
 	k.stream.mu.Lock()
-	visible := k.stream.index.at(offset) != 0
+	visible := k.stream.index.At(offset) != 0
 	k.stream.mu.Unlock()
 	if visible {
 		_, err = k.stream.log.At(offset, func(found *Record) { r = copyOf(found) })
@@ -427,9 +423,9 @@ func (k *consumer) fill(offset uint64) error {
 	for k.through <= offset {
 		before := k.through
 		next, err := k.reader.Next(func(r *Record) {
-			if r.Offset >= offset && k.cursor.want.matches(string(r.Subject)) {
+			if r.Offset >= offset && k.cursor.Want.Matches(string(r.Subject)) {
 				k.ahead = append(k.ahead, copyOf(r))
-				k.aheadBytes += recordBytes + int64(sizeOf(r.Record))
+				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
 			}
 		})
 		if err != nil {
@@ -448,7 +444,7 @@ func (k *consumer) fill(offset uint64) error {
 func (k *consumer) offer(r *record, left uint64) message {
 	m := message{shown: r.subject, head: r.head, data: r.data}
 	if k.config.HeadersOnly {
-		m.head, m.data = withHeader(r.head, "Nats-Msg-Size", strconv.Itoa(len(r.data))), nil
+		m.head, m.data = protocol.WithHeader(r.head, "Nats-Msg-Size", strconv.Itoa(len(r.data))), nil
 	}
 	m.head = k.withMissed(m.head)
 	count := 1
@@ -481,7 +477,7 @@ func (k *consumer) hand(r *record, now time.Time) {
 	}
 	if k.config.Ack != "none" {
 		k.pending[r.offset] = d
-		k.extend(d, now.Add(k.config.wait(d.count)))
+		k.extend(d, now.Add(k.config.Wait(d.count)))
 	} else {
 		k.progress.done(r.offset)
 	}
@@ -493,14 +489,6 @@ func (k *consumer) extend(d *delivery, until time.Time) {
 	if d.due = until; k.due.IsZero() || until.Before(k.due) {
 		k.due = until
 	}
-}
-
-// wait is how long a client may take for a record that it has got for so many times.
-func (c *consumerConfig) wait(deliveries int) time.Duration {
-	if len(c.Backoff) > 0 {
-		return c.Backoff[min(deliveries, len(c.Backoff))-1]
-	}
-	return c.AckWait
 }
 
 // finish notes that a record is done.
@@ -517,8 +505,8 @@ func (k *consumer) finish(offset uint64) {
 }
 
 // floor returns up to where all is done.
-func (k *consumer) floor() place {
-	floor := place{Consumer: k.sent, Stream: k.last}
+func (k *consumer) floor() jsapi.Place {
+	floor := jsapi.Place{Consumer: k.sent, Stream: k.last}
 	for offset, d := range k.pending {
 		if offset < floor.Stream {
 			floor.Stream, floor.Consumer = offset, d.number-1
@@ -526,8 +514,8 @@ func (k *consumer) floor() place {
 	}
 	k.stream.mu.Lock()
 	defer k.stream.mu.Unlock()
-	if len(k.cursor.only) > 0 { // they were given out by a leader before this one
-		floor.Stream = min(floor.Stream, k.cursor.only[0])
+	if len(k.cursor.Only) > 0 { // they were given out by a leader before this one
+		floor.Stream = min(floor.Stream, k.cursor.Only[0])
 	}
 	return floor
 }

@@ -2,7 +2,6 @@ package nats
 
 import (
 	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -12,8 +11,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // consumerFunctions make, describe and remove consumers, and ask them for records.
@@ -27,34 +28,16 @@ var consumerFunctions = []function{
 	{name: "CONSUMER.MSG.NEXT", args: 2, quick: true, serve: (*call).next},
 }
 
-var errNoConsumer = refuse(404, 10014, "consumer not found")
-
-// consumerInfo describes a consumer.
-type consumerInfo struct {
-	Stream      string          `json:"stream_name"`
-	Name        string          `json:"name"`
-	Created     time.Time       `json:"created"`
-	Config      *consumerConfig `json:"config"`
-	Delivered   place           `json:"delivered"`
-	Floor       place           `json:"ack_floor"`
-	AckPending  int             `json:"num_ack_pending"`
-	Redelivered int             `json:"num_redelivered"`
-	Waiting     int             `json:"num_waiting"`
-	Pending     uint64          `json:"num_pending"`
-	PushBound   bool            `json:"push_bound,omitempty"`
-	Time        time.Time       `json:"ts"`
-}
-
 // describe asks the consumer how it stands.
-func (k *consumer) describe() (*consumerInfo, error) {
-	var info *consumerInfo
-	if err := k.stream.look(func(*index) {}); err != nil {
+func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
+	var info *jsapi.ConsumerInfo
+	if err := k.stream.look(func(*index.Index) {}); err != nil {
 		return nil, err
 	}
 	ok := k.ask(func() {
 		k.forget()
 		k.dropDeleted()
-		info = &consumerInfo{Stream: k.stream.log.Stream().Name, Name: k.name, Created: k.created, Config: k.config, Delivered: place{Consumer: k.sent, Stream: k.last},
+		info = &jsapi.ConsumerInfo{Stream: k.stream.log.Stream().Name, Name: k.name, Created: k.created, Config: k.config, Delivered: jsapi.Place{Consumer: k.sent, Stream: k.last},
 			Floor: k.floor(), AckPending: len(k.pending), Waiting: len(k.waiting), Pending: k.left(), PushBound: k.config.DeliverTo != "" && k.listens(), Time: time.Now().UTC()}
 		for _, d := range k.pending {
 			if d.count > 1 {
@@ -63,7 +46,7 @@ func (k *consumer) describe() (*consumerInfo, error) {
 		}
 	})
 	if !ok {
-		return nil, errNoConsumer
+		return nil, jsapi.ErrNoConsumer
 	}
 	return info, nil
 }
@@ -72,7 +55,7 @@ func (k *consumer) describe() (*consumerInfo, error) {
 func (s *Server) consumer(stream, name string) (*consumer, error) {
 	st := s.node.Catalog().Stream(stream)
 	if st == nil {
-		return nil, errNoStream
+		return nil, jsapi.ErrNoStream
 	}
 	opened, err := s.openStream(st)
 	if err != nil {
@@ -97,13 +80,13 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if k != nil {
 		return k, nil
 	}
-	known := keptConsumer(s.log.Stream(), name)
+	known := jsapi.KeptConsumer(s.log.Stream(), name)
 	if known == nil {
-		return nil, errNoConsumer
+		return nil, jsapi.ErrNoConsumer
 	}
-	state, ok := s.log.Consumer(keptName(s.log.Stream().Name, name))
+	state, ok := s.log.Consumer(jsapi.KeptName(s.log.Stream().Name, name))
 	if !ok {
-		return nil, errNoConsumer
+		return nil, jsapi.ErrNoConsumer
 	}
 	return s.start(known.Config, known.Created, &state)
 }
@@ -112,7 +95,7 @@ func (s *stream) consumer(name string) (*consumer, error) {
 // or an election they would not run otherwise.
 func (s *Server) resume(st *cluster.Stream) {
 	for name, note := range st.Notes {
-		name, ok := strings.CutPrefix(name, consumerNote)
+		name, ok := strings.CutPrefix(name, jsapi.ConsumerNote)
 		if !ok || !strings.Contains(note, `"deliver_subject"`) && !strings.Contains(note, `"inactive_threshold"`) {
 			continue
 		}
@@ -138,25 +121,15 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	all := slices.Collect(maps.Values(opened.consumers))
 	opened.mu.Unlock()
 	for _, k := range all {
-		if k.shown.Load().Durable != "" && keptName(opened.log.Stream().Name, k.name) == name {
+		if k.shown.Load().Durable != "" && jsapi.KeptName(opened.log.Stream().Name, k.name) == name {
 			k.do(func() { k.over = true })
 			<-k.stopped
 		}
 	}
 }
 
-// keptName is the name of a NATS consumer among those of the cluster, where `tidewire consumer ls` shows it.
-func keptName(stream, name string) string {
-	name = stream + "." + name
-	if wire.ValidConsumerName(name) == nil {
-		return name
-	}
-	id := wire.IDOf(name)
-	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
-}
-
 // start runs a consumer. A durable one continues where state says.
-func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerState) (*consumer, error) {
+func (s *stream) start(c *jsapi.ConsumerConfig, created time.Time, state *ConsumerState) (*consumer, error) {
 	k := newConsumer(s, c, created)
 	k.shown.Store(c)
 	begin, err := s.begin(c)
@@ -166,29 +139,29 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 	if err := k.state.Take(k.baseBytes); err != nil {
 		return nil, err
 	}
-	err = s.look(func(x *index) {
-		k.cursor.want = newSelection(c.filters()...)
+	err = s.look(func(x *index.Index) {
+		k.cursor.Want = index.NewSelection(c.AllFilters()...)
 		switch {
 		case state != nil:
 			k.progress.id, k.progress.floor = state.ID, state.From
-			k.untold, k.cursor.missed = loss(state.Untold), x.missedSince(state.Open, state.To)
-			k.cursor.next = max(state.To, x.first)
+			k.untold, k.cursor.Missed = index.Loss(state.Untold), x.MissedSince(state.Open, state.To)
+			k.cursor.Next = max(state.To, x.First)
 			for _, offset := range state.Open {
-				if id := x.at(offset); id != 0 && k.cursor.want.wants(x, id) {
-					k.cursor.only = append(k.cursor.only, offset)
+				if id := x.At(offset); id != 0 && k.cursor.Want.Wants(x, id) {
+					k.cursor.Only = append(k.cursor.Only, offset)
 				}
 			}
-			k.sent = x.count(x.first, k.cursor.want) - x.count(k.cursor.next, k.cursor.want)
-			k.sent -= min(k.sent, uint64(len(k.cursor.only)))
-			k.last, k.resumed = state.To, x.next
+			k.sent = x.Count(x.First, k.cursor.Want) - x.Count(k.cursor.Next, k.cursor.Want)
+			k.sent -= min(k.sent, uint64(len(k.cursor.Only)))
+			k.last, k.resumed = state.To, x.Next
 		default:
 			begin(x, k)
-			k.last = min(max(k.cursor.next, x.oldest()), x.next)
-			if len(k.cursor.only) > 0 {
-				k.last = k.cursor.only[0]
+			k.last = min(max(k.cursor.Next, x.Oldest()), x.Next)
+			if len(k.cursor.Only) > 0 {
+				k.last = k.cursor.Only[0]
 			}
 		}
-		x.open(&k.cursor)
+		x.Open(&k.cursor)
 	})
 	if err != nil {
 		k.state.Close()
@@ -210,7 +183,7 @@ func (s *stream) start(c *consumerConfig, created time.Time, state *ConsumerStat
 }
 
 // begin returns a function that sets the first records of a new consumer.
-func (s *stream) begin(c *consumerConfig) (func(*index, *consumer), error) {
+func (s *stream) begin(c *jsapi.ConsumerConfig) (func(*index.Index, *consumer), error) {
 	at := uint64(0)
 	if c.Deliver == "by_start_time" {
 		var err error
@@ -218,25 +191,25 @@ func (s *stream) begin(c *consumerConfig) (func(*index, *consumer), error) {
 			return nil, err
 		}
 	}
-	return func(x *index, k *consumer) {
-		k.cursor.next = x.first
+	return func(x *index.Index, k *consumer) {
+		k.cursor.Next = x.First
 		switch c.Deliver {
 		case "new":
-			k.cursor.next = x.next
+			k.cursor.Next = x.Next
 		case "last":
-			if newest, found := x.newest(k.cursor.want); found {
-				k.cursor.next = newest
+			if newest, found := x.Newest(k.cursor.Want); found {
+				k.cursor.Next = newest
 			} else {
-				k.cursor.next = x.next
+				k.cursor.Next = x.Next
 			}
 		case "by_start_sequence":
-			k.cursor.next = max(c.StartSeq-1, x.first)
+			k.cursor.Next = max(c.StartSeq-1, x.First)
 		case "by_start_time":
-			k.cursor.next = max(at, x.first)
+			k.cursor.Next = max(at, x.First)
 		case "last_per_subject":
-			x.each(k.cursor.want, func(s *subject) { k.cursor.only = append(k.cursor.only, s.last) })
-			slices.Sort(k.cursor.only)
-			k.cursor.next = x.next
+			x.Each(k.cursor.Want, func(s *index.Subject) { k.cursor.Only = append(k.cursor.Only, s.Last) })
+			slices.Sort(k.cursor.Only)
+			k.cursor.Next = x.Next
 		}
 	}, nil
 }
@@ -264,17 +237,17 @@ func (q *call) createConsumer() (any, error) {
 		return nil, err
 	}
 	if r.Stream != "" && r.Stream != st.Name {
-		return nil, refuse(400, 10056, "stream name in subject does not match request")
+		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
 	}
 	if len(r.Config) == 0 {
-		return nil, refuse(400, 10078, "consumer config required")
+		return nil, jsapi.Refuse(400, 10078, "consumer config required")
 	}
-	c, err := parseConsumerConfig(r.Config, name)
+	c, err := jsapi.ParseConsumerConfig(r.Config, name)
 	if err != nil {
 		return nil, err
 	}
 	if filtered && c.Filter != filter {
-		return nil, refuse(400, 10131, "Consumer create request did not match filtered subject from create subject")
+		return nil, jsapi.Refuse(400, 10131, "Consumer create request did not match filtered subject from create subject")
 	}
 	if c.Name == "" {
 		c.Name = rand.Text()
@@ -283,12 +256,12 @@ func (q *call) createConsumer() (any, error) {
 		return nil, err
 	}
 	if c.Replicas > int(st.Replicas) {
-		return nil, refuse(400, 10126, "consumer config replica count exceeds parent stream")
+		return nil, jsapi.Refuse(400, 10126, "consumer config replica count exceeds parent stream")
 	}
-	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && stored([]byte(c.DeliverTo)) {
-		return nil, refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
+	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
+		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
 	}
-	if c.DeliverTo != "" && !private(c.DeliverTo) { // the node publishes there for the client
+	if c.DeliverTo != "" && !protocol.Private(c.DeliverTo) { // the node publishes there for the client
 		if err := q.may(auth.Publish, "", c.DeliverTo); err != nil {
 			return nil, err
 		}
@@ -300,16 +273,16 @@ func (q *call) createConsumer() (any, error) {
 	s.creating.Lock()
 	defer s.creating.Unlock()
 	k, err := s.consumer(c.Name)
-	if err != nil && err != errNoConsumer {
+	if err != nil && err != jsapi.ErrNoConsumer {
 		return nil, err
 	}
 	switch {
 	case k == nil && r.Action == "update":
-		return nil, refuse(400, 10149, "consumer does not exist")
+		return nil, jsapi.Refuse(400, 10149, "consumer does not exist")
 	case k == nil:
 		k, err = s.make(c)
-	case r.Action == "create" && !sameJSON(c, k.shown.Load()):
-		return nil, refuse(400, 10148, "consumer already exists")
+	case r.Action == "create" && !jsapi.SameJSON(c, k.shown.Load()):
+		return nil, jsapi.Refuse(400, 10148, "consumer already exists")
 	default:
 		if err = q.mayConsume(st, k.shown.Load()); err == nil {
 			err = k.reconfigure(c)
@@ -321,21 +294,15 @@ func (q *call) createConsumer() (any, error) {
 	return k.describe()
 }
 
-func sameJSON(a, b any) bool {
-	one, _ := json.Marshal(a)
-	other, _ := json.Marshal(b)
-	return string(one) == string(other)
-}
-
 // mostConsumers is how many consumers a stream has at most.
 const mostConsumers = 10_000
 
 // make makes a consumer. A durable one is kept by the cluster.
-func (s *stream) make(c *consumerConfig) (*consumer, error) {
+func (s *stream) make(c *jsapi.ConsumerConfig) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
 	st := s.log.Stream()
-	most := configOf(st).MaxConsumers
+	most := jsapi.ConfigOf(st).MaxConsumers
 	if most <= 0 {
 		most = mostConsumers
 	}
@@ -343,7 +310,7 @@ func (s *stream) make(c *consumerConfig) (*consumer, error) {
 	has := len(s.names(st))
 	s.mu.Unlock()
 	if has >= min(most, mostConsumers) {
-		return nil, refuse(400, 10026, "maximum consumers limit reached")
+		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
 	created := time.Now().UTC()
 	if c.Durable == "" {
@@ -357,12 +324,12 @@ func (s *stream) make(c *consumerConfig) (*consumer, error) {
 	k.ask(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		from = k.cursor.next
-		if len(k.cursor.only) > 0 {
-			from = k.cursor.only[0]
+		from = k.cursor.Next
+		if len(k.cursor.Only) > 0 {
+			from = k.cursor.Only[0]
 		}
 	})
-	id, err := s.log.KeepConsumer(keptName(st.Name, c.Name), from, c.kept())
+	id, err := s.log.KeepConsumer(jsapi.KeptName(st.Name, c.Name), from, c.Native())
 	if err == nil {
 		err = s.note(c, created)
 	}
@@ -374,22 +341,13 @@ func (s *stream) make(c *consumerConfig) (*consumer, error) {
 	return k, nil
 }
 
-// kept returns the settings that the cluster has of consumers, too.
-func (c *consumerConfig) kept() wire.ConsumerConfig {
-	filters := c.filters()
-	if len(filters) == 0 {
-		filters = []string{">"}
-	}
-	return wire.ConsumerConfig{Kind: wire.KindQueue, Filters: filters, AckWait: c.AckWait, MaxDeliveries: uint32(max(c.MaxDeliver, 0))}
-}
-
 // note keeps the settings of a durable consumer with the stream.
-func (s *stream) note(c *consumerConfig, created time.Time) error {
-	b, err := json.Marshal(kept{c, created})
+func (s *stream) note(c *jsapi.ConsumerConfig, created time.Time) error {
+	b, err := json.Marshal(jsapi.Kept{Config: c, Created: created})
 	if err != nil {
 		return err
 	}
-	return s.change(cluster.Notes{consumerNote + c.Name: string(b)})
+	return s.change(cluster.Notes{jsapi.ConsumerNote + c.Name: string(b)})
 }
 
 func (s *stream) change(notes cluster.Notes) error {
@@ -400,19 +358,19 @@ func (s *stream) change(notes cluster.Notes) error {
 }
 
 // reconfigure changes the settings of a consumer.
-func (k *consumer) reconfigure(c *consumerConfig) error {
+func (k *consumer) reconfigure(c *jsapi.ConsumerConfig) error {
 	has := k.shown.Load()
-	if sameJSON(c, has) {
+	if jsapi.SameJSON(c, has) {
 		return nil
 	}
-	if err := has.changes(c); err != nil {
+	if err := has.Changes(c); err != nil {
 		return err
 	}
 	if err := k.state.Take(configSize(c) - configSize(has)); err != nil {
 		return err
 	}
 	if c.Durable != "" {
-		if _, err := k.stream.log.KeepConsumer(keptName(k.stream.log.Stream().Name, c.Name), 0, c.kept()); err != nil {
+		if _, err := k.stream.log.KeepConsumer(jsapi.KeptName(k.stream.log.Stream().Name, c.Name), 0, c.Native()); err != nil {
 			return err
 		}
 		if err := k.stream.note(c, k.created); err != nil {
@@ -424,14 +382,14 @@ func (k *consumer) reconfigure(c *consumerConfig) error {
 		k.shown.Store(c)
 		k.stream.mu.Lock()
 		defer k.stream.mu.Unlock()
-		if !slices.Equal(has.filters(), c.filters()) && k.stream.index != nil {
-			delete(k.stream.index.cursors, &k.cursor)
-			k.cursor.want = newSelection(c.filters()...)
-			k.stream.index.open(&k.cursor)
+		if !slices.Equal(has.AllFilters(), c.AllFilters()) && k.stream.index != nil {
+			delete(k.stream.index.Cursors, &k.cursor)
+			k.cursor.Want = index.NewSelection(c.AllFilters()...)
+			k.stream.index.Open(&k.cursor)
 			k.ahead = nil
 		}
 	}) {
-		return errNoConsumer
+		return jsapi.ErrNoConsumer
 	}
 	return nil
 }
@@ -463,16 +421,16 @@ func (q *call) deleteConsumer() (any, error) {
 	if err := q.mayConsume(st, k.shown.Load()); err != nil {
 		return nil, err
 	}
-	return success{true}, k.remove()
+	return jsapi.Success{Success: true}, k.remove()
 }
 
 // remove ends a consumer for good.
 func (k *consumer) remove() error {
 	if k.shown.Load().Durable != "" {
-		if err := k.stream.change(cluster.Notes{consumerNote + k.name: ""}); err != nil {
+		if err := k.stream.change(cluster.Notes{jsapi.ConsumerNote + k.name: ""}); err != nil {
 			return err
 		}
-		if err := k.stream.log.ForgetConsumer(keptName(k.stream.log.Stream().Name, k.name)); err != nil {
+		if err := k.stream.log.ForgetConsumer(jsapi.KeptName(k.stream.log.Stream().Name, k.name)); err != nil {
 			return err
 		}
 	}
@@ -483,7 +441,7 @@ func (k *consumer) remove() error {
 
 // names returns the consumers of a stream, in order. The caller holds mu.
 func (s *stream) names(st *cluster.Stream) []string {
-	all := keptConsumers(st)
+	all := jsapi.KeptConsumers(st)
 	for name := range s.consumers {
 		all = append(all, name)
 	}
@@ -492,8 +450,8 @@ func (s *stream) names(st *cluster.Stream) []string {
 }
 
 // consumers returns the names of the consumers that a request asks for.
-func (q *call) consumers(limit int) (s *stream, names []string, place page, err error) {
-	var r listRequest
+func (q *call) consumers(limit int) (s *stream, names []string, place jsapi.Page, err error) {
+	var r jsapi.ListRequest
 	if err := q.decode(&r); err != nil {
 		return nil, nil, place, err
 	}
@@ -506,14 +464,14 @@ func (q *call) consumers(limit int) (s *stream, names []string, place page, err 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	names, place = paged(s.names(s.log.Stream()), r.Offset, limit)
+	names, place = jsapi.Paged(s.names(s.log.Stream()), r.Offset, limit)
 	return s, names, place, nil
 }
 
 func (q *call) nameConsumers() (any, error) {
 	_, names, place, err := q.consumers(namesPage)
 	return struct {
-		page
+		jsapi.Page
 		Consumers []string `json:"consumers"`
 	}{place, names}, err
 }
@@ -523,7 +481,7 @@ func (q *call) listConsumers() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	infos := []*consumerInfo{}
+	infos := []*jsapi.ConsumerInfo{}
 	for _, name := range names {
 		k, err := s.consumer(name)
 		if err != nil || q.mayConsume(s.log.Stream(), k.shown.Load()) != nil { // it was just removed, or it is for others
@@ -534,7 +492,7 @@ func (q *call) listConsumers() (any, error) {
 		}
 	}
 	return struct {
-		page
-		Consumers []*consumerInfo `json:"consumers"`
+		jsapi.Page
+		Consumers []*jsapi.ConsumerInfo `json:"consumers"`
 	}{place, infos}, nil
 }

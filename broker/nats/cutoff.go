@@ -3,13 +3,10 @@ package nats
 import (
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// The protocol of NATS cannot tell a client to use another node. A client does that by itself when its connection ends.
-
-var errCutOff = refuse(503, 10008, "this node reaches no leader: connect to another node, or try again")
 
 // SetCutOff tells the server whether its node is cut off from the other nodes. When that begins, the server disconnects all clients. Those
 // that connect again may have no other node, so they can stay and talk to each other until they need a stream.
@@ -52,7 +49,7 @@ func (c *conn) needsStreams() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.subs {
-		if !private(s.filter) && slices.ContainsFunc(streams, func(st *cluster.Stream) bool {
+		if !protocol.Private(s.filter) && slices.ContainsFunc(streams, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, s.filter) })
 		}) {
 			return true

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // message is a message on its way to subscribers. Nobody keeps its bytes.
@@ -140,7 +141,7 @@ func (s *subscription) deliver(m *message) bool {
 // audience returns the connection that alone gets this client's answers on a reply subject; nil if all subscribers do. Clients name reply subjects
 // freely. So with rules, an answer outside the inboxes is only for the client: otherwise it could have the node publish where it may not.
 func (c *conn) audience(reply []byte) *conn {
-	if !c.open && !private(reply) || c.inside && c.server.router.listens(&message{subject: reply, only: c}) {
+	if !c.open && !protocol.Private(reply) || c.inside && c.server.router.listens(&message{subject: reply, only: c}) {
 		return c
 	}
 	return nil
@@ -155,8 +156,8 @@ func (c *conn) send(reply string, head, data []byte) {
 }
 
 // noResponders tells the client that nobody has got its request.
-func (c *conn) noResponders(o *operation) {
-	if len(o.reply) > 0 && c.options.NoResponders {
-		c.server.router.deliver(&message{subject: o.reply, head: status("503", "Nats-Subject: "+string(o.subject)), only: c})
+func (c *conn) noResponders(o *protocol.Operation) {
+	if len(o.Reply) > 0 && c.options.NoResponders {
+		c.server.router.deliver(&message{subject: o.Reply, head: protocol.Status("503", "Nats-Subject: "+string(o.Subject)), only: c})
 	}
 }

@@ -2,10 +2,19 @@
 //
 //	Server    the clients of one node
 //	router    finds the subscriptions to a subject, and gives a message to them
-//	mesh      one route to each other node, over which the nodes exchange subscriptions and messages (frame.go has the bytes)
+//	mesh      one route to each other node, over which the nodes exchange subscriptions and messages
 //	link      passes one client's requests about a stream to the node that leads it
 //	tails     give the new records of streams to plain subscribers
 //	stream    the index of a stream that this node leads, and its consumers
+//
+// The packages below internal/ know nothing of the server:
+//
+//	protocol    operations, headers, subjects, and the frames of routes
+//	jsapi       the settings, requests, answers and errors of JetStream
+//	index       the subjects of the records of a stream
+//	filters     the tree of the router
+//	outbox      the bytes that wait for a client
+//	publishers  the native clients that publish for NATS clients
 //
 // Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox. No event loop and no
 // goroutine of Raft ever waits for this package.

@@ -14,6 +14,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it is another connection of the
@@ -56,10 +58,10 @@ const (
 // elsewhere passes an operation on if another node leads its stream. It returns false if this node has to serve it. During an election it waits.
 //
 // Errors: *apiError if no leader can be reached; *quota.FullError.
-func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
+func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err error) {
 	for began := time.Now(); ; time.Sleep(leaderTime / 200) {
 		st := c.server.node.Catalog().Stream(stream)
-		if st == nil || served(st) != nil {
+		if st == nil || jsapi.Served(st) != nil {
 			return false, nil
 		}
 		address, here := c.server.node.Leader(st.ID)
@@ -67,7 +69,7 @@ func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
 			return false, nil
 		}
 		if c.server.cutOff.Load() {
-			return false, errCutOff
+			return false, jsapi.ErrCutOff
 		}
 		if address != "" && c.options.Hops < mostHops {
 			var l *link
@@ -88,16 +90,7 @@ func (c *conn) elsewhere(stream string, o *operation) (passed bool, err error) {
 			break
 		}
 	}
-	return false, refuse(503, 10008, "no node that leads stream %s can be reached at present: try again", stream)
-}
-
-// streamOf returns the stream that the subject of a request names, after so many tokens.
-func streamOf(subject []byte, tokens int) string {
-	f := bytes.SplitN(subject, []byte("."), tokens+2)
-	if len(f) <= tokens {
-		return ""
-	}
-	return string(f[tokens])
+	return false, jsapi.Refuse(503, 10008, "no node that leads stream %s can be reached at present: try again", stream)
 }
 
 // link returns the connection to a node, and makes it if there is none. Only the reading goroutine calls it.
@@ -160,10 +153,10 @@ func (c *conn) eachLink(f func(*link)) {
 func (c *conn) flushLinks() { c.eachLink((*link).flush) }
 
 // pass adds an operation to what the next flush sends. Before that, it subscribes to what the client listens to for the answer.
-func (l *link) pass(c *conn, o *operation) {
+func (l *link) pass(c *conn, o *protocol.Operation) {
 	var listening []*subscription
-	if len(o.reply) > 0 {
-		listening = c.server.router.find(&message{subject: o.reply, only: c}, nil)
+	if len(o.Reply) > 0 {
+		listening = c.server.router.find(&message{subject: o.Reply, only: c}, nil)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,12 +168,12 @@ func (l *link) pass(c *conn, o *operation) {
 			l.mirrors[s], l.bySID[m.name] = m, m
 			l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", s.filter, s.queue, m.name)
 		}
-		if bytes.HasPrefix(o.subject, []byte(nextPrefix)) {
-			m.pulled = string(o.reply)
+		if bytes.HasPrefix(o.Subject, []byte(nextPrefix)) {
+			m.pulled = string(o.Reply)
 		}
 	}
-	l.unsent = fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.subject, o.reply, len(o.head), len(o.head)+len(o.data))
-	l.unsent = append(append(append(l.unsent, o.head...), o.data...), "\r\n"...)
+	l.unsent = fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.Subject, o.Reply, len(o.Head), len(o.Head)+len(o.Data))
+	l.unsent = append(append(append(l.unsent, o.Head...), o.Data...), "\r\n"...)
 }
 
 // forget has the next flush end the mirror of a subscription, if there is one.
@@ -230,26 +223,26 @@ func (l *link) endPulls() {
 	}
 	l.mu.Unlock()
 	for _, m := range pulling {
-		m.deliver(&message{subject: []byte(m.pulled), head: status(leaderChanged)})
+		m.deliver(&message{subject: []byte(m.pulled), head: protocol.Status(leaderChanged)})
 	}
 }
 
 // relay gives the client what comes from the other node, until the link ends.
 func (c *conn) relay(l *link) error {
-	in := bufio.NewReaderSize(l.socket, 4*maxLine)
+	in := bufio.NewReaderSize(l.socket, 4*protocol.MaxLine)
 	for {
 		line, err := in.ReadSlice('\n')
 		if err != nil {
 			return err
 		}
-		switch word, rest := cutWord(bytes.TrimSuffix(line, []byte("\r\n"))); string(word) {
+		switch word, rest := protocol.CutWord(bytes.TrimSuffix(line, []byte("\r\n"))); string(word) {
 		case "PING":
 			l.mu.Lock()
 			l.unsent = append(l.unsent, "PONG\r\n"...)
 			l.mu.Unlock()
 			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
 		case "MSG", "HMSG":
-			c.awaitRoom()
+			c.out.AwaitRoom()
 			sid, m, err := readMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))
 			if err != nil {
 				return err
@@ -266,24 +259,24 @@ func (c *conn) relay(l *link) error {
 
 // readMessage reads the bytes of a message. args is what its line has after MSG or HMSG.
 func readMessage(in io.Reader, args []byte, headers bool) (sid []byte, m message, err error) {
-	var f fields
-	count, sizes := f.split(args), 1
+	var f protocol.Fields
+	count, sizes := f.Split(args), 1
 	if headers {
 		sizes = 2
 	}
 	if count != 2+sizes && count != 3+sizes {
-		return nil, m, errParser
+		return nil, m, protocol.ErrParser
 	}
 	if m.subject, sid = f[0], f[1]; count == 3+sizes {
 		m.reply = f[2]
 	}
-	total, ok := number(f[count-1])
+	total, ok := protocol.Number(f[count-1])
 	head := int64(0)
 	if headers && ok {
-		head, ok = number(f[count-2])
+		head, ok = protocol.Number(f[count-2])
 	}
-	if !ok || head > total || total > maxFrame {
-		return nil, m, errParser
+	if !ok || head > total || total > protocol.MaxFrame {
+		return nil, m, protocol.ErrParser
 	}
 	b := make([]byte, total+2)
 	_, err = io.ReadFull(in, b)

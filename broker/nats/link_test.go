@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"reflect"
 	"testing"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // What readMessage accepts, it reads the same after appendMessage has written it.
@@ -17,7 +19,7 @@ func FuzzReadMessage(f *testing.F) {
 			return
 		}
 		line, rest, _ := bytes.Cut(appendMessage(nil, string(sid), &m, m.head), []byte("\r\n"))
-		word, args := cutWord(line)
+		word, args := protocol.CutWord(line)
 		if sid2, m2, err := readMessage(bytes.NewReader(rest), args, string(word) == "HMSG"); err != nil || !bytes.Equal(sid, sid2) || !reflect.DeepEqual(m, m2) {
 			t.Errorf("%+v comes back as %+v, %v", m, m2, err)
 		}

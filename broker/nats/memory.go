@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"strings"
 	"time"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 )
 
 // About how many bytes the server keeps for what clients ask of it. Package quota decides whether there is room.
@@ -30,17 +32,9 @@ func (s *subscription) size() int64 {
 
 func (p *pull) size() int64 { return int64(workBytes + len(p.reply)) }
 
-func configSize(c *consumerConfig) int64 {
+func configSize(c *jsapi.ConsumerConfig) int64 {
 	b, _ := json.Marshal(c) // it was decoded from JSON
 	return int64(jsonFactor * len(b))
-}
-
-func (x *index) size() int64 {
-	size := int64(len(x.byName))*subjectBytes + x.nameBytes + int64(x.mixed)*4*blockSize
-	if x.per > 0 {
-		size += 12 * int64(x.seen)
-	}
-	return size
 }
 
 // takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster
@@ -78,8 +72,8 @@ func (k *consumer) count() {
 		size += p.size()
 	}
 	k.stream.mu.Lock()
-	if size += int64(8 * len(k.cursor.only)); k.cursor.want != nil {
-		size += int64(len(k.cursor.want.known))
+	if size += int64(8 * len(k.cursor.Only)); k.cursor.Want != nil {
+		size += int64(len(k.cursor.Want.Known))
 	}
 	k.stream.mu.Unlock()
 	k.state.Set(size)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // subscribeLong makes subscriptions with many tokens, and returns how many were refused.
@@ -63,8 +64,8 @@ func TestSubscriptionsCountOnOtherNodes(t *testing.T) {
 func TestFirstMessageCounts(t *testing.T) {
 	n := &fakeNode{most: 8 << 20}
 	c := newConn(serve(t, n), nil, auth.Identity{})
-	c.message("1", &message{subject: []byte("a"), data: make([]byte, maxPayload)})
-	if got := n.unsent.Swap(0); got < maxPayload {
+	c.message("1", &message{subject: []byte("a"), data: make([]byte, protocol.MaxPayload)})
+	if got := n.unsent.Swap(0); got < protocol.MaxPayload {
 		t.Errorf("%d bytes count", got)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // mesh has one route to each other node. Every node tells all others what its clients subscribe to, and the others put these subscriptions into their
@@ -124,15 +126,16 @@ func (m *mesh) dial(node uint64) {
 func (m *mesh) serve(socket net.Conn, node uint64) {
 	c := newRoute(m.server, socket, node)
 	m.mu.Lock()
+	var first []byte
 	for s, sid := range m.subs {
-		c.bytes = appendFrame(c.bytes, s.announcement(sid))
+		first = protocol.AppendFrame(first, s.announcement(sid))
 	}
-	c.least = int64(len(c.bytes)) + routeUnsent
+	c.out.Begin(first, int64(len(first))+routeUnsent)
 	old := m.routes[node]
 	m.routes[node] = c
 	m.mu.Unlock()
 	if old != nil {
-		old.stop()
+		old.out.Stop()
 		old.hangUp()
 	}
 	c.log.Debug("a route has begun")
@@ -146,8 +149,8 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 	close(c.route.ended)
 }
 
-func (s *subscription) announcement(sid []byte) *operation {
-	return &operation{verb: verbSub, subject: []byte(s.filter), queue: []byte(s.queue), sid: sid}
+func (s *subscription) announcement(sid []byte) *protocol.Operation {
+	return &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
 }
 
 // announce tells the other nodes of a new subscription.
@@ -172,7 +175,7 @@ func (m *mesh) withdraw(s *subscription) {
 	}
 	delete(m.subs, s)
 	for _, c := range m.routes {
-		c.frame(&operation{verb: verbUnsub, sid: sid})
+		c.frame(&protocol.Operation{Verb: protocol.VerbUnsub, SID: sid})
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // fakeCluster has servers whose routes are pipes.
@@ -181,29 +183,29 @@ func dialRoute(t *testing.T, s *Server, number uint64, filter, queue string) *ot
 	if b, err := n.in.ReadByte(); b != accepted {
 		t.Fatalf("the route begins with %q, %v", b, err)
 	}
-	n.send(&operation{verb: verbSub, subject: []byte(filter), queue: []byte(queue), sid: []byte("1")})
-	n.send(&operation{verb: verbPing})
-	n.next(verbPong)
+	n.send(&protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(filter), Queue: []byte(queue), SID: []byte("1")})
+	n.send(&protocol.Operation{Verb: protocol.VerbPing})
+	n.next(protocol.VerbPong)
 	return n
 }
 
-func (n *otherNode) send(o *operation) {
-	if _, err := n.Write(appendFrame(nil, o)); err != nil {
+func (n *otherNode) send(o *protocol.Operation) {
+	if _, err := n.Write(protocol.AppendFrame(nil, o)); err != nil {
 		n.t.Fatal(err)
 	}
 }
 
 // next returns the next frame with a verb.
-func (n *otherNode) next(want verb) (o operation) {
+func (n *otherNode) next(want protocol.Verb) (o protocol.Operation) {
 	for b := []byte(nil); ; {
-		need, err := parseFrame(b, &o)
+		need, err := protocol.ParseFrame(b, &o)
 		switch {
-		case err == nil && o.verb == want:
+		case err == nil && o.Verb == want:
 			return o
 		case err == nil:
 			b = nil
 			continue
-		case err == errShort:
+		case err == protocol.ErrShort:
 			more := make([]byte, need-len(b))
 			_, err = io.ReadFull(n.in, more)
 			b = append(b, more...)
@@ -218,10 +220,10 @@ func (n *otherNode) next(want verb) (o operation) {
 func TestMeshPassesOn(t *testing.T) {
 	s := serve(t, new(fakeNode))
 	sender, third := dialRoute(t, s, 1, "other", ""), dialRoute(t, s, 3, "jobs", "workers")
-	for _, v := range []verb{verbPassed, verbPub} {
-		sender.send(&operation{verb: v, subject: []byte("jobs"), queue: []byte("workers"), data: []byte{byte(v)}})
+	for _, v := range []protocol.Verb{protocol.VerbPassed, protocol.VerbPub} {
+		sender.send(&protocol.Operation{Verb: v, Subject: []byte("jobs"), Queue: []byte("workers"), Data: []byte{byte(v)}})
 	}
-	if o := third.next(verbPassed); string(o.queue) != "workers" || verb(o.data[0]) != verbPub {
+	if o := third.next(protocol.VerbPassed); string(o.Queue) != "workers" || protocol.Verb(o.Data[0]) != protocol.VerbPub {
 		t.Errorf("the third node got %+v", o)
 	}
 }
@@ -232,11 +234,11 @@ func TestMeshSlowNode(t *testing.T) {
 	s := serve(t, n)
 	dialRoute(t, s, 2, "a", "")
 	publisher := join(t, s, "")
-	large := fmt.Sprintf("PUB a %d\r\n%s\r\nPING\r\n", maxPayload, strings.Repeat("x", maxPayload))
-	for range routeUnsent/maxPayload + 3 {
+	large := fmt.Sprintf("PUB a %d\r\n%s\r\nPING\r\n", protocol.MaxPayload, strings.Repeat("x", protocol.MaxPayload))
+	for range routeUnsent/protocol.MaxPayload + 3 {
 		publisher.say(large)
 		publisher.expect("PONG")
-		if held := n.unsent.Load(); held > routeUnsent+2*maxPayload {
+		if held := n.unsent.Load(); held > routeUnsent+2*protocol.MaxPayload {
 			t.Fatalf("%d bytes wait for the other node", held)
 		}
 	}

@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 )
 
 // ConsumerState is what the cluster remembers of a durable consumer.
@@ -37,7 +40,7 @@ type progress struct {
 type update struct {
 	floor    uint64 // all records below it are finished or lost; it stays when the rest was stored
 	finished []uint64
-	lost     loss
+	lost     index.Loss
 	told     uint64 // a client knows of the losses below this offset; 0: nothing new
 }
 
@@ -47,7 +50,7 @@ func (u *update) store(log Log, name string, id uint64) error {
 		if err := losses.Lose(name, id, Loss(u.lost), u.told); err != nil {
 			return err
 		}
-		u.lost, u.told = loss{}, 0
+		u.lost, u.told = index.Loss{}, 0
 	}
 	return log.Finish(name, id, u.floor, u.finished)
 }
@@ -93,7 +96,7 @@ func (p *progress) keepRest(k *consumer) {
 		return
 	}
 	u := p.take(k)
-	if err := u.store(k.stream.log, keptName(k.stream.log.Stream().Name, k.name), p.id); err != nil {
+	if err := u.store(k.stream.log, jsapi.KeptName(k.stream.log.Stream().Name, k.name), p.id); err != nil {
 		k.log.Debug("the last acks of a consumer could not be kept", zap.Error(err))
 		return
 	}
@@ -109,7 +112,7 @@ func (p *progress) flush(k *consumer, now time.Time) {
 	}
 	u, answers, id := p.take(k), p.answers, p.id
 	p.answers, p.answerBytes, p.due, p.keeping = nil, 0, time.Time{}, true
-	name := keptName(k.stream.log.Stream().Name, k.name)
+	name := jsapi.KeptName(k.stream.log.Stream().Name, k.name)
 	k.stream.server.done.Go(func() {
 		err := u.store(k.stream.log, name, id)
 		k.do(func() {
@@ -121,7 +124,7 @@ func (p *progress) flush(k *consumer, now time.Time) {
 			if err != nil { // it is tried again, so a later answer does not claim too much
 				k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
 				p.finished, p.due = append(u.finished, p.finished...), time.Now().Add(keepInterval)
-				p.lost.add(u.lost)
+				p.lost.Add(u.lost)
 				p.told = max(p.told, u.told)
 				return
 			}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
@@ -25,7 +27,7 @@ type capturing struct {
 // target is a stream to which a client publishes.
 type target struct {
 	stream *cluster.Stream
-	config *streamConfig
+	config *jsapi.StreamConfig
 	refuse error  // why nobody can publish to it from here; nil: it is served
 	ack    []byte // the beginning of each answer
 }
@@ -35,7 +37,7 @@ const mostCaptured = 1024
 
 // target returns the stream that stores a subject, or nil.
 func (c *conn) target(subject []byte) *target {
-	if !stored(subject) {
+	if !protocol.Stored(subject) {
 		return nil
 	}
 	if now := c.server.node.Catalog(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
@@ -47,7 +49,7 @@ func (c *conn) target(subject []byte) *target {
 		return t
 	}
 	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
-		t = &target{stream: st, config: configOf(st), refuse: served(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
+		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Served(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
 	}
 	size := int64(capturedBytes + len(subject))
 	if !c.spare.TakeSpare(size) { // the connection remembers at least the last subject
@@ -62,28 +64,6 @@ func (c *conn) target(subject []byte) *target {
 func (c *conn) forgetTargets() {
 	c.spare.Add(-c.capturing.bytes)
 	c.capturing.known, c.capturing.bytes = make(map[string]*target), 0
-}
-
-// Headers with which a message can ask for something.
-const (
-	idHeader              = "Nats-Msg-Id"
-	expectedStream        = "Nats-Expected-Stream"
-	expectedLast          = "Nats-Expected-Last-Sequence"
-	expectedLastID        = "Nats-Expected-Last-Msg-Id"
-	expectedSubjectLast   = "Nats-Expected-Last-Subject-Sequence"
-	expectedSubjectOfLast = "Nats-Expected-Last-Subject-Sequence-Subject"
-)
-
-// fastSuffix ends the reply subjects of the messages of a fast batch.
-const fastSuffix = ".$FI"
-
-// refusedHeaders ask for what Tidewire does not have. A message with one of them is not stored, as its publisher counts on it.
-var refusedHeaders = map[string]*apiError{
-	"Nats-TTL":            {400, 10166, "per-message TTL is disabled: Tidewire has none for NATS clients"},
-	"Nats-Incr":           {400, 10168, "message counters is disabled: Tidewire has none"},
-	"Nats-Schedule":       {400, 10188, "message schedules is disabled: Tidewire has none"},
-	"Nats-Batch-Id":       {400, 10174, "atomic publish is disabled: Tidewire has none"},
-	expectedSubjectOfLast: {400, 10193, "Tidewire compares the last sequence only of the subject to which a message is published"},
 }
 
 // publication is a message on its way to a stream.
@@ -101,22 +81,22 @@ type publication struct {
 }
 
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
-func (c *conn) store(t *target, o *operation) {
+func (c *conn) store(t *target, o *protocol.Operation) {
 	if c.unheard { // the client gets its own message, and the leader may be another node
 		c.settle()
 	}
-	p := &publication{Message: client.Message{Subject: string(o.subject), Value: o.data}, conn: c, target: t, reply: string(o.reply)}
+	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data}, conn: c, target: t, reply: string(o.Reply)}
 	e, err := p.read(o)
 	if err == nil && c.server.cutOff.Load() {
 		if _, here := c.server.node.Leader(t.stream.ID); !here {
-			err = errCutOff
+			err = jsapi.ErrCutOff
 		}
 	}
 	if err != nil {
 		p.refuse(err)
 		return
 	}
-	looks := e.looksBack() || t.config.refusesNew() || p.shortWindow()
+	looks := e.LooksBack() || t.config.RefusesNew() || p.shortWindow()
 	if looks || c.capturing.linked[t.stream.ID] {
 		switch passed, err := c.storeElsewhere(t, o); {
 		case passed:
@@ -130,11 +110,11 @@ func (c *conn) store(t *target, o *operation) {
 		p.stream, err = c.server.openStream(t.stream)
 	}
 	if err == nil { // the native client has a copy of the message
-		p.size = int64(publicationBytes + len(o.reply) + 2*(len(o.subject)+len(o.head)+len(o.data)) + headerBytes*len(p.Headers))
+		p.size = int64(publicationBytes + len(o.Reply) + 2*(len(o.Subject)+len(o.Head)+len(o.Data)) + headerBytes*len(p.Headers))
 		err = c.takeTransit(p.size)
 	}
-	if err == nil && t.config.refusesNew() {
-		p.admitted = int64(len(o.subject) + len(o.head) + len(o.data))
+	if err == nil && t.config.RefusesNew() {
+		p.admitted = int64(len(o.Subject) + len(o.Head) + len(o.Data))
 		if err = p.stream.admit(t.config, p.Subject, p.admitted); err != nil {
 			c.transit.Add(-p.size)
 		}
@@ -143,25 +123,25 @@ func (c *conn) store(t *target, o *operation) {
 		p.refuse(err)
 		return
 	}
-	byKey := t.stream.KeepLatest > 0 && e.subjectLast != nil && e.last == nil && e.lastID == nil
-	if e.looksBack() && !byKey {
+	byKey := t.stream.KeepLatest > 0 && e.SubjectLast != nil && e.Last == nil && e.LastID == nil
+	if e.LooksBack() && !byKey {
 		c.awaitStored(checkTime)
 	}
 	c.waiting.Add(1)
 	switch {
 	case byKey:
-		p.publishIfNewest(p.stream, *e.subjectLast)
-	case e.looksBack():
+		p.publishIfNewest(p.stream, *e.SubjectLast)
+	case e.LooksBack():
 		p.publishChecked(p.stream, e)
-	case e.last != nil:
-		p.publishIf(client.AtOffset(*e.last), p.answer)
+	case e.Last != nil:
+		p.publishIf(client.AtOffset(*e.Last), p.answer)
 	default:
 		p.publishIf(client.Condition{}, p.answer)
 	}
 }
 
 // storeElsewhere does what elsewhere does, for a message. Later messages to the stream take the same way, so that they stay in order.
-func (c *conn) storeElsewhere(t *target, o *operation) (passed bool, err error) {
+func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, err error) {
 	if _, here := c.server.node.Leader(t.stream.ID); !here {
 		c.awaitStored(leaderTime)
 	}
@@ -189,50 +169,50 @@ func (c *conn) awaitStored(most time.Duration) {
 }
 
 // read checks the message, and reads the headers that ask for something.
-func (p *publication) read(o *operation) (e expectations, err error) {
+func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err error) {
 	t := p.target
 	if t.refuse != nil {
 		return e, t.refuse
 	}
-	if most := t.config.MaxSize; most >= 0 && int64(len(o.head)+len(o.data)) > most {
-		return e, refuse(400, 10054, "message size exceeds maximum allowed")
+	if most := t.config.MaxSize; most >= 0 && int64(len(o.Head)+len(o.Data)) > most {
+		return e, jsapi.Refuse(400, 10054, "message size exceeds maximum allowed")
 	}
-	if bytes.HasSuffix(o.reply, []byte(fastSuffix)) {
-		return e, refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
+	if bytes.HasSuffix(o.Reply, []byte(jsapi.FastSuffix)) {
+		return e, jsapi.Refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
 	}
-	if len(o.head) == 0 {
+	if len(o.Head) == 0 {
 		return e, nil
 	}
-	p.Headers = parseHead(o.head)
+	p.Headers = protocol.ParseHead(o.Head)
 	for _, h := range p.Headers {
-		if refusal := refusedHeaders[h.Name]; refusal != nil {
+		if refusal := jsapi.RefusedHeaders[h.Name]; refusal != nil {
 			return e, refusal
 		}
 		switch h.Name {
-		case idHeader:
+		case protocol.IDHeader:
 			p.ID = string(h.Value)
-		case expectedStream:
+		case protocol.ExpectedStream:
 			if string(h.Value) != t.stream.Name {
-				return e, refuse(400, 10060, "expected stream does not match")
+				return e, jsapi.Refuse(400, 10060, "expected stream does not match")
 			}
-		case rollupHeader:
+		case protocol.RollupHeader:
 			if err := p.mayRollUp(string(h.Value)); err != nil {
 				return e, err
 			}
 		}
 	}
-	return parseExpectations(p.Headers)
+	return jsapi.ParseExpectations(p.Headers)
 }
 
 // mayRollUp returns an error if the message may not replace older ones.
 func (p *publication) mayRollUp(which string) error {
 	switch t := p.target; {
 	case !t.config.AllowRollup || t.config.DenyPurge:
-		return refuse(500, 10111, "rollup not permitted")
+		return jsapi.Refuse(500, 10111, "rollup not permitted")
 	case which == "all":
 		return p.conn.may(auth.EraseRecords, t.stream.Name, t.stream.Subjects...)
 	case which != "sub":
-		return refuse(500, 10111, "rollup value invalid: %q", which)
+		return jsapi.Refuse(500, 10111, "rollup value invalid: %q", which)
 	}
 	return nil
 }
@@ -250,7 +230,7 @@ func (p *publication) keep() {
 
 // shortWindow reports whether the message has an id, and its stream forgets ids sooner than the node does.
 func (p *publication) shortWindow() bool {
-	return p.ID != "" && p.target.config.Duplicates < longestWindow
+	return p.ID != "" && p.target.config.Duplicates < jsapi.LongestWindow
 }
 
 // publishIf publishes the message and calls done once. The zero condition always holds.
@@ -300,8 +280,8 @@ func (p *publication) answer(ack client.Ack, err error) {
 	if p.admitted > 0 {
 		p.stream.room.release(p.admitted)
 	}
-	if has, failed := failedCondition(err); failed {
-		err = wrongLast(has)
+	if has, failed := jsapi.FailedCondition(err); failed {
+		err = jsapi.WrongLast(has)
 	}
 	switch {
 	case err != nil:
@@ -324,15 +304,15 @@ func (p *publication) answer(ack client.Ack, err error) {
 func (p *publication) refuse(err error) {
 	e := p.conn.server.apiErrorOf(err, 10077)
 	if p.reply == "" {
-		if _, usual := errors.AsType[*apiError](err); !usual || err == p.target.refuse {
+		if _, usual := errors.AsType[*jsapi.Error](err); !usual || err == p.target.refuse {
 			p.conn.violates("Publish", p.Subject, e)
 		}
 		return
 	}
 	b, _ := json.Marshal(struct {
-		Error  *apiError `json:"error"`
-		Stream string    `json:"stream"`
-		Seq    uint64    `json:"seq"`
+		Error  *jsapi.Error `json:"error"`
+		Stream string       `json:"stream"`
+		Seq    uint64       `json:"seq"`
 	}{e, p.target.stream.Name, 0})
 	p.conn.send(p.reply, nil, b)
 }
@@ -344,7 +324,7 @@ func (c *conn) publisher() (*client.Client, error) {
 	if c.publishes == nil {
 		ctx, cancel := context.WithTimeout(c.server.ctx, requestTime)
 		defer cancel()
-		p, release, err := c.server.publishers.acquire(ctx, c)
+		p, release, err := c.server.publishers.Acquire(ctx, c.identity)
 		if err != nil {
 			return nil, err
 		}

@@ -1,13 +1,14 @@
 package nats
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -25,39 +26,6 @@ type pull struct {
 	beat      time.Time // when it gets the next heartbeat
 }
 
-// pullRequest is what a client asks for. It may also be just the number of records.
-type pullRequest struct {
-	Batch     int           `json:"batch"`
-	Expires   time.Duration `json:"expires"`
-	MaxBytes  int           `json:"max_bytes"`
-	NoWait    bool          `json:"no_wait"`
-	Heartbeat time.Duration `json:"idle_heartbeat"`
-	Group     string        `json:"group"`
-}
-
-func parsePull(b []byte) (r pullRequest, err error) {
-	switch {
-	case len(b) == 0:
-	case b[0] == '{':
-		err = json.Unmarshal(b, &r)
-	default:
-		r.Batch, err = strconv.Atoi(string(b))
-	}
-	if r.Batch == 0 {
-		r.Batch = 1
-	}
-	switch {
-	case err != nil:
-	case r.Batch < 0 || r.MaxBytes < 0 || r.Expires < 0:
-		err = refuse(400, 10003, "a number is below 0")
-	case r.Heartbeat > 0 && r.Heartbeat > r.Expires/2:
-		err = refuse(400, 10003, "heartbeat value too large")
-	case r.Group != "":
-		err = refuse(400, 10003, "Tidewire has no priority groups")
-	}
-	return r, err
-}
-
 // next serves a request for records. They come as messages of their own, and a status ends them.
 func (q *call) next() (any, error) {
 	q.pull(q.args[0], q.args[1], q.body, q.reply)
@@ -70,13 +38,13 @@ func (q *call) askAgain() {
 	case <-time.After(time.Second):
 	case <-q.server.ctx.Done():
 	}
-	q.send(q.reply, status(leaderChanged), nil)
+	q.send(q.reply, protocol.Status(leaderChanged), nil)
 }
 
 func (c *conn) pull(stream, name string, body []byte, reply string) {
-	r, err := parsePull(body)
+	r, err := jsapi.ParsePull(body)
 	if err != nil {
-		c.send(reply, status("400 Bad Request - "+err.Error()), nil)
+		c.send(reply, protocol.Status("400 Bad Request - "+err.Error()), nil)
 		return
 	}
 	k, err := c.server.consumer(stream, name)
@@ -86,7 +54,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		}
 	}
 	if err != nil { // as if nobody listened
-		c.send(reply, status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
+		c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
 		return
 	}
 	p := &pull{conn: c, reply: []byte(reply), only: c.audience([]byte(reply)), left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait}
@@ -104,15 +72,15 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 }
 
 // mayConsume returns an error if the client may not read what a consumer delivers.
-func (c *conn) mayConsume(st *cluster.Stream, config *consumerConfig) error {
+func (c *conn) mayConsume(st *cluster.Stream, config *jsapi.ConsumerConfig) error {
 	if c.open {
 		return nil
 	}
-	return c.may(auth.Read, "", narrowed(st, config.filters()...)...)
+	return c.may(auth.Read, "", jsapi.Narrowed(st, config.AllFilters()...)...)
 }
 
 // wait takes a client that waits for records.
-func (k *consumer) wait(p *pull, r *pullRequest) {
+func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
 	c := k.config
 	k.used = time.Now()
 	switch {
@@ -141,7 +109,7 @@ func (k *consumer) forget() bool {
 }
 
 // end tells the client that it gets no more records, and why.
-func (p *pull) end(why string, lines ...string) { p.tell(status(why, lines...)) }
+func (p *pull) end(why string, lines ...string) { p.tell(protocol.Status(why, lines...)) }
 
 // tell sends a status. It returns false if nobody listens.
 func (p *pull) tell(head []byte) bool {
@@ -163,7 +131,7 @@ func (k *consumer) pullAll(now time.Time) {
 			p.endUnfinished("408 Request Timeout")
 			continue
 		}
-		if !p.conn.hasRoom(k) {
+		if !p.conn.out.HasRoom(k.inbox.wake) {
 			k.waiting = append(k.waiting[1:], p)
 			busy++
 			continue
@@ -223,7 +191,7 @@ func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
 
 // heartbeat is what clients get if there are no records for some time.
 func (k *consumer) heartbeat(lines ...string) []byte {
-	return status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", k.sent), fmt.Sprintf("Nats-Last-Stream: %d", k.last)}, lines...)...)
+	return protocol.Status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", k.sent), fmt.Sprintf("Nats-Last-Stream: %d", k.last)}, lines...)...)
 }
 
 // deliver sends the message of a record. If nobody listens, the record is as if it had not been taken, and deliver returns false.
@@ -238,11 +206,3 @@ func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
 
 // size is what a message counts against max_bytes. Clients count the same, and ask for more when they have got it all.
 func (m *message) size() int { return len(m.shown) + len(m.reply) + len(m.head) + len(m.data) }
-
-// withHeader returns a copy of head with one more header.
-func withHeader(head []byte, name, value string) []byte {
-	if head == nil {
-		head = []byte(headLine + "\r\n\r\n")
-	}
-	return fmt.Appendf(head[:len(head)-2:len(head)-2], "%s: %s\r\n\r\n", name, value)
-}

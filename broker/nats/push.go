@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,7 +39,7 @@ func (k *consumer) pushed(head []byte) *message {
 // pushAll sends what there is.
 func (k *consumer) pushAll(now time.Time) {
 	for k.listens() {
-		if k.push.to != nil && !k.push.to.hasRoom(k) || k.config.FlowControl && k.push.unread > flowWindow {
+		if k.push.to != nil && !k.push.to.out.HasRoom(k.inbox.wake) || k.config.FlowControl && k.push.unread > flowWindow {
 			break
 		}
 		r, left := k.next()
@@ -53,7 +55,7 @@ func (k *consumer) pushAll(now time.Time) {
 		if k.push.unread += m.size(); k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
 			k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.log.Stream().Name, k.name, rand.Uint32())
 			k.push.askedFor = k.push.unread
-			ask := k.pushed(status("100 FlowControl Request"))
+			ask := k.pushed(protocol.Status("100 FlowControl Request"))
 			ask.reply = []byte(k.push.asked)
 			k.stream.server.router.deliver(ask)
 		}
@@ -75,11 +77,11 @@ func (k *consumer) pushAll(now time.Time) {
 }
 
 // flow serves the answer to a flow control request.
-func (c *conn) flow(o *operation) error {
-	subject := string(o.subject)
+func (c *conn) flow(o *protocol.Operation) error {
+	subject := string(o.Subject)
 	f := strings.Split(subject[len(flowPrefix):], ".")
 	if len(f) != 3 {
-		return errNoConsumer
+		return jsapi.ErrNoConsumer
 	}
 	k, err := c.server.consumer(f[0], f[1])
 	if err != nil {

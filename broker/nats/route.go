@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
@@ -37,22 +38,22 @@ func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 }
 
 // routed serves a frame from the other node.
-func (c *conn) routed(o *operation) {
-	switch o.verb {
-	case verbSub:
+func (c *conn) routed(o *protocol.Operation) {
+	switch o.Verb {
+	case protocol.VerbSub:
 		c.subscribe(o)
-	case verbUnsub:
-		c.unsub(string(o.sid), 0)
-	case verbPing:
-		c.frame(&operation{verb: verbPong})
-	case verbPong:
+	case protocol.VerbUnsub:
+		c.unsub(string(o.SID), 0)
+	case protocol.VerbPing:
+		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
+	case protocol.VerbPong:
 		c.route.pong()
-	case verbPub, verbPassed:
-		m := message{subject: o.subject, reply: o.reply, head: o.head, data: o.data, group: string(o.queue), routed: true}
-		if len(o.shown) > 0 {
-			m.shown = o.shown
+	case protocol.VerbPub, protocol.VerbPassed:
+		m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, group: string(o.Queue), routed: true}
+		if len(o.Shown) > 0 {
+			m.shown = o.Shown
 		}
-		if !c.server.router.deliver(&m) && m.group != "" && o.verb == verbPub { // the last member here has just left, and another node may have one
+		if !c.server.router.deliver(&m) && m.group != "" && o.Verb == protocol.VerbPub { // the last member here has just left, and another node may have one
 			m.routed, m.passed = false, true
 			c.server.router.deliver(&m)
 		}
@@ -62,14 +63,16 @@ func (c *conn) routed(o *operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
-	o := operation{verb: verbPub, subject: m.subject, shown: m.shown, reply: m.reply, queue: []byte(queue), head: m.head, data: m.data}
+	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
 	if m.passed {
-		o.verb = verbPassed
+		o.Verb = protocol.VerbPassed
 	}
-	return c.add(&m.ahead, func(b []byte) []byte { return appendFrame(b, &o) })
+	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendFrame(b, &o) })
 }
 
-func (c *conn) frame(o *operation) { c.add(nil, func(b []byte) []byte { return appendFrame(b, o) }) }
+func (c *conn) frame(o *protocol.Operation) {
+	c.out.Add(nil, func(b []byte) []byte { return protocol.AppendFrame(b, o) })
+}
 
 // ping returns a channel that is closed when the other node has served all frames so far.
 func (c *conn) ping() <-chan struct{} {
@@ -77,7 +80,7 @@ func (c *conn) ping() <-chan struct{} {
 	c.route.pinging.Lock()
 	defer c.route.pinging.Unlock()
 	c.route.pongs = append(c.route.pongs, pong)
-	c.frame(&operation{verb: verbPing})
+	c.frame(&protocol.Operation{Verb: protocol.VerbPing})
 	return pong
 }
 
@@ -92,7 +95,7 @@ func (r *route) pong() {
 
 // lookAtRoute ends the route if the other node does not do its part. It is called each second.
 func (c *conn) lookAtRoute(now time.Time) {
-	if now.Sub(time.Unix(0, c.heard.Load())) > routeSilence || c.stuck(now, routeSilence) {
+	if now.Sub(time.Unix(0, c.heard.Load())) > routeSilence || c.out.Stuck(now, routeSilence) {
 		c.drop(ClosedIdle, "the other node does not answer")
 		return
 	}

@@ -18,6 +18,8 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
+	"github.com/tidewire/tidewire/broker/nats/internal/publishers"
 )
 
 // announced is the version of the NATS server that clients see. They choose their requests by it: below 2.10 they use older ones or refuse to
@@ -41,7 +43,7 @@ type Server struct {
 
 	mesh       mesh
 	tails      tails
-	publishers publishers
+	publishers publishers.Pool
 
 	mu      sync.Mutex // guards the fields below
 	conns   map[*conn]struct{}
@@ -57,6 +59,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
 	s.memory = quota.Of(node)
 	s.consumers = s.memory.State.Open()
+	s.publishers.Connect, s.publishers.Memory = node.Connect, s.memory
 	s.mesh.init(s)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
@@ -86,7 +89,7 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c.rights = s.node.Rights(c.identity)
 	c.open = c.rights == nil
 	if secure == nil {
-		c.bytes = fmt.Appendf(nil, "INFO %s\r\n", info)
+		c.out.Begin(fmt.Appendf(nil, "INFO %s\r\n", info), 0)
 	}
 	s.run(c)
 }
@@ -103,7 +106,7 @@ func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 // run serves a connection until it has ended and is closed.
 func (s *Server) run(c *conn) {
 	if !s.add(c) {
-		c.stop()
+		c.out.Stop()
 		c.hangUp()
 		return
 	}
@@ -116,56 +119,24 @@ func (s *Server) run(c *conn) {
 	c.spare.Close()
 }
 
-// info is what the server says first.
-type info struct {
-	ServerID     string `json:"server_id"`
-	ServerName   string `json:"server_name"`
-	Version      string `json:"version"`
-	Proto        int    `json:"proto"`
-	Go           string `json:"go"`
-	Host         string `json:"host"`
-	Port         int    `json:"port"`
-	Headers      bool   `json:"headers"`
-	MaxPayload   int    `json:"max_payload"`
-	JetStream    bool   `json:"jetstream"`
-	ClientID     uint64 `json:"client_id"`
-	ClientIP     string `json:"client_ip,omitempty"`
-	AuthRequired bool   `json:"auth_required,omitempty"`
-	TLSRequired  bool   `json:"tls_required,omitempty"`
-}
-
-func (s *Server) info(c *conn, secure bool) *info {
+func (s *Server) info(c *conn, secure bool) *protocol.Info {
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
 	number, _ := strconv.Atoi(port)
-	i := &info{ServerID: s.name, ServerName: s.name, Version: announced, Proto: 1, Go: "tidewire", Host: host, Port: number, Headers: true,
-		MaxPayload: maxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure,
+	i := &protocol.Info{ServerID: s.name, ServerName: s.name, Version: announced, Proto: 1, Go: "tidewire", Host: host, Port: number, Headers: true,
+		MaxPayload: protocol.MaxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure,
 		AuthRequired: s.node.Secure()} // some clients send their token only then
 	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
 	return i
 }
 
-// options are what the client says in CONNECT. The others that there are do not matter here.
-type options struct {
-	Verbose      bool   `json:"verbose"`
-	Echo         bool   `json:"echo"`
-	Headers      bool   `json:"headers"`
-	NoResponders bool   `json:"no_responders"`
-	Token        string `json:"auth_token"`
-	Password     string `json:"pass"`
-	Name         string `json:"name"`
-	Lang         string `json:"lang"`
-	Version      string `json:"version"`
-	Hops         int    `json:"tidewire_hops"` // of a link: how many links the client's requests have gone over
-}
-
 // errAuthorization refuses a client that the node does not know.
-const errAuthorization = protocolError("Authorization Violation")
+const errAuthorization = protocol.Error("Authorization Violation")
 
 // connect serves CONNECT.
 func (c *conn) connect(given []byte) error {
-	o := options{Verbose: true, Echo: true}
+	o := protocol.Options{Verbose: true, Echo: true}
 	if err := json.Unmarshal(given, &o); err != nil {
-		return errParser
+		return protocol.ErrParser
 	}
 	token := o.Token
 	if token == "" { // many programs only know a name and a password
@@ -322,12 +293,6 @@ func (c *conn) hangUp() { _ = c.socket.Close() }
 // finish closes the connection after the last byte was written. It first reads for a moment what still comes. Otherwise the client might not get
 // the last lines.
 func (c *conn) finish() {
-	c.out.Lock()
-	c.ended = true
-	counted := c.counted
-	c.counted = 0
-	c.out.Unlock()
-	c.server.node.Unsent(-counted)
 	if half, ok := c.socket.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		_ = c.socket.SetReadDeadline(time.Now().Add(lingering))
 		if _, err := io.CopyN(io.Discard, c.socket, largestIgnored); err != nil && !errors.Is(err, io.EOF) {

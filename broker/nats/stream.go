@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -26,8 +29,8 @@ type stream struct {
 	reading sync.Mutex // held while the index is brought up to date; guards reader
 	reader  Reader     // nil: the index was never needed
 
-	mu        sync.Mutex // guards the fields below
-	index     *index     // nil: it was never needed
+	mu        sync.Mutex   // guards the fields below
+	index     *index.Index // nil: it was never needed
 	consumers map[string]*consumer
 
 	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
@@ -38,10 +41,10 @@ type stream struct {
 }
 
 // config returns configOf the stream. It parses the settings only after they have changed.
-func (s *stream) config() *streamConfig {
+func (s *stream) config() *jsapi.StreamConfig {
 	st, known := s.log.Stream(), s.settings.Load()
 	if known == nil || known.stream != st {
-		known = &target{stream: st, config: configOf(st)}
+		known = &target{stream: st, config: jsapi.ConfigOf(st)}
 		s.settings.Store(known)
 	}
 	return known.config
@@ -56,13 +59,11 @@ func (s *stream) wakeAll() {
 	}
 }
 
-var errNoStream = refuse(404, 10059, "stream not found")
-
 // startTime is how long a request waits for a new stream.
 const startTime = 5 * time.Second
 
 func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
-	if err := served(st); err != nil {
+	if err := jsapi.Served(st); err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
@@ -109,7 +110,7 @@ func (s *stream) close() {
 func (s *stream) visible() (first, end uint64, err error) {
 	keep := s.log.Stream().Retention
 	first, end, _ = s.log.Bounds()
-	if most := keep.MaxRecords; most > 0 && end-first > most && !s.config().keepsWhenFull() {
+	if most := keep.MaxRecords; most > 0 && end-first > most && !s.config().KeepsWhenFull() {
 		first = end - most
 	}
 	if keep.MaxAge > 0 {
@@ -125,7 +126,7 @@ func (s *stream) visible() (first, end uint64, err error) {
 // look calls f with the index, which knows all records that are committed and visible. f must not block.
 //
 // Errors: those of the log; *quota.FullError if there is no room for the newest records.
-func (s *stream) look(f func(*index)) error {
+func (s *stream) look(f func(*index.Index)) error {
 	s.reading.Lock()
 	defer s.reading.Unlock()
 	first, end, err := s.visible()
@@ -136,34 +137,34 @@ func (s *stream) look(f func(*index)) error {
 	start, _, _ := s.log.Bounds()
 	s.mu.Lock()
 	if s.index == nil {
-		s.index = newIndex(first, int(keep.KeepLatest))
+		s.index = index.New(first, int(keep.KeepLatest))
 	}
-	s.index.noteDeleted(start, first)
+	s.index.NoteDeleted(start, first)
 	s.mu.Unlock()
 	if s.reader == nil {
-		s.reader = s.log.Reader(s.index.next)
+		s.reader = s.log.Reader(s.index.Next)
 	}
 	var full error
-	for next := s.index.next; next < end; {
+	for next := s.index.Next; next < end; {
 		s.mu.Lock()
-		if full = s.memory.Take(s.index.size() + subjectBytes - s.memory.Held()); full != nil { // the records of one read come on top
+		if full = s.memory.Take(s.index.Size() + index.SubjectBytes - s.memory.Held()); full != nil { // the records of one read come on top
 			s.mu.Unlock()
 			break
 		}
 		next, err = s.reader.Next(func(r *Record) {
-			if r.Offset < s.index.next {
+			if r.Offset < s.index.Next {
 				return
 			}
-			s.index.add(r.Offset, r.Subject)
-			s.index.weigh(sizeOf(r.Record))
+			s.index.Add(r.Offset, r.Subject)
+			s.index.Weigh(protocol.SizeOf(r.Record))
 			if r.HeaderCount() > 0 {
 				s.rollUp(r)
-				if keep.KeepLatest > 0 && (r.TTL() > 0 || deletes(r.Record)) {
+				if keep.KeepLatest > 0 && (r.TTL() > 0 || protocol.Deletes(r.Record)) {
 					s.deleting.Store(true)
 				}
 			}
 		})
-		s.index.pass(next)
+		s.index.Pass(next)
 		s.mu.Unlock()
 		if err != nil {
 			return err
@@ -171,12 +172,12 @@ func (s *stream) look(f func(*index)) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.index.keep(int(keep.KeepLatest))
-	s.index.trim(first)
-	if most := keep.Retention.MaxRecords; most > 0 && s.index.seen > most && !s.config().refusesNew() {
-		s.index.limit(most)
+	s.index.Keep(int(keep.KeepLatest))
+	s.index.Trim(first)
+	if most := keep.Retention.MaxRecords; most > 0 && s.index.Seen > most && !s.config().RefusesNew() {
+		s.index.Limit(most)
 	}
-	s.memory.Set(s.index.size())
+	s.memory.Set(s.index.Size())
 	if full != nil {
 		return full
 	}
@@ -184,48 +185,31 @@ func (s *stream) look(f func(*index)) error {
 	return nil
 }
 
-// rollupHeader has a message replace the older ones: those of its subject (sub), or all.
-const rollupHeader = "Nats-Rollup"
-
 // rollUp hides the records that a record replaces. It is the newest one of the index.
 func (s *stream) rollUp(r *Record) {
 	x := s.index
 	for h := range r.Headers {
-		if string(h.Name) != rollupHeader || !s.config().AllowRollup {
+		if string(h.Name) != protocol.RollupHeader || !s.config().AllowRollup {
 			continue
 		}
-		switch id := x.at(r.Offset); {
+		switch id := x.At(r.Offset); {
 		case string(h.Value) == "all":
-			x.trim(r.Offset)
+			x.Trim(r.Offset)
 		case string(h.Value) == "sub" && id != 0:
-			for at := r.Offset; x.names[id].count > 1; {
-				if at--; x.at(at) == id {
-					x.hide(at)
+			for at := r.Offset; x.Names[id].Count > 1; {
+				if at--; x.At(at) == id {
+					x.Hide(at)
 				}
 			}
 		}
 	}
 }
 
-// streamState is how a stream stands.
-type streamState struct {
-	Messages   uint64            `json:"messages"`
-	Bytes      uint64            `json:"bytes"`
-	FirstSeq   uint64            `json:"first_seq"`
-	FirstTime  time.Time         `json:"first_ts"`
-	LastSeq    uint64            `json:"last_seq"`
-	LastTime   time.Time         `json:"last_ts"`
-	Subjects   int               `json:"num_subjects,omitempty"`
-	BySubject  map[string]uint64 `json:"subjects,omitempty"`
-	NumDeleted int               `json:"num_deleted,omitempty"`
-	Consumers  int               `json:"consumer_count"`
-}
-
 // cheapIndex is up to how many records the node reads to describe a stream of which it has no index yet.
 const cheapIndex = 1 << 20
 
 // state describes the stream. With a filter it lists its subjects, too.
-func (s *stream) state(filter string) (out streamState, err error) {
+func (s *stream) state(filter string) (out jsapi.StreamState, err error) {
 	first, end, err := s.visible()
 	if err != nil {
 		return out, err
@@ -238,15 +222,15 @@ func (s *stream) state(filter string) (out streamState, err error) {
 	known := s.index != nil
 	s.mu.Unlock()
 	if known || filter != "" || s.log.Stream().KeepLatest > 0 || end-first <= cheapIndex {
-		err := s.look(func(x *index) {
-			out.Messages, out.Bytes, first, end = x.seen, x.bytes, x.oldest(), x.next
-			out.Subjects = len(x.byName)
-			out.NumDeleted = int(end - first - x.seen)
+		err := s.look(func(x *index.Index) {
+			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
+			out.Subjects = len(x.ByName)
+			out.NumDeleted = int(end - first - x.Seen)
 			if filter == "" {
 				return
 			}
 			out.BySubject = make(map[string]uint64)
-			x.each(newSelection(filter), func(s *subject) { out.BySubject[s.name] = s.count })
+			x.Each(index.NewSelection(filter), func(s *index.Subject) { out.BySubject[s.Name] = s.Count })
 		})
 		if err != nil {
 			return out, err

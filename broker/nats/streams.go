@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -22,15 +24,7 @@ var streamFunctions = []function{
 	{name: "STREAM.PURGE", args: 1, answer: "stream_purge_response", number: 10110, serve: (*call).purgeStream},
 }
 
-// streamInfo describes a stream.
-type streamInfo struct {
-	Config  *streamConfig `json:"config"`
-	Created time.Time     `json:"created"`
-	State   streamState   `json:"state"`
-	Time    time.Time     `json:"ts"`
-}
-
-func (s *Server) describe(st *cluster.Stream, filter string) (*streamInfo, error) {
+func (s *Server) describe(st *cluster.Stream, filter string) (*jsapi.StreamInfo, error) {
 	opened, err := s.openStream(st)
 	if err != nil {
 		return nil, err
@@ -39,22 +33,16 @@ func (s *Server) describe(st *cluster.Stream, filter string) (*streamInfo, error
 	if err != nil {
 		return nil, err
 	}
-	return &streamInfo{configOf(st), timeOf(st.Created), state, time.Now().UTC()}, nil
-}
-
-// created is the answer to a request that makes a stream.
-type created struct {
-	*streamInfo
-	DidCreate bool `json:"did_create,omitempty"`
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Time: time.Now().UTC()}, nil
 }
 
 func (q *call) createStream() (any, error) {
-	c, err := parseStreamConfig(q.body)
+	c, err := jsapi.ParseStreamConfig(q.body)
 	if err != nil {
 		return nil, err
 	}
 	if c.Name != q.args[0] {
-		return nil, refuse(400, 10056, "stream name in subject does not match request")
+		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
 	}
 	if err := q.may(auth.CreateStream, c.Name, c.Subjects...); err != nil {
 		return nil, err
@@ -66,14 +54,14 @@ func (q *call) createStream() (any, error) {
 	made := false
 	if st == nil {
 		if nodes := len(catalog.Nodes); c.Replicas > max(nodes, 1) {
-			return nil, refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", max(nodes, 1), c.Replicas)
+			return nil, jsapi.Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", max(nodes, 1), c.Replicas)
 		}
-		notes, err := c.notes()
+		notes, err := c.Notes()
 		if err != nil {
 			return nil, err
 		}
 		st, err = q.server.node.CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
-			Retention: c.retention(), KeepLatest: uint32(positive(c.MaxPer)), Notes: notes})
+			Retention: c.NativeRetention(), KeepLatest: uint32(jsapi.Positive(c.MaxPer)), Notes: notes})
 		if errors.Is(err, cluster.ErrStreamExists) { // another client was faster
 			st = q.server.node.Catalog().Stream(c.Name)
 		} else if err != nil {
@@ -84,39 +72,39 @@ func (q *call) createStream() (any, error) {
 		}
 	}
 	if !made {
-		if err := served(st); err != nil {
+		if err := jsapi.Served(st); err != nil {
 			return nil, err
 		}
-		has := configOf(st)
+		has := jsapi.ConfigOf(st)
 		if c.Replicas == 0 {
 			c.Replicas = has.Replicas
 		}
-		if !c.same(has) {
-			return nil, refuse(400, 10058, "stream name already in use with a different configuration")
+		if !c.Same(has) {
+			return nil, jsapi.Refuse(400, 10058, "stream name already in use with a different configuration")
 		}
 	}
 	q.server.StreamsChanged()
 	if made { // this node may have no replica of it
 		q.server.node.Spread(ctx)
-		return created{&streamInfo{configOf(st), timeOf(st.Created), streamState{}, time.Now().UTC()}, true}, nil
+		return jsapi.Created{StreamInfo: &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), Time: time.Now().UTC()}, DidCreate: true}, nil
 	}
 	info, err := q.overview(ctx, st)
-	return created{info, false}, err
+	return jsapi.Created{StreamInfo: info}, err
 }
 
 func (q *call) updateStream() (any, error) {
-	c, err := parseStreamConfig(q.body)
+	c, err := jsapi.ParseStreamConfig(q.body)
 	if err != nil {
 		return nil, err
 	}
 	if c.Name != q.args[0] {
-		return nil, refuse(400, 10056, "stream name in subject does not match request")
+		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
 	}
 	st := q.server.node.Catalog().Stream(c.Name)
 	if st == nil {
-		return nil, errNoStream
+		return nil, jsapi.ErrNoStream
 	}
-	if err := served(st); err != nil {
+	if err := jsapi.Served(st); err != nil {
 		return nil, err
 	}
 	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.Subjects, c.Subjects)...); err != nil {
@@ -126,23 +114,23 @@ func (q *call) updateStream() (any, error) {
 	if !slices.Equal(st.Subjects, c.Subjects) {
 		change.Subjects = c.Subjects
 	}
-	if keep := c.retention(); keep != st.Retention {
+	if keep := c.NativeRetention(); keep != st.Retention {
 		change.Retention = &keep
 	}
 	if c.Replicas != 0 && c.Replicas != int(st.Replicas) {
 		if c.Replicas > max(len(q.server.node.Catalog().Nodes), 1) {
-			return nil, refuse(500, 10074, "the cluster has fewer nodes than the stream wants replicas, %d", c.Replicas)
+			return nil, jsapi.Refuse(500, 10074, "the cluster has fewer nodes than the stream wants replicas, %d", c.Replicas)
 		}
 		replicas := uint8(c.Replicas)
 		change.Replicas = &replicas
 	}
-	if per := uint32(positive(c.MaxPer)); per != st.KeepLatest {
+	if per := uint32(jsapi.Positive(c.MaxPer)); per != st.KeepLatest {
 		if per == 0 {
-			return nil, refuse(400, 10052, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0")
+			return nil, jsapi.Refuse(400, 10052, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0")
 		}
 		change.KeepLatest = &per
 	}
-	if change.Notes, err = c.notes(); err != nil {
+	if change.Notes, err = c.Notes(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := q.server.bounded()
@@ -155,15 +143,10 @@ func (q *call) updateStream() (any, error) {
 	return q.server.describe(st, "")
 }
 
-// success is the answer to requests that only succeed or fail.
-type success struct {
-	Success bool `json:"success"`
-}
-
 func (q *call) deleteStream() (any, error) {
 	st := q.server.node.Catalog().Stream(q.args[0])
 	if st == nil {
-		return nil, errNoStream
+		return nil, jsapi.ErrNoStream
 	}
 	if err := q.may(auth.DeleteStream, st.Name, st.Subjects...); err != nil {
 		return nil, err
@@ -174,27 +157,16 @@ func (q *call) deleteStream() (any, error) {
 		return nil, err
 	}
 	q.server.node.Spread(ctx)
-	return success{true}, nil
+	return jsapi.Success{Success: true}, nil
 }
 
 // known returns the stream that the request names, if the client may know of it.
 func (q *call) known() (*cluster.Stream, error) {
 	st := q.server.node.Catalog().Stream(q.args[0])
 	if st == nil {
-		return nil, errNoStream
+		return nil, jsapi.ErrNoStream
 	}
 	return st, q.may(auth.Describe, st.Name, st.Subjects...)
-}
-
-// narrowed returns the subjects for which a client needs a right if it gives filters: those, or the stream's if a filter has them all.
-func narrowed(st *cluster.Stream, filters ...string) []string {
-	all := func(f string) bool {
-		return !slices.ContainsFunc(st.Subjects, func(s string) bool { return !wire.Covers(f, s) })
-	}
-	if len(filters) == 0 || slices.ContainsFunc(filters, all) {
-		return st.Subjects
-	}
-	return filters
 }
 
 // subjectsPage is how many subjects one answer lists.
@@ -213,7 +185,7 @@ func (q *call) streamInfo() (any, error) {
 		return nil, err
 	}
 	if r.Filter != "" { // subjects tell as much as keys do
-		if err := q.may(auth.Read, "", narrowed(st, r.Filter)...); err != nil {
+		if err := q.may(auth.Read, "", jsapi.Narrowed(st, r.Filter)...); err != nil {
 			return nil, err
 		}
 	}
@@ -226,7 +198,7 @@ func (q *call) streamInfo() (any, error) {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	part, place := paged(names, r.Offset, subjectsPage)
+	part, place := jsapi.Paged(names, r.Offset, subjectsPage)
 	if len(part) < len(names) {
 		some := make(map[string]uint64, len(part))
 		for _, name := range part {
@@ -235,26 +207,20 @@ func (q *call) streamInfo() (any, error) {
 		info.State.BySubject = some
 	}
 	return struct {
-		page
-		*streamInfo
+		jsapi.Page
+		*jsapi.StreamInfo
 	}{place, info}, nil
 }
 
 // listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
 func (q *call) listed(subject string) (all []*cluster.Stream) {
 	for _, st := range q.server.node.Catalog().Living() {
-		if served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
+		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
 			q.may(auth.Describe, st.Name, st.Subjects...) == nil {
 			all = append(all, st)
 		}
 	}
 	return all
-}
-
-// listRequest asks for a part of a list.
-type listRequest struct {
-	Offset  int    `json:"offset"`
-	Subject string `json:"subject"`
 }
 
 const (
@@ -263,7 +229,7 @@ const (
 )
 
 func (q *call) nameStreams() (any, error) {
-	var r listRequest
+	var r jsapi.ListRequest
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
@@ -271,20 +237,20 @@ func (q *call) nameStreams() (any, error) {
 	for _, st := range q.listed(r.Subject) {
 		names = append(names, st.Name)
 	}
-	part, place := paged(names, r.Offset, namesPage)
+	part, place := jsapi.Paged(names, r.Offset, namesPage)
 	return struct {
-		page
+		jsapi.Page
 		Streams []string `json:"streams"`
 	}{place, part}, nil
 }
 
 func (q *call) listStreams() (any, error) {
-	var r listRequest
+	var r jsapi.ListRequest
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	part, place := paged(q.listed(r.Subject), r.Offset, infosPage)
-	infos, missing := []*streamInfo{}, []string(nil)
+	part, place := jsapi.Paged(q.listed(r.Subject), r.Offset, infosPage)
+	infos, missing := []*jsapi.StreamInfo{}, []string(nil)
 	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTime)
 	defer cancel()
 	for _, st := range part {
@@ -296,9 +262,9 @@ func (q *call) listStreams() (any, error) {
 		infos = append(infos, info)
 	}
 	return struct {
-		page
-		Streams []*streamInfo `json:"streams"`
-		Missing []string      `json:"missing,omitempty"`
+		jsapi.Page
+		Streams []*jsapi.StreamInfo `json:"streams"`
+		Missing []string            `json:"missing,omitempty"`
 	}{place, infos, missing}, nil
 }
 
@@ -306,7 +272,7 @@ func (q *call) listStreams() (any, error) {
 const confirmTime = time.Second
 
 // overview describes a stream that another node may lead.
-func (q *call) overview(ctx context.Context, st *cluster.Stream) (*streamInfo, error) {
+func (q *call) overview(ctx context.Context, st *cluster.Stream) (*jsapi.StreamInfo, error) {
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return q.outline(st)
@@ -318,7 +284,7 @@ func (q *call) overview(ctx context.Context, st *cluster.Stream) (*streamInfo, e
 }
 
 // outline describes a stream of which this node has no replica, as far as any client can see.
-func (q *call) outline(st *cluster.Stream) (*streamInfo, error) {
+func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
 	c, err := q.publisher()
 	if err != nil {
 		return nil, err
@@ -330,11 +296,11 @@ func (q *call) outline(st *cluster.Stream) (*streamInfo, error) {
 		return nil, err
 	}
 	p := has.Partitions[0]
-	state := streamState{Messages: p.HighWatermark - p.LogStart, Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: len(keptConsumers(st))}
+	state := jsapi.StreamState{Messages: p.HighWatermark - p.LogStart, Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: len(jsapi.KeptConsumers(st))}
 	if p.HighWatermark > 0 {
 		state.FirstSeq = sequence(p.LogStart)
 	}
-	return &streamInfo{configOf(st), timeOf(st.Created), state, time.Now().UTC()}, nil
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Time: time.Now().UTC()}, nil
 }
 
 // purgeStream deletes messages: all, those below a sequence, or all but the newest; with a filter only those whose subject matches.
@@ -352,20 +318,20 @@ func (q *call) purgeStream() (any, error) {
 		return nil, err
 	}
 	if r.Seq > 0 && r.Keep > 0 {
-		return nil, refuse(400, 10003, "a purge has either seq or keep")
+		return nil, jsapi.Refuse(400, 10003, "a purge has either seq or keep")
 	}
 	subjects := st.Subjects
 	if r.Filter != "" {
 		if err := wire.ValidFilter(r.Filter); err != nil {
 			return nil, err
 		}
-		subjects = narrowed(st, r.Filter)
+		subjects = jsapi.Narrowed(st, r.Filter)
 	}
 	if err := q.may(auth.EraseRecords, st.Name, subjects...); err != nil {
 		return nil, err
 	}
-	if configOf(st).DenyPurge {
-		return nil, refuse(500, 10110, "the stream does not allow purges")
+	if jsapi.ConfigOf(st).DenyPurge {
+		return nil, jsapi.Refuse(500, 10110, "the stream does not allow purges")
 	}
 	s, err := q.server.openStream(st)
 	if err != nil {
@@ -381,26 +347,26 @@ func (q *call) purgeStream() (any, error) {
 // purge deletes the records that match the filter, if it is set, below a sequence or all but the newest ones. It returns how many there were.
 func (s *stream) purge(filter string, seq, keep uint64) (purged uint64, err error) {
 	below := uint64(0)
-	err = s.look(func(x *index) {
-		want := newSelection()
+	err = s.look(func(x *index.Index) {
+		want := index.NewSelection()
 		if filter != "" {
-			want = newSelection(filter)
+			want = index.NewSelection(filter)
 		}
-		below = x.next
+		below = x.Next
 		if seq > 0 {
 			below = min(below, seq-1)
 		}
-		count := x.count(x.first, want)
+		count := x.Count(x.First, want)
 		if keep > 0 {
-			below = x.first
+			below = x.First
 			for ; count > keep; count-- {
-				at, _ := x.find(below, want)
+				at, _ := x.Find(below, want)
 				below = at + 1
 				purged++
 			}
 			return
 		}
-		purged = count - x.count(below, want)
+		purged = count - x.Count(below, want)
 	})
 	if err != nil || purged == 0 {
 		return 0, err
@@ -413,13 +379,13 @@ func (s *stream) purge(filter string, seq, keep uint64) (purged uint64, err erro
 	if err != nil {
 		return 0, err
 	}
-	return purged, s.look(func(x *index) {
-		want := newSelection()
+	return purged, s.look(func(x *index.Index) {
+		want := index.NewSelection()
 		if filter != "" {
-			want = newSelection(filter)
+			want = index.NewSelection(filter)
 		}
-		for at, found := x.find(x.first, want); found && at < below; at, found = x.find(at+1, want) {
-			x.hide(at)
+		for at, found := x.Find(x.First, want); found && at < below; at, found = x.Find(at+1, want) {
+			x.Hide(at)
 		}
 	})
 }

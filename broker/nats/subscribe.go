@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
 // mostSubscriptions is how many subscriptions a client may have.
@@ -15,8 +16,8 @@ const mostSubscriptions = 1 << 16
 var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", mostSubscriptions)
 
 // subscribe serves SUB. It returns false if the client may not do that.
-func (c *conn) subscribe(o *operation) bool {
-	s := &subscription{conn: c, sid: string(o.sid), filter: string(o.subject), queue: string(o.queue)}
+func (c *conn) subscribe(o *protocol.Operation) bool {
+	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
 	c.mu.Lock()
 	repeated, count := c.subs[s.sid] != nil, len(c.subs)
 	c.mu.Unlock()
@@ -24,11 +25,11 @@ func (c *conn) subscribe(o *operation) bool {
 	switch {
 	case repeated: // that changes nothing
 		return true
-	case !validFilter(s.filter):
+	case !protocol.ValidFilter(s.filter):
 		err = errFilter
 	case count >= mostSubscriptions && c.route == nil:
 		err = errSubscriptions
-	case !private(s.filter):
+	case !protocol.Private(s.filter):
 		err = c.may(auth.Read, "", s.filter)
 	}
 	if err == nil {
@@ -45,7 +46,7 @@ func (c *conn) subscribe(o *operation) bool {
 	c.mu.Lock()
 	c.subs[s.sid] = s
 	c.mu.Unlock()
-	if !c.inside && !private(s.filter) {
+	if !c.inside && !protocol.Private(s.filter) {
 		c.server.tails.add(s)
 		c.unheard = true
 	}
@@ -53,7 +54,7 @@ func (c *conn) subscribe(o *operation) bool {
 		c.server.mesh.announce(s)
 		c.unsettled = true
 	}
-	c.server.router.add(s)
+	c.server.router.tree.Add(s.filter, s)
 	c.server.subscribed(s)
 	c.mu.Lock()
 	ended := c.subs[s.sid] != s // another goroutine has ended it meanwhile
@@ -73,21 +74,6 @@ func (c *conn) settle() {
 }
 
 var errFilter = errors.New("the subject has an empty token, or > before its end")
-
-// private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these: each has
-// a long random name, which only those know whom the client asks.
-func private[S ~string | ~[]byte](filter S) bool {
-	const prefix, least = "_INBOX.", 20
-	if len(filter) < len(prefix)+least || string(filter[:len(prefix)]) != prefix {
-		return false
-	}
-	for _, c := range []byte(filter[len(prefix) : len(prefix)+least]) {
-		if c == '.' || c == '*' || c == '>' {
-			return false
-		}
-	}
-	return true
-}
 
 // unsub serves UNSUB.
 func (c *conn) unsub(sid string, most int64) {
@@ -122,6 +108,6 @@ func (c *conn) unsubscribe(s *subscription) {
 // drop ends a subscription.
 func (s *Server) drop(sub *subscription) {
 	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
-	s.router.remove(sub)
+	s.router.tree.Remove(sub.filter, sub)
 	s.tails.remove(sub)
 }

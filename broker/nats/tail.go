@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -186,7 +187,7 @@ func (t *tail) run(s *Server) {
 		next, err := t.reader.Next(func(r *Record) {
 			m := message{subject: r.Subject, from: t, offset: r.Offset}
 			if r.Own && s.router.listens(&m) {
-				m.head, m.data = recordHead(r.Record), r.Value
+				m.head, m.data = protocol.RecordHead(r.Record), r.Value
 				s.router.deliver(&m)
 				ahead = ahead || m.ahead
 			}

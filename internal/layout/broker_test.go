@@ -64,7 +64,7 @@ func TestSizesInBroker(t *testing.T) {
 				}
 			}
 		}
-		if lines > mostLines && p.ImportPath != module+"/broker/nats" {
+		if lines > mostLines {
 			t.Errorf("%s has %d lines, more than %d: split it", p.ImportPath, lines, mostLines)
 		}
 	}

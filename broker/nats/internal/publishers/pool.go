@@ -1,4 +1,5 @@
-package nats
+// Package publishers shares native clients among the connections of NATS clients.
+package publishers
 
 import (
 	"context"
@@ -10,10 +11,15 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// publishers are native clients inside the node, which publish for NATS clients. Connections with the same identity share one, so that their messages
+// Pool has native clients inside the node, which publish for NATS clients. Connections with the same identity share one, so that their messages
 // share batches. With a native client, each message goes to the leader of its stream, is stored once, and is subject to the same rights and limits as any
 // other.
-type publishers struct {
+type Pool struct {
+	// Connect returns a client of the cluster with this identity.
+	Connect func(context.Context, auth.Identity) (*client.Client, error)
+	// Memory counts the clients.
+	Memory *quota.Memory
+
 	mu   sync.Mutex
 	open map[publisherKey]*publisher
 }
@@ -32,9 +38,9 @@ type publisher struct {
 	users  int
 }
 
-// acquire returns the client for a connection, which calls release when it ends.
-func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, release func(), err error) {
-	key := publisherKey{c.identity.Name, c.identity.Token, c.identity.Expires.Unix(), c.identity.Remote.Addr()}
+// Acquire returns the client for a connection, which calls release when it ends.
+func (p *Pool) Acquire(ctx context.Context, id auth.Identity) (_ *client.Client, release func(), err error) {
+	key := publisherKey{id.Name, id.Token, id.Expires.Unix(), id.Remote.Addr()}
 	p.mu.Lock()
 	shared := p.open[key]
 	first := shared == nil
@@ -57,11 +63,11 @@ func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, re
 		p.mu.Unlock()
 		if last && shared.client != nil {
 			_ = shared.client.Close() // waits for the last answers
-			c.server.memory.State.Add(-quota.ClientBytes)
+			p.Memory.State.Add(-quota.ClientBytes)
 		}
 	}
 	if first {
-		shared.client, shared.err = c.server.connect(ctx, c.identity)
+		shared.client, shared.err = p.connect(ctx, id)
 		if shared.err != nil {
 			p.mu.Lock()
 			if p.open[key] == shared { // the next connection tries again
@@ -85,13 +91,13 @@ func (p *publishers) acquire(ctx context.Context, c *conn) (_ *client.Client, re
 }
 
 // connect makes a native client if there is room for it.
-func (s *Server) connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
-	if err := s.memory.State.Take(quota.ClientBytes); err != nil {
+func (p *Pool) connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
+	if err := p.Memory.State.Take(quota.ClientBytes); err != nil {
 		return nil, err
 	}
-	c, err := s.node.Connect(ctx, id)
+	c, err := p.Connect(ctx, id)
 	if err != nil {
-		s.memory.State.Add(-quota.ClientBytes)
+		p.Memory.State.Add(-quota.ClientBytes)
 	}
 	return c, err
 }

@@ -1,4 +1,4 @@
-package nats
+package jsapi
 
 import (
 	"bytes"
@@ -8,13 +8,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streamConfig has the settings of a stream that mean something here. Clients compare them with what they asked for, so the ones that Tidewire does
+// StreamConfig has the settings of a stream that mean something here. Clients compare them with what they asked for, so the ones that Tidewire does
 // not need are kept as a note on the stream.
-type streamConfig struct {
+type StreamConfig struct {
 	Name         string            `json:"name"`
 	Description  string            `json:"description,omitempty"`
 	Subjects     []string          `json:"subjects,omitempty"`
@@ -62,12 +63,12 @@ var lacking = map[string]string{
 	"consumer_limits":           "Tidewire has no limits for all consumers of a stream: set them for each consumer",
 }
 
-// parseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that would have no effect.
-func parseStreamConfig(data []byte) (*streamConfig, error) {
+// ParseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that would have no effect.
+func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	var given map[string]json.RawMessage
-	c := &streamConfig{}
+	c := &StreamConfig{}
 	if err := json.Unmarshal(data, &given); err != nil {
-		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
 	// `nats bench` allows both kinds of batches in each stream that it creates, whether it sends any or not. It gets a stream that says it has neither,
 	// and that refuses their messages.
@@ -75,16 +76,16 @@ func parseStreamConfig(data []byte) (*streamConfig, error) {
 		delete(given, "allow_atomic")
 		delete(given, "allow_batched")
 	}
-	known := fieldsOf(streamConfig{})
+	known := fieldsOf(StreamConfig{})
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := lacking[name]
 		switch {
 		case name != "metadata" && unset(given[name]) || name == "persist_mode" && string(given[name]) == `"default"`:
 			delete(given, name) // a number may stand for nothing
 		case lacks:
-			return nil, refuse(400, 10052, "%s", why)
+			return nil, Refuse(400, 10052, "%s", why)
 		case !known[name] && name != "pedantic":
-			return nil, refuse(400, 10052, "Tidewire does not know the setting %s of streams: leave it out", name)
+			return nil, Refuse(400, 10052, "Tidewire does not know the setting %s of streams: leave it out", name)
 		}
 	}
 	clean, err := json.Marshal(given)
@@ -92,9 +93,9 @@ func parseStreamConfig(data []byte) (*streamConfig, error) {
 		err = json.Unmarshal(clean, c)
 	}
 	if err != nil {
-		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
-	if err := c.complete(); err != nil {
+	if err := c.Complete(); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -130,11 +131,11 @@ func unset(value json.RawMessage) bool {
 	return true
 }
 
-// longestWindow is for how long the node remembers the ids of messages, at least.
-const longestWindow = 2 * time.Minute
+// LongestWindow is for how long the node remembers the ids of messages, at least.
+const LongestWindow = 2 * time.Minute
 
-// complete fills in defaults, and refuses values that Tidewire does not have.
-func (c *streamConfig) complete() error {
+// Complete fills in defaults, and refuses values that Tidewire does not have.
+func (c *StreamConfig) Complete() error {
 	for _, v := range []*int64{&c.MaxMsgs, &c.MaxBytes, &c.MaxPer, &c.MaxSize} {
 		if *v <= 0 {
 			*v = -1
@@ -147,7 +148,7 @@ func (c *streamConfig) complete() error {
 		c.Subjects = []string{c.Name}
 	}
 	if c.Duplicates == 0 {
-		if c.Duplicates = longestWindow; c.MaxAge > 0 {
+		if c.Duplicates = LongestWindow; c.MaxAge > 0 {
 			c.Duplicates = min(c.Duplicates, c.MaxAge)
 		}
 	}
@@ -166,23 +167,23 @@ func (c *streamConfig) complete() error {
 	c.Storage = "file"
 	switch {
 	case strings.Contains(c.Name, "."):
-		return refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
+		return Refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
 	case c.MaxPer > wire.MaxKeepLatest:
-		return refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
-	case c.Duplicates > longestWindow:
-		return refuse(400, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", longestWindow, c.Duplicates)
+		return Refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
+	case c.Duplicates > LongestWindow:
+		return Refuse(400, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", LongestWindow, c.Duplicates)
 	case c.MaxAge > 0 && c.MaxAge < time.Millisecond:
-		return refuse(400, 10052, "max_age is %s, and must be at least 1ms: its unit is nanoseconds", c.MaxAge)
+		return Refuse(400, 10052, "max_age is %s, and must be at least 1ms: its unit is nanoseconds", c.MaxAge)
 	case c.MaxAge < 0 || c.Duplicates < 0 || c.Replicas < 0:
-		return refuse(400, 10052, "max_age, duplicate_window and num_replicas cannot be below 0")
+		return Refuse(400, 10052, "max_age, duplicate_window and num_replicas cannot be below 0")
 	}
 	for _, s := range c.Subjects {
 		if err := wire.ValidFilter(s); err != nil {
 			return err
 		}
-		for _, own := range ownSubjects {
+		for _, own := range protocol.OwnSubjects {
 			if wire.Overlap(s, own) {
-				return refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
+				return Refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
 			}
 		}
 	}
@@ -190,63 +191,35 @@ func (c *streamConfig) complete() error {
 }
 
 // lacks says why a value is refused.
-func (c *streamConfig) lacks(value string) error {
+func (c *StreamConfig) lacks(value string) error {
 	switch value {
 	case "workqueue", "interest":
-		return refuse(400, 10052, "Tidewire has no retention by %s: use limits. A durable consumer gives each message to one worker, and max_age removes old ones", value)
+		return Refuse(400, 10052, "Tidewire has no retention by %s: use limits. A durable consumer gives each message to one worker, and max_age removes old ones", value)
 	case "s2":
-		return refuse(400, 10052, "Tidewire does not compress what NATS clients publish: leave out compression")
+		return Refuse(400, 10052, "Tidewire does not compress what NATS clients publish: leave out compression")
 	}
-	return refuse(400, 10052, "Tidewire does not know %q", value)
+	return Refuse(400, 10052, "Tidewire does not know %q", value)
 }
 
-// ownSubjects are never stored.
-var ownSubjects = []string{"$JS.>", "$SYS.>", "_INBOX.>", "_R_.>"}
+// ConfigNote is the name of the note with the settings that only NATS clients need.
+const ConfigNote = "nats"
 
-// stored reports whether a stream may store a message with this subject.
-func stored(subject []byte) bool {
-	return len(subject) > 0 && (subject[0] != '$' && subject[0] != '_' ||
-		!bytes.HasPrefix(subject, []byte("$JS.")) && !bytes.HasPrefix(subject, []byte("$SYS.")) &&
-			!bytes.HasPrefix(subject, []byte("_INBOX.")) && !bytes.HasPrefix(subject, []byte("_R_.")))
+func Positive(n int64) uint64 { return uint64(max(n, 0)) }
+
+func (c *StreamConfig) NativeRetention() wire.Retention {
+	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: Positive(c.MaxBytes), MaxRecords: Positive(c.MaxMsgs)}
 }
 
-// configNote is the name of the note with the settings that only NATS clients need.
-const configNote = "nats"
-
-func positive(n int64) uint64 { return uint64(max(n, 0)) }
-
-func (c *streamConfig) retention() wire.Retention {
-	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: positive(c.MaxBytes), MaxRecords: positive(c.MaxMsgs)}
-}
-
-func (c *streamConfig) notes() (cluster.Notes, error) {
+func (c *StreamConfig) Notes() (cluster.Notes, error) {
 	b, err := json.Marshal(c)
-	return cluster.Notes{configNote: string(b)}, err
+	return cluster.Notes{ConfigNote: string(b)}, err
 }
 
-// SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
-func SavedSettings(st *cluster.Stream) string { return st.Notes[configNote] }
-
-// RestoredNotes returns the notes of a stream that has the settings which SavedSettings has returned.
-func RestoredNotes(settings string) (cluster.Notes, error) {
-	if settings == "" {
-		return nil, nil
-	}
-	c := new(streamConfig)
-	if err := json.Unmarshal([]byte(settings), c); err != nil {
-		return nil, err
-	}
-	if err := c.complete(); err != nil {
-		return nil, err
-	}
-	return c.notes()
-}
-
-// configOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
+// ConfigOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
 // present values.
-func configOf(st *cluster.Stream) *streamConfig {
-	c := new(streamConfig)
-	if note := st.Notes[configNote]; note != "" {
+func ConfigOf(st *cluster.Stream) *StreamConfig {
+	c := new(StreamConfig)
+	if note := st.Notes[ConfigNote]; note != "" {
 		_ = json.Unmarshal([]byte(note), c) // made by notes
 	}
 	limit := func(n uint64) int64 {
@@ -260,24 +233,42 @@ func configOf(st *cluster.Stream) *streamConfig {
 	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
 		c.MaxAge = st.Retention.MaxAge
 	}
-	_ = c.complete()
+	_ = c.Complete()
 	return c
 }
 
-// same reports whether two clients ask for the same stream.
-func (c *streamConfig) same(other *streamConfig) bool {
+// Same reports whether two clients ask for the same stream.
+func (c *StreamConfig) Same(other *StreamConfig) bool {
 	a, _ := json.Marshal(c)
 	b, _ := json.Marshal(other)
 	return bytes.Equal(a, b)
 }
 
-// served returns an error if NATS clients cannot use the stream.
-func served(st *cluster.Stream) error {
+// Served returns an error if NATS clients cannot use the stream.
+func Served(st *cluster.Stream) error {
 	switch {
 	case len(st.Partitions) != 1:
-		return refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1", st.Name, len(st.Partitions))
+		return Refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1", st.Name, len(st.Partitions))
 	case strings.Contains(st.Name, "."):
-		return refuse(400, 10052, "the name of stream %s has a dot, and NATS clients cannot use it", st.Name)
+		return Refuse(400, 10052, "the name of stream %s has a dot, and NATS clients cannot use it", st.Name)
 	}
 	return nil
+}
+
+// RefusesNew reports whether the stream keeps what it has when it is full.
+func (c *StreamConfig) RefusesNew() bool {
+	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0)
+}
+
+func (c *StreamConfig) KeepsWhenFull() bool { return c.MaxPer > 0 || c.RefusesNew() }
+
+// Narrowed returns the subjects for which a client needs a right if it gives filters: those, or the stream's if a filter has them all.
+func Narrowed(st *cluster.Stream, filters ...string) []string {
+	all := func(f string) bool {
+		return !slices.ContainsFunc(st.Subjects, func(s string) bool { return !wire.Covers(f, s) })
+	}
+	if len(filters) == 0 || slices.ContainsFunc(filters, all) {
+		return st.Subjects
+	}
+	return filters
 }

@@ -1,4 +1,4 @@
-package nats
+package protocol
 
 import (
 	"encoding/binary"
@@ -24,16 +24,16 @@ import (
 const (
 	frameFields = 7
 	frameHeader = 1 + 4*frameFields
-	// maxFrame has room for the largest record of a native client.
-	maxFrame = wire.MaxFrameLimit
+	// MaxFrame has room for the largest record of a native client.
+	MaxFrame = wire.MaxFrameLimit
 )
 
-func (o *operation) fields() [frameFields]*[]byte {
-	return [...]*[]byte{&o.subject, &o.shown, &o.reply, &o.queue, &o.sid, &o.head, &o.data}
+func (o *Operation) fields() [frameFields]*[]byte {
+	return [...]*[]byte{&o.Subject, &o.Shown, &o.Reply, &o.Queue, &o.SID, &o.Head, &o.Data}
 }
 
-func appendFrame(b []byte, o *operation) []byte {
-	b = append(b, byte(o.verb))
+func AppendFrame(b []byte, o *Operation) []byte {
+	b = append(b, byte(o.Verb))
 	for _, f := range o.fields() {
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(*f)))
 	}
@@ -43,24 +43,24 @@ func appendFrame(b []byte, o *operation) []byte {
 	return b
 }
 
-// parseFrame does what parse does, for a frame.
-func parseFrame(b []byte, o *operation) (n int, err error) {
+// ParseFrame does what parse does, for a frame.
+func ParseFrame(b []byte, o *Operation) (n int, err error) {
 	if len(b) < frameHeader {
-		return frameHeader, errShort
+		return frameHeader, ErrShort
 	}
-	if *o = (operation{verb: verb(b[0])}); o.verb < verbPub || o.verb > verbPassed {
-		return 0, errUnknown
+	if *o = (Operation{Verb: Verb(b[0])}); o.Verb < VerbPub || o.Verb > VerbPassed {
+		return 0, ErrUnknown
 	}
 	length := func(field int) int64 { return int64(binary.LittleEndian.Uint32(b[1+4*field:])) }
 	total := int64(0)
 	for i := range frameFields {
 		total += length(i)
 	}
-	if total > maxFrame {
-		return 0, errPayload
+	if total > MaxFrame {
+		return 0, ErrPayload
 	}
 	if n = frameHeader + int(total); len(b) < n {
-		return n, errShort
+		return n, ErrShort
 	}
 	rest := b[frameHeader:n]
 	for i, f := range o.fields() {

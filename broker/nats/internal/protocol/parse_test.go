@@ -1,4 +1,4 @@
-package nats
+package protocol
 
 import (
 	"errors"
@@ -9,19 +9,19 @@ import (
 )
 
 // told is an operation as text.
-func told(o *operation) string {
-	switch o.verb {
-	case verbConnect:
-		return "connect " + string(o.options)
-	case verbPub:
-		return fmt.Sprintf("pub %s %q reply %q head %q data", o.subject, o.data, o.reply, o.head)
-	case verbSub:
-		return fmt.Sprintf("sub %s queue %q sid %s", o.subject, o.queue, o.sid)
-	case verbUnsub:
-		return fmt.Sprintf("unsub %s max %d", o.sid, o.max)
-	case verbPing:
+func told(o *Operation) string {
+	switch o.Verb {
+	case VerbConnect:
+		return "connect " + string(o.Options)
+	case VerbPub:
+		return fmt.Sprintf("pub %s %q reply %q head %q data", o.Subject, o.Data, o.Reply, o.Head)
+	case VerbSub:
+		return fmt.Sprintf("sub %s queue %q sid %s", o.Subject, o.Queue, o.SID)
+	case VerbUnsub:
+		return fmt.Sprintf("unsub %s max %d", o.SID, o.Max)
+	case VerbPing:
 		return "ping"
-	case verbPong:
+	case VerbPong:
 		return "pong"
 	}
 	return "?"
@@ -36,9 +36,9 @@ func parseAll(t *testing.T, in string, part int) (all []string, err error) {
 		n := min(part, len(in))
 		b, in = append(b, in[:n]...), in[n:]
 		for len(b) >= need {
-			var o operation
-			n, err := parse(b, &o)
-			if errors.Is(err, errShort) {
+			var o Operation
+			n, err := Parse(b, &o)
+			if errors.Is(err, ErrShort) {
 				if n <= len(b) {
 					t.Fatalf("parse wants %d bytes and has %d: %q", n, len(b), b)
 				}
@@ -59,7 +59,7 @@ func parseAll(t *testing.T, in string, part int) (all []string, err error) {
 }
 
 func TestParse(t *testing.T) {
-	long := strings.Repeat("a", maxLine)
+	long := strings.Repeat("a", MaxLine)
 	for _, c := range []struct {
 		in, want string
 		err      error
@@ -73,21 +73,21 @@ func TestParse(t *testing.T) {
 		{in: "PUB a r 0\r\n\r\n\r\nPING\r\n", want: `pub a "" reply "r" head "" data|ping`},
 		{in: "HPUB a 0 2\r\nhi\r\n", want: `pub a "hi" reply "" head "" data`}, // nats.js
 		{in: "HPUB a r 12 14\r\nNATS/1.0\r\n\r\nhi\r\n", want: `pub a "hi" reply "r" head "NATS/1.0\r\n\r\n" data`},
-		{in: "HELLO\r\n", err: errUnknown},
-		{in: "GET / HTTP/1.1\r\n", err: errUnknown},
-		{in: "X", err: errUnknown},
-		{in: "PUB a\r\n", err: errParser},
-		{in: "PUB a b c 2\r\nhi\r\n", err: errParser},
-		{in: "PUB a -1\r\n", err: errParser},
-		{in: "PUB a 99999999999999999999999\r\n", err: errParser},
-		{in: fmt.Sprintf("PUB a %d\r\n", maxPayload+1), err: errPayload},
-		{in: "HPUB a 3 2\r\nhi\r\n", err: errParser},
-		{in: "PUB a 2\r\nhi!\r\n", err: errParser},
-		{in: "SUB a\r\n", err: errParser},
-		{in: "SUB a b c d e f g\r\n", err: errParser},
-		{in: "UNSUB\r\n", err: errParser},
-		{in: "PUB " + long, err: errLine},
-		{in: "PUB " + long + " 0\r\n\r\n", err: errLine},
+		{in: "HELLO\r\n", err: ErrUnknown},
+		{in: "GET / HTTP/1.1\r\n", err: ErrUnknown},
+		{in: "X", err: ErrUnknown},
+		{in: "PUB a\r\n", err: ErrParser},
+		{in: "PUB a b c 2\r\nhi\r\n", err: ErrParser},
+		{in: "PUB a -1\r\n", err: ErrParser},
+		{in: "PUB a 99999999999999999999999\r\n", err: ErrParser},
+		{in: fmt.Sprintf("PUB a %d\r\n", MaxPayload+1), err: ErrPayload},
+		{in: "HPUB a 3 2\r\nhi\r\n", err: ErrParser},
+		{in: "PUB a 2\r\nhi!\r\n", err: ErrParser},
+		{in: "SUB a\r\n", err: ErrParser},
+		{in: "SUB a b c d e f g\r\n", err: ErrParser},
+		{in: "UNSUB\r\n", err: ErrParser},
+		{in: "PUB " + long, err: ErrLine},
+		{in: "PUB " + long + " 0\r\n\r\n", err: ErrLine},
 	} {
 		for _, part := range []int{1, 7, 1 << 20} {
 			got, err := parseAll(t, c.in, part)

@@ -1,6 +1,7 @@
-package nats
+package jsapi
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -8,12 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// consumerConfig has the settings of a consumer that mean something here.
-type consumerConfig struct {
+// ConsumerConfig has the settings of a consumer that mean something here.
+type ConsumerConfig struct {
 	Durable       string            `json:"durable_name,omitempty"`
 	Name          string            `json:"name,omitempty"`
 	Description   string            `json:"description,omitempty"`
@@ -67,16 +69,16 @@ const (
 // consumerFields are the names of all fields in JSON.
 var consumerFields = func() map[string]bool {
 	now := time.Now()
-	return fieldsOf(consumerConfig{Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now, AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1},
+	return fieldsOf(ConsumerConfig{Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now, AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1},
 		Filter: "a", Filters: []string{"a"}, MaxWaiting: 1, MaxAckPending: 1, FlowControl: true, HeadersOnly: true, MaxBatch: 1, MaxExpires: 1, MaxBytes: 1,
 		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, Metadata: map[string]string{"a": "a"}})
 }()
 
-// parseConsumerConfig reads what a client asks for, and fills in what it left out.
-func parseConsumerConfig(data json.RawMessage, name string) (*consumerConfig, error) {
+// ParseConsumerConfig reads what a client asks for, and fills in what it left out.
+func ParseConsumerConfig(data json.RawMessage, name string) (*ConsumerConfig, error) {
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(data, &given); err != nil {
-		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
 	for _, field := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := consumersLack[field]
@@ -85,24 +87,24 @@ func parseConsumerConfig(data json.RawMessage, name string) (*consumerConfig, er
 		case unset(given[field]) || field == "priority_policy" && string(given[field]) == `"none"`:
 			delete(given, field)
 		case lacks:
-			return nil, refuse(400, 10012, "%s", why)
+			return nil, Refuse(400, 10012, "%s", why)
 		case !consumerFields[field]:
-			return nil, refuse(400, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
+			return nil, Refuse(400, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
 		}
 	}
-	c := new(consumerConfig)
+	c := new(ConsumerConfig)
 	clean, err := json.Marshal(given)
 	if err == nil {
 		err = json.Unmarshal(clean, c)
 	}
 	if err != nil {
-		return nil, refuse(400, 10025, "invalid JSON: %v", err)
+		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
 	switch {
 	case c.Durable != "" && c.Name != "" && c.Durable != c.Name:
-		return nil, refuse(400, 10132, "Consumer Durable and Name have to be equal if both are provided")
+		return nil, Refuse(400, 10132, "Consumer Durable and Name have to be equal if both are provided")
 	case name != "" && c.Durable+c.Name != "" && c.Durable != name && c.Name != name:
-		return nil, refuse(400, 10017, "consumer name in subject does not match durable name in request")
+		return nil, Refuse(400, 10017, "consumer name in subject does not match durable name in request")
 	}
 	if c.Name == "" {
 		c.Name = c.Durable
@@ -114,7 +116,7 @@ func parseConsumerConfig(data json.RawMessage, name string) (*consumerConfig, er
 }
 
 // complete fills in defaults, and refuses values that Tidewire does not have.
-func (c *consumerConfig) complete() error {
+func (c *ConsumerConfig) complete() error {
 	def := func(p *int, v int) {
 		if *p == 0 {
 			*p = v
@@ -132,10 +134,10 @@ func (c *consumerConfig) complete() error {
 			*s.value = s.known[0]
 		}
 		if *s.value == "original" {
-			return refuse(400, 10012, "Tidewire delivers as fast as the client reads: leave out replay_policy")
+			return Refuse(400, 10012, "Tidewire delivers as fast as the client reads: leave out replay_policy")
 		}
 		if !slices.Contains(s.known, *s.value) {
-			return refuse(400, 10012, "Tidewire does not know %q", *s.value)
+			return Refuse(400, 10012, "Tidewire does not know %q", *s.value)
 		}
 	}
 	if c.Ack != "none" {
@@ -155,84 +157,84 @@ func (c *consumerConfig) complete() error {
 		c.Inactive = defaultInactive
 	}
 	if strings.ContainsAny(c.Name, ".*> \t\r\n") {
-		return refuse(400, 10103, "durable name can not contain '.', '*', '>'")
+		return Refuse(400, 10103, "durable name can not contain '.', '*', '>'")
 	}
 	if strings.ContainsAny(c.Name, `/\`) {
-		return refuse(400, 10127, "Consumer name can not contain path separators")
+		return Refuse(400, 10127, "Consumer name can not contain path separators")
 	}
 	switch {
 	case c.Filter != "" && len(c.Filters) > 0:
-		return refuse(400, 10136, "consumer cannot have both FilterSubject and FilterSubjects specified")
+		return Refuse(400, 10136, "consumer cannot have both FilterSubject and FilterSubjects specified")
 	case c.Deliver == "by_start_sequence" && c.StartSeq == 0:
-		return refuse(400, 10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
+		return Refuse(400, 10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
 	case c.Deliver == "by_start_time" && c.StartTime == nil:
-		return refuse(400, 10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
-	case c.Deliver == "last_per_subject" && len(c.filters()) == 0:
-		return refuse(400, 10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
+		return Refuse(400, 10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
+	case c.Deliver == "last_per_subject" && len(c.AllFilters()) == 0:
+		return Refuse(400, 10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
 	case c.Deliver != "by_start_sequence" && c.StartSeq > 0, c.Deliver != "by_start_time" && c.StartTime != nil:
-		return refuse(400, 10094, "consumer delivery policy is deliver %s, but another start is set", c.Deliver)
+		return Refuse(400, 10094, "consumer delivery policy is deliver %s, but another start is set", c.Deliver)
 	case c.DeliverTo != "" && c.Ack == "none" && c.MaxAckPending > 0:
-		return refuse(400, 10082, "consumer requires ack policy for max ack pending")
+		return Refuse(400, 10082, "consumer requires ack policy for max ack pending")
 	case c.MaxDeliver > 0 && len(c.Backoff) > c.MaxDeliver:
-		return refuse(400, 10116, "max deliver is required to be > length of backoff values")
+		return Refuse(400, 10116, "max deliver is required to be > length of backoff values")
 	case len(c.Name) > longestName:
-		return refuse(400, 10102, "consumer name is too long, maximum allowed is %d", longestName)
+		return Refuse(400, 10102, "consumer name is too long, maximum allowed is %d", longestName)
 	case c.MaxWaiting < 0:
-		return refuse(400, 10087, "consumer max waiting needs to be positive")
+		return Refuse(400, 10087, "consumer max waiting needs to be positive")
 	case c.Inactive < 0 || c.Heartbeat < 0 || slices.ContainsFunc(c.Backoff, func(d time.Duration) bool { return d < 0 }):
-		return refuse(400, 10012, "inactive_threshold, idle_heartbeat and backoff cannot be below 0")
+		return Refuse(400, 10012, "inactive_threshold, idle_heartbeat and backoff cannot be below 0")
 	case c.AckWait < 0:
-		return refuse(400, 10183, "consumer ack wait needs to be positive")
+		return Refuse(400, 10183, "consumer ack wait needs to be positive")
 	case c.Heartbeat > 0 && c.Heartbeat < shortestHeartbeat:
-		return refuse(400, 10083, "consumer idle heartbeat needs to be >= 100ms")
+		return Refuse(400, 10083, "consumer idle heartbeat needs to be >= 100ms")
 	case c.DeliverTo == "" && c.Heartbeat > 0:
-		return refuse(400, 10088, "consumer idle heartbeat requires a push based consumer")
+		return Refuse(400, 10088, "consumer idle heartbeat requires a push based consumer")
 	case c.DeliverTo == "" && c.FlowControl:
-		return refuse(400, 10089, "consumer flow control requires a push based consumer")
-	case c.DeliverTo != "" && !literal(c.DeliverTo):
-		return refuse(400, 10079, "consumer deliver subject has wildcards")
+		return Refuse(400, 10089, "consumer flow control requires a push based consumer")
+	case c.DeliverTo != "" && !protocol.Literal(c.DeliverTo):
+		return Refuse(400, 10079, "consumer deliver subject has wildcards")
 	case len(c.DeliverTo) > longestDeliverTo || strings.ContainsAny(c.DeliverTo, " \t\r\n"):
-		return refuse(400, 10112, "invalid push consumer deliver subject")
+		return Refuse(400, 10112, "invalid push consumer deliver subject")
 	case c.DeliverTo != "" && c.MaxWaiting > 0:
-		return refuse(400, 10080, "consumer in push mode can not set max waiting")
+		return Refuse(400, 10080, "consumer in push mode can not set max waiting")
 	}
-	for i, f := range c.filters() {
+	for i, f := range c.AllFilters() {
 		if f == "" {
-			return refuse(400, 10139, "consumer filter in FilterSubjects cannot be empty")
+			return Refuse(400, 10139, "consumer filter in FilterSubjects cannot be empty")
 		}
 		if err := wire.ValidFilter(f); err != nil {
 			return err
 		}
 		for _, other := range c.Filters[:min(i, len(c.Filters))] {
 			if wire.Overlap(f, other) {
-				return refuse(400, 10138, "consumer subject filters cannot overlap")
+				return Refuse(400, 10138, "consumer subject filters cannot overlap")
 			}
 		}
 	}
 	return nil
 }
 
-// filters returns the filters; none if the consumer gets all.
-func (c *consumerConfig) filters() []string {
+// AllFilters returns the filters; none if the consumer gets all.
+func (c *ConsumerConfig) AllFilters() []string {
 	if c.Filter != "" {
 		return []string{c.Filter}
 	}
 	return c.Filters
 }
 
-// consumerNote begins the names of the notes with the settings of durable consumers.
-const consumerNote = "nats.consumer."
+// ConsumerNote begins the names of the notes with the settings of durable consumers.
+const ConsumerNote = "nats.consumer."
 
-// kept is a durable consumer as a note has it.
-type kept struct {
-	Config  *consumerConfig `json:"config"`
+// Kept is a durable consumer as a note has it.
+type Kept struct {
+	Config  *ConsumerConfig `json:"config"`
 	Created time.Time       `json:"created"`
 }
 
-// keptConsumers returns the names of the durable consumers of a stream, in order.
-func keptConsumers(st *cluster.Stream) (names []string) {
+// KeptConsumers returns the names of the durable consumers of a stream, in order.
+func KeptConsumers(st *cluster.Stream) (names []string) {
 	for name := range st.Notes {
-		if name, ok := strings.CutPrefix(name, consumerNote); ok {
+		if name, ok := strings.CutPrefix(name, ConsumerNote); ok {
 			names = append(names, name)
 		}
 	}
@@ -240,28 +242,28 @@ func keptConsumers(st *cluster.Stream) (names []string) {
 	return names
 }
 
-func keptConsumer(st *cluster.Stream, name string) *kept {
-	k := new(kept)
-	if note := st.Notes[consumerNote+name]; note == "" || json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
+func KeptConsumer(st *cluster.Stream, name string) *Kept {
+	k := new(Kept)
+	if note := st.Notes[ConsumerNote+name]; note == "" || json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
 		return nil
 	}
 	return k
 }
 
-func (c *consumerConfig) startText() string {
+func (c *ConsumerConfig) startText() string {
 	if c.StartTime == nil {
 		return ""
 	}
 	return c.StartTime.UTC().Format(time.RFC3339Nano)
 }
 
-// changes returns an error if a consumer that exists cannot get these settings.
-func (c *consumerConfig) changes(next *consumerConfig) error {
+// Changes returns an error if a consumer that exists cannot get these settings.
+func (c *ConsumerConfig) Changes(next *ConsumerConfig) error {
 	fixed := func(what, has, wants string) error {
 		if has == wants {
 			return nil
 		}
-		return refuse(400, 10012, "%s can not be updated: remove the consumer, and make another one", what)
+		return Refuse(400, 10012, "%s can not be updated: remove the consumer, and make another one", what)
 	}
 	for _, err := range []error{
 		fixed("deliver policy", c.Deliver, next.Deliver), fixed("ack policy", c.Ack, next.Ack), fixed("durable name", c.Durable, next.Durable),
@@ -272,7 +274,40 @@ func (c *consumerConfig) changes(next *consumerConfig) error {
 		}
 	}
 	if (c.DeliverTo == "") != (next.DeliverTo == "") {
-		return refuse(400, 10012, "can not update a push consumer to a pull consumer, or the other way: make another one")
+		return Refuse(400, 10012, "can not update a push consumer to a pull consumer, or the other way: make another one")
 	}
 	return nil
+}
+
+// Wait is how long a client may take for a record that it has got for so many times.
+func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
+	if len(c.Backoff) > 0 {
+		return c.Backoff[min(deliveries, len(c.Backoff))-1]
+	}
+	return c.AckWait
+}
+
+// KeptName is the name of a NATS consumer among those of the cluster, where `tidewire consumer ls` shows it.
+func KeptName(stream, name string) string {
+	name = stream + "." + name
+	if wire.ValidConsumerName(name) == nil {
+		return name
+	}
+	id := wire.IDOf(name)
+	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
+}
+
+func SameJSON(a, b any) bool {
+	one, _ := json.Marshal(a)
+	other, _ := json.Marshal(b)
+	return string(one) == string(other)
+}
+
+// Native returns the settings that the cluster has of consumers, too.
+func (c *ConsumerConfig) Native() wire.ConsumerConfig {
+	filters := c.AllFilters()
+	if len(filters) == 0 {
+		filters = []string{">"}
+	}
+	return wire.ConsumerConfig{Kind: wire.KindQueue, Filters: filters, AckWait: c.AckWait, MaxDeliveries: uint32(max(c.MaxDeliver, 0))}
 }

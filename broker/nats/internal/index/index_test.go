@@ -1,4 +1,4 @@
-package nats
+package index
 
 import (
 	"fmt"
@@ -38,9 +38,9 @@ func TestIndex(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		per := []int{0, 1, 3}[seed%3]
 		first := uint64(random.IntN(10000))
-		x, m := newIndex(first, per), &model{next: first}
+		x, m := New(first, per), &model{next: first}
 		type reader struct {
-			cursor
+			Cursor
 			filter string
 			from   uint64
 		}
@@ -52,16 +52,16 @@ func TestIndex(t *testing.T) {
 			switch random.IntN(10) {
 			case 0:
 				to := m.next - min(m.next-first, uint64(random.IntN(6000)))
-				x.trim(to)
+				x.Trim(to)
 				m.remove(func(o uint64) bool { return o < to })
 			case 1:
 				at := m.next - min(m.next-first, uint64(random.IntN(100)))
-				x.hide(at)
+				x.Hide(at)
 				m.remove(func(o uint64) bool { return o == at })
 			case 2:
 				r := &reader{filter: []string{">", "a.*", "b.1"}[random.IntN(3)], from: m.next - min(m.next-first, uint64(random.IntN(3000)))}
-				r.next, r.want = r.from, newSelection(r.filter)
-				x.open(&r.cursor)
+				r.Next, r.Want = r.from, NewSelection(r.filter)
+				x.Open(&r.Cursor)
 				readers = append(readers, r)
 			case 3:
 				m.next += uint64(random.IntN(3)) // compaction has removed records
@@ -75,7 +75,7 @@ func TestIndex(t *testing.T) {
 					if random.IntN(100) == 0 {
 						s = pick()
 					}
-					x.add(m.next, []byte(s))
+					x.Add(m.next, []byte(s))
 					m.records = append(m.records, modelRecord{m.next, s})
 					if same := m.matching(0, s); per > 0 && len(same) > per {
 						m.remove(func(o uint64) bool { return o == same[0] })
@@ -85,19 +85,19 @@ func TestIndex(t *testing.T) {
 			}
 			for _, r := range readers {
 				want := m.matching(r.from, r.filter)
-				if r.left != uint64(len(want)) {
-					t.Fatalf("seed %d: %d records are left for %s from %d, want %d", seed, r.left, r.filter, r.from, len(want))
+				if r.Left != uint64(len(want)) {
+					t.Fatalf("seed %d: %d records are left for %s from %d, want %d", seed, r.Left, r.filter, r.from, len(want))
 				}
 				if len(want) > 0 && random.IntN(2) == 0 {
-					if got, left, ok := x.take(&r.cursor); !ok || got != want[0] || left != uint64(len(want)-1) {
+					if got, left, ok := x.Take(&r.Cursor); !ok || got != want[0] || left != uint64(len(want)-1) {
 						t.Fatalf("seed %d: took %d, %d left, %v; want %d", seed, got, left, ok, want[0])
 					}
 					r.from = want[0] + 1
 				}
 			}
 			all := m.matching(0, ">")
-			if x.seen != uint64(len(all)) || len(all) > 0 && x.oldest() != all[0] {
-				t.Fatalf("seed %d: %d records from %d on, want %d", seed, x.seen, x.oldest(), len(all))
+			if x.Seen != uint64(len(all)) || len(all) > 0 && x.Oldest() != all[0] {
+				t.Fatalf("seed %d: %d records from %d on, want %d", seed, x.Seen, x.Oldest(), len(all))
 			}
 			mixed, nameBytes := 0, 0
 			for _, b := range x.blocks {
@@ -105,16 +105,16 @@ func TestIndex(t *testing.T) {
 					mixed++
 				}
 			}
-			for name := range x.byName {
+			for name := range x.ByName {
 				nameBytes += len(name)
 			}
 			if x.mixed != mixed || x.nameBytes != int64(nameBytes) {
 				t.Fatalf("seed %d: %d blocks and %d bytes of names count, want %d and %d", seed, x.mixed, x.nameBytes, mixed, nameBytes)
 			}
 			count := uint64(0)
-			x.each(newSelection("a.*"), func(s *subject) { count += s.count })
+			x.Each(NewSelection("a.*"), func(s *Subject) { count += s.Count })
 			some := m.matching(0, "a.*")
-			if newest, found := x.newest(newSelection("a.*")); count != uint64(len(some)) || found != (len(some) > 0) || found && newest != some[len(some)-1] {
+			if newest, found := x.Newest(NewSelection("a.*")); count != uint64(len(some)) || found != (len(some) > 0) || found && newest != some[len(some)-1] {
 				t.Fatalf("seed %d: a.* has %d records, the newest at %d, want %d", seed, count, newest, len(some))
 			}
 		}

@@ -1,0 +1,80 @@
+package jsapi
+
+import (
+	"errors"
+	"fmt"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Error is how JetStream refuses something. Clients show the description word for word.
+type Error struct {
+	Code        int    `json:"code"` // as in HTTP
+	Number      int    `json:"err_code"`
+	Description string `json:"description"`
+}
+
+func (e *Error) Error() string { return e.Description }
+
+func Refuse(code, number int, format string, args ...any) *Error {
+	return &Error{code, number, fmt.Sprintf(format, args...)}
+}
+
+func WrongLast(has uint64) error { return Refuse(400, 10071, "wrong last sequence: %d", has) }
+
+// FailedCondition returns the sequence that the partition has found, if err says that a condition did not hold.
+func FailedCondition(err error) (has uint64, failed bool) {
+	if e, ok := errors.AsType[*client.Error](err); ok && (errors.Is(e, client.ErrUnexpectedOffset) || errors.Is(e, client.ErrNewerRecord)) {
+		return e.Value, true
+	}
+	return 0, false
+}
+
+var ErrNoConsumer = Refuse(404, 10014, "consumer not found")
+
+// The protocol of NATS cannot tell a client to use another node. A client does that by itself when its connection ends.
+
+var ErrCutOff = Refuse(503, 10008, "this node reaches no leader: connect to another node, or try again")
+
+// ErrorOf returns how clients learn of an error. number is for errors that have none of their own. native returns how native clients learn of it.
+func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
+	if own, ok := errors.AsType[*Error](err); ok {
+		return own
+	}
+	we, ok := errors.AsType[*wire.Error](err)
+	if e, is := errors.AsType[*client.Error](err); is {
+		we, ok = &wire.Error{Code: e.Code, Message: e.Message}, true
+		if we.Message == "" {
+			we.Message = err.Error()
+		}
+	}
+	if !ok {
+		we = native(err)
+	}
+	known := map[wire.Code]Error{
+		wire.CodeUnknownStream:  {404, 10059, "stream not found"},
+		wire.CodeSubjectOverlap: {400, 10065, "subjects overlap with an existing stream: " + we.Message},
+		wire.CodeStreamExists:   {400, 10058, "stream name already in use with a different configuration"},
+	}
+	if e, ok := known[we.Code]; ok {
+		return &e
+	}
+	if number == 0 {
+		number = 10003
+	}
+	code := 400
+	switch we.Code {
+	case wire.CodeOverloaded, wire.CodeNotLeader, wire.CodeShutdown, wire.CodeUnknownOutcome:
+		code = 503
+	case wire.CodeInternal:
+		code = 500
+	}
+	if number == 10077 { // a message could not be stored, for example because the disk is almost full
+		code = 503
+	}
+	return &Error{code, number, fmt.Sprintf("%s (%s)", we.Message, explain.Wire(uint16(we.Code)))}
+}
+
+var ErrNoStream = Refuse(404, 10059, "stream not found")

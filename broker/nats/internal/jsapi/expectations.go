@@ -1,0 +1,49 @@
+package jsapi
+
+import (
+	"strconv"
+
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// Expectations are what a publisher believes about a stream. Its message is stored only if all hold. nil: the publisher does not say.
+type Expectations struct {
+	Last        *uint64 // the sequence of the last message
+	SubjectLast *uint64 // the same among those with this message's subject; 0: there is none
+	LastID      *string // the id of the last message
+}
+
+func ParseExpectations(headers []client.Header) (e Expectations, err error) {
+	number := func(name string) *uint64 {
+		value, ok := protocol.HeaderOf(headers, name)
+		if !ok {
+			return nil
+		}
+		n, bad := strconv.ParseUint(value, 10, 64)
+		if bad != nil {
+			err = Refuse(400, 10003, "%s is %q, and not a number", name, value)
+		}
+		return &n
+	}
+	e.Last, e.SubjectLast = number(protocol.ExpectedLast), number(protocol.ExpectedSubjectLast)
+	if id, _ := protocol.HeaderOf(headers, protocol.ExpectedLastID); id != "" {
+		e.LastID = &id
+	}
+	return e, err
+}
+
+// LooksBack reports whether the node has to look at the records before the message. Only the leader has all of them.
+func (e Expectations) LooksBack() bool { return e.SubjectLast != nil || e.LastID != nil }
+
+// FastSuffix ends the reply subjects of the messages of a fast batch.
+const FastSuffix = ".$FI"
+
+// RefusedHeaders ask for what Tidewire does not have. A message with one of them is not stored, as its publisher counts on it.
+var RefusedHeaders = map[string]*Error{
+	"Nats-TTL":                     {400, 10166, "per-message TTL is disabled: Tidewire has none for NATS clients"},
+	"Nats-Incr":                    {400, 10168, "message counters is disabled: Tidewire has none"},
+	"Nats-Schedule":                {400, 10188, "message schedules is disabled: Tidewire has none"},
+	"Nats-Batch-Id":                {400, 10174, "atomic publish is disabled: Tidewire has none"},
+	protocol.ExpectedSubjectOfLast: {400, 10193, "Tidewire compares the last sequence only of the subject to which a message is published"},
+}

@@ -1,0 +1,67 @@
+package protocol
+
+import (
+	"bytes"
+	"strings"
+)
+
+// OwnSubjects are never stored.
+var OwnSubjects = []string{"$JS.>", "$SYS.>", "_INBOX.>", "_R_.>"}
+
+// Stored reports whether a stream may store a message with this subject.
+func Stored(subject []byte) bool {
+	return len(subject) > 0 && (subject[0] != '$' && subject[0] != '_' ||
+		!bytes.HasPrefix(subject, []byte("$JS.")) && !bytes.HasPrefix(subject, []byte("$SYS.")) &&
+			!bytes.HasPrefix(subject, []byte("_INBOX.")) && !bytes.HasPrefix(subject, []byte("_R_.")))
+}
+
+// StreamOf returns the stream that the subject of a request names, after so many tokens.
+func StreamOf(subject []byte, tokens int) string {
+	f := bytes.SplitN(subject, []byte("."), tokens+2)
+	if len(f) <= tokens {
+		return ""
+	}
+	return string(f[tokens])
+}
+
+// Literal reports whether messages can have the subject: it has no wildcard and no empty token.
+func Literal[S ~string | ~[]byte](subject S) bool {
+	start := 0
+	for i := 0; i <= len(subject); i++ {
+		if i < len(subject) && subject[i] != '.' {
+			continue
+		}
+		if i == start || i == start+1 && (subject[start] == '*' || subject[start] == '>') {
+			return false
+		}
+		start = i + 1
+	}
+	return true
+}
+
+// ValidFilter reports whether a client may subscribe to the filter.
+func ValidFilter(filter string) bool {
+	last := false
+	for token := range strings.SplitSeq(filter, ".") {
+		if token == "" || last {
+			return false
+		}
+		last = token == ">"
+	}
+	return true
+}
+
+// Private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these: each has
+// a long random name, which only those know whom the client asks.
+func Private[S ~string | ~[]byte](filter S) bool {
+	const prefix, least = "_INBOX.", 20
+	if len(filter) < len(prefix)+least || string(filter[:len(prefix)]) != prefix {
+		return false
+	}
+	for _, c := range []byte(filter[len(prefix) : len(prefix)+least]) {
+		if c == '.' || c == '*' || c == '>' {
+			return false
+		}
+	}
+	return true
+}
