@@ -60,7 +60,7 @@ func (q *call) createStream() (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		st, err = q.server.node.CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
+		st, err = q.acting().CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
 			Retention: c.NativeRetention(), KeepLatest: uint32(jsapi.Positive(c.MaxPer)), Notes: notes})
 		if errors.Is(err, cluster.ErrStreamExists) { // another client was faster
 			st = q.server.node.Catalog().Stream(c.Name)
@@ -135,7 +135,7 @@ func (q *call) updateStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	if st, err = q.server.node.UpdateStream(ctx, c.Name, change); err != nil {
+	if st, err = q.acting().UpdateStream(ctx, c.Name, change); err != nil {
 		return nil, err
 	}
 	q.server.StreamsChanged()
@@ -153,7 +153,7 @@ func (q *call) deleteStream() (any, error) {
 	}
 	ctx, cancel := q.server.bounded()
 	defer cancel()
-	if err := q.server.node.DeleteStream(ctx, st.Name); err != nil {
+	if err := q.acting().DeleteStream(ctx, st.Name); err != nil {
 		return nil, err
 	}
 	q.server.node.Spread(ctx)
@@ -214,9 +214,10 @@ func (q *call) streamInfo() (any, error) {
 
 // listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
 func (q *call) listed(subject string) (all []*cluster.Stream) {
+	sees := q.sees()
 	for _, st := range q.server.node.Catalog().Living() {
 		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
-			q.may(auth.Describe, st.Name, st.Subjects...) == nil {
+			sees(st) {
 			all = append(all, st)
 		}
 	}

@@ -19,7 +19,7 @@ func TestRulesHoldOnAllNodes(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3)
-	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"})
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

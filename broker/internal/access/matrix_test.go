@@ -339,7 +339,7 @@ func keyCalls(allowed []Role, request func(store string) proto.Message) []call {
 	in := func(store string) func(*Matrix) proto.Message {
 		return func(m *Matrix) proto.Message {
 			if m.Node.Catalog.State().Stream(store) == nil {
-				if _, err := m.Node.Engine.Create(m.T.Context(), cluster.StreamSpec{Name: store, KeepLatest: 1}); err != nil {
+				if _, err := Operator(m.Node).CreateStream(m.T.Context(), cluster.StreamSpec{Name: store, KeepLatest: 1}, false); err != nil {
 					m.T.Fatal(err)
 				}
 			}

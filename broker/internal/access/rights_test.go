@@ -179,7 +179,7 @@ func TestFetchOfGrowingStream(t *testing.T) {
 	p.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromNext}, MaxBytes: 1, MaxWait: time.Minute}).AppendTo(nil, p.Next()))
 	p.Send(wire.Ping{}.AppendTo(nil, wire.OpPing, 0))
 	p.Recv(wire.OpPong)
-	if _, err := m.Node.Engine.Update(t.Context(), "orders", cluster.StreamUpdate{Subjects: []string{"orders.>", "bills.>"}}); err != nil {
+	if _, err := Operator(m.Node).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Subjects: []string{"orders.>", "bills.>"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	p.RecvError(wire.CodeDenied)

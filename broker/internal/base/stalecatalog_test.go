@@ -42,7 +42,7 @@ func TestClusterFiltersBeforeCatalog(t *testing.T) {
 	p := Connect(t, follower)
 	corr := p.Subscribe(wire.Subscribe{Filter: "old"})
 	holdCatalog(t, follower)
-	st, err := leader.Engine.Update(t.Context(), "s", cluster.StreamUpdate{Subjects: []string{"old", "new"}})
+	st, err := Operator(leader).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Subjects: []string{"old", "new"}}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -14,6 +15,7 @@ import (
 type Engine struct {
 	*base.Env
 	disk     *disk.Disk
+	guard    *access.Guard
 	peers    *peer.Peers
 	replicas *replica.Replicas
 	placer   *placement.Placer
@@ -23,6 +25,6 @@ type Engine struct {
 }
 
 // New returns the Engine of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, pl *placement.Placer) *Engine {
-	return &Engine{Env: env, disk: dk, peers: ps, replicas: rs, placer: pl}
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, pl *placement.Placer) *Engine {
+	return &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, placer: pl}
 }

@@ -1,113 +1,89 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Replay implements admin.Node. The catalog remembers the change, but not whether this node has served it. If the stream did not start, the
-// request was answered with an error. When the request is repeated, the answer must be OK only after the stream has started.
-func (en *Engine) Replay(id, digest string) (*cluster.Stream, bool, error) {
-	st, found, err := en.Catalog.Replay(id, digest)
-	if err != nil || !found || st.Deleted != 0 {
-		return st, found, err
-	}
-	if now := en.Catalog.State().Streams[st.ID]; now != nil && now.Deleted == 0 {
-		en.replicas.StreamUpdated(now)
-		err = en.replicas.Revive(en.Ctx, now)
-	} // otherwise the stream was deleted after the change, which was still made
-	return st, true, err
-}
+// Each method that changes a stream returns when this node serves the change. With check it only finds out whether it could make the change.
 
-// CreateStream implements admin.Node. With check it creates nothing.
-func (en *Engine) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	if err := en.replicas.MayTier(spec.Name, spec.Tiering); err != nil {
+// change authorizes a change of a stream, makes it, and audits it. concerns returns the name of the stream, and the subjects to which the
+// client needs the right.
+func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool, concerns func(*cluster.State) (string, []string),
+	do func() (*cluster.Stream, error)) (st *cluster.Stream, err error) {
+	catalog := c.engine.Catalog
+	name, subjects := concerns(catalog.State())
+	if err := c.May(action, name, subjects...); err != nil {
 		return nil, err
 	}
 	if check {
-		if err := en.CheckGathered(spec.Replicas); err != nil {
-			return nil, err
-		}
-		known, err := en.roomFor(spec)
-		if err != nil {
-			return nil, err
-		}
-		defer known()
-		return en.Catalog.CreateStream(ctx, spec, append(options, cluster.CheckOnly())...)
+		return do()
 	}
-	return en.Create(ctx, spec, options...)
+	// A node that lags may not know the stream, or not all its subjects. The leader of the catalog would change it nevertheless.
+	if err = catalog.Confirm(ctx); err == nil {
+		if now, has := concerns(catalog.State()); now != name || !slices.Equal(has, subjects) {
+			if err := c.May(action, now, has...); err != nil {
+				return nil, err
+			}
+		}
+		st, err = do()
+	}
+	c.Acted(action, name, details, err)
+	return st, err
 }
 
-// UpdateStream implements admin.Node.
-func (en *Engine) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	if err := en.replicas.MayTier(name, update.Tiering); err != nil {
+// withCheck returns the options for the catalog.
+func withCheck(check bool, options []cluster.Option) []cluster.Option {
+	if check {
+		return append(options, cluster.CheckOnly())
+	}
+	return options
+}
+
+// CreateStream creates a stream, and returns when its partitions take publishes. With an error it returns the stream if the catalog has it.
+func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	details := fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", spec.Subjects, spec.Partitions, spec.Replicas, spec.Retention, spec.KeepLatest)
+	return c.create(ctx, spec, details, check, options)
+}
+
+func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details string, check bool, options []cluster.Option) (*cluster.Stream, error) {
+	if err := c.May(auth.CreateStream, spec.Name, access.NewSubjects(spec.Name, spec.Subjects)...); err != nil {
 		return nil, err
 	}
-	if st := en.Catalog.State().Stream(name); st != nil && update.Replicas != nil {
-		if err := en.placer.MayShrink(ctx, st); err != nil {
-			return nil, err
-		}
+	st, err := c.engine.create(ctx, spec, check, options)
+	if !check {
+		c.Acted(auth.CreateStream, spec.Name, details, err)
 	}
-	if check {
-		known, err := en.roomToGrow(name, &update)
-		if err != nil {
-			return nil, err
-		}
-		defer known()
-		return en.Catalog.UpdateStream(ctx, name, update, append(options, cluster.CheckOnly())...)
-	}
-	return en.Update(ctx, name, update, options...)
+	return st, err
 }
 
-// DeleteStream implements admin.Node.
-func (en *Engine) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	if check {
-		options = append(options, cluster.CheckOnly())
-	}
-	return en.Catalog.DeleteStream(ctx, name, options...)
-}
-
-// UndeleteStream implements admin.Node.
-func (en *Engine) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	if check {
-		return en.Undelete(ctx, id, append(options, cluster.CheckOnly())...)
-	}
-	st, err := en.Undelete(ctx, id, options...)
-	if err != nil {
-		return nil, err
-	}
-	return st, en.replicas.Revive(en.Ctx, st)
-}
-
-// PurgeStream implements admin.Node.
-func (en *Engine) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
-	if check {
-		options = append(options, cluster.CheckOnly())
-	}
-	return en.Catalog.PurgeStream(ctx, id, options...)
-}
-
-// Create creates a stream, and returns when its partitions take publishes.
-func (en *Engine) Create(ctx context.Context, spec cluster.StreamSpec, options ...cluster.Option) (*cluster.Stream, error) {
-	if err := en.CheckGathered(spec.Replicas); err != nil {
+func (en *Engine) create(ctx context.Context, spec cluster.StreamSpec, check bool, options []cluster.Option) (*cluster.Stream, error) {
+	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas)); err != nil {
 		return nil, err
 	}
 	known, err := en.roomFor(spec)
 	if err != nil {
 		return nil, err
 	}
-	st, err := en.Catalog.CreateStream(ctx, spec, options...)
+	st, err := en.Catalog.CreateStream(ctx, spec, withCheck(check, options)...)
 	known()
 	if err != nil {
 		return nil, err
+	}
+	if check {
+		return st, nil
 	}
 	defer en.replicas.Partitions.Starting(st.ID)()
 	// Not under ctx: the client may go, but the stream is there for all.
@@ -118,36 +94,74 @@ func (en *Engine) Create(ctx context.Context, spec cluster.StreamSpec, options .
 	return st, nil
 }
 
-// StreamFor returns the stream that captures subject. If there is none, it creates a stream called name.
-func (en *Engine) StreamFor(ctx context.Context, subject, name string) (*cluster.Stream, error) {
-	st := en.Catalog.State().StreamOf(subject)
-	if st != nil {
-		return st, en.replicas.StartStream(ctx, st)
+// StreamFor returns the stream that captures a subject, when its partitions take publishes. If there is none, it creates one with the first
+// token of the subject as its name.
+func (c *Caller) StreamFor(ctx context.Context, subject string) (st *cluster.Stream, err error) {
+	en := c.engine
+	if en.Catalog.State().StreamOf(subject) == nil {
+		name, _, _ := strings.Cut(subject, ".")
+		if st, err = c.create(ctx, cluster.StreamSpec{Name: name}, "for a publish to "+subject, false, nil); !errors.Is(err, cluster.ErrStreamExists) {
+			return st, err
+		} // otherwise another client was faster, or the stream of that name captures other subjects
 	}
-	st, err := en.Create(ctx, cluster.StreamSpec{Name: name})
-	if !errors.Is(err, cluster.ErrStreamExists) {
-		return st, err
+	if st = en.Catalog.State().StreamOf(subject); st == nil {
+		return nil, fmt.Errorf("%w; it does not capture %q", cmp.Or(err, cluster.ErrUnknownStream), subject)
 	}
-	// Another client was faster, or the stream of that name captures other subjects.
-	if st := en.Catalog.State().StreamOf(subject); st != nil {
-		return st, en.replicas.StartStream(ctx, st)
-	}
-	return nil, fmt.Errorf("%w; it does not capture %q", err, subject)
+	return st, en.replicas.StartStream(ctx, st)
 }
 
-// Update changes a stream. It returns when this node, and the others that answer, serve the change.
-func (en *Engine) Update(ctx context.Context, name string, update cluster.StreamUpdate, options ...cluster.Option) (*cluster.Stream, error) {
-	known, err := en.roomToGrow(name, &update)
-	if err != nil {
+// UpdateStream changes a stream. It also waits for the other nodes that answer.
+func (c *Caller) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return c.change(ctx, auth.UpdateStream, detailsOf(&update), check,
+		func(state *cluster.State) (string, []string) {
+			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects)
+		},
+		func() (*cluster.Stream, error) { return c.engine.update(ctx, name, update, check, options) })
+}
+
+// detailsOf says for the audit log what an update sets.
+func detailsOf(u *cluster.StreamUpdate) string {
+	var all []string
+	if u.Subjects != nil {
+		all = append(all, fmt.Sprintf("subjects %q", u.Subjects))
+	}
+	if u.Replicas != nil {
+		all = append(all, fmt.Sprintf("replicas %d", *u.Replicas))
+	}
+	if u.Retention != nil {
+		all = append(all, fmt.Sprintf("retention %+v", *u.Retention))
+	}
+	if u.KeepLatest != nil {
+		all = append(all, fmt.Sprintf("keep latest %d", *u.KeepLatest))
+	}
+	return strings.Join(all, ", ")
+}
+
+// Note stores what a door has to remember with a stream, such as the settings of its consumers. The door has authorized that.
+func (en *Engine) Note(ctx context.Context, name string, notes cluster.Notes) (*cluster.Stream, error) {
+	return en.update(ctx, name, cluster.StreamUpdate{Notes: notes}, false, nil)
+}
+
+func (en *Engine) update(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options []cluster.Option) (*cluster.Stream, error) {
+	if err := en.replicas.MayTier(name, update.Tiering); err != nil {
 		return nil, err
 	}
 	had := 0 // partitions
 	if old := en.Catalog.State().Stream(name); old != nil {
 		had = len(old.Partitions)
+		if update.Replicas != nil {
+			if err := en.placer.MayShrink(ctx, old); err != nil {
+				return nil, err
+			}
+		}
 	}
-	st, err := en.Catalog.UpdateStream(ctx, name, update, options...)
-	known()
+	known, err := en.roomToGrow(name, &update)
 	if err != nil {
+		return nil, err
+	}
+	st, err := en.Catalog.UpdateStream(ctx, name, update, withCheck(check, options)...)
+	known()
+	if err != nil || check {
 		return st, err
 	}
 	if update.Partitions != nil {
@@ -172,11 +186,16 @@ func (en *Engine) updateElsewhere(ctx context.Context, st *cluster.Stream) {
 			servers = append(servers, m.Server())
 		}
 	}
-	en.AwaitUpdate(ctx, servers, st.ID)
+	en.awaitUpdate(ctx, servers, st.ID)
 }
 
-// AwaitUpdate waits until servers know the catalog as it is now, and serve the stream with this id accordingly.
-func (en *Engine) AwaitUpdate(ctx context.Context, servers []raft.ServerID, stream uint64) {
+// Spread waits for a moment until the other nodes know the catalog as this one does.
+func (en *Engine) Spread(ctx context.Context) {
+	en.awaitUpdate(ctx, en.peers.LinkedServers(), 0) // no stream has this id: the nodes only catch up
+}
+
+// awaitUpdate waits until servers know the catalog as it is now, and serve the stream with this id accordingly.
+func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stream uint64) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	for r := range peer.AskAll[peer.Nothing](ctx, en.peers, servers, peer.AskUpdate, stream) {
@@ -186,14 +205,77 @@ func (en *Engine) AwaitUpdate(ctx context.Context, servers []raft.ServerID, stre
 	}
 }
 
-// Undelete makes a deleted stream live again in the catalog, if the node has room for it. revive starts its partitions.
-func (en *Engine) Undelete(ctx context.Context, id uint64, options ...cluster.Option) (*cluster.Stream, error) {
-	if st := en.Catalog.State().Streams[id]; st != nil {
-		known, err := en.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions))})
+// DeleteStream deletes a stream. It can be undeleted until its grace time is over.
+func (c *Caller) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name), func() (*cluster.Stream, error) {
+		return c.engine.Catalog.DeleteStream(ctx, name, withCheck(check, options)...)
+	})
+}
+
+// DeleteAndPurge deletes a stream for good. With an error it returns the stream if that is deleted.
+func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*cluster.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", false, named(name), func() (*cluster.Stream, error) {
+		st, err := c.engine.Catalog.DeleteStream(ctx, name)
 		if err != nil {
 			return nil, err
 		}
-		defer known()
+		_, err = c.engine.Catalog.PurgeStream(ctx, st.ID)
+		return st, err
+	})
+}
+
+// PurgeStream removes the data of a deleted stream.
+func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id), func() (*cluster.Stream, error) {
+		return c.engine.Catalog.PurgeStream(ctx, id, withCheck(check, options)...)
+	})
+}
+
+// UndeleteStream makes a deleted stream live again, if the node has room for it.
+func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	en := c.engine
+	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func() (*cluster.Stream, error) {
+		known := func() {}
+		if st := en.Catalog.State().Streams[id]; st != nil {
+			var err error
+			if known, err = en.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions))}); err != nil {
+				return nil, err
+			}
+		}
+		st, err := en.Catalog.UndeleteStream(ctx, id, withCheck(check, options)...)
+		known()
+		if err != nil || check {
+			return st, err
+		}
+		return st, en.replicas.Revive(en.Ctx, st)
+	})
+}
+
+// named returns what a request about the living stream with this name concerns.
+func named(name string) func(*cluster.State) (string, []string) {
+	return func(state *cluster.State) (string, []string) { return name, access.SubjectsOf(state, name) }
+}
+
+// numbered returns what a request about the stream with this id concerns. If there is none, that is everything.
+func numbered(id uint64) func(*cluster.State) (string, []string) {
+	return func(state *cluster.State) (string, []string) {
+		if st := state.Streams[id]; st != nil {
+			return st.Name, st.Subjects
+		}
+		return "", nil
 	}
-	return en.Catalog.UndeleteStream(ctx, id, options...)
+}
+
+// Replay returns the result of an earlier request with this id, when this node serves it. If the stream did not start, that request was
+// answered with an error, and the answer must be OK only after the stream has started.
+func (en *Engine) Replay(id, digest string) (*cluster.Stream, bool, error) {
+	st, found, err := en.Catalog.Replay(id, digest)
+	if err != nil || !found || st.Deleted != 0 {
+		return st, found, err
+	}
+	if now := en.Catalog.State().Streams[st.ID]; now != nil && now.Deleted == 0 {
+		en.replicas.StreamUpdated(now)
+		err = en.replicas.Revive(en.Ctx, now)
+	} // otherwise the stream was deleted after the change, which was still made
+	return st, true, err
 }

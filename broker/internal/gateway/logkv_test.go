@@ -19,7 +19,7 @@ import (
 func TestLogServiceKV(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Dev = false })
 	for _, spec := range []cluster.StreamSpec{{Name: "users", KeepLatest: 3}, {Name: "orders"}} {
-		if _, err := n.Engine.Create(t.Context(), spec); err != nil {
+		if _, err := Operator(n).CreateStream(t.Context(), spec, false); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -164,7 +164,7 @@ func TestLogServiceConsumer(t *testing.T) {
 func TestLogServiceErrors(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Dev = false })
 	c := LogClient(t, n)
-	if _, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"}); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
 	ProduceTo(t, c, "orders.new", "0")
@@ -238,7 +238,7 @@ func TestLogServiceAnyNode(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3)
-	if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 1, Partitions: 3}); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 1, Partitions: 3}, false); err != nil {
 		t.Fatal(err)
 	}
 	AddRules(t, nodes[0], Allow("shop", auth.RightPublish, "orders.>"), Allow("report", auth.RightRead, "orders.>"))
@@ -320,7 +320,7 @@ func TestLogServiceLosesRights(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
 	n := StartSecure(t, ca)
-	if _, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"}); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
 	given := AddRules(t, n, Allow("report", auth.RightRead, "orders.>"))

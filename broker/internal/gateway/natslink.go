@@ -53,9 +53,7 @@ func (gw *Gateways) otherReplicas(stream uint64) (all []raft.ServerID) {
 }
 
 // Spread implements nats.Node. A node that does not know a new stream yet would take its messages for ones that nobody stores.
-func (a natsNode) Spread(ctx context.Context) {
-	a.gateways.engine.AwaitUpdate(ctx, a.gateways.peers.LinkedServers(), 0) // no stream has this id: the nodes only catch up
-}
+func (a natsNode) Spread(ctx context.Context) { a.gateways.engine.Spread(ctx) }
 
 // Others implements nats.Node.
 func (a natsNode) Others() (all []uint64) {

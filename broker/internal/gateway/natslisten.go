@@ -186,30 +186,11 @@ func (a natsNode) Rights(id auth.Identity) nats.Rights {
 	if _, standard := a.gateways.Config().Authorizer.(auth.AllowClients); standard && a.gateways.Certs == nil {
 		return nil
 	}
-	known := new(access.Answers)
-	return func(action auth.Action, resource string, subjects ...string) error {
-		return a.gateways.guard.Authorize(known, &id, action, resource, subjects...)
-	}
+	return a.gateways.engine.As(id).May
 }
 
 // Catalog implements nats.Node.
 func (a natsNode) Catalog() *cluster.State { return a.gateways.Catalog.State() }
-
-// CreateStream implements nats.Node.
-func (a natsNode) CreateStream(ctx context.Context, spec cluster.StreamSpec) (*cluster.Stream, error) {
-	return a.gateways.engine.Create(ctx, spec)
-}
-
-// UpdateStream implements nats.Node.
-func (a natsNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate) (*cluster.Stream, error) {
-	return a.gateways.engine.UpdateStream(ctx, name, update, false)
-}
-
-// DeleteStream implements nats.Node.
-func (a natsNode) DeleteStream(ctx context.Context, name string) error {
-	_, err := a.gateways.Catalog.DeleteStream(ctx, name)
-	return err
-}
 
 // Connect implements nats.Node.
 func (a natsNode) Connect(ctx context.Context, id auth.Identity) (*client.Client, error) {

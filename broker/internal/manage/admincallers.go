@@ -13,7 +13,7 @@ type adminCallers struct{ manager *Manager }
 
 // Authorize implements admin.Access.
 func (a *adminCallers) Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
-	return a.manager.guard.Authorize(new(access.Answers), id, action, stream, subjects...)
+	return a.manager.engine.As(*id).May(action, stream, subjects...)
 }
 
 // Identify implements admin.Access.

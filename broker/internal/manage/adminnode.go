@@ -19,7 +19,7 @@ import (
 
 // adminConfig connects the admin API with the node.
 func (mg *Manager) adminConfig() admin.Config {
-	node := &adminNode{Engine: mg.engine, manager: mg, began: time.Now()}
+	node := &adminNode{manager: mg, began: time.Now()}
 	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
 		Access: &accessService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: mg.keeper,
 		ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Activity: mg.clusterActivity, Restore: mg.replicas.RestoreRecords, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog}
@@ -38,7 +38,6 @@ func (mg *Manager) confirmCatalog(ctx context.Context) error {
 
 // adminNode is the node as the admin API sees it (admin.Node).
 type adminNode struct {
-	*engine.Engine
 	manager *Manager
 	began   time.Time
 }
@@ -47,6 +46,41 @@ type adminNode struct {
 func (a *adminNode) Memory() *quota.Memory { return a.manager.Memory }
 
 func (a *adminNode) State() *cluster.State { return a.manager.Catalog.State() }
+
+// caller returns the engine as the client of a call.
+func (a *adminNode) caller(ctx context.Context) *engine.Caller {
+	return a.manager.engine.As(*admin.Caller(ctx)).Unaudited()
+}
+
+// Replay implements admin.Node.
+func (a *adminNode) Replay(id, digest string) (*cluster.Stream, bool, error) {
+	return a.manager.engine.Replay(id, digest)
+}
+
+// CreateStream implements admin.Node.
+func (a *adminNode) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return a.caller(ctx).CreateStream(ctx, spec, check, options...)
+}
+
+// UpdateStream implements admin.Node.
+func (a *adminNode) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return a.caller(ctx).UpdateStream(ctx, name, update, check, options...)
+}
+
+// DeleteStream implements admin.Node.
+func (a *adminNode) DeleteStream(ctx context.Context, name string, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return a.caller(ctx).DeleteStream(ctx, name, check, options...)
+}
+
+// UndeleteStream implements admin.Node.
+func (a *adminNode) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return a.caller(ctx).UndeleteStream(ctx, id, check, options...)
+}
+
+// PurgeStream implements admin.Node.
+func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
+	return a.caller(ctx).PurgeStream(ctx, id, check, options...)
+}
 
 // Partitions implements admin.Node.
 func (a *adminNode) Partitions(st *cluster.Stream) []wire.PartitionInfo {

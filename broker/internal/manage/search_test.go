@@ -41,7 +41,7 @@ func TestSearch(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *base.Config) {
 		c.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	})
-	if _, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3}); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 3}, false); err != nil {
 		t.Fatal(err)
 	}
 	c, err := client.Connect(t.Context(), n.Addr().String())

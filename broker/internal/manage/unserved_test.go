@@ -13,7 +13,7 @@ import (
 func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3})
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "single", Replicas: 1, Partitions: 3}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +60,7 @@ func TestNewReplicasAvoidNodeThatIsDown(t *testing.T) {
 		t.Errorf("a stream for all nodes has %d replicas, and the catalog has format %d", st.Replicas, n.Catalog.State().Format)
 	}
 	CreateOn(t, n, cluster.StreamSpec{Name: "grown", Replicas: 2})
-	grown, err := n.Engine.Update(t.Context(), "grown", cluster.StreamUpdate{Partitions: new(uint32(4))})
+	grown, err := Operator(n).UpdateStream(t.Context(), "grown", cluster.StreamUpdate{Partitions: new(uint32(4))}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

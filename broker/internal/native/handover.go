@@ -81,7 +81,7 @@ func (s *session) peer(h *wire.Hello) error {
 		return peer.ErrNotPeer
 	}
 	if !srv.Clustered { // otherwise the secret decides
-		if err := s.authorize(auth.Peer, ""); err != nil {
+		if err := s.offLoop().May(auth.Peer, ""); err != nil {
 			return err
 		}
 		return peer.ErrNoPeers

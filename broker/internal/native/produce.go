@@ -300,7 +300,7 @@ func (p *producer) allowAll(it wire.Iterator) error {
 	if l.subjects == nil {
 		l.subjects = make(map[string]struct{})
 	}
-	filters, matches, remember := len(p.part.Stream().Subjects)+len(p.session.answers.Filters), 0, mixedSubjects
+	filters, matches, remember := len(p.part.Stream().Subjects)+p.session.caller.Filters(), 0, mixedSubjects
 	if filters*math.MaxUint16 > mostMatches {
 		remember = mostMatches / filters // enough for all subjects, so each is counted once
 	}

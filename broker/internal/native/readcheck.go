@@ -20,7 +20,7 @@ type readCheck struct {
 
 // newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
 func (s *session) newReadCheck(allowed *cluster.Stream) *readCheck {
-	if _, standard := s.server.Config().Authorizer.(auth.AllowClients); standard && s.server.guard.Decide(&s.answers, &s.identity, auth.Read, "", access.Everything) == nil {
+	if s.caller.ReadsAll() {
 		return nil
 	}
 	return &readCheck{s.server, s.identity, allowed}

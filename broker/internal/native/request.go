@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -175,49 +175,35 @@ func (s *session) later(corr uint32, work func(context.Context) error, answer fu
 }
 
 func (s *session) authorize(action auth.Action, resource string, subjects ...string) error {
-	return s.server.guard.Authorize(&s.answers, &s.identity, action, resource, subjects...)
+	return s.caller.May(action, resource, subjects...)
 }
 
 // mayKnow returns an error if a request names a stream by its number, and the client may not know of that stream.
-func (s *session) mayKnow(stream uint64) error {
-	if !s.server.guard.ByRules() {
-		return nil
-	}
-	st := s.server.Catalog.State().Streams[stream]
-	if st == nil {
-		return nil // the request will be told so
-	}
-	return s.authorize(auth.Describe, fmt.Sprintf("#%d", stream), st.Subjects...)
-}
+func (s *session) mayKnow(stream uint64) error { return s.caller.MayKnow(stream) }
 
 // createStream serves STREAM_CREATE.
 func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
-	if err := s.authorize(auth.CreateStream, c.Name, access.NewSubjects(c.Name, c.Subjects)...); err != nil {
-		return err
-	}
 	var st *cluster.Stream
 	return s.later(corr, func(ctx context.Context) (err error) {
-		st, err = s.server.engine.Create(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects,
-			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention, KeepLatest: c.KeepLatest})
-		s.server.guard.Audit.Acted(&s.identity, string(auth.CreateStream), c.Name,
-			fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", c.Subjects, c.Partitions, c.Replicas, c.Retention, c.KeepLatest), err)
+		st, err = s.offLoop().CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects,
+			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention, KeepLatest: c.KeepLatest}, false)
 		return s.server.Undecided(st != nil, err)
 	}, func() { s.topology(corr, s.server.Catalog.State(), []*cluster.Stream{st}) })
 }
 
+// offLoop returns a Caller for work that later runs.
+func (s *session) offLoop() *engine.Caller { return s.server.engine.As(s.identity) }
+
 // deleteStream serves STREAM_DELETE.
 func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
-	if err := s.authorize(auth.DeleteStream, d.Name, access.SubjectsOf(s.server.Catalog.State(), d.Name)...); err != nil {
-		return err
-	}
-	return s.later(corr, func(ctx context.Context) error {
-		st, err := s.server.Catalog.DeleteStream(ctx, d.Name)
-		deleted := err == nil
-		if deleted && d.Purge {
-			_, err = s.server.Catalog.PurgeStream(ctx, st.ID)
+	return s.later(corr, func(ctx context.Context) (err error) {
+		var deleted *cluster.Stream
+		if d.Purge {
+			deleted, err = s.offLoop().DeleteAndPurge(ctx, d.Name)
+		} else {
+			_, err = s.offLoop().DeleteStream(ctx, d.Name, false)
 		}
-		s.server.guard.Audit.Acted(&s.identity, string(auth.DeleteStream), d.Name, fmt.Sprintf("purge %t", d.Purge), err)
-		return s.server.Undecided(deleted, err)
+		return s.server.Undecided(deleted != nil, err)
 	}, func() { s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr) })
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -55,7 +56,7 @@ type session struct {
 	inside     bool           // the client is a gateway in a node
 	forNATS    bool           // it is the gateway for clients of NATS
 	proving    bool           // the node asks the others whether they know the client's token
-	answers    access.Answers // what the rules have said about the client
+	caller     *engine.Caller // the engine as this client; nil before WELCOME
 	checked    *access.Rules  // the rules by which open conversations were last checked
 	frameLimit int            // the largest Length that the client takes
 	features   wire.Features  // those that both sides have
@@ -205,7 +206,7 @@ func (s *session) unknown(err error) error {
 // welcome answers HELLO.
 func (s *session) welcome(h *wire.Hello) {
 	srv := s.server
-	s.checked = srv.guard.Rules()
+	s.caller, s.checked = srv.engine.As(s.identity), srv.guard.Rules()
 	s.frameLimit = int(h.FrameLimit)
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices)

@@ -3,7 +3,6 @@ package native
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
@@ -60,22 +59,14 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		s.topology(corr, state, []*cluster.Stream{st})
 		return nil
 	}
-	name, _, _ := strings.Cut(m.Name, ".")
-	if st == nil {
-		if !m.Create || !srv.Config().Dev {
-			return &wire.Error{Code: wire.CodeUnknownStream,
-				Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name)}
-		}
-		if err := s.authorize(auth.CreateStream, name, access.NewSubjects(name, nil)...); err != nil {
-			return err
-		}
+	if st == nil && (!m.Create || !srv.Config().Dev) {
+		return &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name)}
 	}
 	return s.later(corr, func(ctx context.Context) (err error) {
 		if st != nil {
 			return srv.replicas.StartStream(ctx, st)
 		}
-		st, err = srv.engine.StreamFor(ctx, m.Name, name)
-		srv.guard.Audit.Acted(&s.identity, string(auth.CreateStream), name, "for a publish to "+m.Name, err)
+		st, err = s.offLoop().StreamFor(ctx, m.Name)
 		return err
 	}, func() { s.topology(corr, srv.Catalog.State(), []*cluster.Stream{st}) })
 }

@@ -20,7 +20,7 @@ func TestClusterPublishesAndReads(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
 	ctx := t.Context()
-	st, err := nodes[1].Engine.Create(ctx, cluster.StreamSpec{Name: "orders"})
+	st, err := Operator(nodes[1]).CreateStream(ctx, cluster.StreamSpec{Name: "orders"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestClusterRefuses(t *testing.T) {
 func TestClusterPartitionElsewhere(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "small", Replicas: 1})
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "small", Replicas: 1}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func TestClusterPartitionElsewhere(t *testing.T) {
 func TestClusterHandsOver(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
 		t.Fatal(err)
 	}
 	moved, err := (nodes[1].Placer).Transfer(t.Context(), admin.TransferRequest{To: 1})

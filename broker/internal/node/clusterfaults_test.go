@@ -129,7 +129,7 @@ func TestClusterTakesNewSubjects(t *testing.T) {
 	subjects := []string{"old"}
 	for i := range 50 {
 		subjects = append(subjects, fmt.Sprint("new", i))
-		if _, err := other.Engine.Update(t.Context(), "s", cluster.StreamUpdate{Subjects: subjects}); err != nil {
+		if _, err := Operator(other).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Subjects: subjects}, false); err != nil {
 			t.Fatal(err)
 		}
 		p.Send(wire.AppendPublish(nil, corr, Batch(t, uint64(i), Message{Subject: subjects[i+1], Key: "", Value: "v"})))

@@ -122,7 +122,7 @@ func AddToken(t testing.TB, n *node.Node, name string) creds.Token {
 // Create makes a stream without a client.
 func (m *Matrix) Create(name, subject string) *cluster.Stream {
 	m.T.Helper()
-	st, err := m.Node.Engine.Create(m.T.Context(), cluster.StreamSpec{Name: name, Subjects: []string{subject}})
+	st, err := Operator(m.Node).CreateStream(m.T.Context(), cluster.StreamSpec{Name: name, Subjects: []string{subject}}, false)
 	if err != nil {
 		m.T.Fatal(err)
 	}

@@ -3,6 +3,8 @@ package nodetest
 import (
 	"testing"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -36,7 +38,7 @@ func LeaderOf(t *testing.T, nodes []*node.Node, st *cluster.Stream) (leader *nod
 
 func CreateOn(t *testing.T, n *node.Node, spec cluster.StreamSpec) *cluster.Stream {
 	t.Helper()
-	st, err := n.Engine.Create(t.Context(), spec)
+	st, err := Operator(n).CreateStream(t.Context(), spec, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +69,12 @@ func DeleteBelow(t *testing.T, n *node.Node, stream, offset uint64) {
 // Grow gives a stream more partitions.
 func Grow(t *testing.T, n *node.Node, name string, partitions uint32) {
 	t.Helper()
-	if _, err := n.Engine.Update(t.Context(), name, cluster.StreamUpdate{Partitions: &partitions}); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), name, cluster.StreamUpdate{Partitions: &partitions}, false); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// Operator returns the engine of a node as the client that the rules of a new cluster let do everything.
+func Operator(n *node.Node) *engine.Caller {
+	return n.Engine.As(auth.Identity{Name: "admin", Method: "certificate"}).Unaudited()
 }

@@ -48,7 +48,7 @@ func TestBegin(t *testing.T) {
 					t.Errorf("node %d is in cluster %s, the first one in %s", i, n.Identity.ClusterHex, began.ClusterHex)
 				}
 			}
-			if _, err := nodes[1].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"}); err != nil {
+			if _, err := Operator(nodes[1]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
 				t.Fatal(err)
 			}
 
@@ -93,7 +93,7 @@ func TestFirstNodeWaitsForTheOthers(t *testing.T) {
 		t.Errorf("the check of readiness returns %v, and the problems are %q", err, problems())
 	}
 	for _, replicas := range []uint8{0, 2, 3} {
-		if _, err := first.Engine.Create(t.Context(), cluster.StreamSpec{Name: "early", Replicas: replicas}); err == nil || !first.WireError(err).Retriable() {
+		if _, err := Operator(first).CreateStream(t.Context(), cluster.StreamSpec{Name: "early", Replicas: replicas}, false); err == nil || !first.WireError(err).Retriable() {
 			t.Errorf("a stream with %d replicas: %v", replicas, err)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 func TestClusterElectsAfterStart(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Partitions: 6}, false); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range nodes {

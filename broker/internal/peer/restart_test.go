@@ -64,7 +64,7 @@ func TestClusterKeepsLeaderThatIsBack(t *testing.T) {
 	Eventually(t, "the first node leads", leader.Catalog.Group().IsLeader)
 	term := leader.Catalog.Group().Term()
 	nodes[1].Peers.Detector().Campaign(leader.Self, [][]*raft.Group{nil, {nodes[1].Catalog.Group()}})
-	if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"}); err != nil {
+	if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
 	if now := leader.Catalog.Group().Term(); now != term {

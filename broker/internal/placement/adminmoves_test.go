@@ -19,7 +19,7 @@ func TestClusterReshapedByAdmin(t *testing.T) {
 	nodes := StartCluster(t, 3)
 	a := Administer(t, nodes[1])
 	shape := adminv1.NewClusterServiceClient(a.Conn)
-	one, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "one", Replicas: 1})
+	one, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "one", Replicas: 1}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestDrainAndRebalanceByAdmin(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"a", "b", "c", "d"} { // none gets a replica on node 4
-		if _, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: name, Replicas: 3}); err != nil {
+		if _, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: name, Replicas: 3}, false); err != nil {
 			t.Fatal(err)
 		}
 	}

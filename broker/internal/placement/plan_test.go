@@ -14,7 +14,7 @@ import (
 func TestLeadersInPlace(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3})
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -55,7 +55,7 @@ func TestTLSCluster(t *testing.T) {
 	if err != nil || len(info.Problems) != len(nodes) || !strings.Contains(info.Problems[2], "certificate of node 3 expires on") { // within the hour
 		t.Errorf("problems %q, %v", info.Problems, err)
 	}
-	st, err := nodes[1].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"})
+	st, err := Operator(nodes[1]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -51,11 +51,11 @@ func TestMorePartitions(t *testing.T) {
 // A stream that keeps the newest records of each key could show an old one as the newest, so it keeps its partitions.
 func TestMorePartitionsOfStore(t *testing.T) {
 	n := StartNode(t, t.TempDir())
-	if _, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "users", KeepLatest: 1}); err != nil {
+	if _, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "users", KeepLatest: 1}, false); err != nil {
 		t.Fatal(err)
 	}
 	partitions := uint32(2)
-	_, err := n.Engine.Update(t.Context(), "users", cluster.StreamUpdate{Partitions: &partitions})
+	_, err := Operator(n).UpdateStream(t.Context(), "users", cluster.StreamUpdate{Partitions: &partitions}, false)
 	if !errors.Is(err, cluster.ErrUnsupported) || !strings.Contains(err.Error(), "create another stream") {
 		t.Error(err)
 	}

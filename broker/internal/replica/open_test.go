@@ -36,7 +36,7 @@ func TestClusterUndeletesWhileClosing(t *testing.T) {
 		t.Fatal(err)
 	}
 	Eventually(t, "it is deleted there", before.Gone.Load)
-	if _, err := nodes[0].Engine.Undelete(t.Context(), st.ID); err != nil {
+	if _, err := Operator(nodes[0]).UndeleteStream(t.Context(), st.ID, false); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "it lives there", func() bool { return other.Catalog.State().Stream("s") != nil })

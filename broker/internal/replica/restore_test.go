@@ -20,7 +20,7 @@ import (
 func TestRestoreRecords(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
-	st, err := nodes[0].Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3, Restoring: true, Retention: wire.Retention{MaxRecords: 1}})
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Replicas: 3, Restoring: true, Retention: wire.Retention{MaxRecords: 1}}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestRestoreRecords(t *testing.T) {
 			t.Fatal(end, err)
 		}
 	}
-	if _, err := other.Engine.Update(t.Context(), "orders", cluster.StreamUpdate{Restored: true}); err != nil {
+	if _, err := Operator(other).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := other.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
@@ -112,7 +112,7 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 		}
 		return values, nil, nil
 	}
-	st, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders"})
+	st, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,14 +138,14 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	Eventually(t, "the number of the stream is free", func() bool { return n.Catalog.State().Purged[st.ID] == nil })
-	again, err := n.Engine.Create(t.Context(), cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID})
+	again, err := Operator(n).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders", Restoring: true, ID: st.ID}, false)
 	if err != nil || again.ID != st.ID {
 		t.Fatal("the stream did not get its number back", err)
 	}
 	if _, err := n.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: backup}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Engine.Update(t.Context(), "orders", cluster.StreamUpdate{Restored: true}); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := read(1, client.FromPositions(late)); !errors.Is(err, client.ErrOffsetRange) {

@@ -213,7 +213,7 @@ func TestErasureReachesDeletedStreams(t *testing.T) {
 	if found := filesWith(t, dir, Secret); len(found) > 0 {
 		t.Errorf("the erasure is done, and the record is in %v", found)
 	}
-	if _, err := (n.Engine).UndeleteStream(t.Context(), other.ID, false); err != nil {
+	if _, err := Operator(n).UndeleteStream(t.Context(), other.ID, false); err != nil {
 		t.Fatal(err)
 	}
 	if got := FetchAll(t, n, other); !slices.Equal(got, []string{"stays"}) {

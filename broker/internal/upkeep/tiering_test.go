@@ -136,7 +136,7 @@ func TestTieringRetention(t *testing.T) {
 	p := TierOf(t, n, st)
 	PublishMany(t, n, 3000, 1500)
 	Eventually(t, "there are several chunks", func() bool { return len(p.Tier.State().Chunks) > 1 })
-	if _, err := n.Engine.Update(t.Context(), st.Name, cluster.StreamUpdate{Retention: &wire.Retention{MaxRecords: 1000}}); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), st.Name, cluster.StreamUpdate{Retention: &wire.Retention{MaxRecords: 1000}}, false); err != nil {
 		t.Fatal(err)
 	}
 	objectCount := func() (count int) {
@@ -173,7 +173,7 @@ func TestTieringRefuses(t *testing.T) {
 	for what, update := range map[string]cluster.StreamSpec{
 		"keep latest": {Name: "users", KeepLatest: 1, Tiering: &cluster.Tiering{Bytes: 1}},
 	} {
-		if _, err := n.Engine.Create(t.Context(), update); !errors.Is(err, cluster.ErrUnsupported) {
+		if _, err := Operator(n).CreateStream(t.Context(), update, false); !errors.Is(err, cluster.ErrUnsupported) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

@@ -1,0 +1,54 @@
+package engine
+
+import (
+	"fmt"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+)
+
+// Caller is the engine as one client uses it. Its methods authorize what they are about to touch, and write each act and each refusal to the
+// audit log. Only one goroutine at a time may use a Caller.
+type Caller struct {
+	engine    *Engine
+	id        auth.Identity
+	known     access.Answers // what the rules have said about the client
+	unaudited bool
+}
+
+// As returns the engine for a client.
+func (en *Engine) As(id auth.Identity) *Caller { return &Caller{engine: en, id: id} }
+
+// Unaudited returns a Caller that leaves its acts out of the audit log. It is for the admin API, which writes a line for each call, with the
+// request. Refusals are written in any case.
+func (c *Caller) Unaudited() *Caller { return &Caller{engine: c.engine, id: c.id, unaudited: true} }
+
+// May returns an error if the client may not do something; see access.Guard.Authorize.
+func (c *Caller) May(action auth.Action, resource string, subjects ...string) error {
+	return c.engine.guard.Authorize(&c.known, &c.id, action, resource, subjects...)
+}
+
+// Acted writes an act with its outcome to the audit log. details has no part of a record. It may wait for the log, so no event loop calls it.
+func (c *Caller) Acted(action auth.Action, resource, details string, err error) {
+	if !c.unaudited {
+		c.engine.guard.Audit.Acted(&c.id, string(action), resource, details, err)
+	}
+}
+
+// ReadsAll reports whether the client may read every subject. That it may not is no refusal.
+func (c *Caller) ReadsAll() bool {
+	_, standard := c.engine.Config().Authorizer.(auth.AllowClients)
+	return standard && c.engine.guard.Decide(&c.known, &c.id, auth.Read, "", access.Everything) == nil
+}
+
+// MayKnow returns an error if a request names a stream by its number, and the client may not know of that stream.
+func (c *Caller) MayKnow(stream uint64) error {
+	st := c.engine.Catalog.State().Streams[stream]
+	if st == nil || !c.engine.guard.ByRules() {
+		return nil // if there is none, the request will be told so
+	}
+	return c.May(auth.Describe, fmt.Sprintf("#%d", stream), st.Subjects...)
+}
+
+// Filters is how many subjects the rules about the client have.
+func (c *Caller) Filters() int { return len(c.known.Filters) }
