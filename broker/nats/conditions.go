@@ -26,6 +26,9 @@ func (s *stream) lastOf(subject string) (last, end uint64, err error) {
 				last = 0
 			}
 		})
+		if errors.Is(err, ErrLost) { // the key can still get a new value
+			err = nil
+		}
 	}
 	return last, end, err
 }

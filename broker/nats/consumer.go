@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"errors"
 	"slices"
 	"strconv"
 	"sync"
@@ -38,10 +39,12 @@ type consumer struct {
 	config   *jsapi.ConsumerConfig
 	cursor   index.Cursor
 	reader   Reader
-	ahead    []*record // was read and not delivered yet; ascending
-	through  uint64    // where the reader is: it has passed all records below this offset, and no others
-	sent     uint64    // deliveries so far
-	last     uint64    // sequence of the last record that was delivered for the first time
+	ahead    []*record  // was read and not delivered yet; ascending
+	through  uint64     // where the reader is: it has passed all records below this offset, and no others
+	erasures uint64     // ErasingLog.Erasures when ahead was read
+	lost     index.Loss // the last records that the reader found lost
+	sent     uint64     // deliveries so far
+	last     uint64     // sequence of the last record that was delivered for the first time
 	pending  map[uint64]*delivery
 	again    []uint64  // offsets of pending records to be delivered again, in order
 	due      time.Time // no record of pending is due before
@@ -206,9 +209,8 @@ func (k *consumer) serve() (next time.Time) {
 		k.retry = time.Time{}
 	}
 	k.takeBack(now)
-	if err := k.stream.look(func(*index.Index) {}); err != nil {
-		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
-		return now.Add(time.Second)
+	if k.retry.IsZero() {
+		k.pause(k.stream.look(func(*index.Index) {}))
 	}
 	k.followRetention(now)
 	if k.full() {
@@ -221,6 +223,14 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	k.progress.flush(k, now)
 	return k.nextTime(now)
+}
+
+// pause has the consumer deliver nothing for a while if its stream cannot be read. It still takes acks and ends requests.
+func (k *consumer) pause(err error) {
+	if err != nil {
+		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
+		k.retry = time.Now().Add(time.Second)
+	}
 }
 
 // expired reports whether a consumer that ends by itself was not used for long enough.
@@ -300,7 +310,8 @@ func (k *consumer) next() (r *record, left uint64) {
 		var err error
 		if len(k.again) > 0 {
 			offset := k.again[0]
-			if r, err = k.single(offset); r == nil && err == nil { // the stream has deleted it
+			r, err = k.single(offset)
+			if err = k.passLost(offset, err); r == nil && err == nil { // the stream has deleted it
 				k.finish(offset)
 			}
 			left = k.left()
@@ -309,20 +320,20 @@ func (k *consumer) next() (r *record, left uint64) {
 				return nil, 0
 			}
 			k.stream.mu.Lock()
+			from := k.cursor.Next
 			offset, after, ok := k.stream.index.Take(&k.cursor)
+			k.untold.Add(k.stream.index.LostIn(from, k.cursor.Next))
 			k.stream.mu.Unlock()
 			if !ok {
 				return nil, 0
 			}
-			if r, err = k.read(offset); err != nil {
+			r, err = k.read(offset)
+			if err = k.passLost(offset, err); err != nil {
 				k.untake(offset)
 			}
 			left = after
 		}
-		if err != nil {
-			k.log.Warn("a consumer cannot read a record, and tries again", zap.Error(err))
-			k.retry = time.Now().Add(time.Second)
-		} else if r != nil {
+		if k.pause(err); r != nil {
 			return r, left
 		}
 	}
@@ -391,6 +402,14 @@ func (k *consumer) single(offset uint64) (r *record, err error) {
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
 // gone.
 func (k *consumer) read(offset uint64) (*record, error) {
+	if erasing, ok := k.stream.log.(ErasingLog); ok {
+		if now := erasing.Erasures(); now != k.erasures { // what was read ahead may be erased
+			k.erasures, k.ahead = now, nil
+		}
+	}
+	if offset >= k.lost.Start && offset < k.lost.End {
+		return nil, ErrLost
+	}
 	passed := 0
 	for passed < len(k.ahead) && k.ahead[passed].offset < offset {
 		passed++
@@ -428,6 +447,12 @@ func (k *consumer) fill(offset uint64) error {
 				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
 			}
 		})
+		if errors.Is(err, ErrLost) && next > before {
+			if k.through, k.lost = next, (index.Loss{Start: before, End: next}); offset < next {
+				return err
+			}
+			continue
+		}
 		if err != nil {
 			k.reader.Close()
 			k.reader, k.ahead = nil, nil

@@ -147,6 +147,7 @@ func (s *stream) start(c *jsapi.ConsumerConfig, created time.Time, state *Consum
 			k.untold, k.cursor.Missed = index.Loss(state.Untold), x.MissedSince(state.Open, state.To)
 			k.cursor.Next = max(state.To, x.First)
 			for _, offset := range state.Open {
+				k.untold.Add(x.LostIn(offset, offset+1))
 				if id := x.At(offset); id != 0 && k.cursor.Want.Wants(x, id) {
 					k.cursor.Only = append(k.cursor.Only, offset)
 				}

@@ -36,8 +36,35 @@ func copyOf(r *Record) *record {
 
 // find returns the message that a request names, or nil.
 func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
-	offset, exists := uint64(0), false
+	if r.Last != "" { // another node may lead by now, and have a newer message
+		if err := s.log.Confirm(s.server.ctx); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		offset, exists, err := s.locate(r)
+		if err != nil || !exists {
+			return nil, err
+		}
+		exists, err = s.log.At(offset, func(at *Record) {
+			if r.Last != string(at.Subject) || !s.deleting.Load() || !protocol.Deletes(at.Record) { // as in lastOf
+				found = copyOf(at)
+			}
+		})
+		if err != nil || exists {
+			return found, err
+		}
+		s.mu.Lock()
+		s.index.Hide(offset) // it has expired, or was erased
+		s.mu.Unlock()
+	}
+}
+
+// locate returns the offset of the message that a request names. If it finds none, and the message may be among lost ones, that is an error.
+func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err error) {
+	var lost index.Loss
 	err = s.look(func(x *index.Index) {
+		from, to := max(r.Seq, 1)-1, x.Next
 		switch {
 		case r.Last != "":
 			if id := x.ByName[r.Last]; id != 0 {
@@ -46,26 +73,17 @@ func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
 				offset, exists = x.Newest(index.NewSelection(r.Last))
 			}
 		case r.Next != "":
-			offset, exists = x.Find(max(r.Seq, 1)-1, index.NewSelection(r.Next))
+			offset, exists = x.Find(from, index.NewSelection(r.Next))
 		case r.Seq > 0:
-			offset = r.Seq - 1
-			exists = x.At(offset) != 0
+			offset, exists, to = from, x.At(from) != 0, r.Seq
 		}
+		lost = x.LostIn(from, to)
 	})
-	if err != nil || !exists {
-		return nil, err
+	if err == nil && !exists && lost.Count > 0 {
+		err = &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are damaged on disk, and no good copy exists",
+			sequence(lost.Start), sequence(lost.End-1))}
 	}
-	exists, err = s.log.At(offset, func(at *Record) {
-		if r.Last != string(at.Subject) || !s.deleting.Load() || !protocol.Deletes(at.Record) { // as in lastOf
-			found = copyOf(at)
-		}
-	})
-	if !exists && err == nil { // it has expired, or an administrator has erased it
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.index.Hide(offset)
-	}
-	return found, err
+	return offset, exists, err
 }
 
 // get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it

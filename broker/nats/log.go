@@ -12,6 +12,9 @@ import (
 // ErrStarting is the error of Node.Log if the partition is about to serve.
 var ErrStarting = errors.New("nats: the partition is starting")
 
+// ErrLost is in the error of Log.At and Reader.Next if records are damaged, and no replica has a good copy.
+var ErrLost = errors.New("nats: records are lost")
+
 // Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
 type Log interface {
 	// Stream returns the stream as the partition serves it at present.
@@ -26,7 +29,8 @@ type Log interface {
 	Bounds() (start, end uint64, bytes int64)
 	// OffsetAt returns the offset of the first record that the node received at a time, in Unix ms, or later.
 	OffsetAt(ms int64) (uint64, error)
-	// At calls visit for the record at an offset. It returns false if there is none, because it is gone or damaged.
+	// At calls visit for the record at an offset. It returns false if there is none, because it was deleted or has expired. A record that cannot be
+	// read is an error.
 	At(offset uint64, visit func(*Record)) (found bool, err error)
 	// Reader returns a reader that begins at an offset. The caller closes it.
 	Reader(from uint64) Reader
@@ -48,10 +52,18 @@ type Log interface {
 	Erase(filter string, below uint64) error
 }
 
+// ErasingLog is a Log whose records others may erase.
+type ErasingLog interface {
+	// Erasures returns a number that rises when an erasure begins.
+	Erasures() uint64
+}
+
 // Reader reads the committed records of a Log, in order. It is not safe for concurrent use.
 type Reader interface {
-	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. It
-	// passes over records that are gone or damaged. A record is valid until visit returns.
+	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. A
+	// record is valid until visit returns.
+	//
+	// It passes over deleted records. With ErrLost it has passed over lost ones, up to next. After other errors it stays where it was.
 	Next(visit func(*Record)) (next uint64, err error)
 	// Seek continues at an offset.
 	Seek(offset uint64)

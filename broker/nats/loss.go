@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -25,6 +26,15 @@ func (k *consumer) takeMissedLocked() {
 		k.progress.lost.Add(missed)
 		k.progress.changed(time.Now())
 	}
+}
+
+// passLost returns the error of reading a record, or nil if the record is lost on all replicas. Then the next message tells the client.
+func (k *consumer) passLost(offset uint64, err error) error {
+	if !errors.Is(err, ErrLost) {
+		return err
+	}
+	k.untold.Add(index.Loss{Start: offset, End: offset + 1, Count: 1})
+	return nil
 }
 
 // followRetention keeps the stored position at the start of the stream or above. Otherwise records that the filter has left out would count as lost

@@ -144,6 +144,7 @@ func (s *stream) look(f func(*index.Index)) error {
 	if s.reader == nil {
 		s.reader = s.log.Reader(s.index.Next)
 	}
+	s.reader.Seek(s.index.Next)
 	var full error
 	for next := s.index.Next; next < end; {
 		s.mu.Lock()
@@ -164,6 +165,10 @@ func (s *stream) look(f func(*index.Index)) error {
 				}
 			}
 		})
+		if errors.Is(err, ErrLost) && next > s.index.Next {
+			s.index.PassLost(next)
+			err = nil
+		}
 		s.index.Pass(next)
 		s.mu.Unlock()
 		if err != nil {
@@ -246,11 +251,10 @@ func (s *stream) state(filter string) (out jsapi.StreamState, err error) {
 	if out.Messages == 0 {
 		return out, nil
 	}
-	if _, err := s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) }); err != nil {
-		return out, err
-	}
-	_, err = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
-	return out, err
+	// A record that cannot be read has no time. The rest of the answer is still right.
+	_, _ = s.log.At(first, func(r *Record) { out.FirstTime = timeOf(r.Stored) })
+	_, _ = s.log.At(end-1, func(r *Record) { out.LastTime = timeOf(r.Stored) })
+	return out, nil
 }
 
 // bounded returns a context for what a request asks of the cluster.

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -199,6 +200,8 @@ func (t *tail) run(s *Server) {
 		switch {
 		case err != nil && t.log.Gone():
 			return
+		case errors.Is(err, ErrLost): // the node has logged it, and plain subscribers cannot be told
+			continue
 		case err != nil:
 			s.log.Warn("new records of a stream cannot be read for subscribers; the node tries again", zap.String("stream", t.log.Stream().Name), zap.Error(err))
 			retry = time.After(time.Second)

@@ -83,14 +83,14 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 	p := a.part
 	budget := int64(backlogBytes)
 	for _, s := range a.States("") {
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget, now: p.GapsBy()}
+		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget}
 		for _, r := range s.left {
 			r.Start, r.End = max(r.Start, uint64(from)), min(r.End, uint64(to))
 			if r.Start >= r.End {
 				continue
 			}
 			lost := r.End - r.Start
-			if c.now != 0 || !base.CoversAll(p.Stream(), c.filters) {
+			if p.Hides() || !base.CoversAll(p.Stream(), c.filters) {
 				lost, _ = c.count(r)
 			}
 			p.Count.Lost.Add(lost)

@@ -1,15 +1,12 @@
 package consume
 
 import (
-	"errors"
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // countBytes is how many bytes of records a node reads for one list of consumers, to count what they have left.
@@ -35,7 +32,6 @@ type leftCounter struct {
 	part    *replica.Partition
 	filters []string
 	budget  *int64 // how many more bytes it may read
-	now     int64  // records that have expired at this time do not count; 0: none can expire
 	bytes   uint64 // size of the records that were counted
 	frameBuilder
 }
@@ -52,12 +48,12 @@ func (a *Partition) countLeft(all []State, everyone bool, budget *int64) {
 	settled := gapsBelow(p)
 	for i := range all {
 		s := &all[i]
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget, now: p.GapsBy()}
+		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget}
 		wantsAll := base.CoversAll(p.Stream(), c.filters)
 		s.Counted, s.AtMost, s.Left = true, false, 0
 		before := s.Unfinished()
 		few := before <= fewLeft && *budget > countBytes/2
-		readAll := few || c.now != 0
+		readAll := few || p.Hides()
 		for _, r := range s.left {
 			length := r.End - r.Start
 			switch {
@@ -97,8 +93,8 @@ func gapsBelow(p *replica.Partition) uint64 {
 // read from the object store, the number is an upper limit.
 func (a *Partition) countMatching(filters []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
 	p := a.part
-	c := leftCounter{part: p, filters: filters, budget: budget, now: p.GapsBy()}
-	wantsAll, settled := base.CoversAll(p.Stream(), filters) && c.now == 0, gapsBelow(p)
+	c := leftCounter{part: p, filters: filters, budget: budget}
+	wantsAll, settled := base.CoversAll(p.Stream(), filters) && !p.Hides(), gapsBelow(p)
 	for _, r := range ranges {
 		if wantsAll && r.Start >= settled {
 			records += r.End - r.Start
@@ -157,7 +153,7 @@ func (c *leftCounter) oldest(ranges []consumers.Range) (ms int64) {
 	return ms
 }
 
-// read calls visit for each entry with records of r: when the broker received it, and how many of them match. It ends when visit returns
+// read calls visit for each run with records of r: when the broker received it, and how many of them match. It ends when visit returns
 // false or the budget is used up, and returns where that was.
 func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
 	if r.Start >= r.End {
@@ -166,37 +162,32 @@ func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int
 	if *c.budget <= 0 {
 		return r.Start
 	}
-	reader := c.part.Raft.Log().Reader(storage.Offset(r.Start)) // not from the object store, for which others would wait
+	reader := c.part.Survey(r.Start, false)
 	defer reader.Close()
-	for *c.budget > 0 {
-		entries, err := reader.Next(storage.Offset(r.End), chunk)
-		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > reader.Position() {
-			reader.Seek(damage.End) // nobody gets these records
-			continue
-		}
+	for *c.budget > 0 && reader.Position() < r.End {
+		from, scanned := reader.Position(), reader.Scanned()
+		got, err := reader.Next(r.End, int(min(int64(chunk), *c.budget)))
 		if err != nil {
 			break
 		}
-		if len(entries) == 0 {
+		if reader.Position() == from {
 			return r.End
 		}
-		for _, e := range entries {
-			n, err := c.inEntry(e, r)
-			if err != nil || !visit(e.Time, n) {
-				return min(max(uint64(e.Base), r.Start), r.End)
-			}
-			if *c.budget -= int64(len(e.Payload)) + 1; *c.budget <= 0 {
-				return min(uint64(e.Base)+uint64(e.Records), r.End)
+		*c.budget -= reader.Scanned() - scanned + 1
+		for run := range got.Runs {
+			n, err := c.inRun(run, consumers.Range{Start: from, End: r.End})
+			if err != nil || !visit(int64(run.Time), n) {
+				return min(max(run.Base, from), r.End)
 			}
 		}
 	}
-	return min(uint64(reader.Position()), r.End)
+	return min(reader.Position(), r.End)
 }
 
-// inEntry returns how many records of an entry are in r and match.
-func (c *leftCounter) inEntry(e storage.Entry, r consumers.Range) (n uint64, err error) {
-	baseOffset := uint64(e.Base)
-	for rest := raft.Batches(e); len(rest) > 0; {
+// inRun returns how many records of a run are in r and match.
+func (c *leftCounter) inRun(run replica.Run, r consumers.Range) (n uint64, err error) {
+	baseOffset := run.Base
+	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
 			return n, err
@@ -205,7 +196,7 @@ func (c *leftCounter) inEntry(e storage.Entry, r consumers.Range) (n uint64, err
 		from, to := max(baseOffset, r.Start), min(baseOffset+uint64(b.Span), r.End)
 		switch {
 		case from >= to, !b.Mixed() && !base.Matches(c.filters, b.Subject):
-		case !b.Mixed() && !b.Filtered() && c.now == 0:
+		case !b.Mixed() && !b.Filtered():
 			n += to - from
 			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
 		default:
@@ -216,7 +207,7 @@ func (c *leftCounter) inEntry(e storage.Entry, r consumers.Range) (n uint64, err
 			it := b.Iterate(raw)
 			for rec := (wire.Record{}); it.Next(&rec); {
 				at := baseOffset + uint64(rec.OffsetDelta)
-				if at >= from && at < to && (!b.Mixed() || base.Matches(c.filters, rec.Subject)) && (c.now == 0 || !rec.Expired(e.Time, c.now)) {
+				if at >= from && at < to && (!b.Mixed() || base.Matches(c.filters, rec.Subject)) {
 					n++
 					c.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
 				}

@@ -11,10 +11,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 const (
@@ -59,13 +59,14 @@ func (g *group) bury() {
 		a.mu.Unlock()
 		for _, d := range dead {
 			err := a.publishDead(g.consumer.Name, subject, d)
-			if errors.Is(err, storage.ErrOutOfRange) {
-				if g.loseDead() {
+			if gap := replica.Unread(err); gap.Final() {
+				if g.loseDead(gap) {
 					break
 				}
 				return
 			}
 			if err != nil {
+				a.part.YieldIfDamaged(err)
 				a.consumers.Log.Error("a dead letter cannot be published; the queue keeps the record and tries again", zap.String("consumer", g.consumer.Name),
 					zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", d.Offset), zap.String("subject", subject), zap.Error(err))
 				time.AfterFunc(deadRetry, func() {
@@ -88,8 +89,8 @@ func (g *group) bury() {
 	}
 }
 
-// loseDead handles a record that retention has deleted before it became a dead letter. It returns false if no member can be told of that.
-func (g *group) loseDead() (more bool) {
+// loseDead handles a record that was deleted or lost before it became a dead letter. It returns false if no member can be told of that.
+func (g *group) loseDead(gap replica.ReadError) (more bool) {
 	a := g.attendance
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -98,14 +99,14 @@ func (g *group) loseDead() (more bool) {
 		g.closeUnusedLocked()
 		return false
 	}
-	g.loseDeletedLocked()
+	g.passLocked(gap)
 	a.flushLocked()
 	g.pumpLocked()
 	return true
 }
 
 // publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If the stream has not kept
-// the record, there is nothing to copy. Error: storage.ErrOutOfRange if retention has deleted it.
+// the record, there is nothing to copy. Error: *replica.ReadError if the record cannot be read.
 func (a *Partition) publishDead(consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
 		a.consumers.Log.Warn("a record was given up: its queue has no subject for dead letters", zap.String("consumer", consumer),

@@ -1,10 +1,9 @@
 package consume
 
 import (
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // frameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
@@ -19,21 +18,21 @@ func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 	return raw, err
 }
 
-// build appends to out DELIVER frames with the records of taken, which are in entries. Records that were delivered equally often share a frame. A
+// build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered equally often share a frame. A
 // batch of which the member gets all records travels as it is stored.
-func (f *frameBuilder) build(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, entries []storage.Entry) (_ []byte, err error) {
+func (f *frameBuilder) build(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1
 		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
 			j++
 		}
-		out, err = f.append(out, m, h, taken[i:j], entries)
+		out, err = f.append(out, m, h, taken[i:j], chunk)
 		i = j
 	}
 	return out, err
 }
 
-func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, entries []storage.Entry) ([]byte, error) {
+func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
 	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
 	d.Records.First, d.Records.Next = taken[0].Offset, taken[len(taken)-1].Offset+1
 	const runHead = 4 * 10 // the largest size of a run without its batches
@@ -43,13 +42,12 @@ func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, take
 		empty = len(out)
 	}
 	begin()
-	now := m.of.part.DeletionsBy()
-	for _, e := range entries {
+	for stored := range chunk.Runs {
 		if len(taken) == 0 {
 			break
 		}
-		run := wire.Run{Epoch: uint64(e.Term), Time: uint64(e.Time)}
-		base, region := uint64(e.Base), raft.Batches(e)
+		run := stored.Run
+		base, region := stored.Base, stored.Batches
 		whole, from := 0, 0 // of region, the whole batches that the run has; they begin at from
 		endRun := func() {
 			if whole > 0 {
@@ -68,10 +66,10 @@ func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, take
 				n++
 			}
 			size := len(b.Bytes)
-			cut := n > 0 && (n < int(b.Count) || now != 0 && (b.Compressed() || wire.MayExpire(b.Bytes)))
+			cut := n > 0 && n < int(b.Count)
 			if cut {
 				endRun()
-				if err := f.cut(&b, base, taken[:n], e.Time, now); err != nil {
+				if err := f.cut(&b, base, taken[:n]); err != nil {
 					return out, err
 				}
 				size = len(f.part)
@@ -102,18 +100,18 @@ func (f *frameBuilder) append(out []byte, m *Member, h *wire.RecordsHeader, take
 	return wire.EndRecords(out, at), nil
 }
 
-// cut makes a batch of the wanted records of b, in f.part. For stored and now see wire.AppendDeleting.
-func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery, stored, now int64) error {
+// cut makes a batch of the wanted records of b, in f.part.
+func (f *frameBuilder) cut(b *wire.Batch, base uint64, wanted []consumers.Delivery) error {
 	raw, err := f.open(b)
 	if err != nil {
 		return err
 	}
-	f.part, err = wire.AppendDeleting(f.part[:0], b, raw, func(r *wire.Record) bool {
+	f.part, err = wire.AppendFiltered(f.part[:0], b, raw, func(r *wire.Record) bool {
 		if len(wanted) == 0 || base+uint64(r.OffsetDelta) != wanted[0].Offset {
 			return false
 		}
 		wanted = wanted[1:]
 		return true
-	}, stored, now)
+	})
 	return err
 }

@@ -357,11 +357,12 @@ func TestConsumersMeetDamage(t *testing.T) {
 	corr := p.Next()
 	p.Send(q.AppendTo(nil, corr))
 	p.Want(wire.OpOK)
-	a := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}])
+	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+	a := consume.Of(part)
 	a.Mu().Lock()
 	g := a.Groups()["workers"]
 	a.Mu().Unlock()
-	if !g.Unreadable(&storage.CorruptError{Start: 0, End: 4}) {
+	if !g.Unreadable(part.ReadError(0, &storage.CorruptError{Start: 0, End: 4})) {
 		t.Fatal("the queue does not go on")
 	}
 	if e := p.Refused(wire.CodeDataLoss); e.Value != 4 || e.Bits != 0 {

@@ -14,7 +14,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -68,11 +67,9 @@ var pumps = sync.Pool{New: func() any { return new(pump) }}
 
 // pump reads records for a queue. It has the buffers that this needs.
 type pump struct {
-	reader  *storage.Reader
+	reader  *replica.Reader
 	filters []string // of the consumer
 	records []found
-	stored  int64 // when the node got the records that it looks at, Unix ms
-	now     int64 // records that have expired at this time are left out; 0: none are
 	taken   []consumers.Delivery
 	frameBuilder
 }
@@ -83,9 +80,7 @@ type found struct{ offset, key uint64 }
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.attendance
-	part := a.part.Raft
-	p.reader = part.Reader(0)
-	p.now = a.part.GapsBy()
+	p.reader = a.part.Reader(0)
 	defer func() { p.reader.Close(); p.reader = nil }()
 	for range pumpRounds {
 		a.mu.Lock()
@@ -94,14 +89,14 @@ func (p *pump) run(g *group) (more bool) {
 		if !ok {
 			return false
 		}
-		p.reader.Seek(storage.Offset(from))
-		entries, err := p.reader.Next(part.HighWatermark(), replica.ChunkBytes)
-		end := uint64(p.reader.Position())
+		p.reader.Seek(from)
+		chunk, err := p.reader.Next(a.part.High(), replica.ChunkBytes)
+		end := p.reader.Position()
 		if err == nil && end <= from {
 			err = errNothing
 		}
 		if err == nil {
-			err = p.look(entries, from)
+			err = p.look(chunk, from)
 		}
 		if err != nil {
 			if !g.unreadable(err) {
@@ -109,7 +104,7 @@ func (p *pump) run(g *group) (more bool) {
 			}
 			continue
 		}
-		p.giveOut(g, from, end, entries)
+		p.giveOut(g, from, end, chunk)
 	}
 	return true
 }
@@ -127,17 +122,17 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		g.buryLocked()
 		a.flushLocked()
 		from, ok := g.queue.Next(now)
-		if ok && from < uint64(a.part.Raft.LogStart()) {
+		if ok && from < a.part.Start() {
 			g.loseDeletedLocked()
 			continue
 		}
-		if ok && from < uint64(a.part.Raft.HighWatermark()) {
+		if ok && from < a.part.High() {
 			p.filters = g.filters
 			return from, true
 		}
 		// advanced looks at hungry after the high watermark has risen, so the watermark is read again after hungry is set.
 		g.setHungry(ok)
-		if ok && from < uint64(a.part.Raft.HighWatermark()) || g.again {
+		if ok && from < a.part.High() || g.again {
 			g.setHungry(false)
 			continue
 		}
@@ -164,12 +159,11 @@ func (g *group) wakeAfter(wait time.Duration) {
 }
 
 // look finds the records from offset from on that the queue wants.
-func (p *pump) look(entries []storage.Entry, from uint64) error {
+func (p *pump) look(chunk replica.Chunk, from uint64) error {
 	p.records = p.records[:0]
-	for _, e := range entries {
-		p.stored = e.Time
-		baseOffset := uint64(e.Base)
-		for rest := raft.Batches(e); len(rest) > 0; {
+	for run := range chunk.Runs {
+		baseOffset := run.Base
+		for rest := run.Batches; len(rest) > 0; {
 			b, err := wire.ParseBatch(rest)
 			if err != nil {
 				return err
@@ -195,7 +189,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
 		offset := baseOffset + uint64(rec.OffsetDelta)
-		if offset < from || b.Mixed() && !base.Matches(p.filters, rec.Subject) || p.now != 0 && rec.Expired(p.stored, p.now) {
+		if offset < from || b.Mixed() && !base.Matches(p.filters, rec.Subject) {
 			continue
 		}
 		key := uint64(0)
@@ -208,18 +202,18 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
 }
 
 // giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
-func (p *pump) giveOut(g *group, from, end uint64, entries []storage.Entry) {
+func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 	a := g.attendance
 	p.offer(g, end)
 	header := wire.RecordsHeader{Stream: a.part.Stream().ID, Partition: a.part.Number,
-		LogStart: uint64(a.part.Raft.LogStart()), HighWatermark: uint64(a.part.Raft.HighWatermark())}
+		LogStart: a.part.Start(), HighWatermark: a.part.High()}
 	for {
 		m := p.take(g, consumers.Range{Start: from, End: end})
 		if m == nil {
 			return
 		}
 		// Without the lock: loops wait for it.
-		frame, err := p.build((*replica.Frames.Get().(*[]byte))[:0], m, &header, p.taken, entries)
+		frame, err := p.build((*replica.Frames.Get().(*[]byte))[:0], m, &header, p.taken, chunk)
 		a.mu.Lock()
 		switch {
 		case m.gone:
@@ -303,30 +297,21 @@ func (m *Member) pauseLocked() {
 // unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
 func (g *group) unreadable(err error) (more bool) {
 	a := g.attendance
-	err = a.consumers.replicas.FindGoodCopy(a.part, err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	var corrupt *storage.CorruptError
 	if g.ended || len(g.members) == 0 { // the next member learns of the error
 		g.pumping = false
 		return false
 	}
-	switch {
-	case errors.Is(err, storage.ErrOutOfRange):
-		g.loseDeletedLocked()
-	case errors.As(err, &corrupt):
-		g.listenerLocked().Client.Warn(a.consumers.replicas.ReadError(a.part, corrupt))
-		a.consumers.Log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
-			zap.Uint32("partition", a.part.Number), zap.Error(err))
-		g.queue.Pass(consumers.Range{Start: uint64(corrupt.Start), End: uint64(corrupt.End)}, &a.commands)
+	switch gap := replica.Unread(err); {
+	case gap.Why == replica.Deleted || gap.Why == replica.Lost:
+		g.passLocked(gap)
 	case errors.Is(err, storage.ErrClosed):
-		g.endLocked(&raft.NotLeaderError{Group: a.part.Group})
+		g.endLocked(a.part.NotLeader())
 		g.pumping = false
 		return false
 	default:
-		if elsewhere, ok := errors.AsType[*replica.GoodCopyElsewhereError](err); ok {
-			a.consumers.replicas.YieldDamaged(a.part, elsewhere)
-		}
+		a.part.YieldIfDamaged(err)
 		a.consumers.Log.Error("a queue cannot read its records and tries again", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 			zap.Uint32("partition", a.part.Number), zap.Error(err))
 		g.pumping = false
@@ -335,4 +320,17 @@ func (g *group) unreadable(err error) (more bool) {
 	}
 	a.flushLocked()
 	return true
+}
+
+// passLocked has a queue give up records that are deleted or lost, and tells a member. The queue must have one.
+func (g *group) passLocked(gap replica.ReadError) {
+	a := g.attendance
+	if gap.Why == replica.Deleted {
+		g.loseDeletedLocked()
+		return
+	}
+	g.listenerLocked().Client.Warn(gap.Told)
+	a.consumers.Log.Error("a queue passes over damaged records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
+		zap.Uint32("partition", a.part.Number), zap.Error(&gap))
+	g.queue.Pass(consumers.Range{Start: gap.Start, End: gap.End}, &a.commands)
 }

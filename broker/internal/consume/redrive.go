@@ -16,8 +16,6 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It stands in the partitions
@@ -85,7 +83,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r admin.Redrive) (out admin.Re
 func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out redriveAnswer) {
 	left := *r
 	for _, p := range cs.replicas.Partitions.All() {
-		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Raft.IsLeader() {
+		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Leads() {
 			continue
 		}
 		out.Partitions = append(out.Partitions, p.Number)
@@ -98,7 +96,9 @@ func (cs *Consumers) redriveHere(ctx context.Context, r *admin.Redrive) (out red
 					out.Error = we.Message
 				}
 			}
-			out.Error = fmt.Sprintf("stream %q partition %d: %s", p.Stream().Name, p.Number, out.Error)
+			if replica.Unread(err).Why == 0 { // those errors name the partition
+				out.Error = fmt.Sprintf("%v: %s", p, out.Error)
+			}
 			return out
 		}
 	}
@@ -111,61 +111,61 @@ func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Re
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
 	defer a.redriving.Unlock()
-	notes := redriveNote{Partition: a, name: r.Consumer + redriveSuffix, check: r.Check, from: uint64(a.part.Raft.LogStart())}
+	notes := redriveNote{Partition: a, name: r.Consumer + redriveSuffix, check: r.Check, from: a.part.Start()}
 	if err := notes.begin(r.DeadLetter); err != nil {
 		return err
 	}
 	published := 0
-	reader := a.part.Raft.Reader(storage.Offset(notes.from))
+	reader := a.part.Reader(notes.from)
 	defer reader.Close()
-	high := a.part.Raft.HighWatermark()
+	high := a.part.High()
 	for reader.Position() < high {
-		entries, err := reader.Next(high, redriveBytes)
-		damage, damaged := errors.AsType[*storage.CorruptError](err)
-		switch start := a.part.Raft.Log().Bounds().Start; {
-		case damaged && damage.End > reader.Position():
-			reader.Seek(damage.End)
-			continue
-		case errors.Is(err, storage.ErrOutOfRange) && start > reader.Position(): // retention has deleted them meanwhile
-			reader.Seek(start)
+		from := reader.Position()
+		chunk, err := reader.Next(high, redriveBytes)
+		switch gap := replica.Unread(err); {
+		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1): // one redrive reports the loss, and the next one goes on
+			if failed := notes.upTo(gap.End); failed != nil {
+				return failed
+			}
+			return fmt.Errorf("dead letters may be lost; repeat the redrive for the others: %w", err)
+		case gap.Final() && gap.End > from:
+			reader.Seek(gap.End)
 			continue
 		case err != nil:
-			return err
+			return errors.Join(err, notes.upTo(from))
 		}
-		if len(entries) == 0 {
+		if reader.Position() == from {
 			break
 		}
-		for _, e := range entries {
-			letters, err := notes.letters(e, r)
+		letters, err := notes.letters(chunk, r)
+		if err != nil {
+			return err
+		}
+		for _, l := range letters {
+			switch {
+			case !l.wanted:
+				err = notes.upTo(l.offset)
+				notes.from = l.offset + 1 // it stays
+			case r.Check:
+				out.Add(admin.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
+			case published == r.Count:
+				return notes.upTo(l.offset)
+			default:
+				if err := a.publishAgain(ctx, &l); err != nil {
+					return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
+				}
+				published++
+				out.Published++
+				if published%redriveNotes == 0 {
+					err = notes.upTo(l.offset + 1)
+				}
+			}
 			if err != nil {
 				return err
 			}
-			for _, l := range letters {
-				switch {
-				case !l.wanted:
-					err = notes.upTo(l.offset)
-					notes.from = l.offset + 1 // it stays
-				case r.Check:
-					out.Add(admin.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
-				case published == r.Count:
-					return notes.upTo(l.offset)
-				default:
-					if err := a.publishAgain(ctx, &l); err != nil {
-						return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
-					}
-					published++
-					out.Published++
-					if published%redriveNotes == 0 {
-						err = notes.upTo(l.offset + 1)
-					}
-				}
-				if err != nil {
-					return err
-				}
-			}
 		}
 	}
-	return notes.upTo(uint64(high))
+	return notes.upTo(high)
 }
 
 // letter is a dead letter that was not published again.
@@ -212,7 +212,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *admin.Re
 		value = slices.Concat(value, rest)
 	}
 	if part == firstPacked {
-		packed := unpack(value)
+		packed := replica.FirstRecord(value)
 		if l.wanted = packed != nil; !l.wanted {
 			return l, nil
 		}
@@ -226,37 +226,30 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *admin.Re
 // secondHalf returns the value of the second part of the dead letter at an offset; nil if it has none yet.
 func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value []byte, err error) {
 	place := placeOfLetter(slices.Collect(first.Headers))
-	reader := p.Raft.Reader(storage.Offset(offset))
+	reader := p.Reader(offset + 1)
 	defer reader.Close()
-	for high := p.Raft.HighWatermark(); value == nil && err == nil && reader.Position() < high; {
-		var entries []storage.Entry
-		if entries, err = reader.Next(high, redriveBytes); len(entries) == 0 {
-			break
+	for high := p.High(); value == nil && reader.Position() < high; {
+		from := reader.Position()
+		chunk, err := reader.Next(high, redriveBytes)
+		if gap := replica.Unread(err); gap.Final() && gap.End > from { // redrive reports a loss when it comes to it
+			reader.Seek(gap.End)
+			continue
 		}
-		for _, e := range entries {
-			err = errors.Join(err, raft.Records(e, func(at storage.Offset, rec *wire.Record) {
-				headers := slices.Collect(rec.Headers)
-				second := slices.ContainsFunc(headers, func(h wire.Header) bool { return string(h.Name) == partHeader && string(h.Value) == secondPart })
-				if value == nil && second && uint64(at) > offset && bytes.Equal(rec.Subject, first.Subject) && placeOfLetter(headers) == place {
-					value = append([]byte{}, rec.Value...)
-				}
-			}))
+		if err != nil || reader.Position() == from {
+			return nil, err
+		}
+		err = chunk.Records(func(rec *replica.Record) {
+			headers := slices.Collect(rec.Headers)
+			second := slices.ContainsFunc(headers, func(h wire.Header) bool { return string(h.Name) == partHeader && string(h.Value) == secondPart })
+			if value == nil && second && bytes.Equal(rec.Subject, first.Subject) && placeOfLetter(headers) == place {
+				value = append([]byte{}, rec.Value...)
+			}
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
-	return value, err
-}
-
-// unpack returns the first record of a batch; nil if there is none.
-func unpack(batch []byte) *wire.Record {
-	b, err := wire.ParseBatch(batch)
-	if err != nil || b.Verify() != nil {
-		return nil
-	}
-	raw, err := b.Raw(nil)
-	if it, rec := b.Iterate(raw), new(wire.Record); err == nil && it.Next(rec) {
-		return rec
-	}
-	return nil
+	return value, nil
 }
 
 // publishAgain publishes a letter, unless that was done before.
@@ -295,13 +288,13 @@ func (n *redriveNote) begin(subject string) error {
 	return nil
 }
 
-// letters returns the letters of an entry that were not published again.
-func (n *redriveNote) letters(e storage.Entry, r *admin.Redrive) (all []letter, err error) {
+// letters returns the letters of a chunk that were not published again.
+func (n *redriveNote) letters(chunk replica.Chunk, r *admin.Redrive) (all []letter, err error) {
 	var failed error
-	err = raft.Records(e, func(at storage.Offset, rec *wire.Record) {
-		if offset := uint64(at); failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
+	err = chunk.Records(func(rec *replica.Record) {
+		if offset := rec.Offset; failed == nil && offset >= n.from && string(rec.Subject) == r.DeadLetter && !n.published(offset) {
 			var l *letter
-			if l, failed = letterOf(n.part, offset, rec, r); l != nil {
+			if l, failed = letterOf(n.part, offset, rec.Record, r); l != nil {
 				all = append(all, *l)
 			}
 		}

@@ -1,14 +1,13 @@
 package consume
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
@@ -18,7 +17,7 @@ const previewBytes = 512 << 20
 func (a *Partition) change(s *State, c *admin.ConsumerChange, budget *int64) (err error) {
 	switch {
 	case c.Reject != nil:
-		err = a.reject(s, c, budget)
+		err = a.reject(s, c)
 	case c.Remove && !c.Check:
 		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
 	case !c.Remove:
@@ -114,7 +113,7 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 }
 
 // reject makes an unfinished record of a queue a dead letter. If there is no such record, s.Rejected stays nil.
-func (a *Partition) reject(s *State, c *admin.ConsumerChange, budget *int64) error {
+func (a *Partition) reject(s *State, c *admin.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
 	one := consumers.Range{Start: d.Offset, End: d.Offset + 1}
 	a.mu.Lock()
@@ -128,14 +127,11 @@ func (a *Partition) reject(s *State, c *admin.ConsumerChange, budget *int64) err
 		return nil
 	}
 	rec, err := a.part.Record(d.Offset)
-	if errors.Is(err, storage.ErrOutOfRange) {
+	if replica.Unread(err).Why == replica.Deleted {
 		return nil
 	}
 	if err != nil || rec == nil || !base.Matches(s.Config.Filters, rec.Subject) {
 		return err
-	}
-	if n, _ := a.countMatching(s.Config.Filters, []consumers.Range{one}, budget); n == 0 { // it has expired
-		return nil
 	}
 	s.Rejected = &admin.Rejected{Subject: string(rec.Subject), Deliveries: d.Deliveries}
 	if c.Check {

@@ -34,12 +34,7 @@ func (l logNode) Replicas() logapi.Replicas {
 	out := logapi.Replicas{Node: gw.Identity.Node, Draining: gw.Draining.Load() || gw.Stalled.Load() || gw.CutOff(), Nodes: gw.Nodes(state), State: state}
 	slices.SortFunc(out.Nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
 	for _, p := range gw.replicas.Partitions.All() {
-		r := logapi.Replica{Stream: p.Stream().ID, Partition: p.Number}
-		if p.Raft.IsLeader() {
-			_, term := p.Raft.Leader()
-			r.Epoch = uint64(term)
-		}
-		out.Partitions = append(out.Partitions, r)
+		out.Partitions = append(out.Partitions, logapi.Replica{Stream: p.Stream().ID, Partition: p.Number, Epoch: p.LedTerm()})
 	}
 	slices.SortFunc(out.Partitions, func(a, b logapi.Replica) int {
 		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Partition, b.Partition))

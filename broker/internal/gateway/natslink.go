@@ -9,7 +9,6 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/raft"
 )
 
 // A node that does not lead a stream passes the requests of its NATS clients on to the one that does. For that it connects to the other node once
@@ -19,37 +18,7 @@ import (
 
 // Leader implements nats.Node.
 func (a natsNode) Leader(stream uint64) (address string, here bool) {
-	gw := a.gateways
-	if !gw.Clustered {
-		return "", true
-	}
-	var ask raft.ServerID
-	if p, err := gw.replicas.Find(stream, 0); err == nil {
-		if p.Raft.IsLeader() {
-			return "", true
-		}
-		leader, _ := p.Raft.Leader()
-		ask = gw.peers.FirstUp([]raft.ServerID{leader}) // otherwise the request waits for the next leader
-	} else if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && elsewhere.Leader != "" {
-		ask = gw.peers.FirstUp(append([]raft.ServerID{elsewhere.Leader}, gw.otherReplicas(stream)...))
-	}
-	if ask == gw.Self { // it is elected, and does not serve yet
-		return "", false
-	}
-	return gw.AddressOf(ask), false
-}
-
-// otherReplicas returns the other servers that have a replica of the first partition of a stream.
-func (gw *Gateways) otherReplicas(stream uint64) (all []raft.ServerID) {
-	state := gw.Catalog.State()
-	if st := state.Streams[stream]; st != nil {
-		for _, id := range st.Partitions[0].Nodes {
-			if m := state.Nodes[id]; m != nil && id != gw.Identity.Node {
-				all = append(all, m.Server())
-			}
-		}
-	}
-	return all
+	return a.gateways.replicas.LeaderOf(stream)
 }
 
 // Spread implements nats.Node. A node that does not know a new stream yet would take its messages for ones that nobody stores.
@@ -69,7 +38,7 @@ func (a natsNode) Others() (all []uint64) {
 func (a natsNode) Route(ctx context.Context, node uint64) (net.Conn, error) {
 	gw := a.gateways
 	m := gw.Catalog.State().Nodes[node]
-	if m == nil || gw.peers.FirstUp([]raft.ServerID{m.Server()}) == "" { // Raft finds out when the node is back
+	if m == nil || !gw.peers.IsUp(m.Server()) { // Raft finds out when the node is back
 		return nil, fmt.Errorf("node %d cannot be reached", node)
 	}
 	address := gw.peers.AddressOfServer(m.Server())

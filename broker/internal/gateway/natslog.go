@@ -3,20 +3,15 @@ package gateway
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // natsLog is a partition as package nats sees it (nats.Log).
@@ -29,21 +24,19 @@ func (l natsLog) Stream() *cluster.Stream { return l.p.Stream() }
 
 func (l natsLog) Gone() bool { return l.p.Gone.Load() }
 
-func (l natsLog) Leads() bool { return l.p.Raft.IsLeader() }
+func (l natsLog) Leads() bool { return l.p.Leads() }
 
 func (l natsLog) Follow(wake func()) (stop func()) { return l.p.Followers.Add(wake) }
 
-func (l natsLog) DeleteBelow(offset uint64) error {
-	return l.p.Raft.DeleteBelow(storage.Offset(offset))
-}
+func (l natsLog) DeleteBelow(offset uint64) error { return l.Erase("", offset) }
 
 // Confirm implements nats.Log.
-func (l natsLog) Confirm(ctx context.Context) error { return l.p.Raft.Group().Confirm(ctx) }
+func (l natsLog) Confirm(ctx context.Context) error { return l.p.Confirm(ctx) }
 
 // Bounds implements nats.Log.
 func (l natsLog) Bounds() (start, end uint64, bytes int64) {
-	end = uint64(l.p.Raft.HighWatermark())
-	return min(uint64(l.p.Raft.LogStart()), end), end, l.p.Raft.Log().Bounds().Bytes + l.p.Tier.State().Bytes()
+	end = l.p.High()
+	return min(l.p.Start(), end), end, l.p.Bytes()
 }
 
 // OffsetAt implements nats.Log.
@@ -53,32 +46,24 @@ func (l natsLog) OffsetAt(ms int64) (uint64, error) {
 
 // At implements nats.Log.
 func (l natsLog) At(offset uint64, visit func(*nats.Record)) (found bool, err error) {
-	start, end, _ := l.Bounds()
-	if offset < start || offset >= end {
+	found, err = l.p.At(offset, func(r *replica.Record) { visit(&nats.Record{Record: r.Record, Offset: r.Offset, Stored: r.Stored}) })
+	if replica.Unread(err).Why == replica.Deleted {
 		return false, nil
 	}
-	erased, now := l.erased(storage.Offset(offset)), l.p.ExpiredBy()
-	err = l.p.Raft.Log().EntryAt(storage.Offset(offset), func(e storage.Entry) error {
-		return raft.Records(e, func(o storage.Offset, record *wire.Record) {
-			if uint64(o) != offset || erased != nil && erased.Match(o, record) {
-				return
-			}
-			if record = l.p.AsRead(record, e.Time, now); record != nil {
-				found = true
-				visit(&nats.Record{Record: record, Offset: offset, Stored: e.Time})
-			}
-		})
-	})
-	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
-		l.gateways.Metrics.DamagedForReader()
-		l.gateways.replicas.FoundDamage(l.p, damage)
-		return false, nil
-	}
-	if errors.Is(err, storage.ErrOutOfRange) {
-		return false, nil
-	}
-	return found, err
+	return found, l.readError(err)
 }
+
+// readError returns an error of reading as package nats gets it. Only the leader serves its clients, so another replica has to lead if it has a good copy.
+func (l natsLog) readError(err error) error {
+	l.p.YieldIfDamaged(err)
+	if replica.Unread(err).Why == replica.Lost {
+		return fmt.Errorf("%w: %w", nats.ErrLost, err)
+	}
+	return err
+}
+
+// Erasures implements nats.ErasingLog.
+func (l natsLog) Erasures() uint64 { return l.p.Erasures.Changes() }
 
 // Erase implements nats.Log.
 func (l natsLog) Erase(filter string, below uint64) error {
@@ -88,68 +73,42 @@ func (l natsLog) Erase(filter string, below uint64) error {
 
 // Reader implements nats.Log.
 func (l natsLog) Reader(from uint64) nats.Reader {
-	return &natsReader{Reader: l.p.Raft.Reader(storage.Offset(from)), log: l}
+	return &natsReader{Reader: l.p.Reader(from), log: l}
 }
 
 // natsReader reads a partition for clients of NATS (nats.Reader).
 type natsReader struct {
-	*storage.Reader
+	*replica.Reader
 	log natsLog
 }
 
-// Seek implements nats.Reader.
-func (r *natsReader) Seek(offset uint64) { r.Reader.Seek(storage.Offset(offset)) }
-
 // Next implements nats.Reader.
 func (r *natsReader) Next(visit func(*nats.Record)) (next uint64, err error) {
-	p := r.log.p
-	high, from := p.Raft.HighWatermark(), r.Position()
-	entries, err := r.Reader.Next(high, replica.ChunkBytes)
-	switch damage, corrupt := errors.AsType[*storage.CorruptError](err); {
-	case corrupt && damage.End > from:
-		r.log.gateways.Metrics.DamagedForReader()
-		r.log.gateways.replicas.FoundDamage(p, damage)
-		r.Reader.Seek(damage.End)
-		return uint64(damage.End), nil
-	case errors.Is(err, storage.ErrOutOfRange) && p.Raft.LogStart() > from:
-		r.Reader.Seek(p.Raft.LogStart())
-		return uint64(r.Position()), nil
-	case err != nil:
-		return uint64(from), err
-	}
-	erased, now := r.log.erased(from), p.ExpiredBy()
-	rec := new(nats.Record)
-	for _, e := range entries {
-		rec.Stored, rec.Own = e.Time, uint64(e.Term) == p.Followers.Led.Load()
-		err := raft.Records(e, func(o storage.Offset, record *wire.Record) {
-			if o < from || o >= high || erased != nil && erased.Match(o, record) {
-				return
-			}
-			if record = p.AsRead(record, e.Time, now); record != nil {
-				rec.Record, rec.Offset = record, uint64(o)
-				visit(rec)
-			}
-		})
-		if err != nil {
-			return uint64(from), err
+	p, from := r.log.p, r.Position()
+	chunk, err := r.Reader.Next(p.High(), replica.ChunkBytes)
+	if gap := replica.Unread(err); gap.Final() && gap.End > from {
+		if r.Seek(gap.End); gap.Why == replica.Deleted { // the bounds of the log tell of that
+			err = nil
 		}
 	}
-	return min(uint64(r.Position()), uint64(high)), nil
-}
-
-// erased finds the records from an offset on that are about to be erased; nil if there are none.
-func (l natsLog) erased(from storage.Offset) *erase.Matcher {
-	all := l.p.Erasures.All()
-	if !slices.ContainsFunc(all, func(e erase.Erasure) bool { return e.Below > from }) {
-		return nil
+	if err != nil {
+		return r.Position(), r.log.readError(err)
 	}
-	return erase.NewMatcher(all)
+	out := new(nats.Record)
+	err = chunk.Records(func(rec *replica.Record) {
+		*out = nats.Record{Record: rec.Record, Offset: rec.Offset, Stored: rec.Stored, Own: rec.Epoch == p.Followers.Led.Load()}
+		visit(out)
+	})
+	if err != nil {
+		r.Seek(from)
+	}
+	return r.Position(), err
 }
 
 // Log implements nats.Node.
 func (a natsNode) Log(stream uint64, partition uint32) (nats.Log, error) {
 	p, err := a.gateways.replicas.Find(stream, partition)
-	if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && elsewhere.Leader == "" {
+	if replica.IsStarting(err) {
 		return nil, fmt.Errorf("%w: %w", nats.ErrStarting, err)
 	}
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // If a consumer needs damaged records and another replica has a good copy, that one leads from then on.
@@ -24,7 +23,7 @@ func TestConsumerMovesToGoodCopy(t *testing.T) {
 		l.Post(func() {
 			for s := range l.Sessions() {
 				if m, ok := s.Conversations()[corr].(*native.Consumption); ok {
-					m.Failed(m.Cursor(), &replica.GoodCopyElsewhereError{Damage: &storage.CorruptError{Start: 0, End: 1}}, true)
+					m.Failed(m.Cursor(), &replica.ReadError{Why: replica.Damaged, End: 1, Told: &wire.Error{Code: wire.CodeDataLoss, Message: "damaged"}}, false)
 				}
 			}
 		})

@@ -1,7 +1,6 @@
 package native
 
 import (
-	"errors"
 	"runtime/debug"
 
 	"go.uber.org/zap"
@@ -9,7 +8,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // cursorState says what a cursor does. In every state but cursorReading the cursor belongs to its loop.
@@ -63,14 +61,12 @@ type cursor struct {
 	located    bool   // start has been resolved, so next is known
 	next       uint64 // first offset not yet sent or filtered out
 	announced  uint64 // the next offset that the last RECORDS told the client
-	failedAt   uint64 // what next was before the last error
 	frameEnd   uint64 // what next will be when the frame that is being built is sent
 	gaveWay    bool   // the loop will call feed
 	watchIndex int    // in watch.cursors, while the cursor waits there
 
 	// While a reader goroutine has the cursor (state cursorReading), it alone uses these fields.
-	reader    *storage.Reader
-	stale     bool   // reader is not at next: moving it may read the disk
+	reader    *replica.Reader
 	cold      bool   // reader holds a segment: closing it may touch the disk
 	releasing bool   // this read only releases that segment
 	batches   uint64 // of the frame that is being built
@@ -85,7 +81,7 @@ type cursor struct {
 // cursor is, so that it does not resume far behind.
 const announceEvery = 1 << 16
 
-func (c *cursor) readable() bool { return c.next < uint64(c.part.Raft.HighWatermark()) }
+func (c *cursor) readable() bool { return c.next < c.part.High() }
 
 // resumeStart is where another cursor would go on.
 func (c *cursor) resumeStart() wire.Start {
@@ -98,7 +94,7 @@ func (c *cursor) resumeStart() wire.Start {
 // locate resolves the starting point. A time needs the disk, so a reader goroutine resolves it later. locate runs before the client's
 // request is answered. So a reader that begins at FromNext gets all records that are acknowledged after that answer.
 func (c *cursor) locate() error {
-	high, first := uint64(c.part.Raft.HighWatermark()), uint64(c.part.Raft.LogStart())
+	high, first := c.part.High(), c.part.Start()
 	switch c.start.From {
 	case wire.FromFirst:
 		c.next = first
@@ -108,13 +104,13 @@ func (c *cursor) locate() error {
 		c.next = high
 	case wire.FromOffset:
 		if c.next = c.start.Value; c.next > high {
-			return &replica.OffsetRangeError{Offset: c.next, High: high}
+			return c.part.BeyondError(c.next, high)
 		}
 	case wire.FromTime:
 		return nil
 	}
 	c.located, c.announced = true, c.next
-	c.reader = c.part.Raft.Reader(storage.Offset(c.next))
+	c.reader = c.part.Reader(c.next)
 	return nil
 }
 
@@ -145,28 +141,20 @@ func (c *cursor) feed() {
 			c.wait(cursorStarved)
 			return
 		}
-		if !c.located || c.stale {
+		if !c.located {
 			c.read(room)
 			return
 		}
-		limit := c.part.Raft.HighWatermark()
-		entries, err := c.reader.NextHot(limit, min(room, replica.ChunkBytes))
-		if errors.Is(err, storage.ErrCold) || errors.Is(err, storage.ErrOutOfRange) && c.part.Tiered() { // see findOlder
-			c.read(room)
-			return
-		}
-		if err != nil {
-			c.fail(err)
-			continue
-		}
-		if c.cutNeeded(entries) {
-			c.stale = true // NextHot has moved the reader
+		limit := c.part.High()
+		c.reader.Seek(c.next)
+		chunk, hot := c.reader.NextHot(limit, min(room, replica.ChunkBytes))
+		if !hot || c.cutNeeded(chunk) {
 			c.read(room)
 			return
 		}
 		at := len(s.output())
-		c.frameEnd = entriesEnd(entries, c.next)
-		s.out, err = c.build(s.out, entries, uint64(limit))
+		var err error
+		s.out, err = c.build(s.out, chunk, limit)
 		c.deliver(len(s.out)-at, err)
 	}
 }
@@ -275,17 +263,19 @@ func (c *cursor) fail(err error) {
 		c.end() // the stream was deleted: forget tells the sessions
 		return
 	}
-	before := c.next
-	c.failedAt = before
-	var corrupt *storage.CorruptError
-	switch {
-	case errors.As(err, &corrupt):
-		c.next = max(before, uint64(corrupt.End))
-	case errors.Is(err, storage.ErrOutOfRange):
-		c.next = max(before, uint64(c.part.Raft.LogStart()))
+	gap := replica.Unread(err)
+	// A client that cannot read from other replicas would never get past the damage.
+	_, consumes := c.sink.(*consumption)
+	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
+		told := *gap.Told
+		told.Bits, gap.Why = 0, replica.Lost
+		err = &told
 	}
-	c.stale = true
-	if !c.sink.failed(c, err, c.next > before) {
+	passed := c.located && gap.Final() && gap.End > c.next
+	if passed {
+		c.next = gap.End
+	}
+	if !c.sink.failed(c, err, passed) {
 		c.end()
 	}
 }
@@ -365,36 +355,23 @@ func (c *cursor) run() {
 		c.frame = *replica.Frames.Get().(*[]byte)
 	}
 	c.frame = c.frame[:0]
-	_, consumes := c.sink.(*consumption)
 	c.err = c.readFrame()
-	if errors.Is(c.err, storage.ErrOutOfRange) {
-		c.err = c.findOlder(c.err)
-	}
-	if c.err != nil && (consumes || c.session.knowsReplicas()) {
-		c.err = c.session.server.replicas.FindGoodCopy(c.part, c.err)
-	}
 }
 
 // readFrame builds a frame with the next records. If the cursor does not know yet where it begins, readFrame finds that out instead.
 func (c *cursor) readFrame() error {
-	switch {
-	case !c.located:
-		at, err := c.part.FindTime(c.start.Value)
-		c.frameEnd = uint64(min(at, c.part.Raft.HighWatermark()))
-		c.reader = c.part.Raft.Reader(storage.Offset(c.frameEnd))
+	if !c.located {
+		at, err := c.part.Resolve(c.start)
+		c.frameEnd, c.reader = at, c.part.Reader(at)
 		return err
-	case c.stale:
-		c.reader.Seek(storage.Offset(c.next))
-		c.stale = false
 	}
-	limit := c.part.Raft.HighWatermark()
-	entries, err := c.reader.Next(limit, c.ask)
+	limit := c.part.High()
+	c.reader.Seek(c.next)
+	chunk, err := c.reader.Next(limit, c.ask)
 	c.cold = c.reader.Holds()
-	if err != nil {
-		return err
+	if err == nil {
+		c.frame, err = c.build(c.frame, chunk, limit)
 	}
-	c.frameEnd = max(entriesEnd(entries, c.next), min(uint64(c.reader.Position()), uint64(limit))) // the reader skips offsets that were removed
-	c.frame, err = c.build(c.frame, entries, uint64(limit))
 	return err
 }
 
@@ -419,8 +396,7 @@ func (c *cursor) readDone() {
 		c.fail(c.err)
 	case !c.located:
 		c.located, c.next, c.announced = true, c.frameEnd, c.frameEnd
-	case len(c.frame) > 0 && !c.sink.open():
-		c.stale = true // the frame is read again when there is credit
+	case len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
 	default:
 		c.sendFrame()
 	}
@@ -443,23 +419,8 @@ func (c *cursor) sendFrame() {
 
 // distant reports whether the cursor's next read waits for the object store.
 func (c *cursor) distant() bool {
-	if first, ok := c.part.Tier.First(); !ok || c.releasing || c.located && c.next < uint64(first) {
-		return false
+	if !c.located {
+		return c.part.InStore(c.part.Start())
 	}
-	return !c.located || c.next < uint64(c.part.Raft.LocalStart())
-}
-
-// findOlder reads again after the replica has given up the records at the cursor's position. If the replica was far behind its leader, it may
-// not know yet that they are in the object store. So it first asks the leader.
-func (c *cursor) findOlder(err error) error {
-	if !c.part.Tiered() || !c.part.Replicated() || c.part.Raft.IsLeader() {
-		return err
-	}
-	if err := c.session.server.replicas.Confirm(c.session.server.Ctx, []*replica.Partition{c.part}); err != nil {
-		return err
-	}
-	if !c.part.Tier.Has(storage.Offset(c.next)) {
-		return err
-	}
-	return c.readFrame()
+	return !c.releasing && c.part.InStore(c.next)
 }

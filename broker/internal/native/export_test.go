@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 func (srv *Server) Describing() chan struct{}                      { return srv.describing }
@@ -29,7 +28,7 @@ func (c *cursor) Cold() bool                                         { return c.
 func (c *cursor) Filter() string                                     { return c.filter }
 func (c *cursor) Located() bool                                      { return c.located }
 func (c *cursor) Next() uint64                                       { return c.next }
-func (c *cursor) Reader() *storage.Reader                            { return c.reader }
+func (c *cursor) Reader() *replica.Reader                            { return c.reader }
 func (c *cursor) State() cursorState                                 { return c.state }
 
 const CursorWaiting = cursorWaiting

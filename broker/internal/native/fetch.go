@@ -1,7 +1,6 @@
 package native
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -51,13 +50,13 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	case q.Newest:
 		return s.fetchNewest(corr, q, p)
 	}
-	lacks := p.Lags(q.Start) || q.Read == wire.ReadLinearizable || q.Read == wire.ReadMinOffset && uint64(p.Raft.HighWatermark()) <= q.MinOffset
+	lacks := p.Lags(q.Start) || q.Read == wire.ReadLinearizable || q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset
 	if !lacks || !p.Replicated() {
 		return s.fetchFrom(corr, q, p)
 	}
 	// This replica may lack the records. It denies that they exist only after the leader has confirmed how far the log reaches.
 	wanted := *q
-	return s.later(corr, func(ctx context.Context) error { return s.server.replicas.Confirm(ctx, []*replica.Partition{p}) }, func() {
+	return s.later(corr, p.Confirm, func() {
 		err := s.authorize(auth.Read, "", fetchedSubjects(wanted.Filter, p)...) // the rules may have changed
 		if err == nil {
 			err = s.fetchFrom(corr, &wanted, p)
@@ -89,7 +88,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 		c.filter = filterFor(q.Filter, p.Stream(), p.Upcoming.Load())
 	}
 	if err := c.locate(); err != nil {
-		return s.server.replicas.ReadError(c.part, err)
+		return err
 	}
 	r, err := s.begin(corr)
 	if err != nil {
@@ -105,9 +104,9 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 		f.span = s.server.Tracer.Fetch(p.Stream().Name, p.Number)
 	}
 	s.conversations[corr] = f // replaces the plain request
-	if q.Read == wire.ReadMinOffset && uint64(p.Raft.HighWatermark()) <= q.MinOffset {
+	if q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset {
 		s.finish(corr)
-		return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: uint64(p.Raft.HighWatermark()),
+		return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: p.High(),
 			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.Raft.HighWatermark())}
 	}
 	f.cursor.feed()
@@ -177,16 +176,16 @@ func (f *fetch) empty() {
 	s, c := f.session, f.cursor
 	s.finish(f.corr)
 	out, at := wire.BeginRecords(s.output(), f.corr, &wire.RecordsHeader{
-		Stream: c.part.Stream().ID, Partition: c.part.Number, LogStart: uint64(c.part.Raft.LogStart()),
-		HighWatermark: uint64(c.part.Raft.HighWatermark()), First: c.next, Next: c.next,
+		Stream: c.part.Stream().ID, Partition: c.part.Number, LogStart: c.part.Start(),
+		HighWatermark: c.part.High(), First: c.next, Next: c.next,
 	})
 	s.out = wire.EndRecords(out, at)
 }
 
 // failed implements sink.
-func (f *fetch) failed(c *cursor, err error, _ bool) bool {
+func (f *fetch) failed(_ *cursor, err error, _ bool) bool {
 	s := f.session
-	we := s.server.replicas.ReadError(c.part, err)
+	we := s.server.WireError(err)
 	f.code = we.Code
 	s.finish(f.corr)
 	s.refuseRequest(f.corr, we)

@@ -9,7 +9,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // fetchLatest serves a FETCH for the newest records of a key.
@@ -22,35 +21,33 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
-	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), storage.Offset(q.Below), s.frameLimit-frameHead
+	count, below, room := int(min(q.Latest, wire.MaxKeepLatest)), q.Below, s.frameLimit-frameHead
 	behind := func() bool {
-		return wanted == wire.ReadLinearizable && p.Replicated() || wanted == wire.ReadMinOffset && uint64(p.Raft.HighWatermark()) <= least
+		return wanted == wire.ReadLinearizable && p.Replicated() || wanted == wire.ReadMinOffset && p.High() <= least
 	}
 	if s.conversations[corr] == nil && !behind() && below == 0 {
-		high := p.Raft.HighWatermark() // read first, so the answer has all records of the key below it
-		if runs, ok := p.Latest.GetCached([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {
+		high := p.High() // read first, so the answer has all records of the key below it
+		if runs, ok := p.CachedHistory([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {
 			s.sendLatest(corr, p, high, 0, runs)
 			return nil
 		}
 	}
 	key, subject := []byte(q.Key), q.Subject
 	var runs []*wire.Run
-	var high, next storage.Offset
+	var high, next uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
 		if behind() && p.Replicated() {
-			if err := s.server.replicas.Confirm(ctx, []*replica.Partition{p}); err != nil {
+			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
 		}
-		high = p.Raft.HighWatermark()
-		if wanted == wire.ReadMinOffset && uint64(high) <= least {
-			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: uint64(high),
+		high = p.High()
+		if wanted == wire.ReadMinOffset && high <= least {
+			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: high,
 				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", least, high)}
 		}
-		if runs, next, err = p.Latest.GetPage(key, subject, count, below, room); err != nil {
-			return s.server.replicas.FindGoodCopy(p, err)
-		}
-		return nil
+		runs, next, err = p.History(key, subject, count, below, room)
+		return err
 	}, func() {
 		if err := s.authorize(auth.Read, "", p.Stream().Subjects...); err != nil { // the rules may have changed
 			s.refuseRequest(corr, err)
@@ -61,7 +58,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 }
 
 // sendLatest answers a FETCH for the newest records of a key. next is that of latest.Keeper.GetPage.
-func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next storage.Offset, runs []*wire.Run) {
+func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint64, runs []*wire.Run) {
 	check := s.newReadCheck(p.Stream())
 	for _, run := range runs {
 		if err := check.batches(run.Batches); err != nil {
@@ -69,9 +66,9 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next stora
 			return
 		}
 	}
-	h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: uint64(p.Raft.LogStart()), HighWatermark: uint64(high), Next: uint64(high)}
+	h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: p.Start(), HighWatermark: high, Next: high}
 	if s.features&wire.FeatureHistory != 0 {
-		h.First = uint64(next)
+		h.First = next
 	}
 	out, at := wire.BeginRecords(s.output(), corr, &h)
 	for _, run := range runs {
@@ -92,22 +89,21 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
-	from, read, least := storage.Offset(q.Start.Value), q.Read, q.MinOffset
+	from, read, least := q.Start.Value, q.Read, q.MinOffset
 	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
 	var runs []wire.Run
-	var next, high storage.Offset
+	var next, high uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
-		if (read == wire.ReadLinearizable || uint64(p.Raft.HighWatermark()) <= max(least, uint64(from))) && p.Replicated() {
-			if err := s.server.replicas.Confirm(ctx, []*replica.Partition{p}); err != nil {
+		if (read == wire.ReadLinearizable || p.High() <= max(least, from)) && p.Replicated() {
+			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
 		}
-		runs, next, high, err = p.Latest.List(from, what)
-		if err != nil {
-			return s.server.replicas.FindGoodCopy(p, err)
+		if runs, next, high, err = p.Newest(from, what); err != nil {
+			return err
 		}
-		if from > high || read == wire.ReadMinOffset && uint64(high) <= least {
-			return &wire.Error{Code: wire.CodeOffsetRange, Value: uint64(high), Message: fmt.Sprintf("offset %d is above the high watermark %d", max(uint64(from), least), high)}
+		if from > high || read == wire.ReadMinOffset && high <= least {
+			return &wire.Error{Code: wire.CodeOffsetRange, Value: high, Message: fmt.Sprintf("offset %d is above the high watermark %d", max(from, least), high)}
 		}
 		return nil
 	}, func() {
@@ -115,8 +111,8 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			s.refuseRequest(corr, err)
 			return
 		}
-		h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: uint64(p.Raft.LogStart()), HighWatermark: uint64(high),
-			First: uint64(min(from, next)), Next: uint64(next)}
+		h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: p.Start(), HighWatermark: high,
+			First: min(from, next), Next: next}
 		out, at := wire.BeginRecords(s.output(), corr, &h)
 		for i := range runs {
 			out = runs[i].AppendTo(out)

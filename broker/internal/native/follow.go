@@ -5,7 +5,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/raft"
 )
 
 // maxRemembered bounds the partitions in resumeAt, for all subscriptions of a connection. In others a subscription begins at the first
@@ -78,7 +77,7 @@ func (sub *subscription) startIn(key replica.Key, p *replica.Partition) wire.Sta
 	delete(sub.resumeAt, key)
 	sub.session.remembered--
 	if start.From == wire.FromOffset {
-		start.Value = min(start.Value, uint64(p.Raft.HighWatermark()))
+		start.Value = min(start.Value, p.High())
 	}
 	return start
 }
@@ -183,7 +182,7 @@ func (s *session) subscribeAgain(p *replica.Partition) {
 	for sub := range s.subscriptions {
 		if _, reads := sub.cursors[replica.Key{Stream: st.ID, Number: p.Number}]; !reads && !sub.fixed && base.Overlaps(st, sub.pattern) {
 			s.finish(sub.corr)
-			s.refuseRequest(sub.corr, &raft.NotLeaderError{Group: p.Group})
+			s.refuseRequest(sub.corr, p.NotLeader())
 		}
 	}
 }

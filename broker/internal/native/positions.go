@@ -1,13 +1,11 @@
 package native
 
 import (
-	"errors"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // positionsReader is what a member needs to read the partition that it owns. Only its session's loop uses it.
@@ -27,7 +25,7 @@ func (m *consumption) begin(at uint64) {
 	s := m.session
 	s.out = wire.Ownership{Change: wire.OwnershipGranted, Offset: at}.AppendTo(s.output(), m.corr)
 	m.recalledAt, m.starving = time.Time{}, false
-	if start := uint64(m.part.Raft.LogStart()); at < start {
+	if start := m.part.Start(); at < start {
 		m.lose(consumers.Range{Start: at, End: start})
 		at = start
 	}
@@ -35,7 +33,7 @@ func (m *consumption) begin(at uint64) {
 	m.member.Sent.Store(at)
 	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Filters), start: wire.Start{From: wire.FromOffset, Value: at}}
 	c.located, c.next, c.announced = true, at, at
-	c.reader = m.part.Raft.Reader(storage.Offset(at))
+	c.reader = m.part.Reader(at)
 	m.cursor = c
 	s.cursors++
 	c.feed()
@@ -131,19 +129,18 @@ func (m *consumption) caughtUp(c *cursor) bool {
 // failed implements sink. The client is told of records that cannot be read, and the cursor goes on after them.
 func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 	s := m.session
-	we := *s.server.replicas.ReadError(c.part, err)
-	if elsewhere, ok := errors.AsType[*replica.GoodCopyElsewhereError](err); ok { // the next leader goes on with these records
-		s.server.replicas.YieldDamaged(m.part, elsewhere)
+	we, gap := *s.server.WireError(err), replica.Unread(err)
+	if gap.Why == replica.Damaged { // the next leader goes on with these records
+		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
-		passed = false
 	}
 	if !passed {
 		m.fail(&we)
 		return false
 	}
 	m.member.Sent.Store(max(m.member.Sent.Load(), c.next))
-	if errors.Is(err, storage.ErrOutOfRange) {
-		m.lose(consumers.Range{Start: c.failedAt, End: c.next})
+	if gap.Why == replica.Deleted {
+		m.lose(consumers.Range{Start: gap.Start, End: gap.End})
 	} else {
 		s.out = we.AppendTo(s.output(), m.corr)
 	}

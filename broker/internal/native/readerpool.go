@@ -3,8 +3,8 @@ package native
 import (
 	"sync"
 
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // readers runs cursors that have to read the disk, in a fixed number of goroutines. The queue is bounded by the number of cursors, as each
@@ -20,7 +20,7 @@ type readers struct {
 // job is one thing to do off the loops: move a cursor, or close a reader that holds a segment.
 type job struct {
 	cursor *cursor
-	close  *storage.Reader
+	close  *replica.Reader
 }
 
 func newReaders(n int) *readers {

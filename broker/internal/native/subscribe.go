@@ -304,9 +304,9 @@ func (sub *subscription) caughtUp(*cursor) bool { return true }
 
 // failed implements sink. The client is told of the error. The subscription goes on after the records that cannot be read, unless the
 // client asked for records that never existed.
-func (sub *subscription) failed(c *cursor, err error, passed bool) bool {
+func (sub *subscription) failed(_ *cursor, err error, passed bool) bool {
 	s := sub.session
-	we := *s.server.replicas.ReadError(c.part, err)
+	we := *s.server.WireError(err)
 	if !passed {
 		s.finish(sub.corr)
 		s.refuseRequest(sub.corr, &we)

@@ -137,7 +137,7 @@ func TestDamageIsToldExactly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := n.Replicas.ReadError(part, &storage.CorruptError{Start: 41, End: 6719})
+	told := n.WireError(part.ReadError(41, &storage.CorruptError{Start: 41, End: 6719}))
 	if told.Code != wire.CodeDataLoss || told.Value != 6719 || !strings.Contains(told.Message, "offsets 41 to 6718 ") {
 		t.Errorf("%v, value %d", told, told.Value)
 	}

@@ -449,6 +449,9 @@ func (ps *Peers) FirstUp(servers []raft.ServerID) raft.ServerID {
 	return ""
 }
 
+// IsUp reports whether this node reaches a server.
+func (ps *Peers) IsUp(server raft.ServerID) bool { return ps.FirstUp([]raft.ServerID{server}) != "" }
+
 // Leave tells the other nodes that this one stops. It does not wait.
 func (ps *Peers) Leave() { ps.gossip.leave() }
 

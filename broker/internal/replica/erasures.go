@@ -68,8 +68,10 @@ type Erasures struct {
 	replicas *Replicas
 	run      uint64 // another one each time the partition is opened
 
-	Expire atomic.Bool // the partition may have records that expire
-	asking atomic.Bool // a goroutine is about to note that
+	Expire  atomic.Bool   // the partition may have records that expire
+	asking  atomic.Bool   // a goroutine is about to note that
+	end     atomic.Uint64 // no unfinished erasure has records from this offset on
+	changes atomic.Uint64
 
 	mu     sync.Mutex
 	state  erase.State
@@ -101,22 +103,33 @@ func (e *Erasures) repair() (ended func()) {
 }
 
 // below returns the offset from which on no replica removes records because they were erased or have expired.
-func (e *Erasures) below() (to storage.Offset) {
+func (e *Erasures) below() storage.Offset {
 	if e.Expire.Load() {
 		return math.MaxUint64
 	}
-	for _, one := range e.All() {
-		to = max(to, one.Below)
-	}
-	return to
+	return storage.Offset(e.end.Load())
 }
+
+// publishLocked tells readers of a new state.
+func (e *Erasures) publishLocked() {
+	var end storage.Offset
+	for _, one := range e.state.Erasures() {
+		end = max(end, one.Below)
+	}
+	e.end.Store(uint64(end))
+	e.Expire.Store(e.state.Expire())
+	e.changes.Add(1)
+}
+
+// Changes returns a number that rises when an erasure begins. Records that were read before that may be erased.
+func (e *Erasures) Changes() uint64 { return e.changes.Load() }
 
 func (e *Erasures) apply(data []byte) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	defer e.replicas.ErasuresChanged()
 	err := e.state.Apply(data)
-	e.Expire.Store(e.state.Expire())
+	e.publishLocked()
 	return err
 }
 
@@ -131,7 +144,7 @@ func (e *Erasures) restore(data []byte) error {
 	defer e.mu.Unlock()
 	defer e.replicas.ErasuresChanged()
 	err := e.state.Restore(data)
-	e.Expire.Store(e.state.Expire())
+	e.publishLocked()
 	return err
 }
 

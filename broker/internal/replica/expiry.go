@@ -13,46 +13,6 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ExpiredBy returns the time at which readers find out whether a record has expired, in Unix milliseconds. It returns 0 if no record of the
-// partition can expire.
-func (p *Partition) ExpiredBy() int64 {
-	if !p.Erasures.Expire.Load() {
-		return 0
-	}
-	return p.Erasures.replicas.Config().Clock().UnixMilli()
-}
-
-// A record that has expired is a gap for readers. But if the stream keeps the newest records of each key, readers get a deletion of the key in
-// its place (wire.Record.Deletion). Otherwise the key's older value would be the last one that they see.
-
-// GapsBy is ExpiredBy if expired records are gaps, and otherwise 0.
-func (p *Partition) GapsBy() int64 {
-	if p.Latest != nil {
-		return 0
-	}
-	return p.ExpiredBy()
-}
-
-// DeletionsBy is ExpiredBy if expired records are deletions, and otherwise 0.
-func (p *Partition) DeletionsBy() int64 {
-	if p.Latest == nil {
-		return 0
-	}
-	return p.ExpiredBy()
-}
-
-// AsRead returns a record as readers get it at the time now, which ExpiredBy has returned; nil if they get none.
-func (p *Partition) AsRead(r *wire.Record, stored, now int64) *wire.Record {
-	switch {
-	case now == 0 || !r.Expired(stored, now):
-		return r
-	case p.Latest == nil:
-		return nil
-	}
-	deletion := r.Deletion()
-	return &deletion
-}
-
 // expiryNote is how long the client waits until it sends its first batch with records that expire again.
 const expiryNote = 20 * time.Millisecond
 

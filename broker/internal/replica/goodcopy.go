@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"go.uber.org/zap"
@@ -11,49 +10,44 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// GoodCopyElsewhereError says that records are damaged on this node, and that another replica has a good copy, or may have one.
-type GoodCopyElsewhereError struct{ Damage *storage.CorruptError }
-
-func (e *GoodCopyElsewhereError) Error() string {
-	return e.Damage.Error() + "; another replica may have a good copy"
-}
-
 // goodCopyTime bounds the question to the other replicas. The client waits for it.
 const goodCopyTime = 2 * time.Second
 
-// FindGoodCopy returns err, the result of reading a partition, as a GoodCopyElsewhereError if it is about damaged records that another replica
-// can read. So it does if a replica does not answer: the records are lost only if no replica has them. It may block.
-func (rs *Replicas) FindGoodCopy(p *Partition, err error) error {
-	damage, ok := errors.AsType[*storage.CorruptError](err)
-	if !ok {
-		return err
-	}
-	rs.FoundDamage(p, damage)
+// hasGoodCopy reports whether another replica can read records that are damaged here. It also does if a replica does not answer: the records are lost
+// only if no replica has them. It may block.
+func (p *Partition) hasGoodCopy(damage *storage.CorruptError) bool {
 	if !p.Replicated() {
-		return err
+		return false
 	}
+	rs := p.replicas
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime)
 	defer cancel()
 	for r := range peer.AskAll[bool](ctx, rs.peers, rs.otherMembers(p), peer.AskReadable, readableRequest{p.Group, damage.Start}) {
 		if r.Err != nil || r.Reply {
-			return &GoodCopyElsewhereError{damage}
+			return true
 		}
 	}
-	return err
+	return false
 }
 
-// YieldDamaged has another replica lead the partition, because a consumer needs records that are damaged here, and only the leader serves
-// consumers. It does not wait.
-func (rs *Replicas) YieldDamaged(p *Partition, damage *GoodCopyElsewhereError) {
-	rs.Log.Error("this node gives up leading a partition, because a consumer needs records that are damaged here", zap.String("stream", p.Stream().Name),
-		zap.Uint32("partition", p.Number), zap.Error(damage))
-	rs.Requests.Go(func() {
+// YieldIfDamaged has another replica lead the partition if err has the reason Damaged. It is for readers that only the leader serves. It does not wait.
+func (p *Partition) YieldIfDamaged(err error) {
+	rs := p.replicas
+	if Unread(err).Why != Damaged || !p.Raft.IsLeader() || !p.yielding.CompareAndSwap(false, true) {
+		return
+	}
+	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+	log.Error("this node gives up leading a partition, because a consumer needs records that are damaged here", zap.Error(err))
+	if !rs.Requests.Go(func() {
+		defer p.yielding.Store(false)
 		ctx, cancel := context.WithTimeout(rs.Ctx, TransferTime)
 		defer cancel()
 		if err := p.Raft.Group().Transfer(ctx, ""); err != nil {
-			rs.Log.Warn("the leadership was not handed over", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+			log.Warn("the leadership was not handed over", zap.Error(err))
 		}
-	})
+	}) {
+		p.yielding.Store(false)
+	}
 }
 
 // readableRequest asks whether a replica can read its records at an offset.
@@ -72,8 +66,6 @@ func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (bool, 
 	reader := p.Raft.Reader(from)
 	defer reader.Close()
 	_, err := reader.Next(p.Raft.HighWatermark(), 1)
-	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
-		rs.FoundDamage(p, damage)
-	}
+	p.NoteDamage(err)
 	return err == nil && reader.Position() > from, nil
 }

@@ -3,9 +3,12 @@ package replica
 import (
 	"errors"
 	"hash/maphash"
+	"slices"
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -38,3 +41,36 @@ func (rs *Replicas) LearnKeys(p *Partition) {
 
 // KeySeed makes the hashes of keys. Only this node uses them, as what workers have is not replicated.
 var KeySeed = maphash.MakeSeed()
+
+// The next three methods are those of latest.Keeper, without the records of unfinished erasures, and with the errors of a Reader.
+
+// History is latest.Keeper.GetPage.
+func (p *Partition) History(key []byte, subject string, count int, below uint64, maxBytes int) (runs []*wire.Run, next uint64, err error) {
+	v := p.viewFrom(0)
+	stored, older, err := p.Latest.GetPage(key, subject, count, storage.Offset(below), maxBytes)
+	for i := 0; i < len(stored) && err == nil; i++ {
+		run := *stored[i] // others may have it from the cache
+		if err = v.unerase(&run); len(run.Batches) > 0 {
+			runs = append(runs, &run)
+		}
+	}
+	return runs, uint64(older), p.ReadError(p.Start(), err)
+}
+
+// CachedHistory is latest.Keeper.GetCached. An event loop may call it.
+func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs []*wire.Run, ok bool) {
+	if p.Erasures.end.Load() > 0 {
+		return nil, false
+	}
+	return p.Latest.GetCached(key, subject, count)
+}
+
+// Newest is latest.Keeper.List.
+func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, next, high uint64, err error) {
+	v := p.viewFrom(from)
+	runs, end, top, err := p.Latest.List(storage.Offset(from), what)
+	for i := 0; i < len(runs) && err == nil; i++ {
+		err = v.unerase(&runs[i])
+	}
+	return slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 }), uint64(end), uint64(top), p.ReadError(from, err)
+}

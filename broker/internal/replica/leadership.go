@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
+
+	"github.com/tidewire/tidewire/raft"
 )
 
 // TransferTime bounds the transfer of one leadership.
@@ -33,4 +36,49 @@ func (rs *Replicas) leadershipChanged(p *Partition, leading bool) {
 	}
 	rs.Hooks.OnLead()
 	rs.Hooks.OnChange()
+}
+
+// LedTerm returns the term in which this replica leads; 0 if it does not lead.
+func (p *Partition) LedTerm() uint64 {
+	if !p.Leads() {
+		return 0
+	}
+	_, term := p.Raft.Leader()
+	return uint64(term)
+}
+
+// LeaderOf reports whether this node leads the first partition of a stream. If not, it returns the address of the leader, or of a node that knows the
+// leader; empty if there is none at present.
+func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
+	if !rs.Clustered {
+		return "", true
+	}
+	var ask []raft.ServerID
+	if p, err := rs.Find(stream, 0); err == nil {
+		if p.Leads() {
+			return "", true
+		}
+		leader, _ := p.Raft.Leader()
+		ask = append(ask, leader) // if it is down, the request waits for the next leader
+	} else if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && elsewhere.Leader != "" {
+		ask = append(ask, elsewhere.Leader)
+		state := rs.Catalog.State()
+		if st := state.Streams[stream]; st != nil {
+			for _, id := range st.Partitions[0].Nodes {
+				if m := state.Nodes[id]; m != nil && id != rs.Identity.Node {
+					ask = append(ask, m.Server())
+				}
+			}
+		}
+	}
+	if up := rs.peers.FirstUp(ask); up != rs.Self { // otherwise it is elected, and does not serve yet
+		return rs.AddressOf(up), false
+	}
+	return "", false
+}
+
+// IsStarting reports whether an error of Find means that the replica is about to serve.
+func IsStarting(err error) bool {
+	elsewhere, ok := errors.AsType[*raft.NotLeaderError](err)
+	return ok && elsewhere.Leader == ""
 }

@@ -134,7 +134,7 @@ const (
 // may still have to elect a leader.
 func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, number uint32, meta *cluster.Partition) (*Partition, error) {
 	group := meta.Group
-	p := &Partition{Number: number, Group: group}
+	p := &Partition{replicas: rs, Number: number, Group: group}
 	p.meta.Store(st)
 	p.Traffic.samples = []trafficSample{{at: time.Now()}}
 	p.Attached = rs.Hooks.Attach(p)
@@ -280,7 +280,7 @@ const latestMemory = 32 << 20
 
 // newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
 func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
-	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.ExpiredBy, Pause: rs.HalfTime(),
+	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.expiryTime, Pause: rs.HalfTime(),
 		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {
 			ctx, cancel := context.WithTimeout(rs.Ctx, fetchRecordsTime)
 			defer cancel()

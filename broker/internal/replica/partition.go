@@ -10,11 +10,11 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
-	"github.com/tidewire/tidewire/storage"
 )
 
 // Partition is this node's replica of one partition of a stream.
 type Partition struct {
+	replicas *Replicas
 	Number   uint32
 	Group    uint64
 	Raft     *raft.Partition
@@ -38,12 +38,18 @@ type Partition struct {
 
 	Lead     Leadership
 	Changing atomic.Bool   // a goroutine changes the members of the group
+	yielding atomic.Bool   // a goroutine hands over the leadership, because of damage
 	Joining  atomic.Bool   // the replica is new: clients read from others until it has arrived
 	arriving atomic.Uint64 // bytes a second that a new replica gets
 	arrival  arrival       // only KeepMembers uses it
 }
 
 func (p *Partition) Stream() *cluster.Stream { return p.meta.Load() }
+
+// String names the partition in messages.
+func (p *Partition) String() string {
+	return fmt.Sprintf("stream %q partition %d", p.Stream().Name, p.Number)
+}
 
 // Tombstone is what a producer keeps of a partition that is gone. It is enough to refuse batches, and holds nothing of the log.
 func (p *Partition) Tombstone() *Partition {
@@ -70,6 +76,12 @@ func (p *Partition) alone(me raft.ServerID) bool {
 	return len(members) == 1 && members[0].Server == me
 }
 
+// Leads reports whether this replica leads, as far as it knows.
+func (p *Partition) Leads() bool { return p.Raft.IsLeader() }
+
+// NotLeader returns the error that has a client look for the leader of the partition again.
+func (p *Partition) NotLeader() error { return &raft.NotLeaderError{Group: p.Group} }
+
 // CheckLeads returns a *raft.NotLeaderError unless this replica leads.
 func (p *Partition) CheckLeads() error {
 	if p.Raft.IsLeader() {
@@ -78,6 +90,9 @@ func (p *Partition) CheckLeads() error {
 	leader, _ := p.Raft.Leader()
 	return &raft.NotLeaderError{Group: p.Group, Leader: leader}
 }
+
+// Bytes returns the size of the records on this disk and in the object store.
+func (p *Partition) Bytes() int64 { return p.Raft.Log().Bounds().Bytes + p.Tier.State().Bytes() }
 
 // Replicated reports whether other nodes have replicas of the partition too.
 func (p *Partition) Replicated() bool { return !p.Raft.Group().OnlyVoter() }
@@ -91,7 +106,7 @@ func (p *Partition) Lags(start wire.Start) bool {
 	case wire.FromNext, wire.FromLast, wire.FromTime: // this replica may lack the record of that time
 		return true
 	case wire.FromOffset:
-		return start.Value > uint64(p.Raft.HighWatermark())
+		return start.Value > p.High()
 	}
 	return false
 }
@@ -111,7 +126,7 @@ func (p *Partition) FollowerLag(last uint64) (lag uint64) {
 
 // Resolve returns the offset for a starting point. It may read the disk.
 func (p *Partition) Resolve(start wire.Start) (uint64, error) {
-	high, first := uint64(p.Raft.HighWatermark()), uint64(p.Raft.LogStart())
+	high, first := p.High(), p.Start()
 	switch start.From {
 	case wire.FromLast:
 		return max(first, high-min(high, 1)), nil
@@ -123,8 +138,8 @@ func (p *Partition) Resolve(start wire.Start) (uint64, error) {
 		}
 		return max(first, start.Value), nil
 	case wire.FromTime:
-		at, err := p.FindTime(start.Value)
-		return uint64(min(at, storage.Offset(high))), err
+		at, err := p.findTime(start.Value)
+		return min(at, high), err
 	}
 	return first, nil
 }

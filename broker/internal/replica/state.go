@@ -83,6 +83,11 @@ func (rs *Replicas) Confirm(ctx context.Context, parts []*Partition) error {
 	return err
 }
 
+// Confirm is Replicas.Confirm for one replica.
+func (p *Partition) Confirm(ctx context.Context) error {
+	return p.replicas.Confirm(ctx, []*Partition{p})
+}
+
 // answerReplicas answers AskReplicas. It leaves out the groups that this node does not have.
 func (rs *Replicas) answerReplicas(ctx context.Context, r replicasRequest) ([]State, error) {
 	var parts []*Partition

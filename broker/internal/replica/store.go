@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -137,35 +136,23 @@ func (rs *Replicas) ListedBytes(ctx context.Context, st *cluster.Stream) []uint6
 	return sizes
 }
 
-// FindTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the object store.
-func (p *Partition) FindTime(ms uint64) (storage.Offset, error) {
+// findTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the object store.
+func (p *Partition) findTime(ms uint64) (uint64, error) {
 	at, ok, err := p.Tier.FindTime(int64(min(ms, 1<<62)))
-	if ok || err != nil {
-		return at, err
+	if !ok && err == nil {
+		at, err = p.Raft.Log().FindTime(int64(min(ms, 1<<62)))
 	}
-	return p.Raft.Log().FindTime(int64(min(ms, 1<<62)))
+	return uint64(at), p.ReadError(p.Start(), err)
+}
+
+// InStore reports whether a read at an offset waits for the object store.
+func (p *Partition) InStore(offset uint64) bool {
+	return offset < uint64(p.Raft.LocalStart()) && p.Tier.Has(storage.Offset(offset))
 }
 
 // Tiered reports whether records of the partition may be in the object store, now or soon. The partition can know it before the catalog of this
 // node does.
 func (p *Partition) Tiered() bool { return p.Stream().Tiering != nil || p.Tier.State().Count > 0 }
-
-// tierError is the error of a client whose records are in the object store and cannot be read there; nil if err has another reason.
-func (rs *Replicas) tierError(where string, err error) *wire.Error {
-	damage, damaged := errors.AsType[*tier.DamageError](err)
-	switch {
-	case damaged:
-		rs.Metrics.DamagedForReader()
-		rs.Log.Error("a reader met damaged records in the object store", zap.Error(err))
-		return &wire.Error{Code: wire.CodeDataLoss, Value: uint64(damage.Chunk.End), Message: where + ": " + damage.Error()}
-	case errors.Is(err, tier.ErrNoStore), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
-		if !errors.Is(err, context.Canceled) {
-			rs.noteFailedRead(where + ": " + err.Error())
-		}
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: where + ": " + err.Error()}
-	}
-	return nil
-}
 
 // ErrNoErasure refuses to erase single records of a stream whose records may be in the object store.
 func ErrNoErasure(st *cluster.Stream) error {

@@ -92,7 +92,7 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 
 // Release implements raft.Releaser. It must not use the field raft, which is not set while the partition starts.
 func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leader raft.ServerID) error {
-	p, rs := (*Partition)(r), r.Erasures.replicas
+	p, rs := (*Partition)(r), r.replicas
 	chunks := p.Tier.State().Chunks
 	if leader != "" && rs.Clustered {
 		asking, cancel := context.WithTimeout(ctx, peer.StatusTime)

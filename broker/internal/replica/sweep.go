@@ -38,9 +38,7 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	case errors.Is(err, storage.ErrClosed) || errors.Is(err, storage.ErrNotFound) || rs.Ctx.Err() != nil: // retention, or another pass, has changed the segments
 		return nil
 	case err != nil:
-		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
-			rs.FoundDamage(p, damage)
-		}
+		p.NoteDamage(err)
 		rs.Log.Warn("records could not be erased; the node will try again", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		e.Wait(err.Error())
 		return nil

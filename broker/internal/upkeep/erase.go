@@ -63,7 +63,7 @@ func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer,
 
 // EraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
 func (kp *Keeper) EraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
-	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: uint64(p.Raft.HighWatermark())}
+	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
 	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
 		return out, replica.ErrNoErasure(st)
 	}
@@ -101,38 +101,31 @@ const countTime = 4 * time.Second
 
 // countErased counts the records that an erasure would remove.
 func countErased(p *replica.Partition, ctx context.Context, r *admin.Erase, most time.Duration, out *admin.Erasure) error {
-	start, high, below := p.Raft.LogStart(), p.Raft.HighWatermark(), storage.Offset(out.Below)
-	match := erase.NewMatcher([]erase.Erasure{erase.New(r.ID, r.Subject, r.Key, below)})
-	reader := p.Raft.Reader(start)
+	start, high, below := p.Start(), p.High(), out.Below
+	match := erase.NewMatcher([]erase.Erasure{erase.New(r.ID, r.Subject, r.Key, storage.Offset(below))})
+	reader := p.Survey(start, true)
 	defer reader.Close()
 	for began := time.Now(); reader.Position() < below && time.Since(began) < most && ctx.Err() == nil; {
-		entries, err := reader.Next(below, replica.ChunkBytes)
-		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > reader.Position() {
-			reader.Seek(damage.End)
+		chunk, err := reader.Next(below, replica.ChunkBytes)
+		if gap := replica.Unread(err); gap.Why == replica.Deleted { // retention was faster
+			reader.Seek(max(gap.Start+1, gap.End))
 			continue
 		}
-		if errors.Is(err, storage.ErrOutOfRange) { // retention was faster
-			reader.Seek(max(reader.Position()+1, p.Raft.LogStart()))
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			err := raft.Records(e, func(o storage.Offset, rec *wire.Record) {
-				if o >= start && match.Match(o, rec) {
+		if err == nil {
+			err = chunk.Records(func(rec *replica.Record) {
+				if match.Match(storage.Offset(rec.Offset), rec.Record) {
 					out.Records++
 					out.Bytes += uint64(len(rec.Subject) + len(rec.Key) + len(rec.Value))
 				}
 			})
-			if err != nil {
-				return err
-			}
+		}
+		if err != nil {
+			return err
 		}
 	}
 	out.Complete = reader.Position() >= below
 	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // the offsets tell about how many there are
-		out.Records, out.Complete = uint64(below-start), true
+		out.Records, out.Complete = below-start, true
 		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(below-start) / float64(high-start))
 	}
 	return nil

@@ -111,9 +111,7 @@ func (kp *Keeper) moveChunk(p *replica.Partition, from, to storage.Offset) error
 	}
 	chunk, data, err := tier.Make(p.Raft.Log(), from, to, time.Now())
 	if err != nil {
-		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
-			kp.replicas.FoundDamage(p, damage)
-		}
+		p.NoteDamage(err)
 		return err
 	}
 	ctx, cancel := context.WithTimeout(kp.Ctx, tierTime)

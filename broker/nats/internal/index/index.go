@@ -23,6 +23,7 @@ type Index struct {
 	mixed     int   // blocks that have each
 
 	Deleted uint64 // retention has deleted or hidden all records below this offset
+	lost    []Loss // damaged records whose subjects nobody knows; ascending
 
 	Cursors map[*Cursor]struct{}
 }

@@ -1,5 +1,7 @@
 package index
 
+import "slices"
+
 // Loss is Count records in [Start, End) that retention has deleted before a cursor came to them.
 type Loss struct{ Start, End, Count uint64 }
 
@@ -23,6 +25,24 @@ func (x *Index) NoteDeleted(start, first uint64) {
 		}
 	}
 	x.Deleted = max(x.Deleted, start, first)
+	x.lost = slices.DeleteFunc(x.lost, func(l Loss) bool { return l.End <= x.Deleted })
+}
+
+// PassLost does what Pass does, for records that are damaged on all replicas.
+func (x *Index) PassLost(to uint64) {
+	if x.Next < to {
+		x.lost = append(x.lost, Loss{x.Next, to, to - x.Next})
+		x.Pass(to)
+	}
+}
+
+// LostIn returns the records of [from, to) that PassLost has passed, unless they are deleted by now.
+func (x *Index) LostIn(from, to uint64) (lost Loss) {
+	for _, l := range x.lost {
+		start, end := max(l.Start, from, x.Deleted), min(l.End, to)
+		lost.Add(Loss{start, end, end - start})
+	}
+	return lost
 }
 
 // MissedSince returns what a durable consumer has lost while it did not run. It has finished with the records below to, except for open.

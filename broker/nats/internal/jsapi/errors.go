@@ -70,6 +70,10 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 		code = 503
 	case wire.CodeInternal:
 		code = 500
+	case wire.CodeDataLoss:
+		if code = 500; we.Retriable() {
+			code = 503
+		}
 	}
 	if number == 10077 { // a message could not be stored, for example because the disk is almost full
 		code = 503

@@ -1,0 +1,246 @@
+package replica
+
+import (
+	"errors"
+	"sync"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// ChunkBytes is about how many bytes of batches one RECORDS carries.
+const ChunkBytes = 256 << 10
+
+// Frames are buffers for the frames that reader goroutines build, each of up to a batch and a little more. Without reuse, they would become
+// garbage faster than the collector frees it.
+var Frames = sync.Pool{New: func() any { return new([]byte) }}
+
+// Reader reads the records of a partition as clients get them: also those in the object store, and none that are erased or have expired (view).
+// If records cannot be read, it says why (ReadError), and stays where it is. It is not safe for concurrent use.
+type Reader struct {
+	part    *Partition
+	log     storage.Reader
+	next    uint64
+	scanned int64
+	survey  bool
+	hidden  bool // it also returns erased and expired records
+}
+
+// Reader returns a reader that begins at an offset. The caller closes it.
+func (p *Partition) Reader(from uint64) *Reader {
+	return &Reader{part: p, log: *p.Raft.Reader(storage.Offset(from)), next: from}
+}
+
+// Survey returns a reader for counting records. It waits neither for the object store nor for other nodes, and it passes over damage. With hidden it
+// also returns the erased and expired records that are still on the disk.
+func (p *Partition) Survey(from uint64, hidden bool) *Reader {
+	return &Reader{part: p, log: *p.Raft.Log().Reader(storage.Offset(from)), next: from, survey: true, hidden: hidden}
+}
+
+// High returns the high watermark, as far as this replica knows.
+func (p *Partition) High() uint64 { return uint64(p.Raft.HighWatermark()) }
+
+// Start returns the first offset that retention has kept.
+func (p *Partition) Start() uint64 { return uint64(p.Raft.LogStart()) }
+
+// Position returns the offset at which the next read begins.
+func (r *Reader) Position() uint64 { return r.next }
+
+// Seek moves to an offset. It does not touch the disk.
+func (r *Reader) Seek(offset uint64) { r.next = offset }
+
+// Scanned returns how many bytes Next has looked at, with those that it has left out.
+func (r *Reader) Scanned() int64 { return r.scanned }
+
+// Holds reports whether the reader holds a segment, whose file then stays. If it does, Leave and Close may touch the disk.
+func (r *Reader) Holds() bool { return r.log.Holds() }
+
+// Leave releases the segment and most of the reader's memory, but keeps the position.
+func (r *Reader) Leave() { r.log.Leave() }
+
+// Close releases everything that the reader holds.
+func (r *Reader) Close() { r.log.Close() }
+
+// NextHot does what Next does, if that needs no disk and no look into a batch. Otherwise it returns false. An event loop may call it.
+func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
+	from := r.next
+	if !r.part.showsAll(from) || r.log.Holds() && uint64(r.log.Position()) != from {
+		return c, false
+	}
+	r.log.Seek(storage.Offset(from))
+	entries, err := r.log.NextHot(storage.Offset(limit), maxBytes)
+	if err != nil {
+		return c, false
+	}
+	r.next = uint64(r.log.Position())
+	return Chunk{entries, from, limit}, true
+}
+
+// Next returns about maxBytes of the records from Position up to limit, and moves past them. Offsets may have no record, so Position can rise without a
+// result. The result is valid until the next call of Next, NextHot, Leave or Close.
+//
+// Errors: *ReadError; others if the partition is closed or the disk fails.
+func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
+	from, v := r.next, view{}
+	if !r.hidden {
+		v = r.part.viewFrom(from) // before the read, because an erasure may end during it
+	}
+	entries, err := r.read(storage.Offset(limit), maxBytes)
+	if err != nil {
+		return Chunk{}, r.part.ReadError(from, err)
+	}
+	next := uint64(r.log.Position())
+	for i := range entries {
+		r.scanned += int64(len(entries[i].Payload))
+	}
+	if entries, next, err = v.entries(entries, from, min(next, limit), maxBytes); err != nil {
+		return Chunk{}, err
+	}
+	r.next = max(from, next)
+	return Chunk{entries, from, limit}, nil
+}
+
+// read returns the next entries as they are stored.
+func (r *Reader) read(limit storage.Offset, maxBytes int) ([]storage.Entry, error) {
+	p := r.part
+	r.log.Seek(storage.Offset(r.next))
+	entries, err := r.log.Next(limit, maxBytes)
+	switch {
+	case err == nil:
+	case r.survey:
+		if damage := p.NoteDamage(err); damage != nil && damage.End > r.log.Position() {
+			r.log.Seek(damage.End)
+			return nil, nil
+		}
+	case errors.Is(err, storage.ErrOutOfRange) && p.Tiered() && p.Replicated() && !p.Raft.IsLeader():
+		// A replica that was far behind its leader may not know yet that the records are in the object store.
+		if err := p.Confirm(p.replicas.Ctx); err != nil {
+			return nil, err
+		}
+		return r.log.Next(limit, maxBytes)
+	}
+	return entries, err
+}
+
+// At calls visit for the record at an offset. It returns false if the offset has none: it was erased, has expired, or is not committed yet.
+// The errors are those of Reader.Next.
+func (p *Partition) At(offset uint64, visit func(*Record)) (found bool, err error) {
+	err = p.chunkAt(offset, func(c Chunk) error {
+		return c.Records(func(r *Record) {
+			found = true
+			visit(r)
+		})
+	})
+	return found, err
+}
+
+// Record returns a copy of the record that At finds, or nil.
+func (p *Partition) Record(offset uint64) (*wire.Record, error) {
+	var run *wire.Run
+	err := p.chunkAt(offset, func(c Chunk) (err error) {
+		if len(c.entries) > 0 && uint64(c.entries[0].Base) <= offset {
+			run, err = raft.Single(c.entries[0], storage.Offset(offset), func(*wire.Record) bool { return true })
+		}
+		return err
+	})
+	if run == nil {
+		return nil, err
+	}
+	return FirstRecord(run.Batches), nil
+}
+
+// FirstRecord returns the first record of a batch; nil if there is none, or if the batch is not valid.
+func FirstRecord(batch []byte) *wire.Record {
+	b, err := wire.ParseBatch(batch)
+	if err != nil || b.Verify() != nil {
+		return nil
+	}
+	raw, err := b.Raw(nil)
+	if it, rec := b.Iterate(raw), new(wire.Record); err == nil && it.Next(rec) {
+		return rec
+	}
+	return nil
+}
+
+// chunkAt calls use with a chunk of at most one entry, which is limited to one offset.
+func (p *Partition) chunkAt(offset uint64, use func(Chunk) error) error {
+	if offset >= p.High() {
+		return nil
+	}
+	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
+		v := p.viewFrom(offset)
+		err := p.Raft.Log().EntryAt(storage.Offset(offset), func(e storage.Entry) error {
+			entries, _, err := v.entries([]storage.Entry{e}, offset, offset+1, 1)
+			if err != nil {
+				return err
+			}
+			return use(Chunk{entries, offset, offset + 1})
+		})
+		if !errors.Is(err, storage.ErrOutOfRange) {
+			return p.ReadError(offset, err)
+		}
+	}
+	if offset < p.Start() && !p.Tiered() { // the log may have the record for a while
+		return p.ReadError(offset, storage.ErrOutOfRange)
+	}
+	r := p.Reader(offset)
+	defer r.Close()
+	c, err := r.Next(offset+1, 1)
+	if err != nil {
+		return err
+	}
+	return use(c)
+}
+
+// Chunk is the result of one read.
+type Chunk struct {
+	entries  []storage.Entry
+	from, to uint64
+}
+
+// Run is whole batches that follow each other.
+type Run struct {
+	wire.Run
+	End        uint64 // the offset after the last batch
+	BatchCount uint64
+}
+
+// Runs yields the batches, unopened. The first ones may begin before the position of the read, and the last ones may end after its limit.
+func (c Chunk) Runs(yield func(Run) bool) {
+	for i := range c.entries {
+		if run := runOf(&c.entries[i]); len(run.Batches) > 0 && !yield(run) { // a restored entry for free offsets has none
+			return
+		}
+	}
+}
+
+func runOf(e *storage.Entry) Run {
+	return Run{wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: raft.Batches(*e)},
+		uint64(e.Base) + uint64(e.Records), uint64(raft.BatchCount(*e))}
+}
+
+// Record is a record with its place in the log.
+type Record struct {
+	*wire.Record
+	Offset uint64
+	Epoch  uint64 // of the leader that stored it
+	Stored int64  // when that node received it, Unix ms
+}
+
+// Records calls visit for each record between the position of the read and its limit. The record is valid until visit returns.
+func (c Chunk) Records(visit func(*Record)) error {
+	r := new(Record)
+	for _, e := range c.entries {
+		r.Epoch, r.Stored = uint64(e.Term), e.Time
+		err := raft.Records(e, func(at storage.Offset, record *wire.Record) {
+			if r.Record, r.Offset = record, uint64(at); r.Offset >= c.from && r.Offset < c.to {
+				visit(r)
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/objects"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Reason says why records cannot be read.
+type Reason uint8
+
+const (
+	Damaged Reason = iota + 1 // on this node; another replica has a good copy, or does not answer
+	Lost                      // all replicas are damaged
+	InStore                   // they are in the object store, which fails or has a damaged object
+	Deleted                   // by retention or a purge
+)
+
+// ReadError says which records cannot be read, and why. It unwraps to Told.
+type ReadError struct {
+	Why        Reason
+	Start, End uint64      // the offsets; with InStore the range is empty
+	Told       *wire.Error // what clients get
+}
+
+func (e *ReadError) Error() string { return e.Told.Message }
+
+func (e *ReadError) Unwrap() error { return e.Told }
+
+// Unread returns the ReadError in err. If there is none, the result has no Reason.
+func Unread(err error) ReadError {
+	if e, ok := errors.AsType[*ReadError](err); ok {
+		return *e
+	}
+	return ReadError{}
+}
+
+// Final reports whether the records will never be readable. A reader that goes on at End then misses nothing that it could get.
+func (e ReadError) Final() bool { return (e.Why == Lost || e.Why == Deleted) && e.End > e.Start }
+
+// ReadError sorts out the result of reading at an offset. If that is damage, it counts it, has it repaired, and asks the other replicas for a good copy.
+// So it may block.
+func (p *Partition) ReadError(at uint64, err error) error {
+	if err == nil {
+		return nil
+	}
+	rs := p.replicas
+	told := func(code wire.Code, value uint64, format string, args ...any) *wire.Error {
+		return &wire.Error{Code: code, Value: value, Message: p.String() + ": " + fmt.Sprintf(format, args...)}
+	}
+	damage := p.NoteDamage(err)
+	object, inObject := errors.AsType[*tier.DamageError](err)
+	if damage != nil || inObject {
+		rs.Metrics.DamagedForReader()
+		rs.Log.Error("a reader met damaged records", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+	}
+	switch {
+	case inObject:
+		return &ReadError{InStore, at, at, told(wire.CodeDataLoss, uint64(object.Chunk.End), "%v", object)}
+	case damage != nil:
+		start, end := uint64(damage.Start), uint64(damage.End)
+		if !p.hasGoodCopy(damage) {
+			return &ReadError{Lost, start, end, told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on disk and no good copy exists", start, end-1)}
+		}
+		we := told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on this node: read them from another replica", start, end-1)
+		we.Bits = wire.ErrorRetriable
+		return &ReadError{Damaged, start, end, we}
+	case errors.Is(err, tier.ErrNoStore), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
+		we := told(wire.CodeOverloaded, 0, "%v", err)
+		we.Bits, we.RetryAfter = wire.ErrorRetriable, time.Second
+		if !errors.Is(err, context.Canceled) {
+			rs.noteFailedRead(we.Message)
+		}
+		return &ReadError{InStore, at, at, we}
+	case errors.Is(err, storage.ErrOutOfRange):
+		start := p.Start()
+		return &ReadError{Deleted, at, max(at, start), told(wire.CodeOffsetRange, start, "the log begins at offset %d: retention has deleted the records before", start)}
+	case errors.Is(err, storage.ErrClosed):
+		return fmt.Errorf("%w: %w", err, &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: p.String() + " is closed on this node"})
+	}
+	return err
+}
+
+// NoteDamage returns the damage of the log that err reports, and has it repaired. It returns nil for other errors. It does not block.
+func (p *Partition) NoteDamage(err error) *storage.CorruptError {
+	damage, ok := errors.AsType[*storage.CorruptError](err)
+	if ok {
+		p.replicas.FoundDamage(p, damage)
+	}
+	return damage
+}
+
+// BeyondError is the error for an offset above the high watermark. A replica returns it only after its leader has confirmed the watermark.
+func (p *Partition) BeyondError(offset, high uint64) error {
+	return &wire.Error{Code: wire.CodeOffsetRange, Value: high,
+		Message: fmt.Sprintf("%v: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", p, offset, high)}
+}

@@ -1,0 +1,151 @@
+package replica
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/tidewire/tidewire/broker/erase"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// view decides what readers get of records that are still on the disk, but are erased or have expired.
+//
+// Such a record is a gap. But if the stream keeps the newest records of each key, readers get a deletion of the key in the place of an expired record
+// (wire.Record.Deletion). Otherwise the key's older value would be the last one that they see.
+//
+// The zero view shows all records. A view is not safe for concurrent use.
+type view struct {
+	now      int64          // Unix ms; 0: no record can expire
+	deleting bool           // expired records become deletions
+	erased   *erase.Matcher // nil: no erasure is unfinished
+}
+
+// viewFrom returns the present view of the records from an offset on.
+func (p *Partition) viewFrom(offset uint64) view {
+	v := view{now: p.expiryTime(), deleting: p.Latest != nil}
+	if offset < p.Erasures.end.Load() {
+		v.erased = erase.NewMatcher(p.Erasures.All())
+	}
+	return v
+}
+
+// expiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if no record of the partition can expire.
+func (p *Partition) expiryTime() int64 {
+	if !p.Erasures.Expire.Load() {
+		return 0
+	}
+	return p.replicas.Config().Clock().UnixMilli()
+}
+
+// showsAll reports whether readers get the records from an offset on as they are stored.
+func (p *Partition) showsAll(from uint64) bool {
+	return !p.Erasures.Expire.Load() && from >= p.Erasures.end.Load()
+}
+
+// Hides reports whether readers may get fewer records than the disk has.
+func (p *Partition) Hides() bool {
+	return p.Erasures.Expire.Load() && p.Latest == nil || p.Erasures.end.Load() > 0
+}
+
+// entries returns what readers get of the stored entries with the offsets [from, to), and where that ends. A batch that loses records is no longer
+// compressed, so the result may end before to: when it has about maxBytes.
+func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (out []storage.Entry, end uint64, err error) {
+	if v.now == 0 && v.erased == nil {
+		return stored, to, nil
+	}
+	const runHead = 4 * 10 // the largest size of a run without its batches
+	fits := func(batches []byte) bool {
+		maxBytes -= runHead + len(batches)
+		return maxBytes >= 0 || len(out) == 0
+	}
+	for i := range stored {
+		run := runOf(&stored[i]).Run
+		if !v.touches(run) {
+			if !fits(run.Batches) {
+				return out, run.Base, nil
+			}
+			out = append(out, stored[i])
+			continue
+		}
+		for rest := run.Batches; len(rest) > 0 && run.Base < to; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil {
+				return nil, from, err
+			}
+			if run.Batches = nil; run.Base+uint64(b.Span) > from {
+				if run.Batches, err = v.batch(&b, run.Base, int64(run.Time)); err != nil {
+					return nil, from, err
+				}
+			}
+			if len(run.Batches) > 0 {
+				if !fits(run.Batches) {
+					return out, run.Base, nil
+				}
+				e, err := raft.EntryOf(&run)
+				if err != nil {
+					return nil, from, err
+				}
+				out = append(out, e)
+			}
+			rest, run.Base = rest[len(b.Bytes):], run.Base+uint64(b.Span)
+		}
+	}
+	return out, to, nil
+}
+
+// touches reports whether readers may get something else than the batches of a run. It opens none.
+func (v *view) touches(run wire.Run) bool {
+	if v.erased != nil && run.Base < uint64(v.erased.Below()) {
+		return true
+	}
+	for rest := run.Batches; v.now != 0 && len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil || b.Compressed() || wire.MayExpire(b.Bytes) {
+			return true
+		}
+		rest = rest[len(b.Bytes):]
+	}
+	return false
+}
+
+// viewBuffers hold the records of a batch, and what is left of it.
+type viewBuffers struct{ raw, left []byte }
+
+var viewPool = sync.Pool{New: func() any { return new(viewBuffers) }}
+
+// batch returns what readers get of a batch that the node received at the time stored; nothing if no record is left.
+func (v *view) batch(b *wire.Batch, base uint64, stored int64) ([]byte, error) {
+	room := viewPool.Get().(*viewBuffers)
+	defer viewPool.Put(room)
+	raw, err := b.Raw(room.raw)
+	if err != nil {
+		return nil, err
+	}
+	if b.Compressed() {
+		room.raw = raw[:0]
+	}
+	room.left, err = wire.AppendDeleting(room.left[:0], b, raw, func(r *wire.Record) bool {
+		if v.erased != nil && v.erased.Match(storage.Offset(base+uint64(r.OffsetDelta)), r) {
+			return false
+		}
+		return v.now == 0 || v.deleting || !r.Expired(stored, v.now)
+	}, stored, v.now)
+	if slices.Equal(room.left, b.Bytes) {
+		return b.Bytes, err
+	}
+	return slices.Clone(room.left), err
+}
+
+// unerase takes the records of unfinished erasures out of a run with one batch.
+func (v *view) unerase(run *wire.Run) error {
+	if v.erased == nil {
+		return nil
+	}
+	b, err := wire.ParseBatch(run.Batches)
+	if err == nil {
+		run.Batches, err = (&view{erased: v.erased}).batch(&b, run.Base, int64(run.Time))
+	}
+	return err
+}
