@@ -3,6 +3,7 @@ package nats
 import (
 	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -285,8 +286,10 @@ func (q *call) createConsumer() (any, error) {
 	case r.Action == "create" && !jsapi.SameJSON(c, k.shown.Load()):
 		return nil, jsapi.Refuse(400, 10148, "consumer already exists")
 	default:
-		if err = q.mayConsume(st, k.shown.Load()); err == nil {
-			err = k.reconfigure(c)
+		if err = q.mayConsume(st, k.shown.Load()); err == nil && !jsapi.SameJSON(c, k.shown.Load()) {
+			if err = k.reconfigure(c); c.Durable != "" {
+				q.acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()), err)
+			}
 		}
 	}
 	if err != nil {
@@ -361,9 +364,7 @@ func (s *stream) change(notes cluster.Notes) error {
 // reconfigure changes the settings of a consumer.
 func (k *consumer) reconfigure(c *jsapi.ConsumerConfig) error {
 	has := k.shown.Load()
-	if jsapi.SameJSON(c, has) {
-		return nil
-	}
+
 	if err := has.Changes(c); err != nil {
 		return err
 	}
@@ -422,7 +423,11 @@ func (q *call) deleteConsumer() (any, error) {
 	if err := q.mayConsume(st, k.shown.Load()); err != nil {
 		return nil, err
 	}
-	return jsapi.Success{Success: true}, k.remove()
+	err = k.remove()
+	if k.shown.Load().Durable != "" {
+		q.acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("remove consumer %q", k.name), err)
+	}
+	return jsapi.Success{Success: true}, err
 }
 
 // remove ends a consumer for good.

@@ -140,7 +140,7 @@ var (
 
 	httpRequests = define("tidewire_http_requests_total", counter, "requests", "Requests over HTTP/1, by path and status. (other): the path does not exist.", "path", "code")
 
-	auditDropped = define("tidewire_audit_dropped_total", counter, "entries", "Entries of the audit log that were lost: refusals above 100 a second, or entries that came while the log could not be written.")
+	auditDropped = define("tidewire_audit_dropped_total", counter, "entries", "Acts and refusals without a line of their own in the audit log: refusals above 100 a second, which it only counts, and what came while it could not be written.")
 
 	traceDropped = define("tidewire_trace_export_failures_total", counter, "exports", "Exports of spans that failed. Their spans are lost. 0 if no collector is configured.")
 )

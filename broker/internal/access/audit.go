@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"golang.org/x/time/rate"
 
 	"github.com/tidewire/tidewire/auth"
@@ -29,6 +30,7 @@ type AuditEntry struct {
 	Request  string    `json:"request,omitempty"` // details of an administrative act
 	Outcome  string    `json:"outcome"`
 	Error    string    `json:"error,omitempty"`
+	Count    int       `json:"count,omitempty"` // the line stands for so many refusals of a flood
 }
 
 // The outcomes.
@@ -41,22 +43,31 @@ const (
 const (
 	// auditQueue is how many entries may wait to be written.
 	auditQueue = 4096
-	// Refusals get refusalRate entries a second, after a burst. A client that is refused a million times must neither fill the disk nor
-	// push administrative acts out of the queue.
+	// Refusals get refusalRate lines a second, after a burst. A client that is refused a million times must neither fill the disk nor
+	// push administrative acts out of the queue. The other refusals are counted, and the counts get a line each floodEvery.
 	refusalRate  = 100
 	refusalBurst = 1000
+	floodEvery   = time.Second
+	// mostFloods is how many clients and actions have a count of their own. The others share one.
+	mostFloods = 100
+	// actPatience is how long an act waits for room in the queue.
+	actPatience = 5 * time.Second
 )
 
-// Audit writes the audit log on a goroutine of its own. Its methods never block. A nil *audit writes nothing.
+// Audit writes the audit log on a goroutine of its own. A nil *Audit writes nothing.
 type Audit struct {
 	path     string // of the file; empty: the entries go to log
 	log      *zap.Logger
 	entries  chan AuditEntry
 	refusals *rate.Limiter
-	Dropped  atomic.Uint64
-	quit     chan struct{}
-	writing  sync.WaitGroup
-	failing  bool // the last write failed, and the log says so
+	Dropped  atomic.Uint64 // acts and refusals that have no line of their own
+
+	mu     sync.Mutex         // guards floods
+	floods map[AuditEntry]int // refusals without a line, by who and what
+
+	quit    chan struct{}
+	writing sync.WaitGroup
+	failing bool // the last write failed, and the log says so
 }
 
 // OpenAudit starts the audit log.
@@ -81,41 +92,56 @@ func (a *Audit) Close() {
 	}
 }
 
-// Refused notes that a client was refused.
+// Refused notes that a client was refused. It does not block.
 func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, err error) {
 	if a == nil {
-		return
-	}
-	if !a.refusals.Allow() {
-		a.Dropped.Add(1)
 		return
 	}
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok {
 		resource = denied.Resource // the subject that is the reason
 	}
-	a.add(id, AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()})
+	if len(a.entries) < auditQueue/2 && a.refusals.Allow() {
+		select {
+		case a.entries <- entryOf(id, AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()}):
+			return
+		default:
+		}
+	}
+	a.Dropped.Add(1)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	flood := AuditEntry{Who: id.String(), Method: id.Method, Token: id.Token, From: id.Remote.Addr().String(), Action: string(action), Outcome: auditRefused}
+	if a.floods[flood] == 0 && len(a.floods) >= mostFloods {
+		flood = AuditEntry{Who: "others", Outcome: auditRefused}
+	}
+	if a.floods == nil {
+		a.floods = make(map[AuditEntry]int)
+	}
+	a.floods[flood]++
 }
 
-// Acted notes an administrative act with its outcome. request has its details, and no secrets.
+// Acted notes an administrative act with its outcome. request has its details, and no secrets. It waits if the log is slow.
 func (a *Audit) Acted(id *auth.Identity, action, resource, request string, err error) {
+	if a == nil {
+		return
+	}
 	e := AuditEntry{Action: action, Resource: resource, Request: request, Outcome: auditOK}
 	if err != nil {
 		e.Outcome, e.Error = auditFailed, err.Error()
 	}
-	a.add(id, e)
+	select {
+	case a.entries <- entryOf(id, e):
+	case <-time.After(actPatience):
+		a.Dropped.Add(1)
+		a.log.Error("the audit log hangs, and lacks an act", zap.Stringer("who", id), zap.String("action", action), zap.String("resource", shorten(resource)))
+	}
 }
 
-func (a *Audit) add(id *auth.Identity, e AuditEntry) {
-	if a == nil {
-		return
-	}
+// entryOf completes an entry.
+func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 	e.Time, e.Who, e.Method, e.Token, e.From = time.Now().UTC(), id.String(), id.Method, id.Token, id.Remote.String()
-	e.Resource, e.Error = shorten(e.Resource), shorten(e.Error)
-	select {
-	case a.entries <- e:
-	default:
-		a.Dropped.Add(1)
-	}
+	e.Resource, e.Request, e.Error = shorten(e.Resource), shorten(e.Request), shorten(e.Error)
+	return e
 }
 
 // shorten cuts a text that a client has chosen, so that the size of the queue has a bound.
@@ -127,17 +153,33 @@ func shorten(s string) string {
 	return strings.ToValidUTF8(s[:most], "") + "…"
 }
 
-// run writes entries until close is called.
+// run writes entries until Close is called.
 func (a *Audit) run() {
+	tick := time.NewTicker(floodEvery)
+	defer tick.Stop()
 	for {
 		select {
 		case e := <-a.entries:
 			a.write(append([]AuditEntry{e}, a.queued()...))
+		case <-tick.C:
+			a.write(a.counted())
 		case <-a.quit:
-			a.write(a.queued())
+			a.write(append(a.queued(), a.counted()...))
 			return
 		}
 	}
+}
+
+// counted takes the counts of the refusals that have no line.
+func (a *Audit) counted() (all []AuditEntry) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for e, count := range a.floods {
+		e.Time, e.Count = time.Now().UTC(), count
+		all = append(all, e)
+	}
+	clear(a.floods)
+	return all
 }
 
 // queued takes what is in the queue.
@@ -152,29 +194,36 @@ func (a *Audit) queued() (all []AuditEntry) {
 	}
 }
 
+// write writes entries to the file. If there is none, or that fails, it writes them to the log.
 func (a *Audit) write(entries []AuditEntry) {
-	if a.path == "" {
+	if a.path != "" && len(entries) > 0 {
+		var lines bytes.Buffer
+		encode := json.NewEncoder(&lines)
+		encode.SetEscapeHTML(false) // subjects have > in them
 		for i := range entries {
-			e := &entries[i]
-			a.log.Info(e.Outcome, zap.String("who", e.Who), zap.String("method", e.Method), zap.String("token", e.Token), zap.String("from", e.From),
-				zap.String("action", e.Action), zap.String("resource", e.Resource), zap.String("request", e.Request), zap.String("error", e.Error))
+			_ = encode.Encode(&entries[i]) // strings and a time always encode
 		}
-		return
-	}
-	var lines bytes.Buffer
-	encode := json.NewEncoder(&lines)
-	encode.SetEscapeHTML(false) // subjects have > in them
-	for i := range entries {
-		_ = encode.Encode(&entries[i]) // strings and a time always encode
-	}
-	err := a.append(lines.Bytes())
-	if err != nil {
+		err := a.append(lines.Bytes())
+		if err != nil && !a.failing {
+			a.log.Error("the file of the audit log cannot be written, so its lines go to this log", zap.Error(err))
+		}
+		if a.failing = err != nil; !a.failing {
+			return
+		}
 		a.Dropped.Add(uint64(len(entries)))
-		if !a.failing {
-			a.log.Error("the audit log cannot be written, so its entries are lost", zap.Error(err))
+	}
+	for i := range entries {
+		e := &entries[i]
+		fields := []zap.Field{zap.String("who", e.Who), zap.String("method", e.Method), zap.String("token", e.Token), zap.String("from", e.From),
+			zap.String("action", e.Action), zap.String("resource", e.Resource), zap.String("request", e.Request), zap.String("error", e.Error)}
+		if e.Count > 0 {
+			fields = append(fields, zap.Int("count", e.Count))
+		}
+		// Directly to the core, so that neither the level nor sampling leaves the line out.
+		if a.log.Core().Write(zapcore.Entry{Level: zapcore.InfoLevel, Time: e.Time.Local(), LoggerName: a.log.Name(), Message: e.Outcome}, fields) != nil {
+			a.Dropped.Add(1)
 		}
 	}
-	a.failing = err != nil
 }
 
 // append opens the file for each write, so that an operator can move it away at any time.

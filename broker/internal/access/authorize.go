@@ -104,8 +104,8 @@ func (gd *Guard) Authorize(known *Answers, id *auth.Identity, action auth.Action
 	return err
 }
 
-// ActionConnect is the action of a client that says who it is. It is only in the audit log.
-const ActionConnect auth.Action = "connect"
+// actionConnect is the action of a client that says who it is. It is only in the audit log.
+const actionConnect auth.Action = "connect"
 
 func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, resource string, subjects []string) error {
 	if gd.Certs != nil {

@@ -1,12 +1,17 @@
 package access
 
+import (
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+)
+
 const AuditOK = auditOK
 const AuditQueue = auditQueue
 
 var ErrNoRules = errNoRules
 var ErrNobody = errNobody
 
-// Stuck returns an audit log like a whose entries nobody writes.
-func (a *Audit) Stuck() *Audit {
-	return &Audit{entries: make(chan AuditEntry, auditQueue), refusals: a.refusals}
+// StuckAudit returns an audit log whose entries nobody writes.
+func StuckAudit(log *zap.Logger) *Audit {
+	return &Audit{log: log, entries: make(chan AuditEntry, auditQueue), refusals: rate.NewLimiter(refusalRate, refusalBurst)}
 }

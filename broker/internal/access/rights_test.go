@@ -8,8 +8,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
@@ -229,27 +233,51 @@ func TestAuditLog(t *testing.T) {
 	}
 }
 
-// The audit log never blocks. It counts what it drops, and a flood of refusals leaves room for administrative acts.
-func TestAuditNeverBlocks(t *testing.T) {
-	n := StartNode(t, t.TempDir())
-	a := n.Guard.Audit.Stuck() // nobody writes its entries
-	id := &auth.Identity{Name: "ann"}
-	for range 2 * access.AuditQueue {
-		a.Refused(id, auth.Publish, "orders", access.ErrNobody)
+// Refusals never wait for the audit log, and a flood of them leaves room for acts. An act waits for a while, and is never lost in silence.
+func TestAuditThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		core, logged := observer.New(zap.ErrorLevel)
+		a, began := access.StuckAudit(zap.New(core)), time.Now()
+		id := &auth.Identity{Name: "ann"}
+		for range 2 * access.AuditQueue {
+			a.Refused(id, auth.Publish, "orders", access.ErrNobody)
+		}
+		flood := a.Dropped.Load()
+		for range access.AuditQueue / 2 {
+			a.Acted(id, "DeleteStream", "orders", "", nil)
+		}
+		if flood < access.AuditQueue || a.Dropped.Load() != flood || time.Since(began) != 0 {
+			t.Errorf("%d refusals and %d acts have no line, after %s", flood, a.Dropped.Load()-flood, time.Since(began))
+		}
+		for a.Dropped.Load() == flood {
+			a.Acted(id, "DeleteStream", "orders", "", nil)
+		}
+		if logged.FilterField(zap.String("resource", "orders")).Len() != 1 {
+			t.Errorf("the log says %v", logged.All())
+		}
+	})
+}
+
+// Without a file, the lines go to the log, whatever its level and its sampling are. In a flood, each refusal has a line or is counted in one.
+func TestAuditLeavesNothingOut(t *testing.T) {
+	core, logged := observer.New(zap.ErrorLevel)
+	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Logger = zap.New(zapcore.NewSamplerWithOptions(core, time.Hour, 1, 0)) })
+	const acts, refusals = 2 * access.AuditQueue, 20_000
+	for i := range refusals {
+		id := &auth.Identity{Name: fmt.Sprint("client", i%300)}
+		n.Guard.Audit.Refused(id, auth.Publish, "orders", access.ErrNobody)
+		if i < acts {
+			n.Guard.Audit.Acted(id, "AddRule", "", "", nil)
+		}
 	}
-	flood := a.Dropped.Load()
-	if flood < access.AuditQueue {
-		t.Errorf("%d refusals dropped", flood)
+	StopNode(t, n)
+	counted, lines := int64(0), logged.FilterMessage("refused").All()
+	for _, line := range lines {
+		count, _ := line.ContextMap()["count"].(int64)
+		counted += max(count, 1)
 	}
-	a.Acted(id, "DeleteStream", "orders", "", nil)
-	if a.Dropped.Load() != flood {
-		t.Error("the act was dropped")
-	}
-	for range access.AuditQueue {
-		a.Acted(id, "DeleteStream", "orders", "", nil)
-	}
-	if a.Dropped.Load() == flood {
-		t.Error("a full queue takes entries")
+	if got := logged.FilterMessage("ok").Len(); got != acts || counted != refusals || len(lines) > refusals/2 {
+		t.Errorf("%d of %d acts, and %d of %d refusals in %d lines", got, acts, counted, refusals, len(lines))
 	}
 }
 

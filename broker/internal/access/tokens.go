@@ -60,7 +60,20 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 
 // Bearer makes id that of the holder of the token in an Authorization header. Other headers do not matter, and a node without certificates
 // looks at none.
+// It audits a refusal.
 func (gd *Guard) Bearer(ctx context.Context, id *auth.Identity, header string) error {
+	return gd.Unknown(id, gd.bearer(ctx, id, header))
+}
+
+// Unknown audits that the node does not accept who a client says it is, unless err is nil. It returns err.
+func (gd *Guard) Unknown(id *auth.Identity, err error) error {
+	if err != nil {
+		gd.Audit.Refused(id, actionConnect, "", err)
+	}
+	return err
+}
+
+func (gd *Guard) bearer(ctx context.Context, id *auth.Identity, header string) error {
 	scheme, text, _ := strings.Cut(header, " ")
 	if gd.Certs == nil || !strings.EqualFold(scheme, "bearer") {
 		return nil

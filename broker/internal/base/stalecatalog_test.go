@@ -1,12 +1,15 @@
 package base_test
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -99,4 +102,34 @@ func TestClusterKnowsStreamsOfOthers(t *testing.T) {
 	if got := p.Topology().Streams[0]; got.ID != st.ID {
 		t.Errorf("%+v", got)
 	}
+}
+
+// A node that does not know a stream yet must not delete it for a client that has a right only to what such a name captures by default.
+func TestChangeIsAuthorizedByNewCatalog(t *testing.T) {
+	t.Parallel()
+	nodes := StartSecureCluster(t, NewCA(t), 3)
+	AddRules(t, nodes[0], Allow("ann", auth.RightCreate, "pay"), Allow("ann", auth.RightCreate, "pay.>"))
+	late, ann := nodes[2], auth.Identity{Name: "ann", Method: "certificate"}
+	Eventually(t, "the node knows the rules", func() bool { return late.Engine.As(ann).May(auth.DeleteStream, "pay", "pay", "pay.>") == nil })
+	release := holdCatalog(t, late)
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "first", Replicas: 1}) // the node hangs at this change
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "pay", Subjects: []string{"salaries.>"}, Replicas: 1})
+	asked := &noticing{Context: t.Context(), waits: release}
+	if _, err := late.Engine.As(ann).DeleteStream(asked, "pay", false); !errors.Is(err, auth.ErrDenied) {
+		t.Errorf("the deletion: %v", err)
+	}
+	if nodes[0].Catalog.State().Stream("pay") == nil {
+		t.Error("the stream is deleted")
+	}
+}
+
+// noticing is a context that calls waits when somebody begins to wait for it.
+type noticing struct {
+	context.Context
+	waits func()
+}
+
+func (c *noticing) Done() <-chan struct{} {
+	c.waits()
+	return c.Context.Done()
 }

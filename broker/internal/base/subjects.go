@@ -45,3 +45,6 @@ func Matches(filters []string, subject []byte) bool {
 	}
 	return false
 }
+
+// RollupHeader has a record replace older ones for clients of NATS: those of its subject ("sub"), or all.
+const RollupHeader = "Nats-Rollup"

@@ -18,6 +18,8 @@ type Consumers struct {
 	peers    *peer.Peers
 	replicas *replica.Replicas
 
+	// Forward publishes a dead letter, or a record that was one; see engine.Engine.Forward.
+	Forward          func(ctx context.Context, subject string, key, batch, id []byte) error
 	OnConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
 	owners           owners                           // of consumers with positions
 	pumps            chan struct{}                    // holds one item for each queue that reads at present

@@ -24,9 +24,9 @@ const (
 	deadRetry = time.Second
 )
 
-// letterHeaders are the headers that a dead letter gets.
+// letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
 var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true}
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, base.RollupHeader: true}
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
 // If its key and its own headers are too large even for that, the parts have halves of a batch with the record.
@@ -128,7 +128,7 @@ func (a *Partition) publishDead(consumer, subject string, d consumers.Dead) erro
 	ctx, cancel := context.WithTimeout(a.consumers.Ctx, base.RequestTimeout)
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
-		err = a.consumers.replicas.PublishOne(ctx, subject, rec.Key, batches[i], nil) // the key chooses one partition for both
+		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], nil) // the key chooses one partition for both
 	}
 	return err
 }

@@ -255,7 +255,7 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 // publishAgain publishes a letter, unless that was done before.
 func (a *Partition) publishAgain(ctx context.Context, l *letter) error {
 	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d", a.part.Stream().ID, a.part.Number, l.offset))
-	return a.consumers.replicas.PublishOne(ctx, l.subject, l.key, l.batch, id[:])
+	return a.consumers.Forward(ctx, l.subject, l.key, l.batch, id[:])
 }
 
 // redriveNote notes which letters were published again.

@@ -49,6 +49,3 @@ func (c *Caller) MayKnow(stream uint64) error {
 	}
 	return c.May(auth.Describe, fmt.Sprintf("#%d", stream), st.Subjects...)
 }
-
-// Filters is how many subjects the rules about the client have.
-func (c *Caller) Filters() int { return len(c.known.Filters) }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
@@ -26,5 +27,10 @@ type Engine struct {
 
 // New returns the Engine of a node. It starts nothing.
 func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, pl *placement.Placer) *Engine {
-	return &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, placer: pl}
+	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, placer: pl}
+	peer.Handle(ps, peer.AskRestore, en.answerRestore)
+	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {
+		return peer.Nothing{}, en.forwardHere(ctx, r)
+	})
+	return en
 }

@@ -167,7 +167,7 @@ func (a natsNode) Secure() bool { return a.gateways.Certs != nil }
 // Identify implements nats.Node. A certificate has said before who the client is, if it has one and no token.
 func (a natsNode) Identify(ctx context.Context, id *auth.Identity, token string) error {
 	if token == "" {
-		return access.Identified(id)
+		return a.gateways.guard.Unknown(id, access.Identified(id))
 	}
 	return a.gateways.guard.Bearer(ctx, id, "Bearer "+token)
 }
@@ -178,7 +178,7 @@ func (a natsNode) Valid(id *auth.Identity) (rules any, err error) {
 	if now == nil {
 		return nil, nil
 	}
-	return now, now.Valid(id, time.Now())
+	return now, a.gateways.guard.Unknown(id, now.Valid(id, time.Now()))
 }
 
 // Rights implements nats.Node.

@@ -22,7 +22,7 @@ func (mg *Manager) adminConfig() admin.Config {
 	node := &adminNode{manager: mg, began: time.Now()}
 	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
 		Access: &accessService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: mg.keeper,
-		ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Activity: mg.clusterActivity, Restore: mg.replicas.RestoreRecords, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog}
+		ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Activity: mg.clusterActivity, Restore: node.restore, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog}
 }
 
 // confirmCatalog waits until this node knows every change of the catalog that was acknowledged before the call.
@@ -80,6 +80,11 @@ func (a *adminNode) UndeleteStream(ctx context.Context, id uint64, check bool, o
 // PurgeStream implements admin.Node.
 func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return a.caller(ctx).PurgeStream(ctx, id, check, options...)
+}
+
+// restore adds records from a backup to a partition.
+func (a *adminNode) restore(ctx context.Context, r admin.Restore) (uint64, error) {
+	return a.caller(ctx).Restore(ctx, r)
 }
 
 // Partitions implements admin.Node.

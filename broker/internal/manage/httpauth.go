@@ -25,9 +25,7 @@ func (mg *Manager) authorizePage(c net.Conn, r *http.Request, page string) (stat
 		action = auth.DescribeConfig // profiles show as much as the configuration
 	}
 	err := mg.guard.Bearer(r.Context(), &id, r.Header.Get("Authorization"))
-	if err != nil {
-		mg.guard.Audit.Refused(&id, access.ActionConnect, page, err)
-	} else {
+	if err == nil {
 		err = mg.guard.Authorize(new(access.Answers), &id, action, page)
 	}
 	if err == nil {

@@ -56,7 +56,15 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if err := s.mayConsume(q); err != nil { // with the settings that the consumer keeps
 		return err
 	}
-	return s.later(corr, func(context.Context) error { return a.Configure(q) }, func() {
+	return s.later(corr, func(context.Context) error {
+		_, exists := a.Stored(q.Consumer)
+		err := a.Configure(q)
+		if exists {
+			s.offLoop().Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("consumer %q in partition %d gets the filters %q and the dead letters %q",
+				q.Consumer, p.Number, q.Config.Filters, q.Config.DeadLetter), err)
+		}
+		return err
+	}, func() {
 		err := s.mayConsume(q) // the rules may have changed
 		if err == nil {
 			err = s.join(corr, p, q)
@@ -81,7 +89,7 @@ func (s *session) mayConsume(q *wire.Consume) error {
 		return err
 	}
 	if q.Config.DeadLetter != "" {
-		return s.authorize(auth.Publish, "", q.Config.DeadLetter)
+		return s.caller.MayForward(q.Config.DeadLetter)
 	}
 	return nil
 }

@@ -1,9 +1,9 @@
 package native
 
 import (
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
-	"github.com/tidewire/tidewire/raft"
 )
 
 // loopListener passes the changes of partitions on to the event loops (replica.Listener).
@@ -86,7 +86,7 @@ func (l *Loop) eachSession(f func(*session)) {
 }
 
 // Committed posts publications that are done to their loops. Raft calls it once for each commit, on the goroutine of the state machine.
-func (e loopListener) Committed(done []*raft.Pending) {
+func (srv *Server) Committed(done []*engine.Batch) {
 	for i := 0; i < len(done); {
 		// One lock for each run of publications of the same loop. Owners are read before they are posted, as they belong to the loop after
 		// that.
@@ -106,7 +106,7 @@ func (e loopListener) Committed(done []*raft.Pending) {
 		}
 		l.mu.Unlock()
 	}
-	for _, l := range e.server.loops { // each loop is woken once, for all that it has
+	for _, l := range srv.loops { // each loop is woken once, for all that it has
 		l.mu.Lock()
 		if len(l.mail.done) > 0 {
 			l.wakeLocked()

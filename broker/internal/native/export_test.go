@@ -55,7 +55,6 @@ func (h *loopProbe) Pending() *probe                { return h.pending }
 
 const MaxFetchWait = maxFetchWait
 const MaxRemembered = maxRemembered
-const MostMatches = mostMatches
 
 func (o *outbound) Out() *[]byte { return &o.out }
 
@@ -116,5 +115,5 @@ const WaitBytes = waitBytes
 
 func (w *watch) Cursors() []*cursor { return w.cursors }
 func (p *producer) Publication(pending raft.Pending) *publication {
-	return &publication{Pending: pending, producer: p}
+	return &publication{Batch: pending, producer: p}
 }

@@ -146,8 +146,8 @@ func (s *session) forget(gone map[*replica.Partition]bool) {
 				s.refuseRequest(corr, s.server.replicas.GoneError(conv.cursor.part))
 			}
 		case *producer:
-			if gone[conv.part] {
-				conv.part = conv.part.Tombstone()
+			if gone[conv.Partition()] {
+				conv.Release()
 			}
 		}
 	}
@@ -215,7 +215,7 @@ func (s *session) sendOn(gone map[*replica.Partition]bool) {
 // publishesTo reports whether the client has a producer in the stream.
 func (s *session) publishesTo(stream uint64) bool {
 	for _, conv := range s.conversations {
-		if p, ok := conv.(*producer); ok && p.part.Stream().ID == stream {
+		if p, ok := conv.(*producer); ok && p.Partition().Stream().ID == stream {
 			return true
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/panjf2000/gnet/v2"
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/raft"
 )
 
 // Loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the mailbox, which mu guards.
@@ -30,11 +30,7 @@ type Loop struct {
 	resuming  bool                  // resume is scheduled
 	began     time.Time             // when the current turn began: see over
 	filled    []*replica.Partition  // partitions with batches enqueued in this round
-	scratch   []byte                // for decompressing a batch, to check it
-	ids       []byte                // the result of subjectIDs
-	named     []byte                // scratch of subjectIDs
-	keys      raft.Keys             // scratch of producer.keysOf
-	subjects  map[string]struct{}   // the allowed subjects of a mixed batch
+	workspace engine.Workspace      // of its producers
 	sweeping  bool                  // a sweep is scheduled or under way
 	unswept   []*session            // sessions that the sweep has yet to check
 	unsent    map[*session]struct{} // sessions that count in node.outbound
@@ -206,7 +202,7 @@ func (l *Loop) enqueued(p *replica.Partition) {
 func (l *Loop) flush() {
 	for i, p := range l.filled {
 		l.watchOf(p).filled = false
-		p.Raft.Flush()
+		engine.Flush(p)
 		l.filled[i] = nil
 	}
 	l.filled = l.filled[:0]

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/native"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -158,7 +159,7 @@ func TestManySubjectsTimesFilters(t *testing.T) {
 		filters = append(filters, fmt.Sprintf("aaaa.b%d", i))
 	}
 	st := p.Create(wire.CreateStream{Name: "a", Subjects: append(filters, "aaaa.c.*")})
-	const most = native.MostMatches / wire.MaxStreamSubjects
+	const most = engine.MostMatches / wire.MaxStreamSubjects
 	subjects := func(count int) (out []Message) {
 		for i := range count {
 			out = append(out, Message{Subject: fmt.Sprintf("aaaa.c.%d", i), Key: "", Value: "v"})

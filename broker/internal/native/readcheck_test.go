@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/admin"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -29,15 +28,14 @@ func TestFetchAuthorizesRecords(t *testing.T) {
 		return p
 	}
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "users", Subjects: []string{"users.>"}, KeepLatest: 1, Restoring: true})
-	request := admin.Restore{Stream: st.ID, End: 4}
-	for _, run := range []wire.Run{
+	runs := []wire.Run{ // as a replica has them whose node does not know the subject salaries yet
 		{Base: 0, Time: 1, Batches: Batch(t, 0, Message{Subject: "salaries", Key: "anna", Value: "1"})},
 		{Base: 1, Time: 2, Batches: Encode(t, 1, true, Message{Subject: "users.bob", Key: "bob", Value: "2"}, Message{Subject: "salaries", Key: "carl", Value: "3"})},
 		{Base: 3, Time: 3, Batches: Batch(t, 3, Message{Subject: "users.dora", Key: "dora", Value: "4"})},
-	} {
-		request.Runs = run.AppendTo(request.Runs)
 	}
-	Eventually(t, "the records are stored", func() bool { _, err := n.Replicas.RestoreRecords(t.Context(), request); return err == nil })
+	if _, err := ReplicaOn(t, n, st).Raft.Restore(t.Context(), runs, 4); err != nil {
+		t.Fatal(err)
+	}
 
 	some, more := as("some"), as("more")
 	from := func(offset uint64) wire.Fetch {

@@ -198,10 +198,7 @@ func (s *session) authenticateLater(h wire.Hello) error {
 }
 
 // unknown notes that the node does not accept who the client says it is.
-func (s *session) unknown(err error) error {
-	s.server.guard.Audit.Refused(&s.identity, access.ActionConnect, "", err)
-	return err
-}
+func (s *session) unknown(err error) error { return s.server.guard.Unknown(&s.identity, err) }
 
 // welcome answers HELLO.
 func (s *session) welcome(h *wire.Hello) {

@@ -74,16 +74,17 @@ func build(cfg base.Config, built string) *Node {
 	n.Disk.OnFull = n.Placer.HandOver
 	n.Peers.Groups, n.Peers.OnLost = n.Replicas, n.Gateways.LinkLost
 	n.Replicas.Hooks = replica.Hooks{
-		Listener: n.Server.Listener(),
-		Attach:   n.Consumers.Attach,
-		OnChange: n.Gateways.StreamsChanged,
-		OnLead:   n.Placer.Wake,
+		Listener:  n.Server.Listener(),
+		Committed: func(done []*engine.Batch) { n.Server.Committed(engine.AnswerOwn(done)) },
+		Attach:    n.Consumers.Attach,
+		OnChange:  n.Gateways.StreamsChanged,
+		OnLead:    n.Placer.Wake,
 		OnCutOff: func(is bool) {
 			n.Manager.Admin.SetCutOff(is)
 			n.Gateways.SetCutOff(is)
 		},
 	}
-	n.Consumers.OnConsumerChange = n.Gateways.ConsumerChanged
+	n.Consumers.OnConsumerChange, n.Consumers.Forward = n.Gateways.ConsumerChanged, n.Engine.Forward
 	n.Port.Door = n.Server
 	return n
 }

@@ -179,7 +179,7 @@ func (pt *Port) ShakeHands(c *net.TCPConn) (*TlsStream, error) {
 			refusePlain(c, plain.RecordHeader[:])
 		case tlsCertificate, tlsFailed:
 			if result == tlsCertificate {
-				pt.guard.Audit.Refused(&s.Identity, access.ActionConnect, "", err)
+				_ = pt.guard.Unknown(&s.Identity, err)
 			}
 			sys.Linger(c) // so that the client reads the alert, which says why
 		}
@@ -300,7 +300,7 @@ func (pt *Port) peerArrived(s *TlsStream, first []byte, known func()) {
 		return
 	}
 	if err != nil && err != peer.ErrNoKey { // which is an answer, and not a refusal
-		pt.guard.Audit.Refused(&s.Identity, access.ActionConnect, "", err)
+		_ = pt.guard.Unknown(&s.Identity, err)
 		pt.Log.Warn("a connection is refused that asked for the protocol of nodes", zap.String("name", s.Identity.Name), zap.Stringer("client", s.Identity.Remote), zap.Error(err))
 	}
 	if err != nil {

@@ -257,9 +257,18 @@ func TestExpiredValueIsDeletion(t *testing.T) {
 	restored := CreateOn(t, n, cluster.StreamSpec{Name: "copy", KeepLatest: 3, Restoring: true})
 	request := admin.Restore{Stream: restored.ID, End: runs.Next}
 	for _, run := range runs.Runs {
+		var renamed []byte
+		for rest := run.Batches; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			must(err)
+			renamed, err = wire.AppendRenamed(renamed, &b, func([]byte) string { return "copy" })
+			must(err)
+			rest = rest[len(b.Bytes):]
+		}
+		run.Batches = renamed
 		request.Runs = run.AppendTo(request.Runs)
 	}
-	Eventually(t, "the records are restored", func() bool { _, err := n.Replicas.RestoreRecords(ctx, request); return err == nil })
+	Eventually(t, "the records are restored", func() bool { _, err := Operator(n).Restore(ctx, request); return err == nil })
 	fetch("copy")
 	check("a reader of a restored backup")
 	if e, err := c.KV("copy").Get(ctx, "anna"); !errors.Is(err, client.ErrUnknownKey) {

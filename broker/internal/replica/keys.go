@@ -12,17 +12,6 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// FarBehind is how many records the directory of keys may lack before it catches up. Partition remembers the keys of a few more.
-const FarBehind = 1 << 13
-
-// HashOfKey returns the hash of a record's key, which is its subject if it has none.
-func HashOfKey(key, subject []byte) uint64 {
-	if len(key) > 0 {
-		return maphash.Bytes(KeySeed, key)
-	}
-	return ^maphash.Bytes(KeySeed, subject)
-}
-
 // LearnKeys has a goroutine bring the directory of keys up to date, unless one does that already.
 func (rs *Replicas) LearnKeys(p *Partition) {
 	if !p.learning.CompareAndSwap(false, true) {

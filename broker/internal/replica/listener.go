@@ -10,8 +10,6 @@ import (
 type Listener interface {
 	// Wakers returns what a new partition calls after each commit.
 	Wakers() []Waker
-	// Committed takes the batches that are done. Raft calls it once for each commit, on the goroutine of the state machine.
-	Committed(done []*raft.Pending)
 
 	// Started says that partitions were opened.
 	Started(parts []*Partition)
@@ -55,9 +53,10 @@ type Attachment interface {
 
 // Hooks connect the replicas with the parts above them. The node sets all before it opens a partition. None may block.
 type Hooks struct {
-	Listener Listener
-	Attach   func(*Partition) Attachment
-	OnChange func()        // partitions were opened or closed, or serve a change, or have another leader
-	OnLead   func()        // this node begins to lead a partition, or stops
-	OnCutOff func(is bool) // the node is cut off, or is not any more
+	Listener  Listener
+	Committed func(done []*raft.Pending) // Raft calls it once for each commit, on the goroutine of the state machine
+	Attach    func(*Partition) Attachment
+	OnChange  func()        // partitions were opened or closed, or serve a change, or have another leader
+	OnLead    func()        // this node begins to lead a partition, or stops
+	OnCutOff  func(is bool) // the node is cut off, or is not any more
 }

@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"context"
-
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -42,9 +40,6 @@ func New(env *base.Env, dk *disk.Disk, ps *peer.Peers) *Replicas {
 	peer.Handle(rs.peers, peer.AskErased, rs.answerErased)
 	peer.Handle(rs.peers, peer.AskSees, rs.answerSees)
 	peer.Handle(rs.peers, peer.AskChunks, rs.answerChunks)
-	peer.Handle(rs.peers, peer.AskRestore, rs.answerRestore)
-	peer.Handle(rs.peers, peer.AskPublish, func(ctx context.Context, r publishRequest) (peer.Nothing, error) {
-		return peer.Nothing{}, rs.publishHere(ctx, r)
-	})
+
 	return rs
 }

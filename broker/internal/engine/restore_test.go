@@ -1,4 +1,4 @@
-package replica_test
+package engine_test
 
 import (
 	"errors"
@@ -42,11 +42,11 @@ func TestRestoreRecords(t *testing.T) {
 		t.Fatalf("publishers are told %+v", e)
 	}
 
-	first := wire.Run{Base: 10, Time: 5000, Batches: slices.Concat(Batch(t, 3, Values("old.orders", 2, "a%d")...), Batch(t, 9, Values("old.orders", 1, "b%d")...))}
-	second := wire.Run{Base: 20, Time: 6000, Batches: Batch(t, 0, Values("old.orders", 2, "c%d")...)}
+	first := wire.Run{Base: 10, Time: 5000, Batches: slices.Concat(Batch(t, 3, Values("orders.old", 2, "a%d")...), Batch(t, 9, Values("orders.old", 1, "b%d")...))}
+	second := wire.Run{Base: 20, Time: 6000, Batches: Batch(t, 0, Values("orders.old", 2, "c%d")...)}
 	runs := second.AppendTo(first.AppendTo(nil))
 	for range 2 { // the second time changes nothing
-		end, err := other.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 25, Start: 10})
+		end, err := Operator(other).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 25, Start: 10})
 		if err != nil || end != 25 {
 			t.Fatal(end, err)
 		}
@@ -54,7 +54,7 @@ func TestRestoreRecords(t *testing.T) {
 	if _, err := Operator(other).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := other.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
+	if _, err := Operator(other).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: runs, End: 30}); err == nil {
 		t.Fatal("a stream that is complete took records of a backup")
 	}
 	publisher = Connect(t, leader)
@@ -142,7 +142,7 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 	if err != nil || again.ID != st.ID {
 		t.Fatal("the stream did not get its number back", err)
 	}
-	if _, err := n.Replicas.RestoreRecords(t.Context(), admin.Restore{Stream: st.ID, Runs: backup}); err != nil {
+	if _, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: backup}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Operator(n).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Restored: true}, false); err != nil {

@@ -1,0 +1,200 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// gate is the admission that every record passes on its way into a log, whether a client publishes it, a backup restores it, or the node
+// copies it as a dead letter. This is where a publish is authorized:
+//
+//   - The stream captures the subject, and the client may publish it.
+//   - A header that removes all older records needs the right to erase them.
+//   - A key of a key-value store needs the right to publish the store's subject.
+type gate struct {
+	caller *Caller // nil: the node copies a record for a client that has passed Caller.MayForward
+
+	// The last subject that passed, with the stream and the rules as they were then.
+	subject []byte
+	stream  *cluster.Stream
+	rules   *access.Rules
+	keys    bool // the client may also change the keys of that stream
+}
+
+// Workspace has the buffers that the admission of a batch needs. Producers that run on the same goroutine share one.
+type Workspace struct {
+	patient  bool                // no event loop waits, so a batch may take long
+	raw      []byte              // the records of a compressed batch
+	subjects map[string]struct{} // the allowed subjects of a mixed batch
+	ids      []byte              // the result of scopeIDs
+	named    []byte              // scratch of scopeIDs
+	keys     raft.Keys           // the result of keysOf
+}
+
+// pass decides about the records of a batch whose checksum is right. It returns them; they are valid until the next use of w.
+func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte, err error) {
+	if !b.Mixed() {
+		if err := g.allow(st, b.Subject); err != nil {
+			return nil, err
+		}
+	}
+	// A compressed batch is stored as it came. It is opened here once, up to MaxBatch, since records that do not decode would fail at every
+	// reader.
+	if b.Compressed() && w.raw == nil {
+		w.raw = make([]byte, 0, wire.MaxBatch)
+	}
+	if raw, err = b.Raw(w.raw); err == nil {
+		err = b.Check(raw)
+	}
+	if err != nil {
+		return nil, base.BadBatch(err)
+	}
+	if b.Mixed() {
+		if err := g.allowAll(w, st, b.Iterate(raw)); err != nil {
+			return nil, err
+		}
+	}
+	if b.Headers() && bytes.Contains(raw, []byte(base.RollupHeader)) && has(b.Iterate(raw), removesAll) {
+		if g.caller == nil {
+			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + base.RollupHeader}
+		}
+		if err := g.caller.May(auth.EraseRecords, st.Name, st.Subjects...); err != nil {
+			return nil, err
+		}
+	}
+	if g.caller != nil && st.KeepLatest > 0 && !g.keys && has(b.Iterate(raw), func(r *wire.Record) bool { return len(r.Key) > 0 }) {
+		if err := g.caller.mayChangeKeys(st); err != nil {
+			return nil, err
+		}
+		g.keys = true
+	}
+	return raw, nil
+}
+
+// has reports whether is holds for any of the records.
+func has(it wire.Iterator, is func(*wire.Record) bool) bool {
+	for rec := (wire.Record{}); it.Next(&rec); {
+		if is(&rec) {
+			return true
+		}
+	}
+	return false
+}
+
+// removesAll reports whether a record replaces all older ones for clients of NATS. With the value "sub" it replaces only those of its own subject,
+// which is how these clients remove a key.
+func removesAll(r *wire.Record) bool {
+	for h := range r.Headers {
+		if string(h.Name) == base.RollupHeader && string(h.Value) != "sub" {
+			return true
+		}
+	}
+	return false
+}
+
+// mayChangeKeys returns an error if the stream is a key-value store, and the client may not publish its subject, which is its name. A record
+// replaces the older ones with its key, whatever their subjects are.
+func (c *Caller) mayChangeKeys(st *cluster.Stream) error {
+	if st.KeepLatest == 0 || !st.Captures(st.Name) {
+		return nil
+	}
+	return c.May(auth.Publish, "", st.Name)
+}
+
+// MayForward returns an error unless the client may have the node publish records with any key under subjects that match the filters: dead
+// letters, or records that were dead letters.
+func (c *Caller) MayForward(filters ...string) error {
+	if err := c.May(auth.Publish, "", filters...); err != nil {
+		return err
+	}
+	for _, st := range c.engine.Catalog.State().Living() {
+		if st.KeepLatest > 0 && slices.ContainsFunc(filters, func(f string) bool { return base.Overlaps(st, f) }) {
+			if err := c.mayChangeKeys(st); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// allow decides whether a record of this subject may be stored in the stream.
+func (g *gate) allow(st *cluster.Stream, subject []byte) error {
+	var rules *access.Rules
+	if g.caller != nil {
+		rules = g.caller.engine.guard.Rules()
+	}
+	if g.stream != st || g.rules != rules {
+		g.subject, g.stream, g.rules, g.keys = g.subject[:0], st, rules, false
+	} else if len(subject) > 0 && string(g.subject) == string(subject) {
+		return nil
+	}
+	name := string(subject)
+	if err := wire.ValidSubject(name); err != nil {
+		return err
+	}
+	if !st.Captures(name) {
+		return &wire.Error{Code: wire.CodeSubjectMismatch,
+			Message: fmt.Sprintf("subject %q is not captured by stream %q (%q): ask METADATA for its stream", name, st.Name, st.Subjects)}
+	}
+	if g.caller != nil {
+		if err := g.caller.May(auth.Publish, "", name); err != nil {
+			return err
+		}
+	}
+	g.subject = append(g.subject[:0], subject...)
+	return nil
+}
+
+const (
+	// mixedSubjects is how many allowed subjects of a mixed batch are remembered if the stream has few filters. Other subjects are compared
+	// again whenever they come.
+	mixedSubjects = 1024
+	// MostMatches is how many comparisons of a subject with a filter one mixed batch may cost the loop. They take 7 to 15 ms. With up to 16
+	// filters no batch needs as many.
+	MostMatches = 1 << 20
+)
+
+// allowAll decides for each record of a mixed batch, but only once for each subject: a few bytes can hold tens of thousands of records.
+func (g *gate) allowAll(w *Workspace, st *cluster.Stream, it wire.Iterator) error {
+	if w.subjects == nil {
+		w.subjects = make(map[string]struct{})
+	}
+	filters, matches, remember := len(st.Subjects), 0, mixedSubjects
+	if g.caller != nil {
+		filters += len(g.caller.known.Filters)
+	}
+	if filters*math.MaxUint16 > MostMatches {
+		remember = MostMatches / filters // enough for all subjects, so each is counted once
+	}
+	defer func() {
+		if len(w.subjects) > mixedSubjects {
+			w.subjects = nil // a map never shrinks
+		}
+	}()
+	clear(w.subjects)
+	for rec := (wire.Record{}); it.Next(&rec); {
+		if _, known := w.subjects[string(rec.Subject)]; known {
+			continue
+		}
+		if matches += filters; matches > MostMatches && !w.patient {
+			return &wire.Error{Code: wire.CodeLimit, Value: uint64(MostMatches / filters),
+				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the access rules: send smaller batches", MostMatches/filters, filters)}
+		}
+		if err := g.allow(st, rec.Subject); err != nil {
+			return err
+		}
+		if len(w.subjects) < remember {
+			w.subjects[string(rec.Subject)] = struct{}{}
+		}
+	}
+	return nil
+}

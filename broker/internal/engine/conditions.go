@@ -1,0 +1,91 @@
+package engine
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"hash/maphash"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/latest"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// farBehind is how many records the directory of keys may lack before it catches up. Partition remembers the keys of a few more.
+const farBehind = 1 << 13
+
+// learnTime is how long a client waits before it repeats a condition on a key that the node has to look up.
+const learnTime = 5 * time.Millisecond
+
+// keysOf returns what conditions on keys need to know of a batch; nil if nobody uses them in this partition. raw has the records of b. The
+// result is valid until the next call.
+func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Conditions) (*raft.Keys, error) {
+	conditional := c != nil && c.Key != 0
+	switch {
+	case conditional && p.part.Latest == nil:
+		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest "+
+			"records of each key can compare them", p.part.Stream().Name)}
+	case !conditional && (p.part.Latest == nil || !p.part.Raft.TracksKeys()):
+		return nil, nil
+	}
+	w.keys = raft.Keys{Records: w.keys.Records[:0]}
+	it := b.Iterate(raw)
+	for rec := (wire.Record{}); it.Next(&rec); {
+		subject := b.Subject
+		if b.Mixed() {
+			subject = rec.Subject
+		}
+		w.keys.Records = append(w.keys.Records, raft.Key{Hash: hashOfKey(rec.Key, subject), Deletes: latest.Deletes(&rec)})
+		if !conditional {
+			continue
+		}
+		var known bool
+		if w.keys.Stored, w.keys.Known, known = p.part.Latest.Newest(rec.Key, subject); !known {
+			p.engine.replicas.LearnKeys(p.part)
+			return nil, &raft.UndecidedError{RetryAfter: learnTime}
+		}
+		if p.part.Raft.HighWatermark() > w.keys.Known+farBehind {
+			p.engine.replicas.LearnKeys(p.part)
+		}
+	}
+	return &w.keys, nil
+}
+
+// hashOfKey returns the hash of a record's key, which is its subject if it has none.
+func hashOfKey(key, subject []byte) uint64 {
+	if len(key) > 0 {
+		return maphash.Bytes(replica.KeySeed, key)
+	}
+	return ^maphash.Bytes(replica.KeySeed, subject)
+}
+
+// scopeIDs returns the ids under which the partition remembers the records of a batch. They depend on the subject. Otherwise a client that
+// may publish to one subject could use up ids of another one, and the records there would be taken for duplicates. raw has the records of b.
+// The result is valid until the next call.
+//
+// NATS has one set of ids for a whole stream. So with wholeStream the ids do not depend on the subject, and differ from all that do.
+//
+// All nodes must compute the same ids, because a new leader looks for those that others have stored.
+func (w *Workspace) scopeIDs(b *wire.Batch, raw, ids []byte, wholeStream bool) []byte {
+	w.ids = w.ids[:0]
+	subject := b.Subject
+	it := b.Iterate(raw)
+	var rec wire.Record
+	for ; len(ids) > 0; ids = ids[wire.IDBytes:] {
+		if b.Mixed() && it.Next(&rec) {
+			subject = rec.Subject
+		}
+		if wholeStream {
+			subject = nil
+		}
+		id := wire.ID(ids)
+		if id != (wire.ID{}) {
+			w.named = append(append(w.named[:0], id[:]...), subject...)
+			sum := sha256.Sum256(w.named)
+			id = wire.ID(sum[:])
+		}
+		w.ids = append(w.ids, id[:]...)
+	}
+	return w.ids
+}

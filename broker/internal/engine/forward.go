@@ -1,0 +1,99 @@
+package engine
+
+import (
+	"context"
+	"errors"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// forwardRequest is a batch that another node publishes in a partition that it leads.
+type forwardRequest struct {
+	Stream    uint64 `json:"stream"`
+	Partition uint32 `json:"partition"`
+	Batch     []byte `json:"batch"` // of one record
+	ID        []byte `json:"id,omitempty"`
+}
+
+// Forward publishes a batch of one record, wherever its partition is led. It is for records that the node copies for a client, which has
+// passed Caller.MayForward. If there is an id, and the partition has a record with it, that counts as published.
+func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []byte) error {
+	st := en.Catalog.State().StreamOf(subject)
+	if st == nil {
+		return cluster.UnknownStream(subject, "does not exist: no stream captures this subject")
+	}
+	r := forwardRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}
+	return en.replicas.AtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
+}
+
+// forwardHere publishes in a partition that this node leads, and returns when the record is stored.
+func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
+	p, err := en.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil {
+		return err
+	}
+	if st := en.latestOf(p); st.Restoring {
+		return restoringError(st)
+	}
+	b, err := wire.ParseBatch(r.Batch)
+	if err != nil {
+		return err
+	}
+	own := &ownPublication{done: make(chan error, 1)}
+	producer := Producer{engine: en, part: p}
+	if err := producer.Admit(new(Workspace), &b, nil, &own.Pending); err != nil {
+		return err
+	}
+	own.Owner = own
+	if len(r.ID) == wire.IDBytes { // not through Admit, which would change it: no client can use up this id
+		if err := en.AllRead(cluster.FormatIDs); err != nil {
+			return err
+		}
+		own.If = &wire.Conditions{IDs: r.ID}
+	}
+	en.disk.Space.CountWrite(int64(len(r.Batch)))
+	if err := p.Raft.Publish(&own.Pending, r.Batch); err != nil {
+		if _, stored := errors.AsType[*raft.DuplicateError](err); stored {
+			return nil
+		}
+		return err
+	}
+	select {
+	case err := <-own.done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// ownPublication is a batch that the node itself publishes, without a session.
+type ownPublication struct {
+	raft.Pending
+	done chan error
+}
+
+// AnswerOwn answers the batches that the node itself has published. It returns the others.
+func AnswerOwn(done []*raft.Pending) []*raft.Pending {
+	first := 0
+	for first < len(done) {
+		if _, own := done[first].Owner.(*ownPublication); own {
+			break
+		}
+		first++
+	}
+	if first == len(done) {
+		return done
+	}
+	others := append([]*raft.Pending(nil), done[:first]...)
+	for _, pend := range done[first:] {
+		if own, ok := pend.Owner.(*ownPublication); ok {
+			own.done <- pend.Err
+		} else {
+			others = append(others, pend)
+		}
+	}
+	return others
+}

@@ -1,0 +1,164 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Producer publishes in one partition that this node leads. Only one goroutine at a time may use it, the same as its Caller.
+type Producer struct {
+	ID    uint64 // 0: not idempotent
+	Epoch uint16
+	// StreamIDs says that an id of a record counts for the whole stream, as in NATS. Otherwise it counts for its subject.
+	StreamIDs bool
+
+	engine *Engine
+	part   *replica.Partition
+	gate   gate
+}
+
+// Batch is a batch on its way to the log. It belongs to Raft from Append until the hook Committed gets it.
+type Batch = raft.Pending
+
+// Open returns a Producer for a partition. If the client asks for a new id, the caller then calls Mint.
+func (c *Caller) Open(o *wire.Open) (*Producer, error) {
+	en := c.engine
+	if err := c.MayKnow(o.Stream); err != nil {
+		return nil, err
+	}
+	part, err := en.replicas.Find(o.Stream, o.Partition)
+	if err != nil {
+		return nil, err
+	}
+	st := en.latestOf(part)
+	if st.Restoring {
+		return nil, restoringError(st)
+	}
+	if v := st.MapVersion; o.MapVersion != v {
+		return nil, &wire.Error{Code: wire.CodeStaleMap, Bits: wire.ErrorRetriable, Value: v,
+			Message: fmt.Sprintf("map version %d of stream %q is out of date, the current one is %d: ask METADATA again", o.MapVersion, st.Name, v)}
+	}
+	if err := part.CheckLeads(); err != nil {
+		return nil, err
+	}
+	if o.Producer != 0 && !en.Catalog.Minted(o.Producer) {
+		return nil, &wire.Error{Code: wire.CodeProducerExpired,
+			Message: fmt.Sprintf("this cluster has not given out the producer id %d: open with producer 0 to get one", o.Producer)}
+	}
+	if epoch, _, known := part.Raft.NextSequence(o.Producer); known && o.Epoch < epoch {
+		return nil, &wire.Error{Code: wire.CodeProducerFenced,
+			Message: fmt.Sprintf("producer %d has epoch %d here: another program has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
+	}
+	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}}, nil
+}
+
+// latestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.
+func (en *Engine) latestOf(part *replica.Partition) *cluster.Stream {
+	return cmp.Or(en.Catalog.State().Streams[part.Stream().ID], part.Stream())
+}
+
+// Mint gives the producer a new id. It waits for the catalog.
+func (p *Producer) Mint(ctx context.Context) (err error) {
+	p.ID, err = p.engine.Catalog.MintProducer(ctx)
+	return err
+}
+
+// Opened returns where the producer stands.
+func (p *Producer) Opened() wire.Opened {
+	a := wire.Opened{Producer: p.ID, Epoch: p.Epoch, LeaderEpoch: uint64(p.part.Raft.Group().Term())}
+	if epoch, next, known := p.part.Raft.NextSequence(p.ID); known && p.ID != 0 && epoch == p.Epoch {
+		a.NextSequence = next
+	}
+	return a
+}
+
+// Partition returns where the producer publishes.
+func (p *Producer) Partition() *replica.Partition { return p.part }
+
+// Release lets go of a partition that is gone. The producer refuses all batches from then on.
+func (p *Producer) Release() { p.part = p.part.Tombstone() }
+
+// Admit decides whether a batch may be stored, and sets all of into but its Owner. It reads the records once, and does not block. into is
+// valid until the next use of w.
+func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Conditions, into *Batch) error {
+	if err := p.engine.writable(p.part); err != nil {
+		return err
+	}
+	if err := b.Verify(); err != nil {
+		return err
+	}
+	raw, err := p.gate.pass(w, p.part.Stream(), b)
+	if err != nil {
+		return err
+	}
+	if b.Headers() {
+		if err := expectExpiry(p.part, raw); err != nil {
+			return err
+		}
+	}
+	if conditions != nil {
+		if conditions.IDs = w.scopeIDs(b, raw, conditions.IDs, p.StreamIDs); len(conditions.IDs) > 0 {
+			if err := p.engine.AllRead(cluster.FormatIDs); err != nil {
+				return err
+			}
+		}
+	}
+	keys, err := p.keysOf(w, b, raw, conditions)
+	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, If: conditions, Keys: keys}
+	return err
+}
+
+// writable returns an error unless a partition takes records at present.
+func (en *Engine) writable(part *replica.Partition) error {
+	switch {
+	case part.Gone.Load():
+		return en.replicas.GoneError(part)
+	case en.disk.Space.Full.Load(): // if this node has handed the leadership over, the client must follow it
+		return cmp.Or(part.CheckLeads(), en.disk.Space.Refusal())
+	}
+	return nil
+}
+
+// expectExpiry has the partition note that it has records that expire, if there are some among these.
+func expectExpiry(part *replica.Partition, raw []byte) error {
+	if !part.Erasures.Expire.Load() && wire.MayExpire(raw) {
+		return part.ExpectExpiry()
+	}
+	return nil
+}
+
+// Append queues a batch that Admit has set. It copies encoded, and does not block. Flush sends what is queued to the replicas.
+func (p *Producer) Append(batch *Batch, encoded []byte) error {
+	keyed := batch.If != nil && batch.If.Key != 0
+	err := p.part.Raft.Enqueue(batch, encoded)
+	switch {
+	case err == nil:
+		p.engine.disk.Space.CountWrite(int64(len(encoded))) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both
+	case keyed && errors.Is(err, raft.ErrUndecided):
+		p.engine.replicas.LearnKeys(p.part)
+	}
+	return err
+}
+
+// Flush sends the batches that producers have queued in a partition to its replicas, all in one entry.
+func Flush(part *replica.Partition) { part.Raft.Flush() }
+
+// Duplicates returns which records are stored already, if that is why a batch was refused.
+func Duplicates(err error) (answer wire.Duplicates, are bool) {
+	dup, are := errors.AsType[*raft.DuplicateError](err)
+	if !are {
+		return answer, false
+	}
+	answer = wire.Duplicates{Quorum: dup.Quorum, Voters: dup.Voters, Records: make([]wire.Duplicate, len(dup.Records))}
+	for i, r := range dup.Records {
+		answer.Records[i] = wire.Duplicate{Index: r.Index, Offset: uint64(r.Offset)}
+	}
+	return answer, true
+}

@@ -1,0 +1,139 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// restoringError refuses publishers of a stream that is being restored. They try again until it is done.
+func restoringError(st *cluster.Stream) error {
+	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+		Message: fmt.Sprintf("stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
+}
+
+// restoreAnswer is what the leader of a partition answers to admin.Restore.
+type restoreAnswer struct {
+	End     uint64      `json:"end"`
+	Refused *wire.Error `json:"refused,omitempty"` // nil: the records are stored
+}
+
+// Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
+func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
+	en := c.engine
+	if err := en.AllRead(cluster.FormatRestore); err != nil {
+		return 0, err
+	}
+	st := en.Catalog.State().Streams[r.Stream]
+	if st == nil {
+		return 0, cluster.UnknownStream(fmt.Sprintf("#%d", r.Stream), "does not exist")
+	}
+	if err := c.May(auth.CreateStream, st.Name, st.Subjects...); err != nil {
+		return 0, err
+	}
+	g, w := gate{caller: c}, &Workspace{patient: true}
+	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
+		_, err := g.pass(w, st, b)
+		return err
+	}); err != nil {
+		return 0, err
+	}
+	end, err := en.restoreHere(ctx, &r) // not through AtLeader, which would encode the records
+	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
+		return end, err
+	}
+	var a restoreAnswer
+	if err := en.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestore, &r, &a); err != nil {
+		return 0, err
+	}
+	if a.Refused != nil {
+		return a.End, a.Refused
+	}
+	return a.End, nil
+}
+
+// answerRestore answers AskRestore.
+func (en *Engine) answerRestore(ctx context.Context, r admin.Restore) (a restoreAnswer, err error) {
+	if a.End, err = en.restoreHere(ctx, &r); err != nil {
+		a.Refused = en.WireError(err)
+	}
+	return a, nil
+}
+
+// restoreHere adds the records to a partition that this node leads.
+func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, error) {
+	p, err := en.replicas.FindLed(r.Stream, r.Partition)
+	if err != nil {
+		return 0, err
+	}
+	if st := en.latestOf(p); !st.Restoring {
+		return 0, &wire.Error{Code: wire.CodeUnsupported,
+			Message: fmt.Sprintf("stream %q is not being restored: records can be restored only into a new stream", st.Name)}
+	}
+	if err := en.writable(p); err != nil {
+		return 0, err
+	}
+	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
+		if p.Erasures.Expire.Load() {
+			return nil
+		}
+		raw, err := b.Raw(nil)
+		if err != nil {
+			return base.BadBatch(err)
+		}
+		return expectExpiry(p, raw)
+	}); err != nil {
+		return 0, err
+	}
+	var runs []wire.Run
+	for rest := r.Runs; len(rest) > 0; {
+		var run wire.Run
+		if run, rest, err = wire.NextRun(rest); err != nil {
+			return 0, err
+		}
+		runs = append(runs, run)
+	}
+	en.disk.Space.CountWrite(int64(len(r.Runs)))
+	end, err := p.Raft.Restore(ctx, runs, storage.Offset(r.End))
+	if errors.Is(err, raft.ErrFormat) {
+		err = base.BadBatch(err)
+	}
+	if err == nil && r.Start > 0 && end >= storage.Offset(r.Start) {
+		err = p.Raft.DeleteBelow(storage.Offset(r.Start))
+	}
+	return uint64(end), err
+}
+
+// eachBatch calls f for the batches of encoded runs, until it returns an error. Their checksums are right.
+func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
+	for len(runs) > 0 {
+		var run wire.Run
+		if run, runs, err = wire.NextRun(runs); err != nil {
+			return err
+		}
+		for rest := run.Batches; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err == nil {
+				err = b.Verify()
+			}
+			if err == nil {
+				err = f(&b)
+			}
+			if err != nil {
+				return err
+			}
+			rest = rest[len(b.Bytes):]
+		}
+	}
+	return nil
+}
