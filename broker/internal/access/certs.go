@@ -89,10 +89,6 @@ func (gd *Guard) RefreshCerts() {
 	}
 }
 
-// A node with certificates serves only TLS. Each new connection gets a goroutine, which shakes hands and reads the first bytes, within
-// HandshakeTimeout. Then the connection goes to an event loop, to the HTTP or gRPC server, or to peers. ALPN decides only between clients
-// and other nodes; sniff decides the rest, as in a node without TLS.
-
 // serverProtocols are the protocols of ALPN that the node offers, the preferred first. Tools that know both versions of HTTP get the pages
 // of HTTP/1.1; gRPC knows only h2.
 var serverProtocols = []string{creds.ProtocolPeer, creds.ProtocolClient, "http/1.1", "h2"}

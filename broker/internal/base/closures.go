@@ -14,7 +14,7 @@ import (
 //	consumer    output waits for the client, and within SlowConsumerTimeout the client took neither all of it nor
 //	            leastTaken. If the output of all clients takes more than OutboundMemory, the time is an eighth. A client
 //	            that gives no credit is not slow: nothing is written for it, so nothing waits
-//	unsent      more than twice Config.backlog waits, because the client keeps asking and does not read the answers. If
+//	unsent      more than twice Config.Backlog waits, because the client keeps asking and does not read the answers. If
 //	            the output of all clients takes one and a half times OutboundMemory, less is enough: see Config.MostUnsent
 //	vanished    the client's kernel does not acknowledge what the node sent, and has been silent for vanishedAfter. If
 //	            nothing is unacknowledged, TCP keepalive finds out in the same time

@@ -57,7 +57,7 @@ func (c *Config) Backlog() int64 { return min(sessionBacklog, c.OutboundMemory/4
 const LargeUnsent = 256 << 10
 
 // MostUnsent is how many unsent bytes end a connection when all clients together have left total. The node reads ahead up to
-// Config.backlog for a client, so only answers to a client that keeps asking, and does not read, reach twice that. In a full node the
+// Config.Backlog for a client, so only answers to a client that keeps asking, and does not read, reach twice that. In a full node the
 // clients with much unsent go first. At twice OutboundMemory, those go that have more than their share of half of it: so many clients with
 // a little each cannot make the node hold more than 2.5 times OutboundMemory.
 func (c *Config) MostUnsent(total int64) int64 {

@@ -8,25 +8,6 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// The files of a data directory:
-//
-//	node.json    the node's identity; written once
-//	lock         locked while a node runs on the directory; holds its process id
-//	catalog/     the catalog's log       catalog.db  its term and vote
-//	partitions/  a log each, by number   stable.db   their terms and votes
-//	*.copy.db    the second copies of catalog.db and stable.db
-//	pool/        recycled and spare segment files
-//	catalog.seen how far the catalog reached; renamed to catalog.older when the catalog ends before that (compareCatalog)
-//	clock        the last time that the clock told, and whether the node trusts it (DeleteTime)
-//	grace        how long the node has run since each deleted stream was deleted (GraceTime)
-//	reserve      a little of the disk for deletions when it is full (keepReserve)
-//	starts       how often the node was started as one of a cluster (CountStart)
-//	recovering   exists while `tidewire cluster recover` changes the directory (Recover)
-//	forecast/    the rates of eight weeks; the node works without them
-//	certs/       the node's certificates, unless Config.Certs names another directory; may be there before the others
-//	certs.expired/ what a token has replaced
-//	certs.path   the directory of the certificates with which the node last ran (NeedCerts)
-
 // Identity says which node this is: node.json.
 type Identity struct {
 	Format      int      `json:"format"`

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// group is a consumer with members in one partition. attendance.mu guards it.
+// group is a consumer with members in one partition. Partition.mu guards it.
 type group struct {
 	attendance *Partition
 	consumer   *consumers.Consumer
@@ -49,7 +49,7 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 	return g
 }
 
-// afterLocked has do called, with attendance.mu, when the state has all commands so far, unless the group has ended by then.
+// afterLocked has do called, with Partition.mu, when the state has all commands so far, unless the group has ended by then.
 func (g *group) afterLocked(do func()) {
 	a := g.attendance
 	a.after = append(a.after, func() {
@@ -96,8 +96,8 @@ func (g *group) closeLocked() {
 	if g.timer != nil {
 		g.timer.Stop()
 	}
-	if g.attendance.groups[g.consumer.Name] == g {
-		delete(g.attendance.groups, g.consumer.Name)
+	if g.Partition.groups[g.consumer.Name] == g {
+		delete(g.Partition.groups, g.consumer.Name)
 	}
 }
 
@@ -107,8 +107,8 @@ func (g *group) setHungry(hungry bool) {
 	}
 	g.hungry = hungry
 	if hungry {
-		g.attendance.hungry.Add(1)
+		g.Partition.hungry.Add(1)
 	} else {
-		g.attendance.hungry.Add(-1)
+		g.Partition.hungry.Add(-1)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/consumers"
 )
 
-// inheritance is how a partition that a stream has got later takes over the stream's consumers. attendance.mu guards it.
+// inheritance is how a partition that a stream has got later takes over the stream's consumers. Partition.mu guards it.
 //
 // Each partition has its own state of a consumer. Usually a member makes it when it joins. But perhaps no member of the consumer runs when the
 // stream gets the partition. The next one may ask to begin with new records only, and would miss what was published there meanwhile. So the

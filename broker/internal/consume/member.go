@@ -13,16 +13,16 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Client is the client of a member. Any goroutine calls its methods, some with attendance.mu. They do not block, and the client gets
+// Client is the client of a member. Any goroutine calls its methods, some with Partition.mu. They do not block, and the client gets
 // their messages in the order of the calls.
 type Client interface {
-	// Deliver sends one or more DELIVER frames of a queue, and takes over frames. The client then calls member.delivered.
+	// Deliver sends one or more DELIVER frames of a queue, and takes over frames. The client then calls Member.Delivered.
 	Deliver(frames []byte, records uint64)
 	// Settled says how many of the member's answers are replicated.
 	Settled(count uint64)
 	// Grant gives the partition to the member, from an offset on.
 	Grant(at uint64)
-	// Recall asks for the partition. The client then calls member.returned.
+	// Recall asks for the partition. The client then calls Member.Returned.
 	Recall()
 	// Warn sends an error after which the member goes on.
 	Warn(err *wire.Error)
@@ -50,7 +50,7 @@ type Member struct {
 	gone     bool // the group has ended the member
 	received uint64
 	had      uint64 // with positions: before it joined again, it may have got the records below this offset
-	settling bool   // it stands in attendance.settling
+	settling bool   // it stands in Partition.settling
 	worker   consumers.Worker
 	budget   int64 // credit of a queue's worker, less the frames that are on their way to the client
 	posted   int   // bytes of the frames that are on their way to the client
@@ -138,7 +138,7 @@ func (m *Member) Leave(lost bool) {
 	}
 }
 
-// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. attendance.flush stores that in the
+// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. Partition.flush stores that in the
 // log of the partition, and then calls Client.settled. The error says that the member does not hold the records; it goes on.
 func (m *Member) Acknowledge(c *wire.Consumed) error {
 	a := m.of
@@ -290,10 +290,10 @@ func (a *Partition) Configure(q *wire.Consume) error {
 func (g *group) leaveLocked(m *Member, lost bool) {
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
 	if g.queue != nil {
-		g.queue.Leave(&m.worker, lost, nowMs(), &g.attendance.commands)
+		g.queue.Leave(&m.worker, lost, nowMs(), &g.Partition.commands)
 	}
 	g.noteSkippedLocked()
-	g.attendance.flushLocked()
+	g.Partition.flushLocked()
 	if g.owner == m {
 		g.owner = nil
 	}

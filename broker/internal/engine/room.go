@@ -42,14 +42,6 @@ func (en *Engine) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	}, nil
 }
 
-// A stream can get more partitions while clients use it:
-//
-//   - The nodes start them like those of a new stream. Subscriptions read them from their first record.
-//   - Members of consumers learn of them, and begin with the first record (consume/inherit.go).
-//   - Clients that publish to the stream are told (grown).
-//
-// What a client has sent before stays in its partition. So a producer that sends a batch again sends it where the first copy may be.
-
 // roomToGrow is roomFor for the partitions that an update adds to a stream.
 func (en *Engine) roomToGrow(name string, update *cluster.StreamUpdate) (known func(), err error) {
 	st := en.Catalog.State().Stream(name)

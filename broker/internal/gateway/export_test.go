@@ -7,8 +7,8 @@ import (
 	"github.com/tidewire/tidewire/broker/nats"
 )
 
-func (gw *Gateways) Inside(id auth.Identity) (net.Conn, error) { return gw.inside(id) }
-func (gw *Gateways) Nats() *natsPort                           { return gw.nats }
+func (gw *Gateways) ConnectHere(id auth.Identity) (net.Conn, error) { return gw.connectHere(id) }
+func (gw *Gateways) Nats() *natsPort                                { return gw.nats }
 
 func (p *natsPort) Server() *nats.Server { return p.server }
 

@@ -28,7 +28,7 @@ import (
 func (gw *Gateways) dialAs(id auth.Identity) client.DialFunc {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if address == gw.Address {
-			return gw.inside(id)
+			return gw.connectHere(id)
 		}
 		if !gw.Clustered {
 			return nil, errors.New("this node is alone: it knows no node at " + address)
@@ -43,8 +43,8 @@ func (gw *Gateways) dialAs(id auth.Identity) client.DialFunc {
 	}
 }
 
-// inside returns one end of a new connection to this node, for a client with this identity.
-func (gw *Gateways) inside(id auth.Identity) (net.Conn, error) {
+// connectHere returns one end of a new connection to this node, for a client with this identity.
+func (gw *Gateways) connectHere(id auth.Identity) (net.Conn, error) {
 	limit := gw.Config().MaxConnections
 	if gw.Connections.Add(1) > int64(limit) {
 		gw.Connections.Add(-1)
@@ -55,7 +55,7 @@ func (gw *Gateways) inside(id auth.Identity) (net.Conn, error) {
 		gw.Connections.Add(-1)
 		return nil, err
 	}
-	if err := gw.server.Take(its, port.Entrant{Inside: true, Identity: id}); err != nil {
+	if err := gw.server.Take(its, port.Entrant{Gateway: true, Identity: id}); err != nil {
 		_ = mine.Close()
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (gw *Gateways) relay(c net.Conn, theirs *peer.Claim) {
 	if theirs.Client == nil {
 		return
 	}
-	in, err := gw.inside(*theirs.Client)
+	in, err := gw.connectHere(*theirs.Client)
 	if err != nil {
 		we := *gw.WireError(err)
 		we.Bits |= wire.ErrorEndsConnection

@@ -10,12 +10,12 @@ import (
 )
 
 // Another node's gateway can ask for a connection when the event loops have ended. It must learn so at once, or the node never stops.
-func TestInsideAStoppingNode(t *testing.T) {
+func TestLoopbackOfStoppingNode(t *testing.T) {
 	n := StartNode(t, t.TempDir())
 	if err := n.Server.StopLoops(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Gateways.Inside(auth.Identity{}); !errors.Is(err, net.ErrClosed) {
+	if _, err := n.Gateways.ConnectHere(auth.Identity{}); !errors.Is(err, net.ErrClosed) {
 		t.Fatalf("a connection to a node without event loops: %v", err)
 	}
 }

@@ -44,7 +44,7 @@ type forecasts struct {
 	read    *forecast.Store // records a second that each consumer finishes in the partitions that this node leads
 
 	sampled   time.Time                    // when the rates were counted last
-	written   map[*replica.Partition]int64 // partition.written at that time
+	written   map[*replica.Partition]int64 // Partition.Written at that time
 	finished  map[finisher]uint64
 	learned   int64 // the half hour in which the forecasts below were made
 	of        map[string]*forecast.Forecast

@@ -74,7 +74,7 @@ func (s *session) foreign(b []byte) {
 	s.closeAfterOutput()
 }
 
-// peer serves the HELLO of another node. It removes the connection from its event loop, and gives it to Node.peers.
+// peer serves the HELLO of another node. It removes the connection from its event loop, and gives it to package peer.
 func (s *session) peer(h *wire.Hello) error {
 	srv := s.server
 	if srv.Certs != nil {

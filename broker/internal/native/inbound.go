@@ -16,7 +16,7 @@ type inbound struct {
 	gaveWay bool  // the session waits for its next turn: resume will be called
 	asked   int   // requests served since waiting was set
 	waiting int   // bytes that had arrived then and are not served yet: the client sent them without the answers to these requests
-	partial int64 // bytes of this session in node.inbound
+	partial int64 // bytes of this session in Env.Inbound
 	ignored int64 // bytes that came after the connection was refused
 }
 

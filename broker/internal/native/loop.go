@@ -33,7 +33,7 @@ type Loop struct {
 	workspace engine.Workspace      // of its producers
 	sweeping  bool                  // a sweep is scheduled or under way
 	unswept   []*session            // sessions that the sweep has yet to check
-	unsent    map[*session]struct{} // sessions that count in node.outbound
+	unsent    map[*session]struct{} // sessions that count in Env.Outbound
 	count     *telemetry.Loop
 	probe     loopProbe
 	shared    bool // the loop runs code that changes data of other loops too: a panic there ends the process

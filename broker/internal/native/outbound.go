@@ -12,7 +12,7 @@ type outbound struct {
 	out       []byte // not yet given to gnet
 	touched   bool   // the session stands in loop.touched: flush will be called
 	final     int    // bytes of out up to the end of the error that ends the connection
-	accounted int64  // bytes of this session in node.outbound
+	accounted int64  // bytes of this session in Env.Outbound
 	fast      bool   // the client takes what is sent, so the kernel may buffer more for it
 }
 
@@ -123,7 +123,7 @@ func (s *session) account() {
 	s.charge(int64(s.backlog()) + s.held)
 }
 
-// charge has node.outbound count so many bytes for this session.
+// charge has Env.Outbound count so many bytes for this session.
 func (s *session) charge(now int64) {
 	switch {
 	case now == s.accounted:

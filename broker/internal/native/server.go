@@ -77,8 +77,8 @@ func (s *handler) OnOpen(c gnet.Conn) ([]byte, gnet.Action) {
 		c.SetContext(sess)
 		if e.TLS != nil {
 			sess.secure(e)
-		} else if e.Inside {
-			sess.identity, sess.inside = e.Identity, true
+		} else if e.Gateway {
+			sess.identity, sess.gateway = e.Identity, true
 			sess.log = s.server.Log.WithLazy(zap.Stringer("client", &sess.identity))
 		}
 	})

@@ -53,7 +53,7 @@ type session struct {
 	whileStopping bool      // the client connected when the node was already stopping, so the node does not wait for it
 
 	identity   auth.Identity  // does not change after WELCOME
-	inside     bool           // the client is a gateway in a node
+	gateway    bool           // the client is a gateway in a node
 	forNATS    bool           // it is the gateway for clients of NATS
 	proving    bool           // the node asks the others whether they know the client's token
 	caller     *engine.Caller // the engine as this client; nil before WELCOME
@@ -66,7 +66,7 @@ type session struct {
 
 	conversations map[uint32]conversation
 	requests      int   // conversations that are requests
-	stateBytes    int64 // counted in node.memory for this session
+	stateBytes    int64 // counted in Env.Memory for this session
 	describing    bool  // a long TOPOLOGY is being made for this client
 
 	last     *producer // the producer of the last PUBLISH, found without the map
@@ -218,7 +218,7 @@ func (s *session) welcome(h *wire.Hello) {
 	s.out = w.AppendTo(s.output(), 0)
 	s.state = stateReady
 	s.welcomed = true
-	s.forNATS = s.inside && strings.HasPrefix(h.Client, NatsClientName+" ")
+	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NatsClientName+" ")
 	s.loop.count.Sessions.Add(1)
 	s.log.Debug("client connected", zap.String("software", h.Client))
 	switch {

@@ -240,7 +240,7 @@ func (ps *Peers) refusedBy(address string, err error) {
 		ps.Log.Error("another node refuses this one", zap.String("address", address), zap.Error(err))
 	}
 	switch ps := ps; {
-	case !ps.CaughtUp.Load(): // settle ends the start
+	case !ps.CaughtUp.Load(): // Settle ends the start
 	case ps.isRemoved(err):
 		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })
 	case isReplaced(err):
@@ -364,7 +364,7 @@ func (ps *Peers) MayBePeer(from net.Addr) bool {
 // Follow keeps connections to the servers in the catalog, and to no others.
 func (ps *Peers) Follow() {
 	if !ps.listens.Load() {
-		return // settle calls follow later
+		return // Settle calls follow later
 	}
 	state := ps.Catalog.State()
 	wanted := make(map[raft.ServerID]bool)

@@ -170,9 +170,6 @@ func (ps *Peers) LinkedServers() (servers []raft.ServerID) {
 // ConnectedServers returns this server, and those to which it has a link.
 func (ps *Peers) ConnectedServers() []raft.ServerID { return append(ps.LinkedServers(), ps.Self) }
 
-// If only the link between two nodes is broken, each has a majority, and Raft changes nothing. But neither gets the records of the groups
-// that the other leads. A third node that reaches both is a bridge, and the two let it lead.
-
 const (
 	// HeardWithin is how recently a node must have heard of another one to say that it reaches it. Nodes send pings more often.
 	HeardWithin = time.Second

@@ -14,6 +14,9 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
+// If only the link between two nodes is broken, each has a majority, and Raft changes nothing. But neither gets the records of the groups
+// that the other leads. A third node that reaches both is a bridge, and the two let it lead.
+
 // bridges holds, for each server that this node does not reach, the servers that do.
 type bridges map[raft.ServerID][]raft.ServerID
 

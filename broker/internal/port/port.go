@@ -46,7 +46,7 @@ type Entrant struct {
 	Below    *TLSRecords   // carries the records of tls
 	First    []byte        // what was read after the TLS handshake
 	Identity auth.Identity // what the client's certificate says, if it has one
-	Inside   bool          // the client is a gateway in a node, which says who it is: identity
+	Gateway  bool          // the client is a gateway in a node, which says who it is: identity
 }
 
 // Listen binds Config.Address, and Config.AdminAddress if there is one. Connections wait in the kernel's queue until accept is called.

@@ -26,6 +26,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// A node with certificates serves only TLS. Each new connection gets a goroutine, which shakes hands and reads the first bytes, within
+// HandshakeTimeout. Then the connection goes to an event loop, to the HTTP or gRPC server, or to peers. ALPN decides only between clients
+// and other nodes; sniff decides the rest, as in a node without TLS.
+
 // TlsResult is how a TLS handshake ended.
 type TlsResult uint8
 

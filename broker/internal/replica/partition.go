@@ -20,7 +20,7 @@ type Partition struct {
 	Raft     *raft.Partition
 	meta     atomic.Pointer[cluster.Stream]
 	Upcoming atomic.Pointer[cluster.Stream] // what meta is about to become, or has become; nil if the stream never changed
-	Wakers   []Waker                        // what listener.wakers has returned
+	Wakers   []Waker                        // what Listener.Wakers has returned
 	Gone     atomic.Bool
 	Moved    atomic.Bool // it is gone because its replicas are on other nodes
 	Count    *telemetry.Stream

@@ -30,7 +30,7 @@ type Set struct {
 // streamLock is held while a stream is started or stopped.
 type streamLock struct {
 	held  chan struct{} // full while it is held
-	users int           // goroutines that hold the lock or wait for it; guarded by partitions.mu
+	users int           // goroutines that hold the lock or wait for it; guarded by Set.mu
 }
 
 func (ps *Set) init() {

@@ -105,6 +105,14 @@ func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothi
 	return peer.Nothing{}, nil
 }
 
+// A stream can get more partitions while clients use it:
+//
+//   - The nodes start them like those of a new stream. Subscriptions read them from their first record.
+//   - Members of consumers learn of them, and begin with the first record (consume/inherit.go).
+//   - Clients that publish to the stream are told (grown).
+//
+// What a client has sent before stays in its partition. So a producer that sends a batch again sends it where the first copy may be.
+
 // grown tells the clients that publish to a stream that it has more partitions than before. First it waits until these take publishes, so that no
 // client has to.
 func (rs *Replicas) grown(st *cluster.Stream, before int) {
