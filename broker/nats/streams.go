@@ -338,7 +338,11 @@ func (q *call) purgeStream() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	purged, err := s.purge(r.Filter, r.Seq, r.Keep)
+	log, err := q.acting().Log(st.ID, 0)
+	if err != nil {
+		return nil, err
+	}
+	purged, err := s.purge(log, r.Filter, r.Seq, r.Keep)
 	return struct {
 		Success bool   `json:"success"`
 		Purged  uint64 `json:"purged"`
@@ -346,7 +350,8 @@ func (q *call) purgeStream() (any, error) {
 }
 
 // purge deletes the records that match the filter, if it is set, below a sequence or all but the newest ones. It returns how many there were.
-func (s *stream) purge(filter string, seq, keep uint64) (purged uint64, err error) {
+// log is that of the client.
+func (s *stream) purge(log Log, filter string, seq, keep uint64) (purged uint64, err error) {
 	below := uint64(0)
 	err = s.look(func(x *index.Index) {
 		want := index.NewSelection()
@@ -369,13 +374,12 @@ func (s *stream) purge(filter string, seq, keep uint64) (purged uint64, err erro
 		}
 		purged = count - x.Count(below, want)
 	})
-	if err != nil || purged == 0 {
-		return 0, err
-	}
-	if filter == "" {
-		err = s.log.DeleteBelow(below)
-	} else {
-		err = s.log.Erase(filter, below)
+	switch { // also if purged is 0: the log may have records that NATS clients do not see
+	case err != nil:
+	case filter == "":
+		err = log.DeleteBelow(below)
+	default:
+		err = log.Erase(filter, below)
 	}
 	if err != nil {
 		return 0, err

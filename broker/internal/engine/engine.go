@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
 )
 
 // Engine does what clients ask for, whatever protocol they speak.
@@ -19,6 +20,7 @@ type Engine struct {
 	guard    *access.Guard
 	peers    *peer.Peers
 	replicas *replica.Replicas
+	keeper   *upkeep.Keeper
 	placer   *placement.Placer
 
 	roomMu  sync.Mutex // guards pending
@@ -26,8 +28,8 @@ type Engine struct {
 }
 
 // New returns the Engine of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, pl *placement.Placer) *Engine {
-	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, placer: pl}
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
+	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, keeper: kp, placer: pl}
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {
 		return peer.Nothing{}, en.forwardHere(ctx, r)

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/upkeep"
 	"github.com/tidewire/tidewire/broker/logapi"
 )
 
@@ -20,7 +19,6 @@ type Gateways struct {
 	guard    *access.Guard
 	peers    *peer.Peers
 	replicas *replica.Replicas
-	keeper   *upkeep.Keeper
 	engine   *engine.Engine
 	port     *port.Port
 	server   *native.Server
@@ -31,8 +29,8 @@ type Gateways struct {
 }
 
 // New returns the Gateways of a node. It starts nothing.
-func New(env *base.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, kp *upkeep.Keeper, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
-	gw := &Gateways{Env: env, guard: gd, peers: ps, replicas: rs, keeper: kp, engine: en, port: pt, server: srv}
+func New(env *base.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port, srv *native.Server) *Gateways {
+	gw := &Gateways{Env: env, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, server: srv}
 	gw.peers.Offer(peer.ForClient, gw.relay)
 	gw.peers.Offer(peer.ForNATS, gw.natsClient)
 	gw.peers.Offer(peer.ForNATSRoute, gw.natsRoute)

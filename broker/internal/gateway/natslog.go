@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/nats"
@@ -27,8 +28,6 @@ func (l natsLog) Gone() bool { return l.p.Gone.Load() }
 func (l natsLog) Leads() bool { return l.p.Leads() }
 
 func (l natsLog) Follow(wake func()) (stop func()) { return l.p.Followers.Add(wake) }
-
-func (l natsLog) DeleteBelow(offset uint64) error { return l.Erase("", offset) }
 
 // Confirm implements nats.Log.
 func (l natsLog) Confirm(ctx context.Context) error { return l.p.Confirm(ctx) }
@@ -65,11 +64,11 @@ func (l natsLog) readError(err error) error {
 // Erasures implements nats.ErasingLog.
 func (l natsLog) Erasures() uint64 { return l.p.Erasures.Changes() }
 
-// Erase implements nats.Log.
-func (l natsLog) Erase(filter string, below uint64) error {
-	_, err := l.gateways.keeper.EraseIn(l.gateways.Ctx, l.p, &admin.Erase{ID: rand.Text(), Subject: filter, Before: &wire.Start{From: wire.FromOffset, Value: below}}, 0)
-	return err
-}
+// Erase implements nats.Log. Only the logs of natsCaller erase records.
+func (natsLog) Erase(string, uint64) error { return errNoCaller }
+
+// DeleteBelow implements nats.Log, as Erase does.
+func (natsLog) DeleteBelow(uint64) error { return errNoCaller }
 
 // Reader implements nats.Log.
 func (l natsLog) Reader(from uint64) nats.Reader {
@@ -115,6 +114,39 @@ func (a natsNode) Log(stream uint64, partition uint32) (nats.Log, error) {
 		return nil, err
 	}
 	return natsLog{a.gateways, p}, nil
+}
+
+// callerLog is a partition as one client changes it.
+type callerLog struct {
+	natsLog
+	client natsCaller
+}
+
+// Log implements nats.Node.
+func (a natsCaller) Log(stream uint64, partition uint32) (nats.Log, error) {
+	log, err := a.natsNode.Log(stream, partition)
+	if err != nil {
+		return nil, err
+	}
+	return callerLog{log.(natsLog), a}, nil
+}
+
+// DeleteBelow implements nats.Log.
+func (l callerLog) DeleteBelow(offset uint64) error { return l.Erase("", offset) }
+
+// Erase implements nats.Log.
+func (l callerLog) Erase(filter string, below uint64) error {
+	ctx, cancel := context.WithTimeout(l.gateways.Ctx, base.RequestTimeout)
+	defer cancel()
+	begun, err := l.client.caller().Erase(ctx, admin.Erase{ID: rand.Text(), Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
+		Before: &wire.Start{From: wire.FromOffset, Value: below}})
+	switch {
+	case len(begun) > 0: // a node that does not answer is not the leader
+		return nil
+	case err == nil:
+		return l.p.NotLeader()
+	}
+	return err
 }
 
 // Consumer implements nats.Log.

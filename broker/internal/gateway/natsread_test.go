@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -20,7 +21,7 @@ func TestNATSReadKeepsErasures(t *testing.T) {
 	leader := LeaderOf(t, nodes, st)
 	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })]) // so that the erasure stays unfinished
 	p := leader.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	log, err := leader.Gateways.NATSNode().Log(st.ID, 0)
+	log, err := leader.Gateways.NATSNode().(interface{ As(auth.Identity) nats.Node }).As(auth.Identity{}).Log(st.ID, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ import (
 func (mg *Manager) adminConfig() admin.Config {
 	node := &adminNode{manager: mg, began: time.Now()}
 	return admin.Config{Logger: mg.Log.Named("admin"), Node: node, Settings: mg.Config().Settings, Metrics: mg.Metrics, Cluster: adminCluster{mg.placer, mg},
-		Access: &accessService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: mg.keeper,
+		Access: &accessService{manager: mg}, Callers: &adminCallers{mg}, Consumers: mg.consumers, Erasures: node,
 		ArchivedBytes: node.archivedBytes, Forecast: mg.latestForecast, Activity: mg.clusterActivity, Restore: node.restore, Log: mg.gateways.LogAPI, Confirm: mg.confirmCatalog}
 }
 
@@ -85,6 +85,16 @@ func (a *adminNode) PurgeStream(ctx context.Context, id uint64, check bool, opti
 // restore adds records from a backup to a partition.
 func (a *adminNode) restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	return a.caller(ctx).Restore(ctx, r)
+}
+
+// Erase implements admin.Erasures.
+func (a *adminNode) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+	return a.caller(ctx).Erase(ctx, e)
+}
+
+// Erasures implements admin.Erasures.
+func (a *adminNode) Erasures(ctx context.Context, st *cluster.Stream) ([]admin.Erasure, []uint32) {
+	return a.manager.engine.Erasures(ctx, st)
 }
 
 // Partitions implements admin.Node.

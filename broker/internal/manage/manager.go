@@ -20,7 +20,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/upkeep"
 	"github.com/tidewire/tidewire/broker/web"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -33,7 +32,6 @@ type Manager struct {
 	peers     *peer.Peers
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
-	keeper    *upkeep.Keeper
 	placer    *placement.Placer
 	engine    *engine.Engine
 	port      *port.Port
@@ -48,8 +46,8 @@ type Manager struct {
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, kp *upkeep.Keeper, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways) *Manager {
-	mg := &Manager{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, keeper: kp, placer: pl, engine: en, port: pt, server: srv, gateways: gw}
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, gw *gateway.Gateways) *Manager {
+	mg := &Manager{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, gateways: gw}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})

@@ -3,11 +3,13 @@ package replica
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -86,6 +88,24 @@ func (rs *Replicas) Confirm(ctx context.Context, parts []*Partition) error {
 // Confirm is Replicas.Confirm for one replica.
 func (p *Partition) Confirm(ctx context.Context) error {
 	return p.replicas.Confirm(ctx, []*Partition{p})
+}
+
+// AwaitFollowers waits until the other replicas of partitions that this node leads have applied what is committed. It gives up on those that do not
+// answer within peer.StatusTime.
+func (rs *Replicas) AwaitFollowers(ctx context.Context, parts []*Partition) {
+	request := replicasRequest{Confirm: true}
+	var servers []raft.ServerID
+	for _, p := range parts {
+		request.Groups, servers = append(request.Groups, p.Group), append(servers, rs.otherMembers(p)...)
+	}
+	slices.Sort(servers)
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	for r := range peer.AskAll[[]State](ctx, rs.peers, slices.Compact(servers), peer.AskReplicas, request) {
+		if r.Err != nil {
+			rs.Log.Debug("a replica learns of a change later", zap.Uint64("node", r.Node), zap.Error(r.Err))
+		}
+	}
 }
 
 // answerReplicas answers AskReplicas. It leaves out the groups that this node does not have.

@@ -51,18 +51,21 @@ func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer,
 		return a, nil
 	}
 	for _, p := range parts {
-		one, err := kp.EraseIn(ctx, p, r.Begin, countTime/time.Duration(len(parts)))
+		one, err := kp.eraseIn(ctx, p, r.Begin, countTime/time.Duration(len(parts)))
 		if err != nil {
 			return a, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
 		}
 		a.Led = append(a.Led, p.Number)
 		a.Erasures = append(a.Erasures, one)
 	}
+	if !r.Begin.Check {
+		kp.replicas.AwaitFollowers(ctx, parts) // they serve readers too
+	}
 	return a, nil
 }
 
-// EraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
-func (kp *Keeper) EraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
+// eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
+func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
 	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
 	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
 		return out, replica.ErrNoErasure(st)
@@ -169,13 +172,19 @@ func (kp *Keeper) everywhere(ctx context.Context, request eraseRequest) (all era
 	return all, err
 }
 
-// Erase implements admin.Erasures.
+// Erase does the work of engine.Caller.Erase.
 func (kp *Keeper) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
-	all, err := kp.everywhere(ctx, eraseRequest{Stream: e.Stream, Begin: &e})
+	request := eraseRequest{Stream: e.Stream, Begin: &e}
+	if e.Partition != nil { // if this node leads it, no other node has to answer
+		if here, err := kp.eraseHere(ctx, request); err != nil || len(here.Led) > 0 {
+			return here.Erasures, err
+		}
+	}
+	all, err := kp.everywhere(ctx, request)
 	return all.Erasures, err
 }
 
-// Erasures implements admin.Erasures.
+// Erasures returns the erasures of a stream that are not finished; see admin.Erasures.
 func (kp *Keeper) Erasures(ctx context.Context, st *cluster.Stream) (found []admin.Erasure, unknown []uint32) {
 	ctx, cancel := context.WithTimeout(ctx, 2*peer.StatusTime) // a leader waits up to StatusTime for the other replicas
 	defer cancel()
