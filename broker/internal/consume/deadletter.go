@@ -40,7 +40,7 @@ const (
 // buryLocked has a goroutine publish the dead letters of the queue, if there are any.
 func (g *group) buryLocked() {
 	if !g.burying && !g.ended && len(g.queue.Dead(1)) > 0 {
-		g.burying = g.Partition.consumers.Requests.Go(g.bury)
+		g.burying = g.attendance.consumers.Requests.Go(g.bury)
 	}
 }
 

@@ -96,8 +96,8 @@ func (g *group) closeLocked() {
 	if g.timer != nil {
 		g.timer.Stop()
 	}
-	if g.Partition.groups[g.consumer.Name] == g {
-		delete(g.Partition.groups, g.consumer.Name)
+	if g.attendance.groups[g.consumer.Name] == g {
+		delete(g.attendance.groups, g.consumer.Name)
 	}
 }
 
@@ -107,8 +107,8 @@ func (g *group) setHungry(hungry bool) {
 	}
 	g.hungry = hungry
 	if hungry {
-		g.Partition.hungry.Add(1)
+		g.attendance.hungry.Add(1)
 	} else {
-		g.Partition.hungry.Add(-1)
+		g.attendance.hungry.Add(-1)
 	}
 }

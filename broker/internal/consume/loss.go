@@ -69,7 +69,7 @@ func (g *group) retellLocked() {
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
 		m := g.listenerLocked()
 		m.Client.Warn(g.noticeLocked(m, g.consumer.Untold))
-		g.Partition.flushLocked()
+		g.attendance.flushLocked()
 	}
 }
 
@@ -101,14 +101,14 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 // notedLocked takes a member's word that its program knows of the lost records below an offset.
 func (g *group) notedLocked(m *Member, below uint64) {
 	if g.told == m {
-		g.Partition.noteToldLocked(g.consumer.ID, below)
+		g.attendance.noteToldLocked(g.consumer.ID, below)
 	}
 }
 
 // noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants. Otherwise they would count as
 // lost when retention deletes them.
 func (g *group) noteSkippedLocked() {
-	out := &g.Partition.commands
+	out := &g.attendance.commands
 	if g.queue != nil {
 		g.queue.NoteSkipped(out)
 		return

@@ -97,7 +97,7 @@ func (g *group) commitLocked(m *Member, to uint64) bool {
 	}
 	if to > g.position {
 		g.position, g.stalled = to, time.Time{}
-		g.Partition.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
+		g.attendance.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
 	}
 	return true
 }

@@ -49,7 +49,7 @@ func (g *group) pumpLocked() {
 		return
 	}
 	g.setHungry(false)
-	g.pumping = g.Partition.consumers.Requests.Go(func() { g.Partition.consumers.pump(g) })
+	g.pumping = g.attendance.consumers.Requests.Go(func() { g.attendance.consumers.pump(g) })
 }
 
 // pump gives out records of a queue, as long as workers have room.
@@ -152,8 +152,8 @@ func (g *group) wakeAfter(wait time.Duration) {
 		return
 	}
 	g.timer = time.AfterFunc(wait, func() {
-		g.Partition.mu.Lock()
-		defer g.Partition.mu.Unlock()
+		g.attendance.mu.Lock()
+		defer g.attendance.mu.Unlock()
 		g.pumpLocked()
 	})
 }
@@ -254,15 +254,15 @@ func (p *pump) offer(g *group, end uint64) {
 
 // take gives records of r to a worker, in taken. It returns nil if there are none, or if no worker has room.
 func (p *pump) take(g *group, r consumers.Range) *Member {
-	g.Partition.mu.Lock()
-	defer g.Partition.mu.Unlock()
+	g.attendance.mu.Lock()
+	defer g.attendance.mu.Unlock()
 	if g.ended {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
 		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
 		return found
-	}, &g.Partition.commands)
+	}, &g.attendance.commands)
 	var w *consumers.Worker
 	if w, p.taken = g.queue.Take(r, nowMs(), p.taken[:0]); w == nil {
 		return nil
