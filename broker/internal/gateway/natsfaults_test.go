@@ -173,18 +173,21 @@ func TestErasedRecordsAreHiddenAtOnce(t *testing.T) {
 	nodes := StartCluster(t, 3, ServeNATS)
 	st, leader := orders(t, nodes...)
 	users := CreateOn(t, leader, cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	down := slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader && n != LeaderOf(t, nodes, users) })
+	StopNode(t, nodes[down]) // it lacks the next records, so the leaders wait for it before they remove them
+	Publish(t, leader, st, Message{Subject: "orders.alice", Value: Secret}, Message{Subject: "orders.bob", Value: "stays"})
 	Publish(t, LeaderOf(t, nodes, users), users, Message{Subject: "users", Key: "alice", Value: Secret})
 	c := billing(t, leader)
-	c.NextOfBilling() // the consumer has read the other records ahead
-	down := slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader && n != LeaderOf(t, nodes, users) })
-	StopNode(t, nodes[down]) // the leaders wait for it before they remove records
-	for _, e := range []admin.Erase{{ID: "a", Stream: st.ID, Subject: "orders.1"}, {ID: "b", Stream: users.ID, Key: []byte("alice")}} {
+	for range 5 { // the consumer reads the other records ahead
+		c.NextOfBilling()
+	}
+	for _, e := range []admin.Erase{{ID: "a", Stream: st.ID, Subject: "orders.alice"}, {ID: "b", Stream: users.ID, Key: []byte("alice")}} {
 		if begun, err := Operator(leader).Erase(t.Context(), e); len(begun) != 1 {
 			t.Fatal(err)
 		}
 	}
 	for _, n := range slices.Delete(slices.Clone(nodes), down, down+1) {
-		if _, got := Connect(t, n).Fetch(wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: 1}, MaxBytes: 1 << 20}); got[0].Value != "order 2" {
+		if _, got := Connect(t, n).Fetch(wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: 5}, MaxBytes: 1 << 20}); got[0].Value != "stays" {
 			t.Errorf("a fetch gets %v", got)
 		}
 		p := ConnectLatest(t, n)
@@ -194,12 +197,12 @@ func TestErasedRecordsAreHiddenAtOnce(t *testing.T) {
 			}
 		}
 	}
-	if got := c.NextOfBilling(); got != "order 2" {
+	if got := c.NextOfBilling(); got != "stays" {
 		t.Errorf("the NATS consumer gets %q", got)
 	}
 	p := ConnectConsumer(t, leader)
 	corr := p.Consume(wire.StreamInfo{ID: st.ID}, 0, "workers", "a", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"orders.>"}})
-	if got, _ := p.Delivered(corr, 4); got[1].Value != "order 2" {
+	if got, _ := p.Delivered(corr, 6); got[5].Value != "stays" {
 		t.Errorf("a queue gets %v", got)
 	}
 }
