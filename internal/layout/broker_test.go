@@ -40,6 +40,44 @@ func TestOrderOfBroker(t *testing.T) {
 	}
 }
 
+// doors serve clients. The engine and replica.Reader decide for them, so they must not reach a log by themselves.
+var doors = []string{"internal/native", "internal/gateway", "nats", "logapi", "admin", "console", "web"}
+
+func TestDoorsReachNoLog(t *testing.T) {
+	for _, p := range list(t, "./broker/...") {
+		if !slices.ContainsFunc(doors, func(door string) bool { return within(p.ImportPath, module+"/broker/"+door) }) {
+			continue
+		}
+		for _, imported := range p.Imports {
+			if imported == module+"/raft" || imported == module+"/storage" {
+				t.Errorf("the door %s imports %s: call the engine instead", p.ImportPath, imported)
+			}
+		}
+		for _, name := range p.GoFiles {
+			_, file := parse(t, filepath.Join(p.Dir, name))
+			for n := range ast.Preorder(file) {
+				if field, ok := n.(*ast.SelectorExpr); ok && field.Sel.Name == "Raft" { // needs no import
+					t.Errorf("%s of the door %s uses the Raft group of a partition: call the engine instead", name, p.ImportPath)
+				}
+			}
+		}
+	}
+}
+
+// parse returns the bytes and the syntax of a file.
+func parse(t *testing.T, path string) ([]byte, *ast.File) {
+	t.Helper()
+	source, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), path, source, parser.SkipObjectResolution)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return source, file
+}
+
 // The limits keep each part small enough to be read as a whole.
 const (
 	mostLines  = 6000 // of a package, without its tests
@@ -53,12 +91,9 @@ func TestSizesInBroker(t *testing.T) {
 			if strings.HasSuffix(name, "_test.go") {
 				continue
 			}
-			source, err := os.ReadFile(filepath.Join(p.Dir, name))
-			if err != nil {
-				t.Fatal(err)
-			}
+			source, file := parse(t, filepath.Join(p.Dir, name))
 			lines += bytes.Count(source, []byte("\n"))
-			for typ, fields := range structsOf(t, source) {
+			for typ, fields := range structsOf(file) {
 				if fields > mostFields && p.ImportPath+"."+typ != brokerParts+"base.Config" { // its fields are promised
 					t.Errorf("%s.%s has %d fields, more than %d: is there a second concept in it?", p.ImportPath, typ, fields, mostFields)
 				}
@@ -71,12 +106,7 @@ func TestSizesInBroker(t *testing.T) {
 }
 
 // structsOf returns the number of fields of each struct type in a file.
-func structsOf(t *testing.T, source []byte) map[string]int {
-	t.Helper()
-	file, err := parser.ParseFile(token.NewFileSet(), "", source, parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
+func structsOf(file *ast.File) map[string]int {
 	found := make(map[string]int)
 	for n := range ast.Preorder(file) {
 		if spec, ok := n.(*ast.TypeSpec); ok {

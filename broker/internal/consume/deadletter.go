@@ -40,12 +40,12 @@ const (
 // buryLocked has a goroutine publish the dead letters of the queue, if there are any.
 func (g *group) buryLocked() {
 	if !g.burying && !g.ended && len(g.queue.Dead(1)) > 0 {
-		g.burying = g.attendance.consumers.Requests.Go(g.bury)
+		g.burying = g.partition.consumers.Requests.Go(g.bury)
 	}
 }
 
 func (g *group) bury() {
-	a := g.attendance
+	a := g.partition
 	for {
 		a.mu.Lock()
 		g.checkFiltersLocked() // the subject for dead letters may come from a client with other rights
@@ -91,7 +91,7 @@ func (g *group) bury() {
 
 // loseDead handles a record that was deleted or lost before it became a dead letter. It returns false if no member can be told of that.
 func (g *group) loseDead(gap replica.ReadError) (more bool) {
-	a := g.attendance
+	a := g.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(g.members) == 0 { // the next one comes to the record again

@@ -11,13 +11,13 @@ import (
 
 // group is a consumer with members in one partition. Partition.mu guards it.
 type group struct {
-	attendance *Partition
-	consumer   *consumers.Consumer
-	filters    []string // all members have joined with them
-	members    []*Member
-	told       *Member // has last been told of lost records; nil: nobody
-	ended      bool
-	timer      *time.Timer // ends a reservation, or calls pumpLocked when a queue has to do something by itself
+	partition *Partition
+	consumer  *consumers.Consumer
+	filters   []string // all members have joined with them
+	members   []*Member
+	told      *Member // has last been told of lost records; nil: nobody
+	ended     bool
+	timer     *time.Timer // ends a reservation, or calls pumpLocked when a queue has to do something by itself
 
 	// With positions:
 	owner    *Member   // reads the partition; nil: nobody
@@ -29,11 +29,11 @@ type group struct {
 	stalled  time.Time // since then, the owner has had records and finished none; zero: it makes progress
 
 	// A queue:
-	queue   *consumers.Queue
-	pumping bool // a goroutine runs pump
-	again   bool // it has to look again
-	hungry  bool // it has ended, and waits for later records
-	burying bool // a goroutine publishes dead letters
+	queue    *consumers.Queue
+	pumping  bool // a goroutine runs pump
+	again    bool // it has to look again
+	caughtUp bool // it has ended, and waits for later records
+	burying  bool // a goroutine publishes dead letters
 }
 
 // groupLocked returns the group of a consumer. It makes one if no member was connected.
@@ -44,14 +44,14 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 	if a.groups == nil {
 		a.groups = make(map[string]*group)
 	}
-	g := &group{attendance: a, consumer: c, filters: c.Config.Filters, position: c.Floor}
+	g := &group{partition: a, consumer: c, filters: c.Config.Filters, position: c.Floor}
 	a.groups[c.Name] = g
 	return g
 }
 
 // afterLocked has do called, with Partition.mu, when the state has all commands so far, unless the group has ended by then.
 func (g *group) afterLocked(do func()) {
-	a := g.attendance
+	a := g.partition
 	a.after = append(a.after, func() {
 		if !g.ended {
 			do()
@@ -92,23 +92,23 @@ func (g *group) closeUnusedLocked() {
 // closeLocked forgets the group, which has no members left.
 func (g *group) closeLocked() {
 	g.ended = true
-	g.setHungry(false)
+	g.setCaughtUp(false)
 	if g.timer != nil {
 		g.timer.Stop()
 	}
-	if g.attendance.groups[g.consumer.Name] == g {
-		delete(g.attendance.groups, g.consumer.Name)
+	if g.partition.groups[g.consumer.Name] == g {
+		delete(g.partition.groups, g.consumer.Name)
 	}
 }
 
-func (g *group) setHungry(hungry bool) {
-	if g.hungry == hungry {
+func (g *group) setCaughtUp(caughtUp bool) {
+	if g.caughtUp == caughtUp {
 		return
 	}
-	g.hungry = hungry
-	if hungry {
-		g.attendance.hungry.Add(1)
+	g.caughtUp = caughtUp
+	if caughtUp {
+		g.partition.caughtUp.Add(1)
 	} else {
-		g.attendance.hungry.Add(-1)
+		g.partition.caughtUp.Add(-1)
 	}
 }

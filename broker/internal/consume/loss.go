@@ -53,7 +53,7 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 
 // loseDeletedLocked has a queue give up the records below the start of the log. It must have a member.
 func (g *group) loseDeletedLocked() {
-	a := g.attendance
+	a := g.partition
 	deleted := consumers.Range{End: uint64(a.part.Raft.LogStart())}
 	lost, count := consumers.Sum(g.queue.Left(deleted))
 	g.queue.Pass(deleted, &a.commands)
@@ -69,7 +69,7 @@ func (g *group) retellLocked() {
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
 		m := g.listenerLocked()
 		m.Client.Warn(g.noticeLocked(m, g.consumer.Untold))
-		g.attendance.flushLocked()
+		g.partition.flushLocked()
 	}
 }
 
@@ -86,7 +86,7 @@ func (g *group) listenerLocked() *Member {
 
 // noticeLocked returns the error that tells a member of lost records. The caller sends it.
 func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
-	a := g.attendance
+	a := g.partition
 	if g.told = m; !m.Notices {
 		g.notedLocked(m, lost.End)
 	}
@@ -101,14 +101,14 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 // notedLocked takes a member's word that its program knows of the lost records below an offset.
 func (g *group) notedLocked(m *Member, below uint64) {
 	if g.told == m {
-		g.attendance.noteToldLocked(g.consumer.ID, below)
+		g.partition.noteToldLocked(g.consumer.ID, below)
 	}
 }
 
 // noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants. Otherwise they would count as
 // lost when retention deletes them.
 func (g *group) noteSkippedLocked() {
-	out := &g.attendance.commands
+	out := &g.partition.commands
 	if g.queue != nil {
 		g.queue.NoteSkipped(out)
 		return

@@ -290,10 +290,10 @@ func (a *Partition) Configure(q *wire.Consume) error {
 func (g *group) leaveLocked(m *Member, lost bool) {
 	g.members = slices.DeleteFunc(g.members, func(other *Member) bool { return other == m })
 	if g.queue != nil {
-		g.queue.Leave(&m.worker, lost, nowMs(), &g.attendance.commands)
+		g.queue.Leave(&m.worker, lost, nowMs(), &g.partition.commands)
 	}
 	g.noteSkippedLocked()
-	g.attendance.flushLocked()
+	g.partition.flushLocked()
 	if g.owner == m {
 		g.owner = nil
 	}

@@ -20,7 +20,7 @@ import (
 func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	g.awaitHolderLocked()
 	g.balanceLocked()
-	a := g.attendance
+	a := g.partition
 	if !m.Notices {
 		return false
 	}
@@ -42,7 +42,7 @@ func (g *group) grantLocked(m *Member) {
 	g.owner, g.recalled, g.granting, g.stalled = m, false, true, time.Time{}
 	g.grants++
 	grant := g.grants
-	if a := g.attendance; a.notesHolders() {
+	if a := g.partition; a.notesHolders() {
 		a.commands.Grant(g.consumer.ID, m.Name)
 	}
 	g.afterLocked(func() {
@@ -72,7 +72,7 @@ func (g *group) balanceLocked() {
 		g.grantLocked(best)
 	case g.owner != best && !g.recalled && !g.granting:
 		g.recalled = true
-		if a := g.attendance; a.notesHolders() { // a new leader must not reserve the partition for a member that has to return it
+		if a := g.partition; a.notesHolders() { // a new leader must not reserve the partition for a member that has to return it
 			a.commands.Grant(g.consumer.ID, "")
 			a.flushLocked()
 		}
@@ -97,7 +97,7 @@ func (g *group) commitLocked(m *Member, to uint64) bool {
 	}
 	if to > g.position {
 		g.position, g.stalled = to, time.Time{}
-		g.attendance.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
+		g.partition.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
 	}
 	return true
 }
@@ -129,7 +129,7 @@ func (o *owners) of(g *group) *Member {
 		names[i] = m.Name
 	}
 	slices.Sort(names)
-	a := g.attendance
+	a := g.partition
 	catalog, members, filters := a.consumers.Catalog.State(), strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")
 	o.mu.Lock()
 	defer o.mu.Unlock()

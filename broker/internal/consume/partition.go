@@ -22,8 +22,8 @@ type Partition struct {
 	consumers *Consumers
 	part      *replica.Partition
 
-	hungry atomic.Int32 // queues that wait for later records
-	waking atomic.Bool  // a goroutine is about to wake them
+	caughtUp atomic.Int32 // queues that wait for later records
+	waking   atomic.Bool  // a goroutine is about to wake them
 
 	counts counts
 	pace   pace
@@ -181,13 +181,13 @@ func (a *Partition) Command(add func(*consumers.Commands)) error {
 
 // Advanced wakes the queues that wait for later records. The goroutine of the state machine calls it after each commit.
 func (a *Partition) Advanced() {
-	if a.hungry.Load() > 0 && a.waking.CompareAndSwap(false, true) {
+	if a.caughtUp.Load() > 0 && a.waking.CompareAndSwap(false, true) {
 		a.consumers.Requests.Go(func() {
 			a.waking.Store(false)
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			for _, g := range a.groups {
-				if g.hungry {
+				if g.caughtUp {
 					g.pumpLocked()
 				}
 			}

@@ -48,8 +48,8 @@ func (g *group) pumpLocked() {
 	if g.pumping || g.ended {
 		return
 	}
-	g.setHungry(false)
-	g.pumping = g.attendance.consumers.Requests.Go(func() { g.attendance.consumers.pump(g) })
+	g.setCaughtUp(false)
+	g.pumping = g.partition.consumers.Requests.Go(func() { g.partition.consumers.pump(g) })
 }
 
 // pump gives out records of a queue, as long as workers have room.
@@ -79,7 +79,7 @@ type found struct{ offset, key uint64 }
 
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
-	a := g.attendance
+	a := g.partition
 	p.reader = a.part.Reader(0)
 	defer func() { p.reader.Close(); p.reader = nil }()
 	for range pumpRounds {
@@ -114,7 +114,7 @@ var errNothing = errors.New("there are no records below the high watermark")
 
 // nextLocked returns where to read next. If there is nothing to give out, it notes what will wake the queue, and ends the pump.
 func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
-	a := g.attendance
+	a := g.partition
 	for g.checkFiltersLocked(); !g.ended; {
 		g.again = false
 		now := nowMs()
@@ -130,10 +130,10 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			p.filters = g.filters
 			return from, true
 		}
-		// advanced looks at hungry after the high watermark has risen, so the watermark is read again after hungry is set.
-		g.setHungry(ok)
+		// Advanced looks at caughtUp after the high watermark has risen, so the watermark is read again after caughtUp is set.
+		g.setCaughtUp(ok)
 		if ok && from < a.part.High() || g.again {
-			g.setHungry(false)
+			g.setCaughtUp(false)
 			continue
 		}
 		if wake := g.queue.Wake(); wake != 0 {
@@ -152,8 +152,8 @@ func (g *group) wakeAfter(wait time.Duration) {
 		return
 	}
 	g.timer = time.AfterFunc(wait, func() {
-		g.attendance.mu.Lock()
-		defer g.attendance.mu.Unlock()
+		g.partition.mu.Lock()
+		defer g.partition.mu.Unlock()
 		g.pumpLocked()
 	})
 }
@@ -203,7 +203,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
 
 // giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream has not kept them.
 func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
-	a := g.attendance
+	a := g.partition
 	p.offer(g, end)
 	header := wire.RecordsHeader{Stream: a.part.Stream().ID, Partition: a.part.Number,
 		LogStart: a.part.Start(), HighWatermark: a.part.High()}
@@ -236,7 +236,7 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 
 // offer tells the queue of the records that look has found.
 func (p *pump) offer(g *group, end uint64) {
-	a := g.attendance
+	a := g.partition
 	now := nowMs()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -254,15 +254,15 @@ func (p *pump) offer(g *group, end uint64) {
 
 // take gives records of r to a worker, in taken. It returns nil if there are none, or if no worker has room.
 func (p *pump) take(g *group, r consumers.Range) *Member {
-	g.attendance.mu.Lock()
-	defer g.attendance.mu.Unlock()
+	g.partition.mu.Lock()
+	defer g.partition.mu.Unlock()
 	if g.ended {
 		return nil
 	}
 	g.queue.Exist(r, func(offset uint64) bool {
 		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
 		return found
-	}, &g.attendance.commands)
+	}, &g.partition.commands)
 	var w *consumers.Worker
 	if w, p.taken = g.queue.Take(r, nowMs(), p.taken[:0]); w == nil {
 		return nil
@@ -296,7 +296,7 @@ func (m *Member) pauseLocked() {
 
 // unreadable handles an error of reading. It returns whether the pump goes on. Otherwise the queue tries again later.
 func (g *group) unreadable(err error) (more bool) {
-	a := g.attendance
+	a := g.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if g.ended || len(g.members) == 0 { // the next member learns of the error
@@ -324,7 +324,7 @@ func (g *group) unreadable(err error) (more bool) {
 
 // passLocked has a queue give up records that are deleted or lost, and tells a member. The queue must have one.
 func (g *group) passLocked(gap replica.ReadError) {
-	a := g.attendance
+	a := g.partition
 	if gap.Why == replica.Deleted {
 		g.loseDeletedLocked()
 		return

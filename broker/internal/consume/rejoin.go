@@ -36,7 +36,7 @@ func holdersOf(state *consumers.State) earlierHolders {
 
 // awaitHolderLocked reserves the partition for its earlier holder, if the first member has just joined a new leader.
 func (g *group) awaitHolderLocked() {
-	earlier := &g.attendance.earlier
+	earlier := &g.partition.earlier
 	name := earlier.names[g.consumer.ID]
 	delete(earlier.names, g.consumer.ID)
 	if name == "" || time.Since(earlier.since) > rejoinWithin {
@@ -44,8 +44,8 @@ func (g *group) awaitHolderLocked() {
 	}
 	g.reserved = name
 	g.timer = time.AfterFunc(rejoinTime, func() {
-		g.attendance.mu.Lock()
-		defer g.attendance.mu.Unlock()
+		g.partition.mu.Lock()
+		defer g.partition.mu.Unlock()
 		g.reserved = ""
 		g.balanceLocked()
 	})
@@ -54,7 +54,7 @@ func (g *group) awaitHolderLocked() {
 // nextOwnerLocked returns the member that should have the partition; nil if it is reserved for one that has not joined.
 func (g *group) nextOwnerLocked() *Member {
 	if g.reserved == "" {
-		return g.attendance.consumers.owners.of(g)
+		return g.partition.consumers.owners.of(g)
 	}
 	if i := slices.IndexFunc(g.members, func(m *Member) bool { return m.Name == g.reserved }); i >= 0 {
 		return g.members[i]

@@ -107,7 +107,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	if q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset {
 		s.finish(corr)
 		return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: p.High(),
-			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.Raft.HighWatermark())}
+			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.High())}
 	}
 	f.cursor.feed()
 	return nil
