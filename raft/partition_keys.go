@@ -33,6 +33,8 @@ type Keys struct {
 	// perhaps later ones.
 	Stored Newest
 	Known  storage.Offset
+	// Lost is set if a newer record than Stored may be lost below Known. It refuses the batch, unless the key has a record from Known on.
+	Lost error
 }
 
 // recentKeys has the newest record of each key that this leader has accepted in its term. The caller's directory of keys only has records
@@ -117,6 +119,9 @@ func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *
 	newest := keys.Stored
 	if recent := p.keys.find(keys.Records[0].Hash); recent.End > newest.End {
 		newest = recent
+	}
+	if keys.Lost != nil && newest.End <= keys.Known {
+		return false, keys.Lost
 	}
 	if newest.End <= p.LogStart() {
 		newest = Newest{} // retention has removed it

@@ -3,7 +3,9 @@ package latest
 import (
 	"crypto/sha256"
 	"slices"
+	"sort"
 	"sync"
+	"sync/atomic"
 
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
@@ -59,6 +61,8 @@ func (p place) deletion() bool         { return p&1 != 0 }
 type directory struct {
 	keep int // records of each key
 
+	unread atomic.Pointer[[]*storage.CorruptError] // damaged records whose keys it lacks; ascending
+
 	mu     sync.RWMutex
 	newest map[digest]place
 	start  storage.Offset     // trim has removed what is below it
@@ -67,6 +71,12 @@ type directory struct {
 
 func newDirectory(keep int) *directory {
 	return &directory{keep: keep, newest: make(map[digest]place), older: make(map[digest][]place)}
+}
+
+func (d *directory) kept() int {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.keep
 }
 
 // setKeep changes how many records of each key the directory has.
@@ -95,6 +105,21 @@ func (d *directory) add(key digest, p place) {
 		d.older[key] = append(all, before)
 	}
 	d.newest[key] = p
+}
+
+// pass notes damaged records, in the place of add.
+func (d *directory) pass(damage *storage.CorruptError) {
+	all := append(d.unreadFrom(0), damage)
+	d.unread.Store(&all)
+}
+
+// unreadFrom returns the damage that pass has noted, as far as it has records from an offset on. It never waits.
+func (d *directory) unreadFrom(o storage.Offset) []*storage.CorruptError {
+	all := d.unread.Load()
+	if all == nil {
+		return nil
+	}
+	return (*all)[sort.Search(len(*all), func(i int) bool { return (*all)[i].End > o }):]
 }
 
 // get returns the places of a key's records, the newest first.

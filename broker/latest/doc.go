@@ -14,6 +14,11 @@
 // restart, the newest of them would be the value of the key again. So Pass removes a deletion only if no earlier segment has records that
 // are still to be removed.
 //
+// # Damage
+//
+// The directory passes over damaged records that have no hints, and remembers where they are. They may be of any key. So Get fails for a key
+// without a later record, until they are repaired or below the log start. List and the older records of a key wait only for a repair.
+//
 // # Hints
 //
 // After it has written a segment, Pass stores the keys and offsets of the segment's records beside it (storage.Log.SaveHints). After a

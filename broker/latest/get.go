@@ -14,6 +14,8 @@ import (
 
 // Get returns up to n of the newest committed records of a key, each in a run of its own, in the order of their offsets. The last one may be
 // a deletion. If key is empty, it looks for records without a key on subject. It may read the disk.
+//
+// Errors: *storage.CorruptError, also if the result may lack a damaged record whose key is not known; others of the disk.
 func (k *Keeper) Get(key []byte, subject string, n int) ([]*wire.Run, error) {
 	runs, _, err := k.GetPage(key, subject, n, 0, math.MaxInt)
 	return runs, err
@@ -27,6 +29,9 @@ func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset
 		return nil, 0, err
 	}
 	places, now := dir.get(digestOf(key, []byte(subject))), k.cfg.Now()
+	if err := k.doubt(dir, places, n); err != nil {
+		return nil, 0, err
+	}
 	var oldest storage.Offset
 	for i, p := range places[:min(n, len(places))] {
 		if below > 0 && p.offset() >= below {
@@ -55,6 +60,40 @@ func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset
 	return runs, next, nil
 }
 
+// doubt returns damage that may hide one of the n newest records of a key with these places. Lost records count only if they may hide the newest one.
+func (k *Keeper) doubt(dir *directory, places []place, n int) error {
+	if damage := k.hiding(dir, oldestOf(places, 1)); damage != nil {
+		return damage
+	}
+	return k.repairable(dir, oldestOf(places, min(n, dir.kept())))
+}
+
+// oldestOf returns the offset of the oldest of the first n places; 0 if there are fewer.
+func oldestOf(places []place, n int) storage.Offset {
+	if n < 1 || len(places) < n {
+		return 0
+	}
+	return places[n-1].offset()
+}
+
+// hiding returns the last damage from an offset on whose keys are not known, or nil. It never waits.
+func (k *Keeper) hiding(dir *directory, from storage.Offset) *storage.CorruptError {
+	if all := dir.unreadFrom(from); len(all) > 0 && all[len(all)-1].End > k.part.LogStart() {
+		return all[len(all)-1]
+	}
+	return nil
+}
+
+// repairable returns the first damage from an offset on whose keys are not known here, but may be at another replica.
+func (k *Keeper) repairable(dir *directory, from storage.Offset) error {
+	for _, damage := range dir.unreadFrom(max(from, k.part.LogStart())) {
+		if !k.cfg.Lost(damage) {
+			return damage
+		}
+	}
+	return nil
+}
+
 // Size returns how many bytes runs take in a frame, at most.
 func Size(runs ...*wire.Run) (bytes int) {
 	for _, run := range runs {
@@ -75,7 +114,7 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 		return nil, false
 	}
 	places, ok := dir.tryGet(digestOf(key, []byte(subject)))
-	if !ok {
+	if !ok || k.hiding(dir, oldestOf(places, n)) != nil {
 		return nil, false
 	}
 	now := k.cfg.Now()
@@ -91,17 +130,23 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 }
 
 // Newest returns the newest committed record of a key. It takes all records below known into account. It never waits and reads no disk, so an
-// event loop may call it. ok is false if the caller must call Advance first, or try again.
+// event loop may call it. ok is false if the caller must call Advance first, or try again, or if Find returns damage.
 func (k *Keeper) Newest(key, subject []byte) (newest raft.Newest, known storage.Offset, ok bool) {
+	newest, known, damage, ok := k.Find(key, subject)
+	return newest, known, ok && damage == nil
+}
+
+// Find does the same as Newest. If a newer record of the key may be among damaged ones, it returns these too.
+func (k *Keeper) Find(key, subject []byte) (newest raft.Newest, known storage.Offset, damage *storage.CorruptError, ok bool) {
 	now := k.current.Load()
 	if now == nil || now.restored != k.part.Restored() {
-		return newest, 0, false
+		return newest, 0, nil, false
 	}
 	p, found, ok := now.dir.tryNewest(digestOf(key, subject))
 	if found {
 		newest = raft.Newest{End: p.offset() + 1, Deleted: p.deletion()}
 	}
-	return newest, now.at, ok
+	return newest, now.at, k.hiding(now.dir, newest.End), ok
 }
 
 // fetch reads the record of a key at an offset. It returns nil if the record is gone.

@@ -33,6 +33,8 @@ type Config struct {
 	// Damaged is called with damage that a Pass has met. It returns whether that may soon be repaired. Then the entries stay as they are. It
 	// must not call the Keeper. Default: none.
 	Damaged func(*storage.CorruptError) (wait bool)
+	// Lost reports whether no replica has any of some damaged records. It may block. Default: none has.
+	Lost func(*storage.CorruptError) bool
 }
 
 // MaxKeep is the largest number of records of a key that a Keeper keeps.
@@ -50,6 +52,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Damaged == nil {
 		c.Damaged = func(*storage.CorruptError) bool { return false }
+	}
+	if c.Lost == nil {
+		c.Lost = func(*storage.CorruptError) bool { return true }
 	}
 	return c
 }
@@ -98,10 +103,15 @@ func (k *Keeper) Refresh(change func() bool) {
 	k.passing.Lock()
 	defer k.passing.Unlock()
 	if change() {
-		k.mu.Lock()
-		k.started = false
-		k.mu.Unlock()
+		k.reset()
 	}
+}
+
+// reset has the directory made anew.
+func (k *Keeper) reset() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.started = false
 }
 
 // Keep changes how many records of each key stay. It calls number while it holds the Keeper's lock, so that the last of several calls sees
@@ -194,7 +204,7 @@ func (k *Keeper) read(end storage.Offset, count *uint64) error {
 	for k.at < end {
 		entries, err := r.Next(end, advanceBytes)
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > k.at {
-			// The newest record of a key may be lost here. Then an older one stays.
+			k.dir.pass(damage)
 			k.at = min(damage.End, end)
 			r.Seek(k.at)
 			continue

@@ -36,6 +36,9 @@ type lister struct {
 func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next, high storage.Offset, err error) {
 	high = k.part.HighWatermark() // first, so the directory has all records below it
 	dir, err := k.advance()
+	if err == nil {
+		err = k.repairable(dir, from) // records before the damage may have been replaced there
+	}
 	if err != nil {
 		return nil, from, high, err
 	}

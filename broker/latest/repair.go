@@ -46,6 +46,9 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 			return 0, 0, err
 		}
 		delete(k.damaged, p.ID)
+		if unread := dir.unreadFrom(p.Base); len(unread) > 0 && unread[0].Start < p.End {
+			k.reset()
+		}
 		return p.Base, p.End, nil
 	}
 	return 0, 0, fmt.Errorf("%w: no rewritten segment has offset %d", storage.ErrNotFound, at)

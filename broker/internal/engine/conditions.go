@@ -18,6 +18,9 @@ const farBehind = 1 << 13
 // learnTime is how long a client waits before it repeats a condition on a key that the node has to look up.
 const learnTime = 5 * time.Millisecond
 
+// damageTime is how long it waits if records of the key may be damaged.
+const damageTime = 100 * time.Millisecond
+
 // keysOf returns what conditions on keys need to know of a batch; nil if nobody uses them in this partition. raw has the records of b. The
 // result is valid until the next call.
 func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Conditions) (*raft.Keys, error) {
@@ -40,10 +43,15 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 		if !conditional {
 			continue
 		}
-		var known bool
-		if w.keys.Stored, w.keys.Known, known = p.part.Latest.Newest(rec.Key, subject); !known {
+		stored, upTo, damage, known := p.part.Latest.Find(rec.Key, subject)
+		if w.keys.Stored, w.keys.Known = stored, upTo; !known {
 			p.engine.replicas.LearnKeys(p.part)
 			return nil, &raft.UndecidedError{RetryAfter: learnTime}
+		}
+		if damage != nil {
+			if w.keys.Lost = p.part.CheckKey(rec.Key, string(subject), damage); w.keys.Lost == nil {
+				return nil, &raft.UndecidedError{RetryAfter: damageTime}
+			}
 		}
 		if p.part.Raft.HighWatermark() > w.keys.Known+farBehind {
 			p.engine.replicas.LearnKeys(p.part)

@@ -23,7 +23,7 @@ const (
 	AskTransfer  Question = 4  // a group and its next leader; nothing
 	AskClock     Question = 5  // nothing; the node's clock, Unix ms
 	AskUpdate    Question = 6  // a stream's id; nothing, when the node serves the stream as it is at present
-	AskReadable  Question = 7  // a group and an offset; whether the replica can read these records
+	AskReadable  Question = 7  // a group and a range of offsets; the first one that the replica can read
 	AskPublish   Question = 8  // a batch; nothing, when it is stored
 	AskConsumers Question = 9  // a name, or a change; the consumers in the partitions that the node leads
 	AskErase     Question = 15 // a stream, and an erasure to begin; the erasures in the partitions that the node leads

@@ -8,8 +8,11 @@ import (
 )
 
 func (rs *Replicas) AnswerReadable(ctx context.Context, r readableRequest) (bool, error) {
-	return rs.answerReadable(ctx, r)
+	reply, err := rs.answerReadable(ctx, r)
+	return reply == true, err
 }
+
+var FirstReadable = firstReadable
 
 const ExpiryInterval = expiryInterval
 

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"encoding/json"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,21 +14,31 @@ import (
 // goodCopyTime bounds the question to the other replicas. The client waits for it.
 const goodCopyTime = 2 * time.Second
 
-// hasGoodCopy reports whether another replica can read records that are damaged here. It also does if a replica does not answer: the records are lost
-// only if no replica has them. It may block.
-func (p *Partition) hasGoodCopy(damage *storage.CorruptError) bool {
+// goodCopyFrom returns the first offset of [start, end) that another replica can read, or end. A replica that does not answer counts as one that can: the
+// records are lost only if no replica has them. It may block.
+func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	if !p.Replicated() {
-		return false
+		return end
 	}
 	rs := p.replicas
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime)
 	defer cancel()
-	for r := range peer.AskAll[bool](ctx, rs.peers, rs.otherMembers(p), peer.AskReadable, readableRequest{p.Group, damage.Start}) {
-		if r.Err != nil || r.Reply {
-			return true
+	request := readableRequest{p.Group, storage.Offset(start), storage.Offset(end)}
+	for r := range peer.AskAll[json.RawMessage](ctx, rs.peers, rs.otherMembers(p), peer.AskReadable, request) {
+		if end = min(end, firstReadable(r.Reply, start)); end == start {
+			break
 		}
 	}
-	return false
+	return end
+}
+
+// firstReadable returns the offset below which a replica cannot read the records from start on, by its reply to AskReadable.
+func firstReadable(reply []byte, start uint64) (first uint64) {
+	if string(reply) == "false" { // an older version has looked only at start
+		return start + 1
+	}
+	_ = json.Unmarshal(reply, &first) // it stays 0 for true, and without a reply
+	return max(first, start)
 }
 
 // YieldIfDamaged has another replica lead the partition if err has the reason Damaged. It is for readers that only the leader serves. It does not wait.
@@ -50,22 +61,42 @@ func (p *Partition) YieldIfDamaged(err error) {
 	}
 }
 
-// readableRequest asks whether a replica can read its records at an offset.
+// readableRequest asks for the first offset of [Offset, End) that a replica can read; End if there is none. Older versions know no End. They ask and
+// answer whether the replica can read at Offset.
 type readableRequest struct {
 	Group  uint64         `json:"group"`
 	Offset storage.Offset `json:"offset"`
+	End    storage.Offset `json:"end"`
 }
 
 // answerReadable answers AskReadable.
-func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (bool, error) {
-	p := rs.Partitions.Group(r.Group)
-	if p == nil {
-		return false, nil
+func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (any, error) {
+	first := max(r.End, r.Offset+1)
+	if p := rs.Partitions.Group(r.Group); p != nil {
+		first = p.readableFrom(r.Offset, first)
 	}
-	from := max(r.Offset, p.Raft.LogStart())
+	if r.End == 0 {
+		return first == r.Offset, nil
+	}
+	return first, nil
+}
+
+// readableFrom returns the first offset of [from, end) at which this replica can read, or end.
+func (p *Partition) readableFrom(from, end storage.Offset) storage.Offset {
 	reader := p.Raft.Reader(from)
 	defer reader.Close()
-	_, err := reader.Next(p.Raft.HighWatermark(), 1)
-	p.NoteDamage(err)
-	return err == nil && reader.Position() > from, nil
+	for from < end {
+		at := max(from, p.Raft.LogStart())
+		reader.Seek(at)
+		_, err := reader.Next(p.Raft.HighWatermark(), 1)
+		if err == nil && reader.Position() > at {
+			return from
+		}
+		damage := p.NoteDamage(err)
+		if damage == nil || damage.End <= at {
+			break
+		}
+		from = damage.End
+	}
+	return end
 }

@@ -13,13 +13,33 @@ import (
 )
 
 // LearnKeys has a goroutine bring the directory of keys up to date, unless one does that already.
-func (rs *Replicas) LearnKeys(p *Partition) {
+func (rs *Replicas) LearnKeys(p *Partition) { rs.learn(p, p.Latest.Advance) }
+
+// CheckKey is for a condition on a key whose newest record may be in damage (latest.Keeper.Find). If that is known to be lost, it returns the error.
+// Otherwise it has a goroutine find out, which lets a replica with a good copy lead. It does not block.
+func (p *Partition) CheckKey(key []byte, subject string, damage *storage.CorruptError) (lost error) {
+	if known := p.lostKeys.Load(); known != nil && known.End == uint64(damage.End) {
+		return known
+	}
+	key = slices.Clone(key)
+	p.replicas.learn(p, func() error {
+		_, _, err := p.History(key, subject, 1, 0, 1)
+		p.YieldIfDamaged(err)
+		if gap := Unread(err); gap.Why == Lost {
+			p.lostKeys.Store(&gap)
+		}
+		return err
+	})
+	return nil
+}
+
+func (rs *Replicas) learn(p *Partition, read func() error) {
 	if !p.learning.CompareAndSwap(false, true) {
 		return
 	}
 	taken := rs.Requests.Go(func() {
 		defer p.learning.Store(false)
-		if err := rs.Guarded(p.Latest.Advance); err != nil && !errors.Is(err, storage.ErrClosed) {
+		if err := rs.Guarded(read); err != nil && !errors.Is(err, storage.ErrClosed) {
 			rs.Log.Warn("the keys of a partition cannot be read", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		}
 	})
@@ -43,7 +63,7 @@ func (p *Partition) History(key []byte, subject string, count int, below uint64,
 			runs = append(runs, &run)
 		}
 	}
-	return runs, uint64(older), p.ReadError(p.Start(), err)
+	return runs, uint64(older), p.keysError(p.Start(), err)
 }
 
 // CachedHistory is latest.Keeper.GetCached. An event loop may call it.
@@ -61,5 +81,18 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 	for i := 0; i < len(runs) && err == nil; i++ {
 		err = v.unerase(&runs[i])
 	}
-	return slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 }), uint64(end), uint64(top), p.ReadError(from, err)
+	return slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 }), uint64(end), uint64(top), p.keysError(from, err)
+}
+
+// keysError is ReadError for a reader of keys, which may need any of the damaged records. They count as lost only if all of them are.
+func (p *Partition) keysError(at uint64, err error) error {
+	damage, ok := errors.AsType[*storage.CorruptError](err)
+	for {
+		told := p.ReadError(at, err)
+		gap := Unread(told)
+		if !ok || gap.Why != Lost || gap.End >= uint64(damage.End) {
+			return told
+		}
+		at = gap.End
+	}
 }

@@ -280,7 +280,7 @@ const latestMemory = 32 << 20
 
 // newKeeper returns the directory of keys of a partition whose stream keeps only the newest records of each key.
 func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper, error) {
-	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.expiryTime, Pause: rs.HalfTime(),
+	return latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.ExpiryTime, Pause: rs.HalfTime(),
 		Fetch: func(from, to storage.Offset) ([]storage.Entry, error) {
 			ctx, cancel := context.WithTimeout(rs.Ctx, fetchRecordsTime)
 			defer cancel()
@@ -290,6 +290,7 @@ func (rs *Replicas) newKeeper(p *Partition, st *cluster.Stream) (*latest.Keeper,
 			rs.FoundDamage(p, c)
 			return p.Replicated() && p.Damage.repairable()
 		},
+		Lost: func(c *storage.CorruptError) bool { return Unread(p.keysError(p.Start(), c)).Why == Lost },
 	})
 }
 

@@ -33,8 +33,9 @@ type Partition struct {
 	Erasures  Erasures
 	Tier      *tier.Partition // its records in the object store
 
-	Latest   *latest.Keeper // nil if the stream keeps all records of each key
-	learning atomic.Bool    // a goroutine runs latest.Advance for conditions on keys
+	Latest   *latest.Keeper            // nil if the stream keeps all records of each key
+	lostKeys atomic.Pointer[ReadError] // what CheckKey last found lost
+	learning atomic.Bool               // a goroutine runs latest.Advance for conditions on keys
 
 	Lead     Leadership
 	Changing atomic.Bool   // a goroutine changes the members of the group

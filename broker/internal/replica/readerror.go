@@ -67,8 +67,11 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		return &ReadError{InStore, at, at, told(wire.CodeDataLoss, uint64(object.Chunk.End), "%v", object)}
 	case damage != nil:
 		start, end := uint64(damage.Start), uint64(damage.End)
-		if !p.hasGoodCopy(damage) {
-			return &ReadError{Lost, start, end, told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on disk and no good copy exists", start, end-1)}
+		if at < end {
+			start = max(start, at)
+		}
+		if good := p.goodCopyFrom(start, end); good > start || !p.Replicated() {
+			return &ReadError{Lost, start, good, told(wire.CodeDataLoss, good, "offsets %d to %d are damaged on disk and no good copy exists", start, good-1)}
 		}
 		we := told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on this node: read them from another replica", start, end-1)
 		we.Bits = wire.ErrorRetriable

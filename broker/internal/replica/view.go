@@ -24,15 +24,15 @@ type view struct {
 
 // viewFrom returns the present view of the records from an offset on.
 func (p *Partition) viewFrom(offset uint64) view {
-	v := view{now: p.expiryTime(), deleting: p.Latest != nil}
+	v := view{now: p.ExpiryTime(), deleting: p.Latest != nil}
 	if offset < p.Erasures.end.Load() {
 		v.erased = erase.NewMatcher(p.Erasures.All())
 	}
 	return v
 }
 
-// expiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if no record of the partition can expire.
-func (p *Partition) expiryTime() int64 {
+// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if no record of the partition can expire.
+func (p *Partition) ExpiryTime() int64 {
 	if !p.Erasures.Expire.Load() {
 		return 0
 	}

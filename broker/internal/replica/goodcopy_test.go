@@ -1,0 +1,41 @@
+package replica_test
+
+import (
+	"testing"
+
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// Of a damaged range, only the records that no replica can read are lost.
+func TestPartOfDamageIsLost(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, readsDisk)
+	st, leader := sealed(t, nodes, cluster.StreamSpec{Name: "orders"}, Values("orders", 6, "order %d")...)
+	p := ReplicaOn(t, leader, st)
+	for _, n := range nodes {
+		FillDisk(t, n) // so it cannot repair
+		for _, value := range []string{"order 1", "order 2", "order 4"} {
+			Harm(t, n, ReplicaOn(t, n, st), value)
+		}
+	}
+	Harm(t, leader, p, "order 3")
+	for _, want := range []replica.ReadError{{Why: replica.Lost, Start: 1, End: 3}, {Why: replica.Damaged, Start: 3, End: 5}, {Why: replica.Lost, Start: 4, End: 5}} {
+		r := p.Reader(want.Start)
+		_, err := r.Next(p.High(), 1)
+		r.Close()
+		if got := replica.Unread(err); got.Why != want.Why || got.Start != want.Start || got.End != want.End {
+			t.Errorf("at offset %d: %v", want.Start, err)
+		}
+	}
+}
+
+// The "no" of an older version counts only for the first offset. Without a reply, no record is lost.
+func TestFirstReadable(t *testing.T) {
+	for reply, want := range map[string]uint64{"true": 5, "false": 6, "": 5, "5": 5, "9": 9} {
+		if got := replica.FirstReadable([]byte(reply), 5); got != want {
+			t.Errorf("%q: %d, want %d", reply, got, want)
+		}
+	}
+}
