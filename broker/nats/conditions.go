@@ -12,14 +12,19 @@ import (
 )
 
 // lastOf returns the sequence of the last message with a subject that clients can see, and the end of the log. It is 0 if there is none,
-// or if the last one is a deletion.
-func (s *stream) lastOf(subject string) (last, end uint64, err error) {
+// or if the last one is a deletion. With needed, it is an error if a later one may be lost.
+func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
+	var lost index.Loss
 	err = s.look(func(x *index.Index) {
 		end = x.Next
 		if id := x.ByName[subject]; id != 0 {
 			last = sequence(x.Names[id].Last)
 		}
+		lost = x.LostIn(last, end)
 	})
+	if err == nil && needed {
+		err = amongLost(lost)
+	}
 	if err == nil && last > 0 && s.deleting.Load() {
 		_, err = s.log.At(last-1, func(r *Record) {
 			if protocol.Deletes(r.Record) {
@@ -36,7 +41,7 @@ func (s *stream) lastOf(subject string) (last, end uint64, err error) {
 // publishIfNewest publishes under the condition that the last message of the subject has a sequence; 0: there is none. The stream keeps the newest
 // messages of each subject, so the partition compares, with the messages in flight. But it also counts messages that have expired or were purged.
 func (p *publication) publishIfNewest(s *stream, want uint64) {
-	has, end, err := s.lastOf(p.Subject)
+	has, end, err := s.lastOf(p.Subject, true)
 	switch {
 	case err != nil:
 		p.answer(client.Ack{}, err)
@@ -99,7 +104,7 @@ func (p *publication) publishChecked(s *stream, e jsapi.Expectations) {
 
 // check returns the end of the log, and an *apiError if an expectation does not hold there.
 func (p *publication) check(s *stream, e jsapi.Expectations) (end uint64, err error) {
-	last, end, err := s.lastOf(p.Subject)
+	last, end, err := s.lastOf(p.Subject, e.SubjectLast != nil)
 	switch {
 	case err != nil:
 		return 0, err

@@ -402,7 +402,8 @@ func (k *consumer) single(offset uint64) (r *record, err error) {
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
 // gone.
 func (k *consumer) read(offset uint64) (*record, error) {
-	if erasing, ok := k.stream.log.(ErasingLog); ok {
+	erasing, erases := k.stream.log.(ErasingLog)
+	if erases {
 		if now := erasing.Erasures(); now != k.erasures { // what was read ahead may be erased
 			k.erasures, k.ahead = now, nil
 		}
@@ -424,6 +425,9 @@ func (k *consumer) read(offset uint64) (*record, error) {
 	}
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
+	if erases && r.ttl > 0 && r.time.UnixMilli()+r.ttl <= erasing.ExpiryTime() { // the log says what is left of it
+		return k.single(offset)
+	}
 	return r, nil
 }
 

@@ -2,6 +2,7 @@ package nats
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -28,10 +29,11 @@ type record struct {
 	data    []byte
 	offset  uint64
 	time    time.Time
+	ttl     int64 // ms; 0: it does not expire
 }
 
 func copyOf(r *Record) *record {
-	return &record{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, timeOf(r.Stored)}
+	return &record{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, timeOf(r.Stored), r.TTL()}
 }
 
 // find returns the message that a request names, or nil.
@@ -60,7 +62,7 @@ func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
 	}
 }
 
-// locate returns the offset of the message that a request names. If it finds none, and the message may be among lost ones, that is an error.
+// locate returns the offset of the message that a request names. If the message may be among lost ones, that is an error.
 func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err error) {
 	var lost index.Loss
 	err = s.look(func(x *index.Index) {
@@ -77,13 +79,23 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 		case r.Seq > 0:
 			offset, exists, to = from, x.At(from) != 0, r.Seq
 		}
-		lost = x.LostIn(from, to)
+		switch {
+		case !exists:
+			lost = x.LostIn(from, to)
+		case r.Last != "":
+			lost = x.LostIn(offset, to)
+		}
 	})
-	if err == nil && !exists && lost.Count > 0 {
-		err = &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are damaged on disk, and no good copy exists",
-			sequence(lost.Start), sequence(lost.End-1))}
+	return offset, exists, cmp.Or(err, amongLost(lost))
+}
+
+// amongLost returns the error for a message that may be among lost ones; nil if none are lost.
+func amongLost(lost index.Loss) error {
+	if lost.Count == 0 {
+		return nil
 	}
-	return offset, exists, err
+	return &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are damaged on disk, and no good copy exists",
+		sequence(lost.Start), sequence(lost.End-1))}
 }
 
 // get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it

@@ -52,10 +52,12 @@ type Log interface {
 	Erase(filter string, below uint64) error
 }
 
-// ErasingLog is a Log whose records others may erase.
+// ErasingLog is a Log whose records others may erase, and whose records may expire.
 type ErasingLog interface {
 	// Erasures returns a number that rises when an erasure begins.
 	Erasures() uint64
+	// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if none can expire.
+	ExpiryTime() int64
 }
 
 // Reader reads the committed records of a Log, in order. It is not safe for concurrent use.

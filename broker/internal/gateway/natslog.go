@@ -64,6 +64,9 @@ func (l natsLog) readError(err error) error {
 // Erasures implements nats.ErasingLog.
 func (l natsLog) Erasures() uint64 { return l.p.Erasures.Changes() }
 
+// ExpiryTime implements nats.ErasingLog.
+func (l natsLog) ExpiryTime() int64 { return l.p.ExpiryTime() }
+
 // Erase implements nats.Log. Only the logs of natsCaller erase records.
 func (natsLog) Erase(string, uint64) error { return errNoCaller }
 
