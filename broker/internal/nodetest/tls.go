@@ -23,15 +23,15 @@ import (
 )
 
 // StartSecureCluster runs several nodes with certificates.
-func StartSecureCluster(t *testing.T, ca *TestCA, count int) (nodes []*node.Node) {
+func StartSecureCluster(t *testing.T, ca *TestCA, count int, change ...func(*base.Config)) (nodes []*node.Node) {
 	t.Helper()
 	for i := range count {
 		certs := ca.Node(fmt.Sprint("n", i+1))
-		nodes = append(nodes, StartNode(t, t.TempDir(), func(c *base.Config) {
+		nodes = append(nodes, StartNode(t, t.TempDir(), append([]func(*base.Config){func(c *base.Config) {
 			if c.Certs = certs; i > 0 {
 				c.Join = nodes[0].Addr().String()
 			}
-		}))
+		}}, change...)...))
 	}
 	for _, n := range nodes {
 		Eventually(t, "all nodes vote for the catalog", func() bool {

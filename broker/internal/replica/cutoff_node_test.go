@@ -283,24 +283,13 @@ func TestBridgeLeads(t *testing.T) {
 	Eventually(t, "the first leader is back", ReplicaOn(t, leader, st).Raft.IsLeader)
 }
 
-// fillDisk has a node keep more space free than its disk has.
-func fillDisk(t *testing.T, n *node.Node) {
-	t.Helper()
-	cfg := *n.Config()
-	cfg.MinFree = 1 << 60
-	if _, _, err := n.Reconfigure(cfg); err != nil {
-		t.Fatal(err)
-	}
-	Eventually(t, "the disk is full", n.Disk.Space.Full.Load)
-}
-
 // A follower whose disk is full gets no records, so it sends its readers to other nodes.
 func TestFullFollowerSendsReadersAway(t *testing.T) {
 	t.Parallel()
 	_, st, leader, followers := startSwitched(t)
 	p := Connect(t, followers[0])
 	p.Subscribe(wire.Subscribe{Filter: "s", Start: wire.Start{From: wire.FromOffset, Value: 1}})
-	fillDisk(t, followers[0])
+	FillDisk(t, followers[0])
 	Publish(t, leader, st, Message{Subject: "s", Key: "", Value: "after"})
 	p.RecvError(wire.CodeNotLeader)
 }
@@ -314,7 +303,7 @@ func TestLeaderStopsWhileFollowerIsFull(t *testing.T) {
 	followers := slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
 	Publish(t, leader, st, Message{Subject: "s", Key: "", Value: "committed"})
 	StopNode(t, followers[0])
-	fillDisk(t, followers[1])
+	FillDisk(t, followers[1])
 	p := Connect(t, leader)
 	corr, _ := p.Open(leader.Replicas.Describe(st, nil), wire.Open{})
 	p.Send(wire.AppendPublish(nil, corr, Batch(t, 0, Message{Subject: "s", Key: "", Value: "never committed"})))

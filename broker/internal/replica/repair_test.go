@@ -1,10 +1,7 @@
 package replica_test
 
 import (
-	"bytes"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +9,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -20,33 +16,6 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// harm flips a bit of a record in the files of a node's replica.
-func harm(t *testing.T, n *node.Node, p *replica.Partition, value string) {
-	t.Helper()
-	names, err := filepath.Glob(filepath.Join(n.Disk.Data.Dir, disk.PartitionDir(p.Group), "*.seg"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range names {
-		b, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if at := bytes.Index(b, []byte(value)); at >= 0 {
-			f, err := os.OpenFile(name, os.O_WRONLY, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer f.Close()
-			if _, err := f.WriteAt([]byte{b[at] ^ 1}, int64(at)); err != nil {
-				t.Fatal(err)
-			}
-			return
-		}
-	}
-	t.Fatalf("%q is not on the disk of node %d", value, n.Identity.Node)
-}
 
 // problems returns what `cluster status` says about damage.
 func problems(t *testing.T, n *node.Node) string {
@@ -83,11 +52,11 @@ func TestClusterRepairsDamage(t *testing.T) {
 			n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
 		}
 	}
-	harm(t, nodes[0], parts[0], value(3))
-	harm(t, nodes[1], parts[1], value(3))
-	harm(t, nodes[1], parts[1], value(12))
+	Harm(t, nodes[0], parts[0], value(3))
+	Harm(t, nodes[1], parts[1], value(3))
+	Harm(t, nodes[1], parts[1], value(12))
 	for i, n := range nodes {
-		harm(t, n, parts[i], value(7))
+		Harm(t, n, parts[i], value(7))
 	}
 	week()
 	for i, n := range nodes {
@@ -106,7 +75,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 	}
 
 	// A reader finds damage too. It gets the records from another node, and soon from this one.
-	harm(t, nodes[2], parts[2], value(15))
+	Harm(t, nodes[2], parts[2], value(15))
 	readable := func() bool {
 		ok, _ := nodes[2].Replicas.AnswerReadable(t.Context(), replica.ReadableRequest{Group: parts[2].Group, Offset: 15})
 		return ok
@@ -135,7 +104,7 @@ func TestClusterRepairsLatest(t *testing.T) {
 		all := p.Raft.Log().Settled()
 		return err == nil && done.Segments == 0 && len(all) > 0 && all[0].Compacted && all[0].End > 200
 	})
-	harm(t, n, p, "key-123")
+	Harm(t, n, p, "key-123")
 	n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
 	Eventually(t, "the segment is good again", func() bool {
 		damage, err := p.Raft.Log().Verify()
@@ -164,7 +133,7 @@ func TestClusterRepairsErased(t *testing.T) {
 			Erased(t, st.ID, nodes...)
 			n := nodes[2]
 			p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-			harm(t, n, p, "14 diary")
+			Harm(t, n, p, "14 diary")
 			n.Keeper.ScrubFrom(time.Now(), upkeep.ScrubPeriod)
 			Eventually(t, "the segment is good again", func() bool {
 				damage, err := p.Raft.Log().Verify()
@@ -189,7 +158,7 @@ func TestScrubTurns(t *testing.T) {
 	if err := part.Raft.Log().Roll(); err != nil {
 		t.Fatal(err)
 	}
-	harm(t, n, part, "orders")
+	Harm(t, n, part, "orders")
 	from := time.Now()
 	for range 14 {
 		n.Keeper.ScrubFrom(from, upkeep.ScrubPeriod/14)
