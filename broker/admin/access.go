@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -227,6 +228,9 @@ func newSubjects(name string) []string { return []string{name, name + ".>"} }
 // acted notes a call that changes something in the audit log.
 func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
 	if _, restores := request.(*adminv1.RestoreRecordsRequest); onlyLooks(access[method]) || restores && err == nil { // the log has the stream's creation
+		return
+	}
+	if errors.Is(err, auth.ErrDenied) { // the refusal has its line
 		return
 	}
 	s.cfg.Callers.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), detailsOf(request), err)

@@ -67,9 +67,10 @@ func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource str
 		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
 }
 
-// seek also gives a preview in a console that is read-only. The audit log has every seek, also one that fails here.
+// seek also gives a preview in a console that is read-only.
 func (c *Console) seek(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
 	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer); err != nil && !r.ValidateOnly {
+		c.node.Refused(admin.Caller(ctx), auth.ChangeConsumer, err)
 		return nil, err
 	}
 	return c.admin.SeekConsumer(ctx, r)

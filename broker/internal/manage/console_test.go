@@ -181,7 +181,7 @@ func TestConsoleIsReadOnly(t *testing.T) {
 		got = append(got, fmt.Sprint(e.Who, " ", e.Action, " ", e.Outcome))
 	}
 	slices.Sort(got)
-	if want := []string{"admin SeekConsumer failed", "admin SeekConsumer ok", "admin SeekConsumer ok", "admin publish refused", "guest describe refused"}; !slices.Equal(got, want) {
+	if want := []string{"admin SeekConsumer ok", "admin SeekConsumer ok", "admin change-consumer refused", "admin publish refused", "guest describe refused"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }
