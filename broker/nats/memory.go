@@ -81,8 +81,8 @@ func (k *consumer) count() {
 	if len(k.ahead) == 0 || !k.transit.TakeSpare(readerBytes+k.aheadBytes-k.transit.Held()) {
 		k.ahead = nil
 		k.transit.Set(0)
-		if k.reader != nil {
-			k.reader.Leave()
-		}
+	}
+	if k.reader != nil {
+		k.reader.Leave() // an erasure waits for every reader of the file
 	}
 }

@@ -144,6 +144,7 @@ func (s *stream) look(f func(*index.Index)) error {
 	if s.reader == nil {
 		s.reader = s.log.Reader(s.index.Next)
 	}
+	defer s.reader.Leave() // an erasure waits for every reader of the file
 	s.reader.Seek(s.index.Next)
 	var full error
 	for next := s.index.Next; next < end; {

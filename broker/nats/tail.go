@@ -213,6 +213,7 @@ func (t *tail) run(s *Server) {
 			}
 			continue
 		}
+		t.reader.Leave() // an erasure waits for every reader of the file
 		select {
 		case <-t.wake:
 		case <-retry:
