@@ -242,7 +242,11 @@ func (p *Partition) RepairRecords(ctx context.Context, segment storage.SettledSe
 		Damaged: func(c *storage.CorruptError, add func(storage.Entry) error) error {
 			damage = c
 			defer func() { damage = nil }()
-			entries, err := p.group.Records(ctx, c.Start, c.End)
+			from := max(c.Start, p.LogStart()) // no replica serves the records below
+			if from >= c.End {
+				return nil
+			}
+			entries, err := p.group.Records(ctx, from, c.End)
 			if err != nil {
 				return err
 			}
