@@ -524,9 +524,10 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.expired = true
 	case wire.CodeNotLeader, wire.CodeStaleMap, wire.CodeShutdown, wire.CodeUnknownStream: // the stream may be back by now
 		p.reopen, p.hint = true, cmp.Or(e.Leader, p.hint)
+	case wire.CodeInFlight:
 	case wire.CodeOverloaded:
 		p.c.refusal.Store(&refusal{e.Message, time.Now()})
-	case wire.CodeInFlight:
+		fallthrough
 	default:
 		if e.Retriable() || e.Code == wire.CodeBadChecksum && p.rounds < 3 {
 			break // damaged on the way; the client's copy is good

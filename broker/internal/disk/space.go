@@ -22,6 +22,7 @@ import (
 // Raft, the catalog, retention, deletes, and publishes that were admitted before.
 type Space struct {
 	Full     atomic.Bool  // publishes are refused
+	Stays    atomic.Bool  // they have been refused for stayTime, so neither a burst nor a change of the leader explains it
 	Free     atomic.Int64 // bytes free at the last look
 	total    atomic.Int64
 	floor    atomic.Int64  // bytes that stay free; 0: none
@@ -29,6 +30,7 @@ type Space struct {
 	step     atomic.Int64  // half the floor: about how much may be written before the disk has to be looked at again
 	left     atomic.Int64  // what may still be written of step; below 0, down to minus step, writes use the floor
 	look     chan struct{} // asks WatchDisk for a look at the disk
+	since    time.Time     // when the disk became full; only lookAtDisk uses it
 	identity fs.FileInfo   // of the data directory
 
 	mu       sync.Mutex // guards the fields below, which are about spare segments; never held for long
@@ -40,6 +42,9 @@ type Space struct {
 // spaceInterval is how often the node looks at the disk if nothing is stored. Otherwise it looks whenever publishes have used a part of the
 // floor's size. So neither a burst nor another program that fills the disk can use up the floor.
 const spaceInterval = time.Second
+
+// stayTime is after how long a full disk counts as one that stays full.
+const stayTime = 2 * spaceInterval
 
 // resumeShare is the part of the floor that has to be free above the floor before publishes go on. Otherwise they would stop and go on all
 // the time.
@@ -239,6 +244,10 @@ func (dk *Disk) lookAtDisk() error {
 	s.Full.Store(full)
 	told := dk.wasFull
 	dk.wasFull = full
+	if !told {
+		s.since = time.Now()
+	}
+	s.Stays.Store(full && time.Since(s.since) >= stayTime)
 	switch {
 	case full && !told:
 		dk.Log.Error("the disk is almost full: publishes and new streams are refused, reads and deletes go on. Free space, or delete or shorten streams",

@@ -101,6 +101,9 @@ func (p *producer) refuse(sequence uint64, err error) {
 		return
 	}
 	we := *p.session.server.WireError(err)
+	if s := p.session; s.gateway && we.Code == wire.CodeOverloaded && s.server.disk.Space.Stays.Load() {
+		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
+	}
 	we.Bits |= wire.ErrorOneBatch
 	we.Sequence = sequence
 	p.session.out = we.AppendTo(p.session.output(), p.corr)
