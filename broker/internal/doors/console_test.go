@@ -1,0 +1,113 @@
+package doors_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tidewire/tidewire/broker/logapi"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+const notInConsole = "the console changes only the place of a consumer, and publishes single records"
+
+var consoleDoor = &adapter[*browser]{
+	description: description{
+		name:     "console",
+		requests: func(t *testing.T) []string { return inSource(t, "../../console/*.go", `"(\w+)":\s+callOf\(`) },
+		lacks: map[operation]string{put: notInConsole, restore: notInConsole, createStream: notInConsole, updateStream: notInConsole,
+			deleteStream: notInConsole, purge: notInConsole, erase: notInConsole, removeConsumer: notInConsole,
+			newest: "a search does not promise the newest record", consume: "the console is no member of a consumer"},
+		beside: map[string]string{
+			"they describe, and return no record": "Session Pulses GetCluster ListMoves ListStreams GetStream ListConsumers GetConsumer",
+		},
+	},
+	dial: func(u *user) *browser {
+		b := &browser{base: "http://" + u.node.Port.AdminAddr().String()}
+		if u.certs != "" {
+			b.base, b.TLSClientConfig = "https://"+u.node.Port.AdminAddr().String(), u.tls("http/1.1")
+		}
+		u.t.Cleanup(b.CloseIdleConnections)
+		return b
+	},
+	do: []way[*browser]{
+		{route{publish, "Produce", "Produce"}, func(b *browser, c *cell) ([]string, error) {
+			return failure(b.call(c, "Produce", &logv1.ProduceRequest{Message: messageOf(c.record)}))
+		}},
+		{route{read, "Search", "Search"}, func(b *browser, c *cell) (got []string, err error) {
+			for q := (logapi.Search{Stream: c.name, Limit: 100}); ; {
+				found, err := b.search(c, q)
+				for _, hit := range found.Hits {
+					got = append(got, values(hit.Record.Value)...)
+				}
+				if q.At = found.Next; err != nil || len(q.At) == 0 {
+					return got, err
+				}
+			}
+		}},
+		{route{get, "Search", "Search"}, func(b *browser, c *cell) ([]string, error) {
+			found, err := b.search(c, logapi.Search{Stream: c.name, At: map[uint32]uint64{0: targetOffset}, Limit: 1, Whole: true})
+			if len(found.Hits) == 0 || found.Hits[0].Record.Offset != targetOffset {
+				return nil, err
+			}
+			return values(found.Hits[0].Record.Value), err
+		}},
+		{route{seekConsumer, "SeekConsumer", "SeekConsumer"}, func(b *browser, c *cell) ([]string, error) {
+			return failure(b.call(c, "SeekConsumer", seekOf(c)))
+		}},
+	},
+}
+
+// browser makes the calls of the console's page.
+type browser struct {
+	http.Transport
+	base string
+}
+
+func (b *browser) call(c *cell, name string, request any) ([]byte, error) {
+	body, err := json.Marshal(request)
+	if m, ok := request.(proto.Message); ok {
+		body, err = protojson.Marshal(m)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	r, err := http.NewRequestWithContext(c.ctx, http.MethodPost, b.base+"/console/api/"+name, bytes.NewReader(body))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	r.Header.Set("Content-Type", "application/json")
+	answer, err := b.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	defer answer.Body.Close()
+	if body, err = io.ReadAll(answer.Body); err == nil && answer.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s", answer.Status, body)
+	}
+	return body, err
+}
+
+type page struct {
+	Hits []struct {
+		Record struct {
+			Offset uint64 `json:",string"`
+			Value  []byte
+		}
+	}
+	Next map[uint32]uint64
+}
+
+func (b *browser) search(c *cell, q logapi.Search) (found page, err error) {
+	body, err := b.call(c, "Search", q)
+	if err == nil {
+		err = json.Unmarshal(body, &found)
+	}
+	return found, err
+}
