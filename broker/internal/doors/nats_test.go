@@ -173,7 +173,10 @@ func (n *natsConn) durable(c *cell, name string) error {
 
 // status returns an error if the message has a status.
 func (m natsMessage) status() error {
-	if line, _, _ := strings.Cut(m.head, "\r\n"); len(line) > len("NATS/1.0") {
+	switch line, _, _ := strings.Cut(m.head, "\r\n"); {
+	case line == "NATS/1.0 503", strings.HasPrefix(line, "NATS/1.0 409 Leadership Change"):
+		return fmt.Errorf("%s (%s)", line, idOf(wire.CodeNotLeader))
+	case len(line) > len("NATS/1.0"):
 		return errors.New(line)
 	}
 	return nil
@@ -188,8 +191,12 @@ func decode(m natsMessage, err error) ([]string, error) {
 	if err = errors.Join(err, m.status()); err == nil {
 		err = json.Unmarshal([]byte(m.data), &answer)
 	}
-	const noMessage = 10037
-	if e := answer.Error; e.Number != 0 && e.Number != noMessage {
+	const noMessage, noLeader = 10037, 10008
+	switch e := answer.Error; e.Number {
+	case 0, noMessage:
+	case noLeader:
+		err = fmt.Errorf("%s (%s)", e.Description, idOf(wire.CodeNotLeader))
+	default:
 		err = fmt.Errorf("%d %s", e.Number, e.Description)
 	}
 	return values(answer.Message.Data), err
