@@ -138,41 +138,6 @@ func (m *Member) Leave(lost bool) {
 	}
 }
 
-// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. Partition.flush stores that in the
-// log of the partition, and then calls Client.settled. The error says that the member does not hold the records; it goes on.
-func (m *Member) Acknowledge(c *wire.Consumed) error {
-	a := m.of
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if m.gone { // the error that ends the member is on its way
-		return nil
-	}
-	m.received++
-	held := false
-	switch g := m.group; {
-	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number:
-	case c.Outcome == wire.OutcomeNoted:
-		held = true
-		g.notedLocked(m, c.Offset+c.Count)
-	case g.queue != nil:
-		held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, c, nowMs(), &a.commands)
-		g.pumpLocked()
-		g.buryLocked()
-	default:
-		held = c.Outcome == wire.OutcomeDone && g.commitLocked(m, c.Offset+c.Count)
-	}
-	if !m.settling {
-		m.settling = true
-		a.settling = append(a.settling, m)
-	}
-	a.flushLocked()
-	if held {
-		return nil
-	}
-	return &wire.Error{Code: wire.CodeNotHeld, Value: m.received, Message: fmt.Sprintf(
-		"the member does not hold all records from offset %d to %d: it took too long, or has answered them before", c.Offset, c.Offset+c.Count-1)}
-}
-
 // AddCredit takes credit that the client gives.
 func (m *Member) AddCredit(c wire.Credit) {
 	m.of.mu.Lock()

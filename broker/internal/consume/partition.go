@@ -1,12 +1,9 @@
 package consume
 
 import (
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -96,68 +93,6 @@ func (a *Partition) resetLocked(err error) {
 		w <- err
 	}
 	a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
-}
-
-// flushLocked has the commands go to Raft. While an entry is under way, the next one gathers.
-func (a *Partition) flushLocked() {
-	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after) > 0 {
-		a.flushing = a.consumers.Requests.Go(a.flush)
-	}
-}
-
-// settlement is how many CONSUMED frames of a member the commands of one entry cover.
-type settlement struct {
-	member *Member
-	count  uint64
-}
-
-func (a *Partition) flush() {
-	var answers []settlement
-	for {
-		a.mu.Lock()
-		entries, waiting, after := a.commands.Entries(), a.waiting, a.after
-		answers = answers[:0]
-		for _, m := range a.settling {
-			m.settling = false
-			answers = append(answers, settlement{m, m.received})
-		}
-		a.commands, a.settling, a.waiting, a.after = consumers.Commands{}, nil, nil, nil
-		a.flushing = len(entries)+len(answers)+len(waiting)+len(after) > 0
-		done := !a.flushing
-		a.mu.Unlock()
-		if done {
-			return
-		}
-		var err error
-		for i := 0; i < len(entries) && err == nil; i++ {
-			err = a.part.Raft.Control(entries[i])
-		}
-		for _, w := range waiting {
-			w <- err
-		}
-		if err != nil {
-			a.failed(err)
-			continue
-		}
-		for _, s := range answers {
-			s.member.Client.Settled(s.count)
-		}
-		a.mu.Lock()
-		for _, do := range after {
-			do()
-		}
-		a.mu.Unlock()
-	}
-}
-
-// failed ends all members after their commands were not replicated, as the groups have gone on without them.
-func (a *Partition) failed(err error) {
-	if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrUnknownOutcome) && !errors.Is(err, raft.ErrClosed) {
-		a.consumers.Log.Error("what consumers have done could not be stored", zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Error(err))
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.resetLocked(err)
 }
 
 // Command replicates commands, and returns when they are applied. It must not be called on a loop.

@@ -109,8 +109,8 @@ func (s *handler) OnClose(c gnet.Conn, err error) gnet.Action {
 	return gnet.None
 }
 
-// NatsClientName is the name of the native clients that publish for clients of NATS.
-const NatsClientName = "NATS"
+// NATSClientName is the name of the native clients that publish for clients of NATS.
+const NATSClientName = "NATS"
 
 // Take gives a connection to a loop. It implements door.
 func (srv *Server) Take(c net.Conn, from port.Entrant) error {

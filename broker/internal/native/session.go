@@ -218,7 +218,7 @@ func (s *session) welcome(h *wire.Hello) {
 	s.out = w.AppendTo(s.output(), 0)
 	s.state = stateReady
 	s.welcomed = true
-	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NatsClientName+" ")
+	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" ")
 	s.loop.count.Sessions.Add(1)
 	s.log.Debug("client connected", zap.String("software", h.Client))
 	switch {

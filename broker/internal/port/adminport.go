@@ -95,7 +95,7 @@ func (a *AdminPort) sniff(c *net.TCPConn) {
 	conn, id := net.Conn(c), access.Anonymous(c.RemoteAddr())
 	said, first, err := sniff.Foreign, []byte(nil), error(nil)
 	if pt.Certs != nil {
-		var s *TlsStream
+		var s *TLSStream
 		if s, err = pt.ShakeHands(c); err == nil {
 			conn, id = s, s.Identity
 		}

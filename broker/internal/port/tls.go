@@ -30,11 +30,11 @@ import (
 // HandshakeTimeout. Then the connection goes to an event loop, to the HTTP or gRPC server, or to peers. ALPN decides only between clients
 // and other nodes; sniff decides the rest, as in a node without TLS.
 
-// TlsResult is how a TLS handshake ended.
-type TlsResult uint8
+// TLSResult is how a TLS handshake ended.
+type TLSResult uint8
 
 const (
-	tlsOK          TlsResult = iota
+	tlsOK          TLSResult = iota
 	tlsPlain                 // the client does not use TLS
 	tlsCertificate           // the client's certificate is not valid here
 	tlsSilent                // the client sent nothing for too long, or too many others came meanwhile
@@ -44,7 +44,7 @@ const (
 
 var tlsResultNames = [TLSResults]string{"ok", "plain", "certificate", "silent", "failed"}
 
-func (r TlsResult) String() string { return tlsResultNames[r] }
+func (r TLSResult) String() string { return tlsResultNames[r] }
 
 // mostHandshakes is how many handshakes may be under way on the client port. One more ends the oldest: an honest client needs
 // milliseconds, so those that are silent go first.
@@ -138,8 +138,8 @@ func (h *Handshakes) serve(c *net.TCPConn, known func()) {
 	}
 }
 
-// TlsStream is a connection after its TLS handshake, until a loop gets it. It blocks.
-type TlsStream struct {
+// TLSStream is a connection after its TLS handshake, until a loop gets it. It blocks.
+type TLSStream struct {
 	*tls.Conn
 	port     *Port
 	socket   *net.TCPConn
@@ -148,8 +148,8 @@ type TlsStream struct {
 }
 
 // ShakeHands makes the TLS handshake. The caller has set a deadline. After an error, the caller closes c.
-func (pt *Port) ShakeHands(c *net.TCPConn) (*TlsStream, error) {
-	s := &TlsStream{port: pt, socket: c, below: &TLSRecords{Conn: c}, Identity: access.Anonymous(c.RemoteAddr())}
+func (pt *Port) ShakeHands(c *net.TCPConn) (*TLSStream, error) {
+	s := &TLSStream{port: pt, socket: c, below: &TLSRecords{Conn: c}, Identity: access.Anonymous(c.RemoteAddr())}
 	s.Conn = tls.Server(s.below, pt.TLS)
 	err := s.Handshake()
 	result := tlsOK
@@ -193,19 +193,19 @@ func (pt *Port) ShakeHands(c *net.TCPConn) (*TlsStream, error) {
 }
 
 // forPeers reports whether the other end has asked for the protocol of nodes.
-func (s *TlsStream) forPeers() bool {
+func (s *TLSStream) forPeers() bool {
 	return s.ConnectionState().NegotiatedProtocol == creds.ProtocolPeer
 }
 
 // Close tells the other end that nothing follows, if that is possible at once, and closes the connection.
-func (s *TlsStream) Close() error {
+func (s *TLSStream) Close() error {
 	stop := time.AfterFunc(100*time.Millisecond, func() { _ = s.socket.Close() })
 	defer stop.Stop()
 	return s.Conn.Close()
 }
 
 // refuse answers with an error, and closes the connection when the client has had time to read it.
-func (s *TlsStream) refuse(err *wire.Error) {
+func (s *TLSStream) refuse(err *wire.Error) {
 	last := *err // err may belong to several connections
 	last.Bits |= wire.ErrorEndsConnection
 	s.port.Counts().Refused.Add(err.Code, 1)
@@ -215,7 +215,7 @@ func (s *TlsStream) refuse(err *wire.Error) {
 }
 
 // enroll gives the connection to a loop. first are bytes that have been read from it.
-func (s *TlsStream) enroll(first []byte) {
+func (s *TLSStream) enroll(first []byte) {
 	s.below.onLoop = true
 	if err := s.port.Door.Take(s.socket, Entrant{TLS: s.Conn, Below: s.below, First: first, Identity: s.Identity}); err != nil {
 		s.port.Log.Warn("a connection cannot be served", zap.Error(err))
@@ -223,7 +223,7 @@ func (s *TlsStream) enroll(first []byte) {
 }
 
 // handOver gives the connection to an HTTP server.
-func (s *TlsStream) handOver(h *Handoff, first []byte) {
+func (s *TLSStream) handOver(h *Handoff, first []byte) {
 	_ = s.socket.SetDeadline(time.Time{})
 	d := s.port.NewDetached(s, first, s.RemoteAddr(), s.Identity, &h.Open)
 	if expires := s.Identity.Expires; !expires.IsZero() {
@@ -275,7 +275,7 @@ func NoTLS() []byte {
 
 // peerArrived serves a connection whose other end has asked for the protocol of nodes in its TLS handshake. first is what was read from it.
 // known is called before the connection goes to peers.
-func (pt *Port) peerArrived(s *TlsStream, first []byte, known func()) {
+func (pt *Port) peerArrived(s *TLSStream, first []byte, known func()) {
 	pt.Counts().Accepted.Add(1)
 	defer pt.Connections.Add(-1) // a connection that goes on is counted again
 	if !pt.Clustered {

@@ -1,0 +1,33 @@
+package disk
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// catalogTime bounds the wait for the catalog's leader before something is deleted.
+const catalogTime = time.Second
+
+// MayDelete reports whether retention and purges may delete what streams do not keep: the catalog is not an older copy, and this node has
+// all of it.
+func (dk *Disk) MayDelete() bool {
+	if dk.Clustered {
+		ctx, cancel := context.WithTimeout(dk.Ctx, catalogTime)
+		defer cancel()
+		if err := dk.Catalog.Confirm(ctx); err != nil {
+			dk.Log.Debug("nothing is deleted: the catalog may have changed", zap.Error(err))
+			return false
+		}
+	}
+	if !dk.CatalogOld.Load() {
+		return true
+	}
+	if dk.Data.Exists(olderMark) {
+		return false
+	}
+	dk.Log.Info("an operator has confirmed the streams: retention and purges go on", zap.String("removed", olderMark))
+	dk.CatalogOld.Store(false)
+	return true
+}
