@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -107,7 +108,13 @@ func (c *Caller) mayChangeKeys(st *cluster.Stream) error {
 	if st.KeepLatest == 0 || !st.Captures(st.Name) {
 		return nil
 	}
-	return c.May(auth.Publish, "", st.Name)
+	err := c.May(auth.Publish, "", st.Name)
+	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Advice != "" {
+		explained := *denied
+		explained.Advice = "a record with a key changes the key-value store of that name, so " + denied.Advice
+		return &explained
+	}
+	return err
 }
 
 // MayForward returns an error unless the client may have the node publish records with any key under subjects that match the filters: dead

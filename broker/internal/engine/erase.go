@@ -12,6 +12,7 @@ import (
 // Erase begins to remove records of a stream from all replicas; see admin.Erasures. From then on, no reader gets them. It refuses a stream that
 // moves records to an object store.
 //
+// Without an ID, the client cannot ask when the erasure has ended.
 // The client needs the right for all subjects of the stream, or for the filter.
 func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
 	en := c.engine

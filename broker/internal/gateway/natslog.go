@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 
 	"github.com/tidewire/tidewire/broker/admin"
@@ -141,7 +140,7 @@ func (l callerLog) DeleteBelow(offset uint64) error { return l.Erase("", offset)
 func (l callerLog) Erase(filter string, below uint64) error {
 	ctx, cancel := context.WithTimeout(l.gateways.Ctx, base.RequestTimeout)
 	defer cancel()
-	begun, err := l.client.caller().Erase(ctx, admin.Erase{ID: rand.Text(), Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
+	begun, err := l.client.caller().Erase(ctx, admin.Erase{Stream: l.p.Stream().ID, Partition: new(l.p.Number), Subject: filter,
 		Before: &wire.Start{From: wire.FromOffset, Value: below}})
 	switch {
 	case len(begun) > 0: // a node that does not answer is not the leader

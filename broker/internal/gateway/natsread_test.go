@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // A NATS client reads a record that is newer than an unfinished erasure. The leader still knows that erasure afterwards.
@@ -76,5 +79,38 @@ func TestNATSConsumerSkipsNoRecord(t *testing.T) {
 				t.Errorf("got %q, want second", got)
 			}
 		})
+	}
+}
+
+// While a node is down, no erasure ends. Purges of a whole stream go on nevertheless, because each covers those before it.
+func TestNATSPurgesWhileNodeIsDown(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 3})
+	leader := LeaderOf(t, nodes, st)
+	StopNode(t, nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })])
+	Publish(t, leader, st, Values("jobs", 10, "%d")...)
+	p := ReplicaOn(t, leader, st)
+	purge := func(id, subject string, below uint64) error {
+		_, err := leader.Keeper.Erase(t.Context(), admin.Erase{ID: id, Stream: st.ID, Subject: subject, Before: &wire.Start{From: wire.FromOffset, Value: below}})
+		return err
+	}
+	if err := purge("an operator waits for this one", "", 1); err != nil {
+		t.Fatal(err)
+	}
+	for range erase.MaxErasures - 1 {
+		if err := purge("", "jobs", 2); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := purge("", "jobs", 3); leader.CodeOf(err) != wire.CodeOverloaded {
+		t.Errorf("a purge of a subject beyond the limit: %v", err)
+	}
+	if err := purge("", "", 5); err != nil || p.Start() != 5 {
+		t.Errorf("a purge of all subjects: %v, and the log begins at %d", err, p.Start())
+	}
+	all := p.Erasures.All()
+	if len(all) != erase.MaxErasures || !slices.ContainsFunc(all, func(e erase.Erasure) bool { return e.Below == 1 }) {
+		t.Errorf("%d erasures are unfinished, and the operator's may have ended", len(all))
 	}
 }

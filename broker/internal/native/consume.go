@@ -17,15 +17,16 @@ import (
 
 // consumption is a Corr that CONSUME made. It is the client of a member (consume.Client). Only its session's loop touches it.
 type consumption struct {
-	member   consume.Member
-	session  *session
-	corr     uint32
-	part     *replica.Partition
-	patience time.Duration  // how long its connection may be silent
-	leaving  bool           // the client has sent UNSUBSCRIBE
-	credit   int64          // bytes that may still be sent; the last frame may exceed them
-	catalog  *cluster.State // the streams when the members' shares were last looked at
-	parked   bool           // the queue waits until the client has read
+	member     consume.Member
+	session    *session
+	corr       uint32
+	part       *replica.Partition
+	patience   time.Duration  // how long its connection may be silent
+	deadLetter string         // the subject that the client has chosen for dead letters; empty: none
+	leaving    bool           // the client has sent UNSUBSCRIBE
+	credit     int64          // bytes that may still be sent; the last frame may exceed them
+	catalog    *cluster.State // the streams when the members' shares were last looked at
+	parked     bool           // the queue waits until the client has read
 	positionsReader
 }
 
@@ -99,7 +100,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
-	m := &consumption{session: s, corr: corr, part: p, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
+	m := &consumption{session: s, corr: corr, part: p, deadLetter: q.Config.DeadLetter, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0}
 	if err := s.converse(corr, m); err != nil {
 		s.spend(m.credit)
@@ -252,6 +253,7 @@ func (s *session) checkMembers(now time.Time) {
 		case m.catalog != catalog:
 			m.catalog = catalog
 			m.member.Balance()
+			m.recheckDeadLetters() // a key-value store may capture their subject now
 		}
 	}
 }

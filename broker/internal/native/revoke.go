@@ -43,6 +43,7 @@ func (s *session) recheckAll(corrs []uint32) {
 			s.recheck(corr, conv.pattern)
 		case *consumption:
 			s.recheck(corr, conv.member.Filters...)
+			conv.recheckDeadLetters()
 		case *streamWatch:
 			s.recheck(corr, conv.filter)
 		case *fetch:
@@ -68,5 +69,16 @@ func (s *session) recheckFetches(parts []*replica.Partition, st *cluster.Stream)
 		if f, ok := conv.(*fetch); ok && f.filter == "" && slices.Contains(parts, f.cursor.part) {
 			s.recheck(corr, st.Subjects...)
 		}
+	}
+}
+
+// recheckDeadLetters ends the member if its client may no longer have dead letters published.
+func (m *consumption) recheckDeadLetters() {
+	s := m.session
+	if m.deadLetter == "" || !s.server.guard.ByRules() || s.conversations[m.corr] != conversation(m) {
+		return
+	}
+	if err := s.caller.MayForward(m.deadLetter); err != nil {
+		m.fail(err)
 	}
 }

@@ -2,9 +2,11 @@ package upkeep
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -64,6 +66,9 @@ func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer,
 	return a, nil
 }
 
+// unwatched begins the ID of an erasure whose end no client can ask for. So a later one that covers it may take its place.
+const unwatched = "unwatched-"
+
 // eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
 func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Erase, count time.Duration) (out admin.Erasure, err error) {
 	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
@@ -84,13 +89,26 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 	if err := kp.AllRead(cluster.FormatErasures); err != nil {
 		return out, err
 	}
-	if len(p.Erasures.All()) >= erase.MaxErasures {
-		return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
-			Message: fmt.Sprintf("%d erasures of the partition are not finished: wait for them, or erase more records at a time with a wider filter", erase.MaxErasures)}
+	whole := r.Subject == "" && len(r.Key) == 0
+	replaced := -1
+	unfinished := p.Erasures.All()
+	if len(unfinished) >= erase.MaxErasures {
+		replaced = slices.IndexFunc(unfinished, func(e erase.Erasure) bool {
+			return whole && uint64(e.Below) <= out.Below && strings.HasPrefix(e.ID, unwatched)
+		})
+		if replaced < 0 {
+			return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
+				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
+		}
 	}
-	if r.Subject == "" && len(r.Key) == 0 {
+	if whole {
 		// Nobody can read the records from now on. The erasure then removes what is left of them on the disks.
 		if err := p.Raft.DeleteBelow(storage.Offset(out.Below)); err != nil {
+			return out, err
+		}
+	}
+	if replaced >= 0 {
+		if err := p.Raft.Control(erase.End(unfinished[replaced].ID)); err != nil {
 			return out, err
 		}
 	}
@@ -174,6 +192,9 @@ func (kp *Keeper) everywhere(ctx context.Context, request eraseRequest) (all era
 
 // Erase does the work of engine.Caller.Erase.
 func (kp *Keeper) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, error) {
+	if e.ID == "" {
+		e.ID = unwatched + rand.Text()
+	}
 	request := eraseRequest{Stream: e.Stream, Begin: &e}
 	if e.Partition != nil { // if this node leads it, no other node has to answer
 		if here, err := kp.eraseHere(ctx, request); err != nil || len(here.Led) > 0 {
