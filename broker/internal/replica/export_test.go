@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tidewire/tidewire/storage"
 )
 
 func (rs *Replicas) AnswerReadable(ctx context.Context, r readableRequest) (bool, error) {
@@ -31,3 +33,7 @@ func (s *streamLock) Users() int { return s.users }
 const StreamParallel = streamParallel
 
 func (t *Tiering) Unread() *atomic.Pointer[failedRead] { return &t.unread }
+
+func (p *Partition) ReadableFrom(from, end storage.Offset) storage.Offset {
+	return p.readableFrom(from, end)
+}

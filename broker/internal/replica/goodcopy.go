@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -71,10 +72,11 @@ type readableRequest struct {
 
 // answerReadable answers AskReadable.
 func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (any, error) {
-	first := max(r.End, r.Offset+1)
-	if p := rs.Partitions.Group(r.Group); p != nil {
-		first = p.readableFrom(r.Offset, first)
+	p := rs.Partitions.Group(r.Group)
+	if p == nil { // it may be starting, with a good copy
+		return nil, &raft.NotLeaderError{Group: r.Group}
 	}
+	first := p.readableFrom(r.Offset, max(r.End, r.Offset+1))
 	if r.End == 0 {
 		return first == r.Offset, nil
 	}
@@ -88,7 +90,7 @@ func (p *Partition) readableFrom(from, end storage.Offset) storage.Offset {
 	for from < end {
 		at := max(from, p.Raft.LogStart())
 		reader.Seek(at)
-		_, err := reader.Next(p.Raft.HighWatermark(), 1)
+		_, err := reader.Next(p.Raft.Log().Bounds().End, 1) // a follower may not know yet that these records are committed
 		if err == nil && reader.Position() > at {
 			return from
 		}

@@ -6,6 +6,7 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Of a damaged range, only the records that no replica can read are lost.
@@ -37,5 +38,26 @@ func TestFirstReadable(t *testing.T) {
 		if got := replica.FirstReadable([]byte(reply), 5); got != want {
 			t.Errorf("%q: %d, want %d", reply, got, want)
 		}
+	}
+}
+
+// A replica has a good copy also while it does not know that the records are committed, as after a start.
+func TestGoodCopyAboveHighWatermark(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	leader := LeaderOf(t, nodes, st)
+	p := ReplicaOn(t, leader, st)
+	c := Connect(t, leader)
+	corr, _ := c.Open(leader.Replicas.Describe(st, nil), wire.Open{})
+	for _, n := range nodes {
+		if n != leader {
+			FillDisk(t, n) // it answers heartbeats, and takes no records
+		}
+	}
+	c.Send(wire.AppendPublish(nil, corr, Batch(t, 0, Message{Subject: "s", Value: "on one disk"})))
+	Eventually(t, "the record is on the disk", func() bool { return p.Raft.Log().Bounds().End == 1 })
+	if p.High() != 0 || p.ReadableFrom(0, 1) != 0 {
+		t.Errorf("with the high watermark %d, the replica can read from offset %d on", p.High(), p.ReadableFrom(0, 1))
 	}
 }
