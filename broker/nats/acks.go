@@ -62,7 +62,7 @@ func (c *conn) ack(o *protocol.Operation) error {
 		}
 	})
 	if !taken {
-		return jsapi.ErrNoConsumer
+		return k.errEnded()
 	}
 	if verb == "+NXT" {
 		c.pull(f[0], f[1], argument, reply)

@@ -185,6 +185,14 @@ func (k *consumer) whyEnded() string {
 	return leaderChanged
 }
 
+// errEnded returns the error for a request to a consumer that has ended. A client gives up a consumer that is "not found", so only a removed one is.
+func (k *consumer) errEnded() error {
+	if k.whyEnded() == leaderChanged {
+		return jsapi.ErrMoved
+	}
+	return jsapi.ErrNoConsumer
+}
+
 // serve delivers what can be delivered now, and returns when there is something to do by itself.
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()

@@ -47,7 +47,7 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 		}
 	})
 	if !ok {
-		return nil, jsapi.ErrNoConsumer
+		return nil, k.errEnded()
 	}
 	return info, nil
 }
@@ -391,7 +391,7 @@ func (k *consumer) reconfigure(c *jsapi.ConsumerConfig) error {
 			k.ahead = nil
 		}
 	}) {
-		return jsapi.ErrNoConsumer
+		return k.errEnded()
 	}
 	return nil
 }

@@ -123,7 +123,15 @@ func (c *cell) buildStream() {
 		c.end++
 	}
 	if c.op == seekConsumer || c.op == removeConsumer {
-		c.must(nil, dialNATS(admin).durable(c, durableName))
+		maker := dialNATS(admin)
+		Eventually(t, "a leader answers for the consumer", func() bool {
+			err := maker.durable(c, durableName)
+			if is(err, wire.CodeNotLeader) {
+				return false
+			}
+			c.must(nil, err)
+			return true
+		})
 		s.confirm(t)
 	}
 	for _, n := range s.nodes {

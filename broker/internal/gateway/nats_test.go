@@ -1,9 +1,12 @@
 package gateway_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -63,6 +66,33 @@ func TestNATSRestart(t *testing.T) {
 	next("order 4")
 	if c.Ask("$JS.API.CONSUMER.INFO.orders.billing", "", &info); info.Pending != 0 || info.AckPending != 2 {
 		t.Errorf("the consumer is %+v", info)
+	}
+}
+
+// A consumer that ends only to start again, as after a seek or an election, is never "not found".
+func TestNATSMovingConsumer(t *testing.T) {
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	c := ConnectNATS(t, n, "", nil)
+	c.Expect("PONG")
+	c.Ask("$JS.API.STREAM.CREATE.orders", `{"name":"orders"}`, new(NatsInfo))
+	c.Ask("$JS.API.CONSUMER.DURABLE.CREATE.orders.billing", `{"stream_name":"orders","config":{"durable_name":"billing","ack_policy":"explicit"}}`, new(NatsInfo))
+	stream := n.Catalog.State().Stream("orders").ID
+	ctx, cancel := context.WithCancel(t.Context())
+	var mover sync.WaitGroup
+	defer mover.Wait()
+	defer cancel()
+	mover.Go(func() {
+		for ctx.Err() == nil {
+			n.Gateways.ConsumerChanged(stream, "orders.billing")
+			runtime.Gosched()
+		}
+	})
+	const tryAgain = 10008
+	for range 2000 {
+		var info NatsInfo
+		if c.Ask("$JS.API.CONSUMER.INFO.orders.billing", "", &info); info.Error.Number != 0 && info.Error.Number != tryAgain {
+			t.Fatalf("got %+v", info.Error)
+		}
 	}
 }
 

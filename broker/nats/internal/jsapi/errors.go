@@ -34,6 +34,9 @@ func FailedCondition(err error) (has uint64, failed bool) {
 
 var ErrNoConsumer = Refuse(404, 10014, "consumer not found")
 
+// ErrMoved answers a request that reached a consumer just as it moved to another leader or position.
+var ErrMoved = Refuse(503, 10008, "the consumer is moving: try again")
+
 // The protocol of NATS cannot tell a client to use another node. A client does that by itself when its connection ends.
 
 var ErrCutOff = Refuse(503, 10008, "this node reaches no leader: connect to another node, or try again")
