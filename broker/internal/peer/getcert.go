@@ -154,7 +154,7 @@ func askCert(ctx context.Context, c net.Conn, r *certRequest) (*certAnswer, erro
 	return answer, json.Unmarshal(a.Data, answer)
 }
 
-// GiveCert answers a certRequest on c. who has asked.
+// GiveCert answers the certRequest that the client with the identity who has sent on c.
 func (ps *Peers) GiveCert(c *tls.Conn, who *auth.Identity, request []byte) error {
 	ctx, cancel := context.WithTimeout(ps.Ctx, joinTime-time.Second)
 	defer cancel()
