@@ -2,7 +2,9 @@ package doors_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -45,11 +47,12 @@ type cell struct {
 	rules   []auth.Rule      // of the user
 	record  client.Message   // that the user stores
 
-	stream *cluster.Stream
-	end    uint64 // offset after the last record
-	user   *user
-	admin  *rpc
-	use    func(*cell) ([]string, error)
+	stream  *cluster.Stream
+	end     uint64 // offset after the last record
+	user    *user
+	admin   *rpc
+	use     func(*cell) ([]string, error)
+	repeats int // how often do has repeated the operation
 }
 
 // plan gives the cell a stream and a user with which its operation succeeds. A behaviour may change them before it calls build.
@@ -80,6 +83,8 @@ func (c *cell) allow(rights []auth.Right, subjects ...string) (rules []auth.Rule
 func (c *cell) filter() string   { return c.name + ".>" }
 func (c *cell) other() string    { return c.name + "-other" }
 func (c *cell) consumer() string { return c.name + "." + durableName }
+
+func (c *cell) hasConsumer() bool { return c.op == seekConsumer || c.op == removeConsumer }
 
 // build makes what plan has described, and connects the user.
 func (c *cell) build() {
@@ -113,25 +118,15 @@ func (c *cell) buildStream() {
 	c.admin = dialGRPC(admin)
 	writer := dialNative(admin)
 	for _, m := range c.records { // one after the other, so that each has a checksum of its own
-		var err error
 		if c.spec.Restoring {
-			err = c.admin.restore(c, c.end, m)
+			c.must(c.persist(func(c *cell) ([]string, error) { return nil, c.admin.restore(c, c.end, m) }))
 		} else {
-			_, err = writer.Publish(c.ctx, m)
+			c.must(failure(writer.Publish(c.ctx, m)))
 		}
-		c.must(nil, err)
 		c.end++
 	}
-	if c.op == seekConsumer || c.op == removeConsumer {
-		maker := dialNATS(admin)
-		Eventually(t, "a leader answers for the consumer", func() bool {
-			err := maker.durable(c, durableName)
-			if is(err, wire.CodeNotLeader) {
-				return false
-			}
-			c.must(nil, err)
-			return true
-		})
+	if c.hasConsumer() {
+		c.must(c.persist(func(c *cell) ([]string, error) { return nil, dialNATS(admin).durable(c, durableName) }))
 		s.confirm(t)
 	}
 	for _, n := range s.nodes {
@@ -155,16 +150,47 @@ func (c *cell) follower() *node.Node {
 	return c.site.nodes[(slices.Index(c.site.nodes, c.leader())+1)%len(c.site.nodes)]
 }
 
-// do does the operation as the user. It tries again if the node says that it cannot answer at the moment.
-func (c *cell) do() (got []string, err error) {
+// do does the operation as the user. A user who reaches only one node gets the first answer.
+func (c *cell) do() ([]string, error) {
+	if c.user.pinned {
+		return c.use(c)
+	}
+	first := true
+	return c.persist(func(c *cell) ([]string, error) {
+		if !first {
+			c.repeats++
+			if c.door == framesDoor {
+				c.user.node = c.leader()
+			}
+			c.use = c.door.connect(c.user, c.way) // the old connection may be closed, or get late answers
+		}
+		first = false
+		got, err := c.use(c)
+		if c.door == natsDoor && goodElsewhere(err) {
+			err = fmt.Errorf("another replica takes over (%s)", idOf(wire.CodeNotLeader))
+		}
+		return got, err
+	})
+}
+
+// persist repeats a request until it meets no election. On a busy machine, the nodes may hold one at any time.
+func (c *cell) persist(request func(*cell) ([]string, error)) ([]string, error) {
 	for {
-		got, err = c.use(c)
-		again := slices.Contains(slices.Concat(reads, removals), c.op) && is(err, wire.CodeNotLeader) || c.door == natsDoor && goodElsewhere(err)
-		if !again || c.user.pinned || c.ctx.Err() != nil {
+		got, err := request(c)
+		if !inElection(withGRPCID(err)) || c.ctx.Err() != nil {
 			return got, err
 		}
 		<-time.After(20 * time.Millisecond)
 	}
+}
+
+// inElection reports whether an error says that a leader is missing or has changed. A node without a leader closes its NATS connections.
+func inElection(err error) bool {
+	if err == nil || saysFull(err) {
+		return false
+	}
+	return is(err, wire.CodeNotLeader) || is(err, wire.CodeUnknownOutcome) || errors.Is(err, io.EOF) ||
+		strings.Contains(err.Error(), "partitions that do not answer")
 }
 
 func (c *cell) must(_ []string, err error) {
@@ -182,13 +208,19 @@ func (c *cell) state() string {
 	if st == nil {
 		return "no stream"
 	}
-	p := ReplicaOn(c.t, c.leader(), st)
-	consumer, err := c.admin.GetConsumer(c.ctx, &adminv1.GetConsumerRequest{Consumer: c.consumer()})
-	if _, reason, _ := Refusal(err); err != nil && reason != "UNKNOWN_CONSUMER" {
-		c.t.Fatal(reason, err)
+	var consumer *adminv1.GetConsumerResponse
+	if c.hasConsumer() {
+		_, err := c.persist(func(c *cell) (_ []string, err error) {
+			consumer, err = c.admin.GetConsumer(c.ctx, &adminv1.GetConsumerRequest{Consumer: c.consumer()})
+			return nil, err
+		})
+		if _, reason, _ := Refusal(err); err != nil && reason != "UNKNOWN_CONSUMER" {
+			c.t.Fatal(reason, err)
+		}
 	}
-	found, err := c.admin.get(c, true)
+	found, err := c.persist(func(c *cell) ([]string, error) { return c.admin.get(c, true) })
 	c.must(nil, err)
+	p := ReplicaOn(c.t, c.leader(), st)
 	return fmt.Sprintf("%+v, offsets %d to %d, target %q, %d erasures, other stream %t, consumer %t with lag %d", st.Retention, p.Start(), p.Raft.Log().Bounds().End, found,
 		len(p.Erasures.All()), catalog.State().Stream(c.other()) != nil, consumer != nil, consumer.GetConsumer().GetLag().GetRecords())
 }
@@ -245,7 +277,7 @@ func (c *cell) everyDoorFinds(want ...string) {
 	for _, d := range doors {
 		for i, r := range d.describe().ways {
 			if reader := *c; r.op == read || r.op == get || r.op == consume {
-				reader.op, reader.door, reader.use = r.op, d, d.connect(c.user, i)
+				reader.op, reader.door, reader.way, reader.use = r.op, d, i, d.connect(c.user, i)
 				reader.finds(slices.Clone(want)...)
 			}
 		}

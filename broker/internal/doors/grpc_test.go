@@ -121,11 +121,16 @@ func methodsOf(s protoreflect.ServiceDescriptor) (names []string) {
 func method(op operation, name string, do func(*rpc, *cell) ([]string, error)) way[*rpc] {
 	return way[*rpc]{route{op, name, strings.Fields(name)[0]}, func(r *rpc, c *cell) ([]string, error) {
 		got, err := do(r, c)
-		if _, _, details := Refusal(err); details["id"] != "" {
-			err = fmt.Errorf("%w (%s)", err, details["id"])
-		}
-		return got, err
+		return got, withGRPCID(err)
 	}}
+}
+
+// withGRPCID adds the id of an error to its text, unless it is there.
+func withGRPCID(err error) error {
+	if _, _, details := Refusal(err); details["id"] != "" && !strings.Contains(err.Error(), details["id"]) {
+		return fmt.Errorf("%w (%s)", err, details["id"])
+	}
+	return err
 }
 
 // rpc is a client of LogService and of the admin API.

@@ -37,7 +37,11 @@ var natsDoor = &adapter[*natsConn]{
 			for _, h := range c.record.Headers {
 				head += h.Name + ": " + string(h.Value) + "\r\n"
 			}
-			return failure(decode(n.ask(c, c.record.Subject, head+"\r\n", string(c.record.Value))))
+			m, err := n.ask(c, c.record.Subject, head+"\r\n", string(c.record.Value))
+			if strings.HasPrefix(m.head, "NATS/1.0 503") { // a publish waits for a leader, so this is final
+				return nil, errors.New("no stream has the subject")
+			}
+			return failure(decode(m, err))
 		}},
 		{route{read, "push consumer", "CONSUMER.CREATE SUB"}, func(n *natsConn, c *cell) ([]string, error) {
 			n.send(fmt.Sprintf("SUB %s.push 2\r\n", n.Inbox))

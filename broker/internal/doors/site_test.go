@@ -54,7 +54,8 @@ var sites = map[string]func(*testing.T) *site{
 func openDoors(c *base.Config) {
 	ServeNATS(c)
 	c.ConsoleMode, c.SegmentBytes = base.ConsoleWrite, 64<<10
-	c.Dev = c.Certs == "" // otherwise a publish creates its stream
+	c.HandshakeTimeout = Patience // many cells connect at the same time
+	c.Dev = c.Certs == ""         // otherwise a publish creates its stream
 }
 
 func (s *site) newName(begin string) string { return fmt.Sprint(begin, s.names.Add(1)) }

@@ -172,8 +172,13 @@ func (c *cell) audits(want ...string) {
 	c.t.Helper()
 	var got []string
 	entries := c.site.audited(c.t, c.name)
+	excused := c.repeats // an attempt that met an election has a line of its own
 	for _, e := range entries {
-		got = append(got, e.Outcome)
+		if e.Outcome == "failed" && excused > 0 {
+			excused--
+		} else {
+			got = append(got, e.Outcome)
+		}
 		for shift := range 3 { // a request may show bytes in base64
 			coded := base64.StdEncoding.EncodeToString([]byte(Secret[shift : shift+12]))
 			if line := fmt.Sprint(e); strings.Contains(line, Secret) || strings.Contains(line, coded) {
@@ -321,7 +326,7 @@ func removesSeen(c *cell) {
 func missesPurged(c *cell) {
 	c.build()
 	c.finds(first, target, last)
-	c.must(c.admin.purge(c))
+	c.must(c.persist(c.admin.purge))
 	c.finds(last)
 	Erased(c.t, c.stream.ID, c.site.nodes...) // no reader keeps the file
 }
@@ -329,7 +334,7 @@ func missesPurged(c *cell) {
 func missesErased(c *cell) {
 	c.build()
 	c.finds(first, target, last)
-	c.must(c.admin.erase(c))
+	c.must(c.persist(c.admin.erase))
 	c.finds(first, last)
 	Erased(c.t, c.stream.ID, c.site.nodes...)
 }
