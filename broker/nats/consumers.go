@@ -3,6 +3,7 @@ package nats
 import (
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -81,12 +82,18 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if k != nil {
 		return k, nil
 	}
-	known := jsapi.KeptConsumer(s.log.Stream(), name)
-	if known == nil {
-		return nil, jsapi.ErrNoConsumer
-	}
 	state, ok := s.log.Consumer(jsapi.KeptName(s.log.Stream().Name, name))
 	if !ok {
+		return nil, jsapi.ErrNoConsumer
+	}
+	known := jsapi.KeptConsumer(s.log.Stream(), name)
+	if log, lags := s.log.(laggingLog); lags && known == nil { // an earlier leader may have made the consumer a moment ago
+		if log.CatchUp(s.server.ctx) != nil {
+			return nil, jsapi.ErrMoved
+		}
+		known = jsapi.KeptConsumer(s.log.Stream(), name)
+	}
+	if known == nil {
 		return nil, jsapi.ErrNoConsumer
 	}
 	return s.start(known.Config, known.Created, &state)
@@ -490,10 +497,14 @@ func (q *call) listConsumers() (any, error) {
 	infos := []*jsapi.ConsumerInfo{}
 	for _, name := range names {
 		k, err := s.consumer(name)
-		if err != nil || q.mayConsume(s.log.Stream(), k.shown.Load()) != nil { // it was just removed, or it is for others
-			continue
+		var info *jsapi.ConsumerInfo
+		if err == nil && q.mayConsume(s.log.Stream(), k.shown.Load()) == nil { // otherwise it was just removed, or it is for others
+			info, err = k.describe()
 		}
-		if info, err := k.describe(); err == nil {
+		if errors.Is(err, jsapi.ErrMoved) {
+			return nil, err
+		}
+		if info != nil {
 			infos = append(infos, info)
 		}
 	}

@@ -60,6 +60,12 @@ type ErasingLog interface {
 	ExpiryTime() int64
 }
 
+// laggingLog is a Log whose node may learn of a change of the stream later than other nodes do.
+type laggingLog interface {
+	// CatchUp waits for a moment until Stream has all changes that were acknowledged before the call.
+	CatchUp(ctx context.Context) error
+}
+
 // Reader reads the committed records of a Log, in order. It is not safe for concurrent use.
 type Reader interface {
 	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. A

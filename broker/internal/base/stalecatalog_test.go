@@ -123,6 +123,50 @@ func TestChangeIsAuthorizedByNewCatalog(t *testing.T) {
 	}
 }
 
+// The settings of a NATS consumer are in the catalog. A new leader that lacks them must not say that there is no such consumer.
+func TestNATSConsumerIsFoundByNewCatalog(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, ServeNATS)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	first := LeaderOf(t, nodes, st)
+	late := nodes[slices.IndexFunc(nodes, func(n *node.Node) bool { return n != first && !n.Catalog.Leads() })]
+	p := ReplicaOn(t, late, st)
+	maker, asker := ConnectNATS(t, first, "", nil), ConnectNATS(t, late, "", nil)
+	maker.Expect("PONG")
+	asker.Expect("PONG")
+	const tryAgain = 10008
+	ask := func(c *NatsClient, subject, body string) int {
+		var info NatsInfo
+		c.Ask("$JS.API.CONSUMER."+subject+".orders.billing", body, &info)
+		if n := info.Error.Number; n != 0 && n != tryAgain {
+			t.Fatalf("%s: %+v", subject, info.Error)
+		}
+		return info.Error.Number
+	}
+	Eventually(t, "the consumer is made", func() bool {
+		return ask(maker, "DURABLE.CREATE", `{"stream_name":"orders","config":{"durable_name":"billing","ack_policy":"explicit"}}`) == 0
+	})
+	// A node whose catalog is held cannot begin to lead. So the test takes the settings away, and gives them back when the node leads.
+	settings, none := first.Catalog.State().Stream("orders").Notes, cluster.Notes{}
+	for name := range settings {
+		none[name] = ""
+	}
+	if _, err := Operator(late).UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Notes: none}, false); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "the node leads", func() bool {
+		leader := LeaderOf(t, nodes, st)
+		return leader == late || ReplicaOn(t, leader, st).Raft.Group().Transfer(t.Context(), late.Self) == nil && p.Leads()
+	})
+	release := holdCatalog(t, late)
+	if _, err := first.Catalog.UpdateStream(t.Context(), "orders", cluster.StreamUpdate{Notes: settings}); err != nil {
+		t.Fatal(err)
+	}
+	ask(asker, "INFO", "")
+	release()
+	Eventually(t, "the node finds the consumer", func() bool { return ask(asker, "INFO", "") == 0 })
+}
+
 // noticing is a context that calls waits when somebody begins to wait for it.
 type noticing struct {
 	context.Context

@@ -69,7 +69,7 @@ func TestNATSRestart(t *testing.T) {
 	}
 }
 
-// A consumer that ends only to start again, as after a seek or an election, is never "not found".
+// A consumer that ends only to start again, as after a seek or an election, is never "not found" or missing from the list.
 func TestNATSMovingConsumer(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS)
 	c := ConnectNATS(t, n, "", nil)
@@ -92,6 +92,13 @@ func TestNATSMovingConsumer(t *testing.T) {
 		var info NatsInfo
 		if c.Ask("$JS.API.CONSUMER.INFO.orders.billing", "", &info); info.Error.Number != 0 && info.Error.Number != tryAgain {
 			t.Fatalf("got %+v", info.Error)
+		}
+		var list struct {
+			NatsError
+			Consumers []NatsInfo
+		}
+		if c.Ask("$JS.API.CONSUMER.LIST.orders", "", &list); len(list.Consumers) != 1 && list.Error.Number != tryAgain {
+			t.Fatalf("the list is %+v", list)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
@@ -30,6 +31,13 @@ func (l natsLog) Follow(wake func()) (stop func()) { return l.p.Followers.Add(wa
 
 // Confirm implements nats.Log.
 func (l natsLog) Confirm(ctx context.Context) error { return l.p.Confirm(ctx) }
+
+// CatchUp lets package nats wait for the newest settings of the stream.
+func (l natsLog) CatchUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	return l.gateways.replicas.CatchUp(ctx, l.p.Stream().ID)
+}
 
 // Bounds implements nats.Log.
 func (l natsLog) Bounds() (start, end uint64, bytes int64) {

@@ -94,15 +94,20 @@ func (rs *Replicas) StreamUpdated(st *cluster.Stream) {
 	}
 }
 
-// answerUpdate answers AskUpdate.
-func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothing, error) {
+// CatchUp waits until this node serves a stream with all changes that were acknowledged before the call.
+func (rs *Replicas) CatchUp(ctx context.Context, stream uint64) error {
 	if err := rs.Catalog.Confirm(ctx); err != nil {
-		return peer.Nothing{}, err
+		return err
 	}
 	if st := rs.Catalog.State().Streams[stream]; st != nil {
 		rs.StreamUpdated(st)
 	}
-	return peer.Nothing{}, nil
+	return nil
+}
+
+// answerUpdate answers AskUpdate.
+func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothing, error) {
+	return peer.Nothing{}, rs.CatchUp(ctx, stream)
 }
 
 // A stream can get more partitions while clients use it:
