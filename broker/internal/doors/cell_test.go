@@ -18,6 +18,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
 )
 
 // The stream of a cell has three records: first, target and last. Only the target has a key, and a subject that cells deny or erase.
@@ -155,22 +156,46 @@ func (c *cell) do() ([]string, error) {
 	if c.user.pinned {
 		return c.use(c)
 	}
-	first := true
-	return c.persist(func(c *cell) ([]string, error) {
-		if !first {
+	term, again := c.term(), false
+	got, err := c.persist(func(c *cell) ([]string, error) {
+		if again {
 			c.repeats++
 			if c.door == framesDoor {
 				c.user.node = c.leader()
 			}
 			c.use = c.door.connect(c.user, c.way) // the old connection may be closed, or get late answers
 		}
-		first = false
+		again = true
 		got, err := c.use(c)
 		if c.door == natsDoor && goodElsewhere(err) {
 			err = fmt.Errorf("another replica takes over (%s)", idOf(wire.CodeNotLeader))
 		}
 		return got, err
 	})
+	if c.op == consume && c.term() != term { // a new leader delivers unfinished records again
+		got = firstTimes(got)
+	}
+	return got, err
+}
+
+// term returns the highest term that a replica of the stream knows.
+func (c *cell) term() (highest storage.Term) {
+	for _, n := range c.site.nodes {
+		if p := n.Replicas.Partitions.Group(c.stream.Partitions[0].Group); p != nil {
+			highest = max(highest, p.Raft.Group().Term())
+		}
+	}
+	return highest
+}
+
+// firstTimes returns the values without their repetitions.
+func firstTimes(values []string) (once []string) {
+	for _, v := range values {
+		if !slices.Contains(once, v) {
+			once = append(once, v)
+		}
+	}
+	return once
 }
 
 // persist repeats a request until it meets no election. On a busy machine, the nodes may hold one at any time.
