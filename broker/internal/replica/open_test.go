@@ -65,9 +65,12 @@ func TestPurgeGoesOnAfterAStop(t *testing.T) {
 	}
 	open := g.Shut()
 	defer open()
-	p.Send((&wire.DeleteStream{Name: "many", Purge: true}).AppendTo(nil, p.Next()))
+	p.Send((&wire.DeleteStream{Name: "many"}).AppendTo(nil, p.Next()))
 	p.Recv(wire.OpOK)
-	<-g.Waiting // the partitions cannot be closed
+	<-g.Waiting // the partitions cannot be closed, so the purge has to wait
+	if _, err := n.Catalog.PurgeStream(t.Context(), many.ID); err != nil {
+		t.Fatal(err)
+	}
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
