@@ -26,7 +26,7 @@ func TestGossipStarts(t *testing.T) {
 	if gossips(first) {
 		t.Error("a lone node takes part in gossip")
 	}
-	taken, err := net.ListenPacket("udp", "127.0.0.1:0")
+	taken, err := net.ListenPacket("udp", NewAlike(t, 1, nil).Addresses[0]) // the TCP port must be free
 	if err != nil {
 		t.Fatal(err)
 	}
