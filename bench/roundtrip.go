@@ -23,6 +23,7 @@ type RoundTripConfig struct {
 	Duration time.Duration // length of the measurement. Default 10 s
 	Warmup   time.Duration // time before the measurement. Default 1 s; negative: none
 	Timeout  time.Duration // longest time without an answer, when connecting and for records; 0: no limit
+	AtLeader bool          // receive with client.AtLeader
 
 	Options  []client.Option
 	Progress *atomic.Uint64
@@ -144,7 +145,11 @@ func (c *RoundTripConfig) Tidewire(ctx context.Context) (_ *Route, err error) {
 	if err != nil {
 		return nil, err
 	}
-	sub, err := ends[1].Subscribe(dialing, c.Subject, client.FromNext())
+	reading := []client.SubscribeOption{client.FromNext()}
+	if c.AtLeader {
+		reading = append(reading, client.AtLeader())
+	}
+	sub, err := ends[1].Subscribe(dialing, c.Subject, reading...)
 	if err != nil {
 		return nil, err
 	}

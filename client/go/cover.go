@@ -26,7 +26,7 @@ func (s *Subscription) chooseNode(ctx context.Context) (*conn, error) {
 	if _, err := c.metadata(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter}); err != nil && !errors.Is(err, ErrUnknownStream) {
 		return nil, err
 	}
-	nodes := c.rankNodes(c.topology.matchingPlaces(s.filter))
+	nodes := c.rankNodes(s.places())
 	for _, node := range nodes {
 		if cn, err := c.connToNode(ctx, node); err == nil {
 			return cn, nil
@@ -100,7 +100,7 @@ func (s *Subscription) readMissing() {
 		if pause > 0 && s.c.sleep(s.c.ctx, 0, pause) != nil {
 			return
 		}
-		places := s.c.topology.matchingPlaces(s.filter)
+		places := s.places()
 		s.mu.Lock()
 		s.keepMissingLocked(places)
 		if len(places) == 0 {
@@ -139,7 +139,7 @@ func (s *Subscription) readMissing() {
 func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
 	for key, at := range places {
 		if s.err != nil || s.main == nil || len(at.replicas) == 0 || slices.Contains(at.replicas, s.main.cn.welcome.Node) ||
-			s.hasOwnSessionLocked(key) {
+			s.ownSessionLocked(key) != nil {
 			delete(places, key)
 		}
 	}
@@ -147,7 +147,7 @@ func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
 		return
 	}
 	for key := range s.main.skipped {
-		if !s.hasOwnSessionLocked(key) { // the main session has to go on where the other one stopped
+		if s.ownSessionLocked(key) == nil { // the main session has to go on where the other one stopped
 			clear(places)
 			s.reopenLocked(0)
 			return
@@ -155,9 +155,14 @@ func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
 	}
 }
 
-// hasOwnSessionLocked reports whether an extra session reads the partition.
-func (s *Subscription) hasOwnSessionLocked(key partitionKey) bool {
-	return slices.ContainsFunc(s.extra, func(b *readSession) bool { return b.parts[key] })
+// ownSessionLocked returns the extra session that reads the partition, or nil.
+func (s *Subscription) ownSessionLocked(key partitionKey) *readSession {
+	for _, b := range s.extra {
+		if b.parts[key] {
+			return b
+		}
+	}
+	return nil
 }
 
 // readSome subscribes to the partitions that one node has: the node that has the most of them.

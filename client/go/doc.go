@@ -87,6 +87,8 @@
 //   - A program that calls Fetch in a loop with FromOffset(Next) reads every record once and in order.
 //   - A subscription delivers each record of a partition once and in order, even if the node that it reads from fails.
 //
+// A subscription with AtLeader reads at the leaders, and gets new records sooner.
+//
 // # Security
 //
 // A secure cluster uses TLS, and a client proves who it is with a certificate or a token:

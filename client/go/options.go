@@ -175,6 +175,7 @@ type subscribeConfig struct {
 	saved     bool // FromPositions was given, perhaps with an empty list
 	window    int
 	lent      bool
+	atLeader  bool
 }
 
 type fetchConfig struct {
@@ -262,6 +263,18 @@ func (w windowOption) queue(c *consumeConfig)       { c.window = int(w) }
 // A program that does little with millions of small records a second reads them three times as fast.
 func LentRecords() SubscribeOption {
 	return subscribeFunc(func(c *subscribeConfig) { c.lent = true })
+}
+
+// AtLeader makes a subscription read each partition at its leader, which has a new record one message earlier than a follower. Use it for the
+// lowest latency. By default a subscription prefers followers, and leaves the leader to the publishers.
+//
+// After an election, the next records make the subscription move to the new leader. It reads at a follower until then, and while it cannot reach
+// the leader. Each record still comes once and in order.
+//
+// If different nodes lead the partitions, one of these nodes also sends the partitions that it follows. The client drops these copies, but they
+// use the network, and an error about missing records can come twice.
+func AtLeader() SubscribeOption {
+	return subscribeFunc(func(c *subscribeConfig) { c.atLeader = true })
 }
 
 type fetchFunc func(*fetchConfig)

@@ -44,6 +44,9 @@ type Subscription struct {
 	window int64
 	lent   bool // a record is valid only until the next one
 
+	atLeader     bool      // see AtLeader
+	askedLeaders time.Time // when followLeadersLocked last asked; guarded by mu
+
 	mu             sync.Mutex
 	start          wire.Start
 	received       map[partitionKey]uint64 // by partition: the offset that the node sends next
@@ -97,6 +100,7 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 		filter:   filter,
 		window:   int64(cfg.window),
 		lent:     cfg.lent,
+		atLeader: cfg.atLeader,
 		start:    cfg.from(),
 		received: make(map[partitionKey]uint64),
 		wake:     make(chan struct{}, 1),
@@ -410,9 +414,12 @@ func (s *Subscription) reopenLocked(delay time.Duration) {
 // records handles one RECORDS frame, on the reader goroutine.
 func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error {
 	var h wire.RecordsHeader
-	if _, err := h.Decode(f.Body); err != nil {
+	runs, err := h.Decode(f.Body)
+	if err != nil {
 		return err
 	}
+	key := partitionKey{h.Stream, h.Partition}
+	misplaced := s.atLeader && !b.fromLeader(key, runs)
 	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b}
 	if own != nil {
 		b.cn.bufferKept = true
@@ -434,8 +441,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		return protocolError("RECORDS without credit: the window is %d bytes", b.granted)
 	}
 	b.credit -= it.size
-	key := partitionKey{h.Stream, h.Partition}
-	if b.parts == nil && s.hasOwnSessionLocked(key) { // the node has a replica now, but another node already serves the partition
+	if b.parts == nil && s.ownSessionLocked(key) != nil { // the node has a replica, but another node already serves the partition
 		if b.skipped == nil {
 			b.skipped = make(map[partitionKey]bool)
 		}
@@ -448,6 +454,9 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	s.received[key] = max(s.received[key], h.Next)
 	s.addLocked(it)
+	if misplaced {
+		s.followLeadersLocked(b.cn.welcome.Node)
+	}
 	s.mu.Unlock()
 	return nil
 }

@@ -47,6 +47,7 @@ func (a *app) benchRttCommand() *cobra.Command {
 	f.StringVar(&cfg.Subject, "subject", "bench-rtt", "`SUBJECT` to use; a stream is made if none captures it, and stays")
 	f.Var(&size, "size", "`BYTES` of a value, at least 16")
 	f.Float64Var(&cfg.Rate, "rate", 1000, "records a second")
+	f.BoolVar(&cfg.AtLeader, "at-leader", false, "receive from the leader, not from a follower")
 	f.DurationVar(&cfg.Duration, "duration", 10*time.Second, "how long to measure")
 	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "how long to run before that")
 	return c

@@ -72,6 +72,7 @@ type sub struct {
 	last     uint64
 	count    uint64
 	noFollow bool
+	atLeader bool
 	format   string
 	view     *view
 	quiet    bool
@@ -95,6 +96,7 @@ func (a *app) subCommand() *cobra.Command {
 	f.Uint64Var(&v.last, "last", 0, "begin with the last `N` records that match")
 	f.Uint64Var(&v.count, "count", 0, "end after `N` records")
 	f.BoolVar(&v.noFollow, "no-follow", false, "end with the newest record there is now, one partition after the other")
+	f.BoolVar(&v.atLeader, "at-leader", false, "wait for new records at the leaders, which have them sooner than followers")
 	f.StringVar(&v.format, "format", defaultFormat, "what to print of each record")
 	f.StringVar(&v.as, "as", "", "go on where the consumer `NAME` stopped, and let the cluster remember the position")
 	f.StringVar(&v.queue, "queue", "", "share the records with all others that read the queue `NAME`")
@@ -197,7 +199,11 @@ func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, s
 			return nil, err
 		}
 	}
-	s, err := cl.Subscribe(ctx, filter, start)
+	options := []client.SubscribeOption{start}
+	if v.atLeader {
+		options = append(options, client.AtLeader())
+	}
+	s, err := cl.Subscribe(ctx, filter, options...)
 	if err == nil {
 		v.sayIfNone(ctx, cl, filter)
 	}

@@ -117,3 +117,16 @@ func (w *watch) Cursors() []*cursor { return w.cursors }
 func (p *producer) Publication(pending raft.Pending) *publication {
 	return &publication{Batch: pending, producer: p}
 }
+
+// Subscribed reports whether a subscription reads the partition at this node.
+func (srv *Server) Subscribed(key replica.Key) bool {
+	var found atomic.Bool
+	srv.EachLoopWait(func(l *Loop) {
+		for s := range l.sessions {
+			for sub := range s.subscriptions {
+				found.CompareAndSwap(false, sub.cursors[key] != nil)
+			}
+		}
+	})
+	return found.Load()
+}
