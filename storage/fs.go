@@ -41,6 +41,9 @@ type FS interface {
 }
 
 // File is an open file. It is safe to read and write different ranges at the same time.
+//
+// A File may give up its descriptor while it has no unsynced writes. If it cannot get one again, its methods return an *fs.PathError with
+// the Op "open", which the log does not take for damage.
 type File interface {
 	io.ReaderAt
 	io.WriterAt

@@ -101,8 +101,12 @@ func (l *Log) Bounds() Bounds {
 }
 
 // Cool frees the log's newest entries from memory, if the log has taken no entries since the last call and the logs of the node use more
-// than half of their memory budget. Active logs then have more of it.
+// than half of their memory budget. Active logs then have more of it. Cool also closes the segment that was read last, and unmaps its index: a process
+// may have only so many mappings.
 func (l *Log) Cool() {
+	if s := l.idle.Swap(nil); s != nil {
+		s.release()
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.tail.index == l.cooled && l.hot.memory.halfUsed() {

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"io/fs"
 )
 
 // scanChunk is how many bytes a scanner reads at a time.
@@ -72,28 +73,34 @@ func (s *scanner) fill(pos, n int64) error {
 		if !s.lenient {
 			return err
 		}
-		read = s.readBlocks(rest, pos+int64(len(buf)))
+		if read, err = s.readBlocks(rest, pos+int64(len(buf))); err != nil {
+			return err
+		}
 	}
 	s.window = buf[:len(buf)+read]
 	return nil
 }
 
-// readBlocks reads b block by block. It leaves zeros, which never decode as a frame, for each block that the disk cannot read.
-func (s *scanner) readBlocks(b []byte, pos int64) int {
+// readBlocks reads b block by block. It leaves zeros, which never decode as a frame, for each block that the disk cannot read. It
+// returns an error if the file cannot be opened, because that says nothing about its blocks.
+func (s *scanner) readBlocks(b []byte, pos int64) (int, error) {
 	const block = 4 << 10
 	done := 0
 	for done < len(b) {
 		n := min(block-int((pos+int64(done))%block), len(b)-done)
 		got, err := s.file.ReadAt(b[done:done+n], pos+int64(done))
 		if errors.Is(err, io.EOF) {
-			return done + got
+			return done + got, nil
+		}
+		if failed, ok := errors.AsType[*fs.PathError](err); ok && failed.Op == "open" {
+			return 0, err
 		}
 		if err != nil {
 			clear(b[done : done+n])
 		}
 		done += n
 	}
-	return done
+	return done, nil
 }
 
 // buffered reports whether the next frame can be examined without moving the window.

@@ -81,8 +81,9 @@ func TestOutOfFiles(t *testing.T) {
 		t.Errorf("%d files are open, limit %d", open, files)
 	}
 
-	if _, err := c.CreateStream(harness.Context(t), client.StreamConfig{Name: "many", Partitions: 200}); !errors.Is(err, client.ErrLimit) {
-		t.Errorf("creating 200 partitions with %d files: %v", files, err)
+	// The node holds more partitions than it may open files, also after the restart below.
+	if _, err := c.CreateStream(harness.Context(t), client.StreamConfig{Name: "many", Partitions: files + 50}); err != nil {
+		t.Errorf("creating %d partitions with %d files: %v", files+50, files, err)
 	}
 
 	for _, c := range held {

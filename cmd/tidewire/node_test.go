@@ -23,7 +23,7 @@ func scrubNode(s string) string {
 		{regexp.QuoteMeta(broker.Built) + `, go\S+, \w+/\w+`, "VERSION"},
 		{`of cluster [0-9a-f]{32}`, "of cluster CLUSTER"},
 		{`(?m)^up .*, since`, "up SPAN, since"},
-		{`(?m)^(connections|max_connections|max_requests|max_conversations|max_cursors) +\S+$`, "$1  COUNT"},
+		{`(?m)^(connections|max_connections|max_partitions|max_requests|max_conversations|max_cursors) +\S+$`, "$1  COUNT"},
 	} {
 		s = regexp.MustCompile(x.re).ReplaceAllString(s, x.with)
 	}

@@ -76,10 +76,10 @@ var wireEntries = []Entry{
 		"The stream has more partitions than the client knows, so a key may belong to another partition.",
 		"Try again with the new partitions. Clients do this by themselves."},
 	{Wire(28), "limit reached",
-		"A limit is reached: on partitions, subjects or open files, or on what one connection may use. " +
+		"A limit is reached: on partitions or subjects, or on what one connection may use. " +
 			"The message names the limit and its value.",
 		"Ask for less, or close what you do not need. Limits on one connection are settings of the node (limits.*). " +
-			"The service manager or the shell sets the limit on open files (LimitNOFILE, ulimit -n). " +
+			"How many partitions a node holds follows from its memory.limit. " +
 			"The limits on partitions and subjects of a stream cannot be raised."},
 	{Wire(40), "bad checksum",
 		"A batch changed on its way to the node: its CRC-32C is wrong.",

@@ -123,6 +123,7 @@ func tests(o options) []step {
 		test("disk faults", "^(TestFailedWrite|TestFailedSyncUnderLoad|TestDiskFull|TestDamage)"),
 		test("a million records", "^(TestMillion|TestRetention)$"),
 		test("restart with 2 GiB", "^TestRestart$"),
+		test("10,000 partitions", "^TestManyPartitionsFewFiles$", "TIDEWIRE_PARTITIONS=10000", "TIDEWIRE_FILES=20000"),
 		test("idle", "^TestIdle$"),
 		test("hostile clients", "^(TestHostile|TestHostileConnections|TestOutOfFiles|TestManyCursors|TestTopologyUnread|TestSmallCgroup)$"),
 		{name: "end to end under the race detector", args: []string{"go", "test", "-count=1", "-race", "-timeout", "1h",

@@ -23,6 +23,8 @@ const (
 	connectionCost = 16 << 10
 	// tlsCost is about what TLS adds to that, after a client has sent a record of the largest size.
 	tlsCost = 24 << 10
+	// partitionCost is twice what an idle replica costs with its goroutines, because the collector needs room too.
+	partitionCost = 128 << 10
 	// Costs of what a client opens on a connection. A request may be a goroutine.
 	ConversationCost = 1 << 10
 	CursorCost       = 1 << 10
@@ -35,6 +37,9 @@ const (
 // memoryShare is how much of the available memory a node takes by default. The kernel counts its page cache and socket buffers against the
 // same limit, and the heap grows between two collections.
 const memoryShare = 0.75
+
+// MaxPartitions is how many partitions a node with these settings has memory for.
+func MaxPartitions(c *Config) int { return int(c.MemoryLimit / partitionCost) }
 
 // buffers is the sum of PublishMemory, HotMemory, OutboundMemory and InboundMemory. It is a float, as each may be near the largest int64.
 func (c *Config) buffers() float64 {

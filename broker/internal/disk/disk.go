@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -20,6 +21,7 @@ type Disk struct {
 	*base.Env
 
 	Data          *Dir
+	LogFiles      *filecache.Cache // Data.Fs for the logs and their pool, which share descriptors
 	Pool          *storage.Pool
 	Hot           *storage.Memory
 	Syncs         *storage.SyncLimit
@@ -52,7 +54,8 @@ const concurrentSyncs = 16
 // Open opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
 // starts is what CountStart has returned, or 0.
 func (dk *Disk) Open(starts uint64) (_ *raft.Stable, err error) {
-	if dk.Pool, err = storage.NewPool(dk.Data.Fs, "pool", dk.Config().PoolBytes); err != nil {
+	dk.LogFiles = dk.newLogFiles()
+	if dk.Pool, err = storage.NewPool(dk.LogFiles, "pool", dk.Config().PoolBytes); err != nil {
 		return nil, fmt.Errorf("segment pool: %w", err)
 	}
 	if err := dk.openSpace(); err != nil {

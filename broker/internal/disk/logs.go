@@ -7,18 +7,35 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/time/rate"
 
+	"github.com/tidewire/tidewire/broker/internal/filecache"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/storage"
 )
 
 // PartitionDir is the directory of a partition's log. Its name is a number, never a name that a client has chosen.
 func PartitionDir(group uint64) string { return fmt.Sprintf("partitions/%d", group) }
 
+// newLogFiles returns the file system of the logs. They may use the descriptors that neither connections nor the reserve need, and at least
+// half of the reserve.
+func (dk *Disk) newLogFiles() *filecache.Cache {
+	files := sys.OpenFileLimit()
+	reserve := sys.FileReserve(files)
+	limit := func() int { return max(files-reserve-dk.Config().MaxConnections, reserve/2) }
+	rarely := rate.Sometimes{Interval: time.Minute}
+	return filecache.New(dk.Ctx, dk.Data.Fs, limit, func(err error) {
+		rarely.Do(func() {
+			dk.Log.Error("out of file descriptors, reads and writes wait: raise the process's limit of open files", zap.Error(err))
+		})
+	})
+}
+
 // OpenLog opens a log below the data directory, and logs what recovery found. sealed is called after the log has sealed a segment; it may
 // be nil. written counts the bytes that are appended.
 func (dk *Disk) OpenLog(dir string, group uint64, log *zap.Logger, sealed func(), written *atomic.Int64) (*storage.Log, error) {
 	l, err := storage.Open(storage.Config{
-		FS: dk.Data.Fs, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, SegmentBytes: dk.Config().SegmentBytes,
+		FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, SegmentBytes: dk.Config().SegmentBytes,
 		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: sealed, Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, written, &dk.SyncTimes},
 	})
 	if err != nil {
@@ -34,7 +51,7 @@ func (dk *Disk) RemoveLog(dir string, group uint64) error {
 	if !dk.Data.Exists(dir) {
 		return dk.Stable.Forget(group) // the node may have been killed between the two steps
 	}
-	l, err := storage.Open(storage.Config{FS: dk.Data.Fs, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool})
+	l, err := storage.Open(storage.Config{FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool})
 	if err == nil {
 		err = l.Remove()
 	}

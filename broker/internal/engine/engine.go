@@ -24,7 +24,7 @@ type Engine struct {
 	placer   *placement.Placer
 
 	roomMu  sync.Mutex // guards pending
-	pending int        // partitions of streams that are being created or undeleted
+	pending int        // replicas of streams that are being created or undeleted
 }
 
 // New returns the Engine of a node. It starts nothing.

@@ -6,33 +6,30 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// filesPerPartition is how many files a partition may have open at a time: its active segment, one that is being sealed or created, and one
-// that is being read.
-const filesPerPartition = 3
-
-// roomFor refuses a stream if the process cannot open the files of all partitions in addition to its connections. Once the catalog has the
-// stream, every start needs them. The new partitions count as existing until known is called: by then the catalog has them, or never will.
+// roomFor refuses a stream if the nodes have no memory for its replicas in addition to the others. Once the catalog has the stream, every
+// start needs that memory. It assumes that the replicas are spread evenly, and that all nodes have the limit of this one. The new replicas
+// count as existing until known is called: by then the catalog has them, or never will.
 func (en *Engine) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	if en.disk.Space.Full.Load() {
 		return nil, en.disk.Space.Refusal()
 	}
-	files := sys.OpenFileLimit()
-	limit := (files - sys.FileReserve(files) - en.Config().MaxConnections) / filesPerPartition
+	limit := base.MaxPartitions(en.Config())
 	en.roomMu.Lock()
 	defer en.roomMu.Unlock()
-	have, more := en.pending, max(int(spec.Partitions), 1)
-	for _, st := range en.Catalog.State().Living() {
-		have += len(st.Partitions)
+	state := en.Catalog.State()
+	nodes, partitions := max(len(state.Nodes), 1), max(int(spec.Partitions), 1)
+	have, more := en.pending, partitions*min(int(cmp.Or(spec.Replicas, cluster.DefaultReplicas)), nodes)
+	for _, st := range state.Living() {
+		have += len(st.Partitions) * min(max(int(st.Replicas), 1), nodes)
 	}
-	if have+more > limit {
+	if each := (have + more + nodes - 1) / nodes; each > limit {
 		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Message: fmt.Sprintf(
-			"stream %q with %d partitions, in addition to %d others, needs more files than the process may open (room for %d partitions): raise its limit of open files",
-			spec.Name, more, have, limit)}
+			"with %d more for stream %q, a node would hold %d partitions, and it has memory for %d: raise memory.limit, or delete streams",
+			partitions, spec.Name, each, limit)}
 	}
 	en.pending += more
 	return func() {
@@ -48,7 +45,7 @@ func (en *Engine) roomToGrow(name string, update *cluster.StreamUpdate) (known f
 	if st == nil || update.Partitions == nil || int64(*update.Partitions) <= int64(len(st.Partitions)) {
 		return func() {}, nil
 	}
-	return en.roomFor(cluster.StreamSpec{Name: name, Partitions: *update.Partitions - uint32(len(st.Partitions))})
+	return en.roomFor(cluster.StreamSpec{Name: name, Partitions: *update.Partitions - uint32(len(st.Partitions)), Replicas: st.Replicas})
 }
 
 // The first node of Config.Nodes begins the cluster alone, and the others join a moment later. Until they have, a new stream would get fewer

@@ -238,7 +238,7 @@ func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, opti
 		known := func() {}
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
-			if known, err = en.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions))}); err != nil {
+			if known, err = en.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
 				return nil, err
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -163,6 +164,7 @@ func (a *adminNode) Info() admin.Info {
 		Streams: len(mg.Catalog.State().Living()), Partitions: len(mg.replicas.Partitions.All()), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free),
 		Limits: []admin.Limit{
 			{Name: "max_connections", Value: int64(cfg.MaxConnections), Unit: "count"},
+			{Name: "max_partitions", Value: int64(base.MaxPartitions(cfg)), Unit: "count"},
 			{Name: "max_requests", Value: int64(cfg.MaxRequests), Unit: "count"},
 			{Name: "max_conversations", Value: int64(cfg.MaxConversations), Unit: "count"},
 			{Name: "max_cursors", Value: int64(cfg.MaxCursors), Unit: "count"},

@@ -5,9 +5,10 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,7 +28,7 @@ func TestRoomForWhatIsBeingMade(t *testing.T) {
 	g := NewGate("first")
 	n := StartNode(t, t.TempDir(), func(c *base.Config) {
 		c.Logger = zap.New(g)
-		c.MaxConnections = sys.OpenFileLimit() - sys.FileReserve(sys.OpenFileLimit()) - 303 // room for 101
+		c.MemoryLimit = 512 << 20 // room for 4,096
 	})
 	p, q := Connect(t, n), Connect(t, n)
 	open := g.Shut()
@@ -37,9 +38,12 @@ func TestRoomForWhatIsBeingMade(t *testing.T) {
 	if err := n.Manager.CheckPartitions(); err != nil {
 		t.Error(err)
 	}
-	q.Send((&wire.CreateStream{Name: "second", Partitions: 42}).AppendTo(nil, q.Next()))
-	if e := q.RecvError(wire.CodeLimit); e.Value != 101 {
+	q.Send((&wire.CreateStream{Name: "second", Partitions: 4037}).AppendTo(nil, q.Next()))
+	if e := q.RecvError(wire.CodeLimit); e.Value != 4096 {
 		t.Errorf("%+v", e)
+	}
+	if _, err := n.Engine.As(auth.Identity{Name: "operator"}).CreateStream(t.Context(), cluster.StreamSpec{Name: "second", Partitions: 4036}, true); err != nil {
+		t.Errorf("a stream that just fits: %v", err)
 	}
 	q.Create(wire.CreateStream{Name: "second", Partitions: 41})
 	open()

@@ -16,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -164,12 +163,10 @@ func TestManyPartitions(t *testing.T) {
 		t.Errorf("%d partitions", len(st.Partitions))
 	}
 	StopNode(t, n)
-	n = StartNode(t, dir, func(c *base.Config) {
-		c.MaxConnections = sys.OpenFileLimit() - sys.FileReserve(sys.OpenFileLimit()) - 303
-	}) // room for 101
+	n = StartNode(t, dir, func(c *base.Config) { c.MemoryLimit = 512 << 20 }) // room for 4,096
 	p = Connect(t, n)
-	p.Send((&wire.CreateStream{Name: "more", Partitions: 2}).AppendTo(nil, p.Next()))
-	if e := p.RecvError(wire.CodeLimit); e.Value != 101 {
+	p.Send((&wire.CreateStream{Name: "more", Partitions: 3997}).AppendTo(nil, p.Next()))
+	if e := p.RecvError(wire.CodeLimit); e.Value != 4096 {
 		t.Errorf("%+v", e)
 	}
 	p.Create(wire.CreateStream{Name: "one"})

@@ -67,7 +67,7 @@ func (kp *Keeper) eraseClosedLog(stream, group uint64, goes bool) error {
 	case goes || kp.replicas.Partitions.Group(group) != nil:
 		return fmt.Errorf("the node has yet to close or remove %s", dir)
 	default:
-		err := storage.EraseClosed(storage.Config{FS: kp.disk.Data.Fs, Dir: dir, Cluster: kp.Identity.Cluster, Partition: group, SegmentBytes: kp.Config().SegmentBytes})
+		err := storage.EraseClosed(storage.Config{FS: kp.disk.LogFiles, Dir: dir, Cluster: kp.Identity.Cluster, Partition: group, SegmentBytes: kp.Config().SegmentBytes})
 		if err != nil {
 			return fmt.Errorf("%w: purge or undelete that stream", err)
 		}

@@ -104,15 +104,16 @@ func (kp *Keeper) untilNext(tick *time.Ticker) bool {
 	}
 }
 
-// coolAfter is how long a log must be idle before it gives up the memory of its hot tail.
+// coolAfter is how long a log must be idle before it gives up the memory of its hot tail, and its descriptors.
 const coolAfter = 10 * time.Second
 
-// CoolLogs has idle logs leave the memory for hot tails to the logs that are in use, until the node stops.
+// CoolLogs has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, until the node stops.
 func (kp *Keeper) CoolLogs() {
 	for range kp.Every(coolAfter) {
 		for _, p := range kp.replicas.Partitions.All() {
 			p.Raft.Cool()
 		}
+		kp.disk.LogFiles.Cool()
 	}
 }
 

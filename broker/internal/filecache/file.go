@@ -1,0 +1,180 @@
+package filecache
+
+import (
+	"container/list"
+	"io/fs"
+	"sync"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// file is a storage.File that may lose its descriptor while it is idle.
+type file struct {
+	cache *Cache
+	name  string
+
+	mu       sync.Mutex // guards the fields below; held while the file waits for its turn
+	uses     int        // running calls, plus unsynced. The file is busy, and has a turn, while this is above 0
+	unsynced int        // writes that have returned since the last Sync began
+	failed   error      // of the first Sync that failed
+	closed   bool
+
+	// Cache.mu guards these while the file is idle.
+	open  storage.File  // nil if the file has no descriptor
+	place *list.Element // in Cache.idle, or nil
+	round int           // Cache.round when the file became idle
+}
+
+// newFile returns the file that open opens or creates.
+func (c *Cache) newFile(name string, open func(string) (storage.File, error)) (storage.File, error) {
+	f := &file{cache: c, name: name}
+	if err := f.wakeLocked(open); err != nil { // no other goroutine has f yet
+		return nil, err
+	}
+	c.addIdle(f)
+	<-c.turns
+	return f, nil
+}
+
+// wakeLocked waits for a turn, and makes sure that the idle file has a descriptor. After an error the file has no turn.
+func (f *file) wakeLocked(open func(string) (storage.File, error)) error {
+	c := f.cache
+	c.turns <- struct{}{}
+	if c.removeIdle(f); f.open != nil {
+		return nil
+	}
+	err := c.withRoom(func() error {
+		opened, err := open(f.name)
+		if err == nil {
+			f.open = opened
+		}
+		return err
+	})
+	if err != nil {
+		<-c.turns
+	}
+	return err
+}
+
+// use returns the open file, which stays open until the caller calls done.
+func (f *file) use() (storage.File, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.closed {
+		return nil, fs.ErrClosed
+	}
+	if f.uses == 0 {
+		if err := f.wakeLocked(f.cache.fs.Open); err != nil {
+			return nil, &fs.PathError{Op: "open", Path: f.name, Err: err}
+		}
+	}
+	f.uses++
+	return f.open, nil
+}
+
+// done ends n uses.
+func (f *file) done(n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.uses -= n; f.uses == 0 && !f.closed {
+		f.cache.addIdle(f)
+		<-f.cache.turns
+	}
+}
+
+// written takes the place of done after a write: the next Sync ends the use.
+func (f *file) written() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.unsynced++
+}
+
+func (f *file) ReadAt(b []byte, pos int64) (int, error) {
+	open, err := f.use()
+	if err != nil {
+		return 0, err
+	}
+	defer f.done(1)
+	return open.ReadAt(b, pos)
+}
+
+func (f *file) Size() (int64, error) {
+	open, err := f.use()
+	if err != nil {
+		return 0, err
+	}
+	defer f.done(1)
+	return open.Size()
+}
+
+func (f *file) Map() (storage.Mapping, error) {
+	open, err := f.use()
+	if err != nil {
+		return nil, err
+	}
+	defer f.done(1)
+	return open.Map() // a mapping needs no descriptor
+}
+
+func (f *file) WriteAt(b []byte, pos int64) (int, error) {
+	open, err := f.use()
+	if err != nil {
+		return 0, err
+	}
+	defer f.written()
+	return open.WriteAt(b, pos)
+}
+
+func (f *file) WriteVAt(buffers [][]byte, pos int64) (int, error) {
+	open, err := f.use()
+	if err != nil {
+		return 0, err
+	}
+	defer f.written()
+	return open.WriteVAt(buffers, pos)
+}
+
+func (f *file) Truncate(size int64) error {
+	open, err := f.use()
+	if err != nil {
+		return err
+	}
+	defer f.written()
+	return open.Truncate(size)
+}
+
+func (f *file) Sync() error {
+	open, err := f.use()
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	writes := f.unsynced
+	f.unsynced = 0
+	f.mu.Unlock()
+	defer f.done(writes + 1)
+	err = open.Sync()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.failed == nil {
+		f.failed = err
+	}
+	return f.failed
+}
+
+func (f *file) Close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.closed {
+		return fs.ErrClosed
+	}
+	f.closed = true
+	if f.uses == 0 {
+		f.cache.turns <- struct{}{} // so that the descriptor counts until it is closed
+	}
+	defer func() { <-f.cache.turns }()
+	if f.cache.removeIdle(f); f.open == nil {
+		return nil
+	}
+	return f.open.Close()
+}
