@@ -141,7 +141,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	p.Erasures.replicas, p.Erasures.run = rs, uint64(time.Now().UnixNano())
 	p.Tier = tier.NewPartition(rs.Tiering.cache, rs.tierPrefix(st.ID, group))
 	p.Wakers = rs.Hooks.Listener.Wakers()
-	log := rs.Log.With(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
+	log := rs.Log.WithLazy(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
 	stable, err := rs.disk.Stable.Group(group)
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	if stable.Voted() && !rs.disk.Data.Exists(disk.PartitionDir(group)) {
 		return nil, rs.disk.Data.Missing(disk.PartitionDir(group), fmt.Sprintf("stream %q, partition %d", st.Name, number))
 	}
-	data, err := rs.disk.OpenLog(disk.PartitionDir(group), group, log.With(zap.Uint64("group", group)), func() { rs.segmentSealed(p) }, &p.Written)
+	data, err := rs.disk.OpenLog(disk.PartitionDir(group), group, log.WithLazy(zap.Uint64("group", group)), func() { rs.segmentSealed(p) }, &p.Written)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A node that has become idle returns memory to the system, once.
+// A node that has become idle returns memory to the system.
 func TestIdleMemoryIsGivenBack(t *testing.T) {
 	released := func() uint64 {
 		sample := []metrics.Sample{{Name: "/memory/classes/heap/released:bytes"}}
@@ -30,5 +30,29 @@ func TestIdleMemoryIsGivenBack(t *testing.T) {
 	}
 	if now := released(); now < before+(128<<20) {
 		t.Errorf("%d MiB have been returned, %d before", now>>20, before>>20)
+	}
+}
+
+var garbage []byte
+
+// A node that stays idle collects when its garbage has added up, and not before.
+func TestIdleGarbageIsCollected(t *testing.T) {
+	var m IdleMemory
+	collects := func() bool {
+		sample := []metrics.Sample{{Name: "/gc/cycles/forced:gc-cycles"}}
+		metrics.Read(sample)
+		before := sample[0].Value.Uint64()
+		m.Look()
+		metrics.Read(sample)
+		return sample[0].Value.Uint64() > before
+	}
+	for m.quiet < quietLooks {
+		m.Look()
+	}
+	for i, want := range []bool{false, false, true, false} {
+		garbage = make([]byte, leastGarbage*2/5)
+		if got := collects(); got != want {
+			t.Errorf("look %d collects: %v", i, got)
+		}
 	}
 }
