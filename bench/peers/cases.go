@@ -19,6 +19,8 @@ type Case struct {
 
 	WarmsItself bool // warm up with the load of the case, and not with batches
 
+	SameRuns bool // in Then: the case has no load and no entries of its own, and shows another metric of the runs before it
+
 	Extra bool // the case is in extraCases
 
 	Variants []Variant // variants of the load. Each is a row, and all are measured in turn. Without variants the case is one row
@@ -38,6 +40,12 @@ func (c *Case) rows() []*Case {
 		rows := []*Case{c}
 		for _, then := range c.Then {
 			then.Fill = c.Fill
+			if before := rows[len(rows)-1]; then.SameRuns {
+				then.Spec = before.Spec
+				for _, e := range before.Entries {
+					then.Entries = append(then.Entries, Entry{System: e.System, Client: e.Client})
+				}
+			}
 			rows = append(rows, &then)
 		}
 		return rows
@@ -98,6 +106,7 @@ var (
 	busy       = Metric{"CPU", "% of a core", true, func(r *Run) float64 { return 100 * r.Busy }}
 	busiest    = Metric{"CPU of the busiest node", "% of a core", true, func(r *Run) float64 { return 100 * r.Busiest }}
 	anonymous  = Metric{"memory", "MB", true, func(r *Run) float64 { return float64(r.Anonymous) / 1e6 }}
+	largest    = Metric{"resident memory of the largest node", "MiB", true, func(r *Run) float64 { return float64(r.Largest) / (1 << 20) }}
 	stored     = Metric{"disk", "MB", true, func(r *Run) float64 { return float64(r.Stored) / 1e6 }}
 	kept       = Metric{"what the log holds", "MB", false, func(r *Run) float64 { return float64(r.Kept) / 1e6 }}
 	read       = Metric{"what each consumer reads", "MB/s", false, func(r *Run) float64 { return r.Read / 1e6 }}
@@ -116,8 +125,8 @@ func publishing(connections, calls, batch, size int) Spec {
 // oneNodeCases are the cases for one node.
 var oneNodeCases = []Case{
 	{Name: "1 in flight, p50", Spec: publishing(1, 1, 1, 128), Metric: median,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw", Known: 99}, {System: "jetstream-always", Client: "raw", Known: 384}, {System: "redis-always", Known: 215}},
-		Goals:   []Goal{{Than: "redis-always", Reach: 1.3, Stretch: 1.15}}},
+		Entries: []Entry{{System: "tidewire"}, {System: "floor"}, {System: "jetstream", Client: "raw", Known: 99}, {System: "jetstream-always", Client: "raw", Known: 384}, {System: "redis-always", Known: 215}, {System: "rabbitmq"}},
+		Goals:   []Goal{{Than: "floor", Reach: 1.1}, {Than: "redis-always", Reach: 1.3, Stretch: 1.15}}},
 	{Name: "64 in flight, a record a frame", Spec: publishing(1, 64, 1, 128), Metric: throughput,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw", Known: 148}, {System: "jetstream-always", Client: "raw", Known: 4.8}, {System: "redis-always"}},
 		Goals:   []Goal{{Than: "jetstream", Reach: 0.75, Stretch: 0.9}}},
@@ -125,8 +134,9 @@ var oneNodeCases = []Case{
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw", Known: 257}, {System: "jetstream", Client: "async", Known: 169}, {System: "jetstream", Client: "fast"}, {System: "jetstream-always", Client: "raw", Known: 4.8}, {System: "jetstream-always", Client: "atomic"}, {System: "redis-always"}, {System: "redis-always", Client: "multi"}},
 		Goals:   []Goal{{Than: "jetstream", Reach: 2, Stretch: 3}}},
 	{Name: "batching, 1 connection", Spec: publishing(1, inFlight, perBatch, 128), Metric: throughput,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "fast", Known: 323}, {System: "jetstream", Client: "raw", Known: 257}, {System: "jetstream-always", Client: "atomic"}, {System: "redis-always", Known: 215}, {System: "redis-always", Client: "multi"}, {System: "redis-everysec", Known: 302}, {System: "redis-everysec", Client: "multi"}},
-		Goals:   []Goal{{Than: "jetstream", Reach: 4, Stretch: 6}, {Than: "redis-always", Reach: 6, Stretch: 9}}},
+		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "fast", Known: 323}, {System: "jetstream", Client: "raw", Known: 257}, {System: "jetstream-always", Client: "atomic"}, {System: "redis-always", Known: 215}, {System: "redis-always", Client: "multi"}, {System: "redis-everysec", Known: 302}, {System: "redis-everysec", Client: "multi"}, {System: "rabbitmq"}, {System: "rabbitmq", Client: "sub-entries"}},
+		Goals:   []Goal{{Than: "jetstream", Reach: 4, Stretch: 6}, {Than: "redis-always", Reach: 6, Stretch: 9}},
+		Then:    []Case{{Name: "server CPU per record, batched", SameRuns: true, Metric: serverCPU, Goals: []Goal{{Reach: 0.6, Stretch: 0.4}}}}},
 	{Name: "batching, 16 connections", Spec: publishing(16, inFlight/16, perBatch, 128), Metric: throughput,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw"}, {System: "jetstream", Client: "fast"}, {System: "jetstream-always", Client: "atomic"}, {System: "redis-always", Known: 483}, {System: "redis-always", Client: "multi"}, {System: "redis-everysec", Known: 520}, {System: "redis-everysec", Client: "multi"}},
 		Goals:   []Goal{{Than: "redis-always", Reach: 3, Stretch: 4}}},
@@ -134,10 +144,10 @@ var oneNodeCases = []Case{
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "fast", Known: 224}, {System: "jetstream-always", Client: "atomic"}, {System: "redis-always", Known: 48}, {System: "redis-always", Client: "multi"}, {System: "redis-everysec", Known: 113}, {System: "redis-everysec", Client: "multi"}},
 		Goals:   []Goal{{Than: "jetstream", Reach: 2, Stretch: 3}}},
 	{Name: "end to end at 1,000/s, p50", Spec: Spec{Kind: roundTrip, Rate: 1000, Size: 128}, Metric: median,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered", Known: 210}, {System: "jetstream-always", Client: "ordered", Known: 520}},
+		Entries: []Entry{{System: "tidewire"}, {System: "floor"}, {System: "jetstream", Client: "ordered", Known: 210}, {System: "jetstream-always", Client: "ordered", Known: 520}, {System: "rabbitmq"}},
 		Goals:   []Goal{{Than: "jetstream-always", Reach: 0.75}}},
 	{Name: "replay, one consumer", Spec: Spec{Kind: replay, Size: 128}, Fill: 2_000_000, Metric: throughput,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered", Known: 353}, {System: "jetstream", Client: "fetch", Known: 305}},
+		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered", Known: 353}, {System: "jetstream", Client: "fetch", Known: 305}, {System: "rabbitmq"}},
 		Goals:   []Goal{{Than: "jetstream", Reach: 6, Stretch: 10}}},
 	{Name: "replay, 1 KiB, warm", Spec: Spec{Kind: replay, Size: 1024}, Fill: 2_000_000, Metric: throughput,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered", Known: 298}},
@@ -153,9 +163,6 @@ var oneNodeCases = []Case{
 				Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Known: 3300}},
 				Goals:   []Goal{{Reach: 500, Stretch: 300}}},
 		}},
-	{Name: "server CPU per record, batched", Spec: publishing(1, inFlight, perBatch, 128), Metric: serverCPU,
-		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "fast", Known: 3.4}, {System: "jetstream-always", Client: "atomic"}, {System: "redis-always", Known: 1.6}, {System: "redis-always", Client: "multi"}},
-		Goals:   []Goal{{Reach: 0.6, Stretch: 0.4}}},
 }
 
 // length says how long loads run: to warm up a fresh server, before each measurement, and during it.

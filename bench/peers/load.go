@@ -95,6 +95,7 @@ type Run struct {
 	ClientCPU float64       `json:"client_cpu_us_per_record"`
 	Resident  int64         `json:"server_resident_bytes"` // at the end
 	Anonymous int64         `json:"server_anonymous_bytes"`
+	Largest   int64         `json:"largest_node_resident_bytes"`
 	Busy      float64       `json:"server_cores"`                            // cores that the server used on average
 	Busiest   float64       `json:"busiest_node_cores"`                      // cores that the busiest node used
 	Read      float64       `json:"read_bytes_per_second,omitempty"`         // by each consumer that ran during the load
@@ -172,7 +173,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	n := float64(max(1, records.Load()))
 	cpu, most := after.since(before)
 	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
-		Resident: after.Resident, Anonymous: after.Anonymous,
+		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest,
 		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
 	if before.Device >= 0 && j.Spec.Kind == publish {
 		run.Device = float64(after.Device-before.Device) / (n * float64(j.Spec.Size))

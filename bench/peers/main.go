@@ -1,9 +1,9 @@
 // Command peers compares Tidewire with other brokers in one run on one machine. It runs every case on every system in turn, in
 // several rounds, and reports the medians as a table, as text, JSON and a web page.
 //
-//	make bench            all cases, five rounds
+//	make bench            the cases for one node and for three, three rounds
 //	make bench QUICK=1    one short round of each
-//	make bench NODES=3    three nodes, and three replicas of each record
+//	make bench NODES=3    only the cases for three nodes, with three replicas of each record
 //	make profile CASE=…   profiles of node and client during a case
 package main
 
@@ -33,9 +33,12 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var err error
-	if len(os.Args) == 2 && os.Args[1] == loadCommand {
+	switch {
+	case len(os.Args) == 2 && os.Args[1] == loadCommand:
 		err = runJob(ctx, os.Stdin, os.Stdout)
-	} else {
+	case len(os.Args) > 1 && os.Args[1] == floorCommand:
+		err = runFloor(ctx, os.Args[2:])
+	default:
 		err = measure(ctx)
 	}
 	if err != nil {
@@ -46,11 +49,11 @@ func main() {
 
 func measure(ctx context.Context) error {
 	in := &runner{length: length{warming: time.Second, warmup: 500 * time.Millisecond, measured: 2 * time.Second}, fillDivisor: 1}
-	flag.IntVar(&in.rounds, "rounds", 5, "number of rounds; each measures every system once")
+	flag.IntVar(&in.rounds, "rounds", 3, "number of rounds; each measures every system once")
 	quick := flag.Bool("quick", false, "run one short round as a test; do not quote its figures")
 	only := flag.String("cases", "", "measure only cases that match this regular expression")
 	all := flag.Bool("all", false, "also measure the extra cases: record sizes, partitions, concurrent consumers, idle streams, retention")
-	nodes := flag.Int("nodes", 1, "number of nodes of each server, 1 or 3; with 3, every stream has three replicas, and there are other cases")
+	nodes := flag.Int("nodes", 0, "measure only the cases for so many nodes, 1 or 3 (default: both; for -profile, 1)")
 	profiled := flag.String("profile", "", "take profiles of the cases that match this regular expression, and measure nothing")
 	out := flag.String("out", "build/bench", "directory for results.txt, results.json and results.html")
 	flag.StringVar(&in.dir, "dir", "", "directory for the servers' data, on the disk to measure (default: in -out)")
@@ -70,7 +73,10 @@ func measure(ctx context.Context) error {
 	if in.rounds < 1 {
 		return fmt.Errorf("-rounds %d is below 1", in.rounds)
 	}
-	if *nodes != 1 && *nodes != 3 {
+	if *profiled != "" && *nodes == 0 {
+		*nodes = 1
+	}
+	if *nodes != 0 && *nodes != 1 && *nodes != 3 {
 		return fmt.Errorf("-nodes %d is not 1 or 3", *nodes)
 	}
 	if in.quick = *quick; in.quick { // no warm-up before the measurement: a slow disk could spend the whole run on it
@@ -93,6 +99,9 @@ func measure(ctx context.Context) error {
 	if *profiled != "" {
 		for _, c := range cases {
 			for _, row := range c.rows() {
+				if row.SameRuns {
+					continue
+				}
 				if err := in.profiles(ctx, row, filepath.Join("build", "profile"), os.Stdout); err != nil {
 					return err
 				}
@@ -113,10 +122,15 @@ func measure(ctx context.Context) error {
 			return fmt.Errorf("some cases need a disk that counts its writes, and the disk of %s does not: choose another directory with -dir, or other cases with -cases", in.dir)
 		}
 	}
+	missing := leaveOutMissing(cases)
+	for _, line := range missing {
+		in.printLine(line)
+	}
 	r, err := newReport(in, cases, *quick)
 	if err != nil {
 		return err
 	}
+	r.Servers = append(r.Servers, missing...)
 	for i, c := range cases {
 		rows, err := in.measure(ctx, c)
 		if err != nil {
@@ -134,18 +148,15 @@ func measure(ctx context.Context) error {
 	return r.text(os.Stdout)
 }
 
-// casesLike returns the cases for that number of nodes in which the name of a row matches pattern. With an empty pattern it returns
-// oneNodeCases (and extraCases if all is set), or threeNodeCases.
+// casesLike returns the cases for that number of nodes, or for both if it is 0, in which the name of a row matches pattern. With an empty
+// pattern it returns extraCases only if all is set.
 func casesLike(pattern string, all bool, nodes int) (cases []*Case, err error) {
 	like, err := regexp.Compile("(?i)" + pattern)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
-	sets := [][]Case{oneNodeCases, extraCases}
-	if nodes > 1 {
-		sets = [][]Case{threeNodeCases}
-	}
+	sets := map[int][][]Case{0: {oneNodeCases, threeNodeCases, extraCases}, 1: {oneNodeCases, extraCases}, 3: {threeNodeCases}}[nodes]
 	for _, some := range sets {
 		extra := &some[0] == &extraCases[0]
 		for _, c := range some {

@@ -33,12 +33,15 @@ type Column struct {
 	Client string  `json:"client,omitempty"`
 	Fsync  string  `json:"fsync"`
 	Known  float64 `json:"known,omitempty"`
-	Low    bool    `json:"below_known,omitempty"` // this is the best client of its system, and is worse than the known value even with twice the rounds
+	Low    bool    `json:"below_known,omitempty"` // this is the best client of its system, and is worse than the known value
 	Runs   []*Run  `json:"runs"`
 
 	Median float64 `json:"median"`
 	Min    float64 `json:"min"`
 	Max    float64 `json:"max"`
+	P99    float64 `json:"p99,omitempty"` // median of the p99 of the runs, if the metric is p50
+
+	Took time.Duration `json:"took_ns,omitempty"` // of all rounds, with starting and filling the servers; only in the first row of a case with Then
 }
 
 // Met is a Goal with its result.
@@ -54,7 +57,7 @@ type Met struct {
 // runner measures cases.
 type runner struct {
 	dir         string // for the data of the servers; each server has its own directory there, which is removed afterwards
-	quick       bool   // no case is repeated
+	quick       bool   // idle servers are measured at once, and briefly
 	rounds      int
 	length      length
 	fillDivisor uint64       // servers are filled with this fraction of the records only
@@ -90,8 +93,23 @@ func order(round, n int) []int {
 	return all
 }
 
-// measure measures a case and returns its rows. It measures every entry of every row once in each round. If the best client of a
-// peer is worse than its known value, all entries get the same number of rounds again, once, and all rounds count.
+// roundTime is how long an entry may take for each round, with starting and filling its server. A slower one gets fewer rounds.
+const roundTime = 10 * time.Second
+
+// behind is how many times worse than another client of its system a client must be, to get no further round.
+const behind = 1.25
+
+// due reports whether the entry gets another of so many rounds. The rows have their medians.
+func (c cell) due(rounds int) bool {
+	row, mine := c.rows[0], c.columns()[0]
+	if len(mine.Runs) == 0 {
+		return true
+	}
+	best, _ := row.best(mine.System)
+	return mine.Took < time.Duration(rounds)*roundTime && max(mine.Median/best.Median, best.Median/mine.Median) < behind
+}
+
+// measure measures a case and returns its rows. In each round, it measures every entry that is due once.
 func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error) {
 	var cells []cell
 	for _, rc := range c.rows() {
@@ -114,22 +132,19 @@ func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error)
 	if c.Loads > 0 {
 		rounds = 1
 	}
-	done := 0
-	for _, why := range []string{"", "again, because a system was worse than its known value; "} {
-		for round := range rounds {
-			for _, at := range order(done, len(cells)) {
-				if err := in.measureEntry(ctx, cells[at], fmt.Sprintf("%sround %d of %d", why, round+1, rounds)); err != nil {
-					return nil, err
-				}
+	for round := range rounds {
+		for _, at := range order(round, len(cells)) {
+			if !cells[at].due(rounds) {
+				continue
 			}
-			done++
+			began := time.Now()
+			if err := in.measureEntry(ctx, cells[at], fmt.Sprintf("round %d of %d", round+1, rounds)); err != nil {
+				return nil, err
+			}
+			cells[at].columns()[0].Took += time.Since(began)
 		}
-		low := false
 		for _, row := range rows {
-			low = row.sum() || low
-		}
-		if !low || in.quick {
-			break
+			row.sum()
 		}
 	}
 	for _, row := range rows {
@@ -151,6 +166,10 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 	in.showStatus(fmt.Sprintf("%s: %s %s, %s", c.Name, first.System, first.Client, when))
 	return in.withServer(ctx, c, system, first.Client, func(s **server, spec Spec) error {
 		for i, col := range at.columns() {
+			if at.rows[i].Case.SameRuns {
+				col.Runs = at.columns()[i-1].Runs
+				continue
+			}
 			if i > 0 {
 				c = at.rows[i].Case
 				records := spec.Records
@@ -179,7 +198,7 @@ func (in *runner) measureEntry(ctx context.Context, at cell, when string) error 
 
 // idleSettle is how long a server stays idle before the measurement. idleMeasure is how long it is then measured: long enough to
 // include work that the server does only now and then.
-const idleSettle, idleMeasure = 45 * time.Second, time.Minute
+const idleSettle, idleMeasure = 45 * time.Second, 20 * time.Second
 
 // measureLoad runs the load for the usual time and returns the result.
 func (in *runner) measureLoad(ctx context.Context, s **server, spec Spec) (*Run, error) {
@@ -261,9 +280,12 @@ func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64
 	b := fillSpec(spec)
 	b.Records, b.Duration, b.Partitions, b.Subjects, b.Redundant, b.Replicas = records, long, spec.Partitions, spec.Subjects, spec.Redundant, spec.Replicas
 	b.Keyed = spec.Kind == get
-	switch s.system.(type) {
+	switch system := s.system.(type) {
 	case *jetStream:
 		b.Client = "fast"
+		if system.sync == "always" && records == 0 {
+			b.InFlight = 1024 // it syncs each message, so it would need several seconds for those that are in flight at the end
+		}
 	case natsListener:
 		b.Client = "raw"
 	}
@@ -341,6 +363,9 @@ func (r *Row) sum() (low bool) {
 	for i := range r.Entries {
 		c := &r.Entries[i]
 		c.Median, c.Min, c.Max = c.of(r.Case.Metric)
+		if r.Case.Metric.Name == median.Name {
+			c.P99, _, _ = c.of(p99)
+		}
 		c.Low = false
 	}
 	for _, s := range systems {
@@ -350,6 +375,14 @@ func (r *Row) sum() (low bool) {
 		}
 	}
 	return low
+}
+
+// figures returns the median as text, with the p99 beside a p50.
+func (c *Column) figures() string {
+	if c.P99 > 0 {
+		return fmt.Sprintf("%s, p99 %s", figure(c.Median), figure(c.P99))
+	}
+	return figure(c.Median)
 }
 
 // of returns the median, the lowest and the highest value of a metric in the runs.
@@ -363,7 +396,7 @@ func (c *Column) of(m Metric) (median, least, most float64) {
 	return (all[(n-1)/2] + all[n/2]) / 2, all[0], all[n-1]
 }
 
-// lowFactor is the part of its known value that a peer must reach. If it does not, the case gets more rounds.
+// lowFactor is the part of its known value that a peer must reach. If it does not, the report marks it.
 const lowFactor = 0.8
 
 // known returns the known value of a system in this case, with its best client, or 0 if there is none.

@@ -464,3 +464,48 @@ func TestCleanup(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A client that is far behind another one of its system gets no further round, and neither does an entry that has used up its time.
+func TestDue(t *testing.T) {
+	row := &Row{Case: &Case{Metric: throughput}, Entries: []Column{
+		{System: "tidewire", Runs: runs(1000), Took: 3*roundTime - 1},
+		{System: "jetstream", Client: "fast", Runs: runs(100)},
+		{System: "jetstream", Client: "raw", Runs: runs(81)},
+		{System: "jetstream", Client: "async", Runs: runs(79)},
+		{System: "redis-always", Runs: runs(50), Took: 3 * roundTime},
+	}}
+	row.sum()
+	for i, want := range []bool{true, true, true, false, false} {
+		if got := (cell{[]*Row{row}, i}).due(3); got != want {
+			t.Errorf("%s %s is due: %v", row.Entries[i].System, row.Entries[i].Client, got)
+		}
+	}
+}
+
+func TestP99BesideP50(t *testing.T) {
+	row := &Row{Case: &Case{Metric: median}, Less: true}
+	for system, us := range map[string]time.Duration{"tidewire": 300, "floor": 200} {
+		run := &Run{Result: &bench.Result{Latency: &bench.Latency{P50: us * time.Microsecond, P99: 3 * us * time.Microsecond}}}
+		row.Entries = append(row.Entries, Column{System: system, Runs: []*Run{run}})
+	}
+	row.sum()
+	if got := (&Report{Rows: []*Row{row}}).table()[2][2:4]; !slices.Equal(got, []string{"300, p99 900", "200, p99 600 (1.50 x)"}) {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestRabbitMQIsOptional(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	cases, err := casesLike("", true, 0)
+	if err != nil || len(cases) != len(oneNodeCases)+len(threeNodeCases)+len(extraCases) || !measures(cases, "rabbitmq") {
+		t.Fatalf("%d cases, %v", len(cases), err)
+	}
+	if said := leaveOutMissing(cases); len(said) != 1 {
+		t.Errorf("%q", said)
+	}
+	for _, c := range cases {
+		if measures(c.rows(), "rabbitmq") {
+			t.Errorf("%s still measures RabbitMQ", c.Name)
+		}
+	}
+}

@@ -110,7 +110,7 @@ func (r *Report) json(w io.Writer) error {
 
 func (r *Report) text(to io.Writer) error {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "%s, %d rounds or twice as many, %d cores, %s, Linux %s, %s\n", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, r.Machine.Cores, r.Machine.CPU, r.Machine.Kernel, r.Machine.Go)
+	fmt.Fprintf(w, "%s, up to %d rounds, %d cores, %s, Linux %s, %s\n", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, r.Machine.Cores, r.Machine.CPU, r.Machine.Kernel, r.Machine.Go)
 	if r.Quick {
 		fmt.Fprintln(w, "This was one short round as a test: do not quote its figures.")
 	}
@@ -129,7 +129,7 @@ func (r *Report) text(to io.Writer) error {
 	fmt.Fprintf(w, "\nThe goals of %d of %d cases hold; it took %s. The table shows medians, and in brackets the median of tidewire divided by each. All figures:\n", held, all, r.Took.Round(time.Second))
 	for _, row := range r.Rows {
 		fmt.Fprintf(w, "\n%s (%s, %s)\n", row.Name, row.Metric, row.Unit)
-		fmt.Fprintln(w, "  system\tclient\tfsync\tmedian\tmin - max\truns\tp50 us\tp99 us\tp99.9 us\tmax us\tserver us/rec\tclient us/rec\tanon MiB\tRSS MiB\tdevice B/B\tallocs/batch\treaders MB/s\t")
+		fmt.Fprintln(w, "  system\tclient\tfsync\tmedian\tmin - max\truns\ttook s\tp50 us\tp99 us\tp99.9 us\tmax us\tserver us/rec\tclient us/rec\tanon MiB\tRSS MiB\tdevice B/B\tallocs/batch\treaders MB/s\t")
 		for i := range row.Entries {
 			c := &row.Entries[i]
 			run := c.middle(row)
@@ -141,7 +141,7 @@ func (r *Report) text(to io.Writer) error {
 			if l == nil {
 				l = &bench.Latency{}
 			}
-			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t%s - %s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f\t%.0f\t%s\t%s\t%s\t%s\n", c.System, dash(c.Client), c.Fsync, figure(c.Median), figure(c.Min), figure(c.Max), len(c.Runs),
+			fmt.Fprintf(w, "  %s\t%s\t%s\t%s\t%s - %s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f\t%.0f\t%s\t%s\t%s\t%s\n", c.System, dash(c.Client), c.Fsync, figure(c.Median), figure(c.Min), figure(c.Max), len(c.Runs), dashed(c.Took.Seconds()),
 				dashed(micro(l.P50)), dashed(micro(l.P99)), dashed(micro(l.P999)), dashed(micro(l.Max)), dashed(run.ServerCPU), dashed(run.ClientCPU),
 				float64(run.Anonymous)/(1<<20), float64(run.Resident)/(1<<20), dashed(run.Device), dashed(run.Allocs), dashed(run.Read/1e6), low)
 		}
@@ -169,9 +169,9 @@ func (r *Report) table() [][]string {
 			case none != nil:
 				line = append(line, "-")
 			case err != nil || c == mine:
-				line = append(line, figure(c.Median))
+				line = append(line, c.figures())
 			default:
-				line = append(line, fmt.Sprintf("%s (%s x)", figure(c.Median), figure(mine.Median/c.Median)))
+				line = append(line, fmt.Sprintf("%s (%s x)", c.figures(), figure(mine.Median/c.Median)))
 			}
 		}
 		var verdicts []string

@@ -56,7 +56,7 @@ func summary(w io.Writer, reports []*Report) error {
 	fmt.Fprintln(w)
 	for _, r := range reports {
 		held, all := r.held()
-		fmt.Fprintf(w, "- %s, %d rounds or twice as many: the goals of %d of %d cases hold.", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, held, all)
+		fmt.Fprintf(w, "- %s, up to %d rounds: the goals of %d of %d cases hold.", r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, held, all)
 		for _, f := range r.Floors {
 			fmt.Fprintf(w, " %s: p50 %.0f us.", f.Name, micro(f.Latency.P50))
 		}
@@ -79,6 +79,9 @@ func medians(rows []*Row, system string) string {
 		s := figure(c.Median)
 		if c.Low { // c is the best client of the system
 			s += "*"
+		}
+		if c.P99 > 0 {
+			s += ", p99 " + figure(c.P99)
 		}
 		of = append(of, s)
 		clients[cmp.Or(c.Client, "plain")] = true

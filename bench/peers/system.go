@@ -55,20 +55,28 @@ type System interface {
 	Route(ctx context.Context, address string, spec Spec) (*bench.Route, error)
 }
 
+// helped is a System whose nodes need another process, which must start first.
+type helped interface {
+	Helper(n node) (*exec.Cmd, error)
+}
+
 // node is one process of a server.
 type node struct {
 	dir     string // for its data
 	address string // for clients
 	peers   string // for other nodes, if the system uses another address for them; empty for a single node
+	helper  string // for the helper of a single node, if the system has one
 }
 
 var systems = []System{
 	tidewire{},
+	floor{},
 	natsListener{&jetStream{name: "tidewire-nats", plain: true}},
 	&jetStream{name: "jetstream"},
 	&jetStream{name: "jetstream-always", sync: "always"},
 	&redisStreams{name: "redis-always", sync: "always"},
 	&redisStreams{name: "redis-everysec", sync: "everysec"},
+	rabbitMQ{},
 }
 
 func systemNamed(name string) (System, error) {
@@ -99,9 +107,7 @@ func tool(name string) (string, error) {
 // versions returns the version of each server in the cases, as the server prints it.
 func versions(cases []*Case) (all []string, err error) {
 	for _, ask := range []struct{ system, server, version string }{{"tidewire", "tidewire", "version"}, {"jetstream", "nats-server", "--version"}, {"redis", "redis-server", "--version"}} {
-		if !slices.ContainsFunc(cases, func(c *Case) bool {
-			return slices.ContainsFunc(c.Entries, func(e Entry) bool { return strings.HasPrefix(e.System, ask.system) })
-		}) {
+		if !measures(cases, ask.system) {
 			continue
 		}
 		path, err := tool(ask.server)
@@ -114,7 +120,29 @@ func versions(cases []*Case) (all []string, err error) {
 		}
 		all = append(all, strings.Join(strings.Fields(string(said)), " "))
 	}
+	if path, err := tool(rabbitServer); err == nil && measures(cases, rabbitMQ{}.Name()) {
+		all = append(all, rabbitVersion(path))
+	}
 	return all, nil
+}
+
+// measures reports whether one of the cases measures a system whose name begins with prefix.
+func measures(cases []*Case, prefix string) bool {
+	return slices.ContainsFunc(cases, func(c *Case) bool {
+		return slices.ContainsFunc(c.Entries, func(e Entry) bool { return strings.HasPrefix(e.System, prefix) })
+	})
+}
+
+// leaveOutMissing takes RabbitMQ out of the cases if it is not installed. It then returns a line for the report.
+func leaveOutMissing(cases []*Case) (said []string) {
+	name := rabbitMQ{}.Name()
+	if _, err := tool(rabbitServer); err == nil || !measures(cases, name) {
+		return nil
+	}
+	for _, c := range cases {
+		c.Entries = slices.DeleteFunc(slices.Clone(c.Entries), func(e Entry) bool { return e.System == name })
+	}
+	return []string{"RabbitMQ is left out, because rabbitmq-server is not on the PATH: docs/benchmarks.md says how to install it"}
 }
 
 func splitAddress(address string) (host string, port int, err error) {
@@ -132,7 +160,8 @@ type server struct {
 	dir     string // contains the data of all nodes
 	address string // addresses of all nodes, separated by commas
 	nodes   []node
-	running []process
+	running []process // the nodes
+	helpers []process
 	holds   uint64 // number of records, if it was counted
 }
 
@@ -145,7 +174,11 @@ type process struct {
 func newNodes(dir string, n int) ([]node, error) {
 	if n == 1 {
 		address, err := freeAddress()
-		return []node{{dir: dir, address: address}}, err
+		if err != nil {
+			return nil, err
+		}
+		helper, err := freeAddress()
+		return []node{{dir: dir, address: address, helper: helper}}, err
 	}
 	nodes := make([]node, n)
 	for i := range nodes {
@@ -171,12 +204,10 @@ func startServer(ctx context.Context, system System, dir string, nodes []node) (
 	var addresses []string
 	for i, n := range nodes {
 		addresses = append(addresses, n.address)
-		p, err := start(system, nodes, i)
-		if err != nil {
+		if err := s.start(i); err != nil {
 			s.kill()
 			return nil, err
 		}
-		s.running = append(s.running, p)
 	}
 	s.address = strings.Join(addresses, ",")
 	for i, n := range nodes {
@@ -191,11 +222,28 @@ func startServer(ctx context.Context, system System, dir string, nodes []node) (
 
 func (n node) log() string { return filepath.Join(n.dir, "server.log") }
 
-func start(system System, nodes []node, i int) (p process, err error) {
-	if p.cmd, err = system.Command(nodes, i); err != nil {
+// start starts node i, after its helper.
+func (s *server) start(i int) error {
+	run := func(all *[]process, command func() (*exec.Cmd, error)) error {
+		p, err := start(command, s.nodes[i].log())
+		if err == nil {
+			*all = append(*all, p)
+		}
+		return err
+	}
+	if h, ok := s.system.(helped); ok {
+		if err := run(&s.helpers, func() (*exec.Cmd, error) { return h.Helper(s.nodes[i]) }); err != nil {
+			return err
+		}
+	}
+	return run(&s.running, func() (*exec.Cmd, error) { return s.system.Command(s.nodes, i) })
+}
+
+func start(command func() (*exec.Cmd, error), logFile string) (p process, err error) {
+	if p.cmd, err = command(); err != nil {
 		return p, err
 	}
-	log, err := os.OpenFile(nodes[i].log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return p, err
 	}
@@ -267,10 +315,11 @@ func (s *server) pids() (pids []int) {
 }
 
 func (s *server) kill() {
-	for _, p := range s.running {
+	all := slices.Concat(s.running, s.helpers)
+	for _, p := range all {
 		_ = p.cmd.Process.Kill()
 	}
-	for _, p := range s.running {
+	for _, p := range all {
 		<-p.exited
 	}
 }

@@ -111,8 +111,11 @@ func (tidewire) Read(ctx context.Context, address string, spec Spec, each func(b
 	return ctx.Err()
 }
 
+// atLeader is the client that subscribes at the leader, and not at a follower.
+const atLeader = "at leader"
+
 func (tidewire) Route(ctx context.Context, address string, spec Spec) (*bench.Route, error) {
-	cfg := bench.RoundTripConfig{Server: address, Subject: subject}
+	cfg := bench.RoundTripConfig{Server: address, Subject: subject, AtLeader: spec.Client == atLeader}
 	return cfg.Tidewire(ctx)
 }
 

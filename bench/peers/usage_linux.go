@@ -19,6 +19,7 @@ type usage struct {
 	CPU       []time.Duration // user and system time of each process
 	Resident  int64           // bytes of memory in use now
 	Anonymous int64           // part of Resident that is not backed by files
+	Largest   int64           // the most that one process has of Resident
 	Device    int64           // bytes written to the disk by all processes; -1 if unknown
 }
 
@@ -37,9 +38,11 @@ func measureUsage(pids []int, dir string) (u usage, err error) {
 		return u, err
 	}
 	for _, pid := range pids {
+		others := u.Resident
 		if err := u.addMemory(pid); err != nil {
 			return u, err
 		}
+		u.Largest = max(u.Largest, u.Resident-others)
 	}
 	u.Device, err = deviceWritten(dir)
 	return u, err
