@@ -39,6 +39,9 @@ type Group struct {
 	reported atomic.Uint64 // index of the first damaged entry that was needed, in this run or leadership; 0 if there was none
 	slots    chan struct{} // one for each proposal in raft's hands
 
+	began        time.Time
+	readersUntil atomic.Int64 // nanoseconds after began; see hasReaders
+
 	seeding atomic.Pointer[seeding] // nil without a Seed, and after the replica has caught up
 
 	grace     atomic.Int64 // see Partition.Settle; 0 until it was called
@@ -74,6 +77,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	cfg = cfg.withDefaults()
 	g := &Group{
 		cfg:     cfg,
+		began:   time.Now(),
 		logger:  cfg.Logger.With(zap.Uint64("group", cfg.ID)),
 		leading: make(chan struct{}),
 		slots:   make(chan struct{}, cfg.MaxAppendEntries-reservedSlots),
@@ -350,13 +354,6 @@ func (g *Group) goBackground(f func()) bool {
 	}
 	g.background.Go(f)
 	return true
-}
-
-// push tells the followers which entries are committed, if this node leads.
-func (g *Group) push() {
-	if r := g.current(); r != nil {
-		r.trans.push()
-	}
 }
 
 func (g *Group) current() *run {

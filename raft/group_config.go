@@ -55,6 +55,9 @@ type GroupConfig struct {
 	// node has applied everything that was committed before. The calls alternate and come from
 	// one goroutine. Leadership must not block, and must not call Propose, Barrier or Stop.
 	Leadership func(leading bool, term storage.Term)
+	// ReadersWait reports whether a reader waits on this replica for the next commit. If none does, a follower may learn of a commit up to
+	// 10 ms late, which saves messages. It must not block. Default: readers always wait.
+	ReadersWait func() bool
 	// Observer receives measurements of the group. Default: none.
 	Observer Observer
 

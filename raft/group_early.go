@@ -19,10 +19,8 @@ import (
 // than it would be on a faster network. If the leader fails during its sync, followers may have entries that it lacks. Nobody was told of
 // these entries, and the leader never leads in that term again, so it cannot give their indexes to others.
 type earlyAppend struct {
-	req  hraft.AppendEntriesRequest
-	resp hraft.AppendEntriesResponse
-	err  error
-	done chan struct{} // closed when resp and err are set
+	req   hraft.AppendEntriesRequest
+	await awaitAnswer
 }
 
 // sendEarly sends entries that this replica is about to write, if it leads. raft's main goroutine calls it, so the answer of State holds
@@ -57,14 +55,10 @@ func (t *transport) sendEarly(logs []*hraft.Log, commit uint64) {
 		if f.appending || f.matched+1 != logs[0].Index || t.group.isLearner(ServerID(f.id)) {
 			continue
 		}
-		e := &earlyAppend{req: t.appendAfter(f, s.term, commit), done: make(chan struct{})}
+		e := &earlyAppend{req: t.appendAfter(f, s.term, commit)}
 		e.req.Entries = logs
-		f.early = e
-		ctx := s.ctx
-		s.calls.Go(func() {
-			defer close(e.done)
-			e.err = t.call(ctx, f.id, &e.req, &e.resp, nil)
-		})
+		e.await = t.begin(f.id, &e.req)
+		f.early, f.sentCommit = e, max(f.sentCommit, min(commit, f.matched))
 	}
 }
 
@@ -72,10 +66,9 @@ func (t *transport) sendEarly(logs []*hraft.Log, commit uint64) {
 // what the early append said, because raft counts all entries of req.
 func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
 	if e := t.followers.appendBegan(f, req); e != nil && e.req.PrevLogEntry == req.PrevLogEntry {
-		<-e.done
-		if e.err == nil && e.resp.Success {
+		if err := e.await(ctx, resp); err == nil && resp.Success {
 			req.Entries = req.Entries[:min(len(req.Entries), len(e.req.Entries))]
-			req.LeaderCommitIndex, *resp = e.req.LeaderCommitIndex, e.resp
+			req.LeaderCommitIndex = e.req.LeaderCommitIndex
 			return nil
 		}
 	}

@@ -50,6 +50,18 @@ type ContextPeers interface {
 	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 }
 
+// directPeers are Peers that can send a small append from the caller's goroutine without blocking it. That saves a switch of goroutines on
+// the way of each record.
+type directPeers interface {
+	// begin sends req and returns the function that waits for the answer, which need not be called. It returns nil if it has not sent req.
+	begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer
+	// tell sends req, and the other node does not answer. It returns false if it has not sent req.
+	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool
+}
+
+// awaitAnswer waits for the answer to an append until ctx ends. Its errors are those of Peers.Call.
+type awaitAnswer func(ctx context.Context, resp *hraft.AppendEntriesResponse) error
+
 // call sends a request to this group's replica on another server.
 func (g *Group) call(ctx context.Context, to ServerID, request, response any, body io.Reader) error {
 	if peers, ok := g.cfg.Peers.(ContextPeers); ok {

@@ -3,6 +3,7 @@ package raft
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	hraft "github.com/hashicorp/raft"
 )
@@ -86,7 +87,15 @@ func (g *Group) Deliver(request any) (any, error) {
 	if failed := g.Failed(); failed != nil {
 		return nil, failed // the answer may depend on a term or vote that is not durable
 	}
+	if r, ok := response.(*hraft.AppendEntriesResponse); ok && r.Success {
+		// raft reads this flag only after a failure. After a success it tells the leader that no reader waits. Confirm waits for a barrier.
+		r.NoRetryBackoff = !g.hasReaders() && !hasBarrier(request.(*hraft.AppendEntriesRequest))
+	}
 	return response, err
+}
+
+func hasBarrier(r *hraft.AppendEntriesRequest) bool {
+	return slices.ContainsFunc(r.Entries, func(l *hraft.Log) bool { return l.Type == hraft.LogBarrier })
 }
 
 // RefusesRecords reports whether this replica falls behind its leader because its disk has no room.

@@ -100,6 +100,29 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 	return t.group.call(ctx, ServerID(to), request, response, body)
 }
 
+// begin sends an append without blocking, and returns the function that waits for its answer. The caller holds followers.mu.
+func (t *transport) begin(to hraft.ServerID, req *hraft.AppendEntriesRequest) awaitAnswer {
+	if peers, ok := t.group.cfg.Peers.(directPeers); ok && t.group.Failed() == nil {
+		if await := peers.begin(t.group.cfg.ID, ServerID(to), req); await != nil {
+			return await
+		}
+	}
+	var resp hraft.AppendEntriesResponse
+	ctx, done := t.followers.ctx, make(chan error, 1)
+	t.followers.calls.Go(func() { done <- t.call(ctx, to, req, &resp, nil) })
+	return func(_ context.Context, into *hraft.AppendEntriesResponse) error {
+		err := <-done
+		*into = resp
+		return err
+	}
+}
+
+// tell sends an empty append that gets no answer, without blocking. It reports whether it could.
+func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest) bool {
+	peers, ok := t.group.cfg.Peers.(directPeers)
+	return ok && t.group.Failed() == nil && peers.tell(t.group.cfg.ID, ServerID(to), req)
+}
+
 // callBriefly sends a request whose answer is useless after the time of an election.
 func (t *transport) callBriefly(to hraft.ServerID, request, response any) error {
 	ctx, cancel := context.WithTimeout(t.ctx, t.group.cfg.ElectionTimeout)
@@ -122,7 +145,7 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 		err := t.call(ctx, id, req, resp, nil)
 		t.followers.answered(f, nil, nil, err)
 		if err == nil {
-			t.push()
+			t.repeatPush(f)
 		}
 		return err
 	}

@@ -3,7 +3,6 @@ package raft
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -43,14 +42,6 @@ type Link struct {
 	Heard   time.Time // when the last bytes arrived; zero if none ever did
 }
 
-const (
-	// groupWait is how long a request waits for a group that is not open yet. All nodes open a new stream at about the same time.
-	groupWait = time.Second
-	// maxServing is how many requests of one connection are served at the same time. If there are more, the connection is not read. The
-	// limit only bounds memory if something is wrong, because each group sends only a few requests at a time.
-	maxServing = 1 << 14
-)
-
 // Mux sends the requests of all groups of this node to other nodes, and serves the requests of those nodes. Each pair of nodes has one
 // connection in each direction. mux_codec.go defines the messages. A Mux is safe for concurrent use.
 type Mux struct {
@@ -64,7 +55,10 @@ type Mux struct {
 	links  map[ServerID]*link
 }
 
-var _ ContextPeers = (*Mux)(nil)
+var (
+	_ ContextPeers = (*Mux)(nil)
+	_ directPeers  = (*Mux)(nil)
+)
 
 // NewMux returns a Mux without connections.
 func NewMux(cfg MuxConfig) *Mux {
@@ -155,18 +149,60 @@ func (m *Mux) CallContext(ctx context.Context, group uint64, to ServerID, reques
 	if err != nil {
 		return err
 	}
-	heartbeat := heartbeats(request)
-	wait := msg.kind == kindAppend && !heartbeat || msg.kind == kindOutline || msg.kind == kindInstall || msg.kind == kindInstallRecords
-	answer, err := m.exchange(ctx, to, msg, wait, heartbeat)
+	mode := modeOf(request)
+	wait := msg.kind == kindAppend && mode != sendGathered || msg.kind == kindOutline || msg.kind == kindInstall || msg.kind == kindInstallRecords
+	answer, err := m.exchange(ctx, to, msg, wait, mode)
 	if err != nil {
 		return err
 	}
 	return decodeResponse(msg.kind, answer, response)
 }
 
-func heartbeats(request any) bool {
-	r, ok := request.(*hraft.AppendEntriesRequest)
-	return ok && isHeartbeat(r)
+// modeOf returns how a request and its answer are sent. Heartbeats are not urgent.
+func modeOf(request any) sendMode {
+	if r, ok := request.(*hraft.AppendEntriesRequest); ok && isHeartbeat(r) {
+		return sendGathered
+	}
+	return sendNow
+}
+
+// begin implements directPeers. It does not send bulk frames, because they may have to wait, and their checksum takes long.
+func (m *Mux) begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer {
+	s := m.connected(to)
+	msg, err := encodeRequest(group, req, nil)
+	if s == nil || err != nil || msg.size > bulkBytes {
+		return nil
+	}
+	c, err := s.begin(msg, sendWithoutBlocking)
+	if err != nil {
+		return nil
+	}
+	return func(ctx context.Context, resp *hraft.AppendEntriesResponse) error {
+		answer, err := c.wait(ctx)
+		if err != nil {
+			return err
+		}
+		return decodeResponse(kindAppend, answer, resp)
+	}
+}
+
+// tell implements directPeers.
+func (m *Mux) tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool {
+	s := m.connected(to)
+	msg, err := encodeRequest(group, req, nil)
+	return s != nil && err == nil && s.send(msg, noAnswer, sendWithoutBlocking) == nil
+}
+
+// connected returns the connection to a server, or nil if there is none.
+func (m *Mux) connected(to ServerID) *session {
+	m.mu.Lock()
+	l := m.links[to]
+	m.mu.Unlock()
+	if l == nil {
+		return nil
+	}
+	s, _ := l.session(m.ctx, false) // fails only if it waits
+	return s
 }
 
 // Ask sends a request to the Ask function of another node. The caller
@@ -177,11 +213,11 @@ func (m *Mux) Ask(ctx context.Context, to ServerID, kind uint8, request []byte) 
 	if err := msg.check(); err != nil {
 		return nil, err
 	}
-	return m.exchange(ctx, to, msg, false, false)
+	return m.exchange(ctx, to, msg, false, sendNow)
 }
 
-// exchange sends a message and returns the answer. If wait is true, it waits for a connection. mayDelay is as in muxConn.send.
-func (m *Mux) exchange(ctx context.Context, to ServerID, msg message, wait, mayDelay bool) ([]byte, error) {
+// exchange sends a message and returns the answer. If wait is true, it waits for a connection.
+func (m *Mux) exchange(ctx context.Context, to ServerID, msg message, wait bool, mode sendMode) ([]byte, error) {
 	m.mu.Lock()
 	l, closed := m.links[to], m.closed
 	m.mu.Unlock()
@@ -198,144 +234,5 @@ func (m *Mux) exchange(ctx context.Context, to ServerID, msg message, wait, mayD
 	if s == nil {
 		return nil, &PeerError{Group: msg.group, Server: to, reason: ErrNoPeer}
 	}
-	return s.exchange(ctx, msg, mayDelay)
-}
-
-// Serve answers the requests of the node at the other end of conn, until the connection ends or the Mux is closed. Then it closes conn and
-// returns. Groups may still be working on requests; Close waits for them.
-func (m *Mux) Serve(conn net.Conn, from ServerID) {
-	m.mu.Lock()
-	if m.closed {
-		m.mu.Unlock()
-		conn.Close()
-		return
-	}
-	m.all.Add(1)
-	m.mu.Unlock()
-	defer m.all.Done()
-
-	ctx, cancel := context.WithCancel(m.ctx)
-	s := &server{
-		mux: m, from: from, muxConn: newMuxConn(ctx, conn), slots: make(chan struct{}, maxServing),
-		sender: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: []byte(from), Addr: []byte(from)},
-	}
-	err := s.run(ctx)
-	s.close()
-	cancel()
-	m.all.Go(s.background.Wait)
-	if m.ctx.Err() == nil && !errors.Is(err, io.EOF) {
-		m.cfg.Logger.Info("another node's connection to this node was lost", zap.String("server", string(from)), zap.Error(err))
-	}
-}
-
-// server is the end of a connection that answers requests.
-type server struct {
-	*muxConn
-	mux    *Mux
-	from   ServerID
-	sender hraft.RPCHeader // the header of each request
-	slots  chan struct{}   // one for each request that is being served
-}
-
-// run reads requests and starts a goroutine for each, so that no group waits while another group waits for its disk.
-func (s *server) run(ctx context.Context) error {
-	for {
-		f, err := s.next()
-		if err != nil {
-			return err
-		}
-		request, body, err := s.request(f)
-		if err != nil && !errors.Is(err, ErrRefused) {
-			return err
-		}
-		select {
-		case s.slots <- struct{}{}:
-		case <-s.ended:
-			return net.ErrClosed
-		}
-		s.background.Go(func() {
-			if err == nil {
-				s.serve(ctx, f, request, body)
-			} else {
-				s.answer(ctx, f, message{}, err, false)
-			}
-			<-s.slots
-		})
-	}
-}
-
-// asked is a request that was sent with Mux.Ask.
-type asked struct {
-	kind uint8
-	data []byte
-}
-
-// request reads the payload of a request.
-func (s *server) request(f incoming) (request any, body []byte, err error) {
-	if f.kind == kindAppend {
-		request, sum, err := readAppend(s.in, f.size, s.sender, sumOf(f.corr, f.group, f.kind))
-		if err == nil {
-			err = s.verify(sum)
-		}
-		return request, nil, err
-	}
-	b, err := s.payload(f)
-	switch {
-	case err != nil:
-		return nil, nil, err
-	case f.kind != kindAsk:
-		return decodeRequest(f.kind, b, s.sender)
-	case len(b) == 0:
-		return nil, nil, malformed("ask", "the kind is missing")
-	}
-	return asked{kind: b[0], data: b[1:]}, nil, nil
-}
-
-func (s *server) serve(ctx context.Context, f incoming, request any, body []byte) {
-	var answer message
-	if r, ok := request.(asked); ok {
-		b, err := s.mux.cfg.Ask(ctx, s.from, r.kind, r.data)
-		answer.add(b)
-		if err == nil {
-			err = answer.check()
-		}
-		s.answer(ctx, f, answer, err, false)
-		return
-	}
-	g, err := s.mux.group(ctx, f.group)
-	if err == nil {
-		var response any
-		if response, err = g.Serve(ctx, request, body); err == nil {
-			answer.head = encodeResponse(response)
-		}
-	}
-	s.answer(ctx, f, answer, err, heartbeats(request))
-}
-
-func (s *server) answer(ctx context.Context, f incoming, answer message, err error, mayDelay bool) {
-	answer.group, answer.kind = f.group, f.kind
-	if err != nil && ctx.Err() != nil {
-		return // send no answer: the caller will get ErrUnknownOutcome, which is true
-	}
-	if err != nil {
-		answer = message{group: f.group, kind: kindError, head: encodeError(err)}
-	}
-	_ = s.send(answer, f.corr, mayDelay) // if the connection has ended, nobody waits for the answer
-}
-
-// group returns a group of this node. If the group is not open, it waits up to groupWait.
-func (m *Mux) group(ctx context.Context, id uint64) (*Group, error) {
-	for wait := time.Millisecond; ; wait *= 2 {
-		if g := m.cfg.Group(id); g != nil {
-			return g, nil
-		}
-		if wait > groupWait {
-			return nil, &PeerError{Group: id, Server: m.cfg.Self, reason: ErrNoPeer}
-		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
+	return s.exchange(ctx, msg, mode)
 }

@@ -15,12 +15,13 @@ import (
 )
 
 // These are the messages between the Muxes of two nodes. Each message is the payload of a RAFT frame (wire.Raft). The frame's Kind names
-// the request. The answer has the same Kind and Corr, or the Kind kindError. Integers are little-endian.
+// the request. The answer has the same Kind and Corr, or the Kind kindError. A request with Corr 0 gets no answer. Integers are
+// little-endian.
 //
 //	kind  request                                                   answer
 //	1     append: Term u64 | PrevIndex u64 | PrevTerm u64 |         Term u64 | LastIndex u64 | Flags u8:
-//	      Commit u64 | Count u32 | Count times (Term u64,             1 success, 2 retry without delay
-//	      Type u8, Length u32) | the payloads, one after the other
+//	      Commit u64 | Count u32 | Count times (Term u64,             1 success; 2 after a failure: retry
+//	      Type u8, Length u32) | the payloads, one after the other    without delay, else: no reader waits
 //	2     vote: Term u64 | LastIndex u64 | LastTerm u64 |           Term u64 | Granted u8
 //	      Transfer u8
 //	3     pre-vote: Term u64 | LastIndex u64 | LastTerm u64         Term u64 | Granted u8

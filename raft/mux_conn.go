@@ -29,6 +29,9 @@ const (
 	// A frame with more payload than bulkBytes is a bulk frame. It is sent to a follower that catches up. Other frames overtake it. The
 	// caller does not write it itself, because the write may block for longer than the caller's context allows.
 	bulkBytes = 64 << 10
+	// roomBytes is how much a socket that is ready for writing takes without blocking. Linux calls a socket ready if a third of its buffer
+	// is free, and gives an established connection at least 45 KiB.
+	roomBytes = 8 << 10
 	// readBytes is the size of the read buffer. The head of any append fits into it.
 	readBytes = 64 << 10
 )
@@ -43,10 +46,11 @@ var errSilent = errors.New("raft: nothing arrived from the other node for too lo
 // If no other goroutine is writing, a goroutine that sends a frame writes it itself. That saves a switch of goroutines for each publish.
 // Otherwise the frame is queued, and the goroutine that is writing sends it too.
 type muxConn struct {
-	conn  net.Conn
-	in    *bufio.Reader
-	heard atomic.Int64  // when the last bytes arrived, in Unix nanoseconds
-	ended chan struct{} // closed by close
+	conn    net.Conn
+	in      *bufio.Reader
+	hasRoom func() bool   // reports whether the socket is ready for writing
+	heard   atomic.Int64  // when the last bytes arrived, in Unix nanoseconds
+	ended   chan struct{} // closed by close
 
 	background sync.WaitGroup // everything that this connection has started
 
@@ -68,7 +72,7 @@ type muxConn struct {
 
 // newMuxConn takes over conn. It closes conn when ctx ends, if not earlier.
 func newMuxConn(ctx context.Context, conn net.Conn) *muxConn {
-	c := &muxConn{conn: conn, ended: make(chan struct{})}
+	c := &muxConn{conn: conn, hasRoom: roomOf(conn), ended: make(chan struct{})}
 	c.in = bufio.NewReaderSize(c, readBytes)
 	c.heard.Store(time.Now().UnixNano())
 	c.background.Go(func() { c.keepAlive(ctx) })
@@ -230,12 +234,23 @@ func (c *muxConn) payload(f incoming) ([]byte, error) {
 	return b, c.verify(addSum(sumOf(f.corr, f.group, f.kind), b))
 }
 
-// send queues a message. It also writes the message, unless another goroutine is writing. If mayDelay is true, the message waits up to
-// gatherTime for others, to be written together. A write blocks while the other node does not read, at most until the connection counts as
-// lost. A failed write closes the connection.
+// sendMode says who writes a message.
+type sendMode uint8
+
+const (
+	// sendNow: the caller writes it, unless another goroutine is writing. A write blocks while the other node does not read, at most until
+	// the connection counts as lost.
+	sendNow sendMode = iota
+	// sendGathered: it waits up to gatherTime for others, to be written together.
+	sendGathered
+	// sendWithoutBlocking: the caller writes it only if the socket has room. Otherwise another goroutine does.
+	sendWithoutBlocking
+)
+
+// send queues a message, and writes it as mode says. A failed write closes the connection.
 //
 // The only error is net.ErrClosed. The message was then not sent.
-func (c *muxConn) send(m message, corr uint32, mayDelay bool) error {
+func (c *muxConn) send(m message, corr uint32, mode sendMode) error {
 	sum := addSum(sumOf(corr, m.group, m.kind), m.head)
 	for _, b := range m.body {
 		sum = addSum(sum, b)
@@ -263,11 +278,11 @@ func (c *muxConn) send(m message, corr uint32, mayDelay bool) error {
 	}
 	switch {
 	case c.writing:
-	case mayDelay:
+	case mode == sendGathered:
 		c.writeSoonLocked()
 	default:
 		c.writing = true
-		if m.size <= bulkBytes {
+		if mode == sendNow && m.size <= bulkBytes || mode == sendWithoutBlocking && len(c.small)+m.size <= roomBytes && c.hasRoom() {
 			c.writeLocked()
 		}
 		if c.queuedLocked() {

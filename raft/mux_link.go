@@ -209,7 +209,7 @@ func (s *session) end() {
 }
 
 // exchange sends a request and returns the answer.
-func (s *session) exchange(ctx context.Context, m message, mayDelay bool) ([]byte, error) {
+func (s *session) exchange(ctx context.Context, m message, mode sendMode) ([]byte, error) {
 	if m.size > bulkBytes {
 		n := int64(min(m.size, unansweredBytes))
 		if err := s.unanswered.Acquire(ctx, n); err != nil {
@@ -217,32 +217,54 @@ func (s *session) exchange(ctx context.Context, m message, mayDelay bool) ([]byt
 		}
 		defer s.unanswered.Release(n)
 	}
-	notSent := &PeerError{Group: m.group, Server: s.to, reason: ErrNoPeer}
-	answer := make(chan incomingAnswer, 1)
+	c, err := s.begin(m, mode)
+	if err != nil {
+		return nil, err
+	}
+	return c.wait(ctx)
+}
+
+// noAnswer is the Corr of a request that gets no answer. Older builds answer it, and run drops that answer.
+const noAnswer = 0
+
+// call is a request that was sent.
+type call struct {
+	session *session
+	group   uint64
+	corr    uint32
+	answer  chan incomingAnswer // has one place; closed if the connection ends first
+}
+
+// begin sends a request. The session forgets the call when the answer arrives, also if nobody waits for it.
+func (s *session) begin(m message, mode sendMode) (call, error) {
+	c := call{session: s, group: m.group, answer: make(chan incomingAnswer, 1)}
 	s.callsMu.Lock()
-	if s.calls == nil {
-		s.callsMu.Unlock()
-		return nil, notSent
+	if s.calls != nil {
+		s.corr = max(s.corr+1, noAnswer+1)
+		c.corr = s.corr
+		s.calls[c.corr] = c.answer
 	}
-	s.corr++
-	corr := s.corr
-	s.calls[corr] = answer
 	s.callsMu.Unlock()
-	if err := s.send(m, corr, mayDelay); err != nil {
-		s.take(corr)
-		return nil, notSent
+	if c.corr == noAnswer || s.send(m, c.corr, mode) != nil {
+		s.take(c.corr)
+		return call{}, &PeerError{Group: m.group, Server: s.to, reason: ErrNoPeer}
 	}
+	return c, nil
+}
+
+// wait returns the answer.
+func (c call) wait(ctx context.Context) ([]byte, error) {
 	select {
-	case a, ok := <-answer:
+	case a, ok := <-c.answer:
 		switch {
 		case !ok:
-			return nil, &PeerError{Group: m.group, Server: s.to, reason: connectionLost{}}
+			return nil, &PeerError{Group: c.group, Server: c.session.to, reason: connectionLost{}}
 		case a.kind == kindError:
-			return nil, decodeError(m.group, s.to, a.payload)
+			return nil, decodeError(c.group, c.session.to, a.payload)
 		}
 		return a.payload, nil
 	case <-ctx.Done():
-		s.take(corr)
+		c.session.take(c.corr)
 		return nil, ctx.Err()
 	}
 }

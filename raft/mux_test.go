@@ -305,7 +305,7 @@ func TestSmallFramesPassLargeOnes(t *testing.T) {
 		send := func(group uint64, size int) {
 			m := message{group: group, kind: kindForward, head: []byte("head")}
 			m.add(make([]byte, size))
-			must(t, from.send(m, 0, false))
+			must(t, from.send(m, 0, sendNow))
 		}
 		send(1, bulkBytes+1)
 		synctest.Wait() // the first is being written

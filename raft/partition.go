@@ -30,6 +30,8 @@ type PartitionConfig struct {
 	Damaged func(*storage.CorruptError)
 	// Learners is as in GroupConfig.
 	Learners *Throttle
+	// ReadersWait is as in GroupConfig.
+	ReadersWait func() bool
 
 	// Committed receives the batches that Publish accepted, when they are committed or have failed (then Err is set). Each commit causes
 	// one call with all batches of the entry. Committed must not keep the slice done, and must not block. The partition makes one call at a
@@ -207,6 +209,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: partitionMachine{p},
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
 		Learners:         cfg.Learners,
+		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,
 		Observer:         cfg.Observer,
 		HeartbeatTimeout: cfg.HeartbeatTimeout, ElectionTimeout: cfg.ElectionTimeout,

@@ -26,6 +26,9 @@ func (w *watch) Advanced() {
 	}
 }
 
+// Waits reports whether a cursor waits.
+func (w *watch) Waits() bool { return w.waiting.Load() > 0 }
+
 // add has the cursor wait. The watermark may have risen before advanced could see the cursor, so add looks at it again.
 func (w *watch) add(c *cursor) {
 	c.watchIndex = len(w.cursors)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"syscall"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -93,6 +94,14 @@ func (c *peerConn) Write(b []byte) (int, error) {
 	c.below.begin()
 	n, err := c.Conn.Write(b)
 	return n, errors.Join(err, c.below.end())
+}
+
+// SyscallConn returns the socket, so that raft.Mux can ask whether it has room.
+func (c *peerConn) SyscallConn() (syscall.RawConn, error) {
+	if socket, ok := c.below.Conn.(syscall.Conn); ok {
+		return socket.SyscallConn()
+	}
+	return nil, errors.ErrUnsupported
 }
 
 // gatherer is the socket below a peerConn. Between begin and end it keeps what is written.

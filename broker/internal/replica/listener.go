@@ -39,12 +39,15 @@ type Listener interface {
 type Waker interface {
 	// Advanced says that the high watermark has risen. Raft calls it once for each commit, on the goroutine of the state machine.
 	Advanced()
+	// Waits reports whether a reader waits for that.
+	Waits() bool
 }
 
 // Attachment is state that a part above keeps in the log of a partition: its consumers.
 type Attachment interface {
 	raft.Attachment
-	Waker
+	// Advanced is as in Waker.
+	Advanced()
 	// Opened says that the log can be written.
 	Opened()
 	// Lead says that this node begins to lead the partition, or stops.

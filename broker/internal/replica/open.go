@@ -160,7 +160,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	cfg := raft.PartitionConfig{
 		ID: group, Server: rs.Self, Log: data, Stable: stable, Logger: log,
 		Fatal: rs.Fatal, Committed: rs.Hooks.Committed,
-		Advanced: p.Advanced, Budget: rs.disk.Budget, Clock: rs.Config().Clock,
+		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Clock: rs.Config().Clock,
 		Observer: publishObserver{rs.Metrics.Partition(p.Count), &p.Traffic}, Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {
 			p.Attached.Lead(leads)

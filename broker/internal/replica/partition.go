@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/broker/latest"
@@ -69,6 +70,11 @@ func (p *Partition) Advanced() {
 	for _, w := range p.Wakers {
 		w.Advanced()
 	}
+}
+
+// readersWait reports whether a reader waits here for the next commit. Consumers do not count, because the leader serves them.
+func (p *Partition) readersWait() bool {
+	return p.Followers.Count.Load() > 0 || slices.ContainsFunc(p.Wakers, Waker.Waits)
 }
 
 // alone reports whether this server is the only member of the partition's group. Then it leads at once.

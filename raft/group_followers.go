@@ -1,0 +1,137 @@
+package raft
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// followers holds what a leader knows about the servers to which it sends entries, in the last term in which it led.
+type followers struct {
+	mu        sync.Mutex
+	term      uint64
+	endedTerm uint64 // leadership has ended in this term and all earlier ones
+	closed    bool
+	ctx       context.Context // ends with the leadership; the calls of that term use it
+	end       context.CancelFunc
+	byServer  map[hraft.ServerID]*follower
+	calls     sync.WaitGroup // pushes and early appends
+	pause     pushPause
+}
+
+// follower describes one follower. followers.mu guards it.
+type follower struct {
+	id            hraft.ServerID
+	matched, term uint64       // the last entry that the follower is known to have, and the term of that entry
+	knownCommit   uint64       // the highest commit index that the follower knows; never above matched
+	sentCommit    uint64       // the highest one that was sent to it, perhaps without an answer
+	noReaders     bool         // its last answer said that no reader waits there
+	appending     bool         // an ordinary append is in progress
+	pushing       bool         // a push waits for its answer
+	early         *earlyAppend // sent, and raft has not asked for its entries yet
+	contact       time.Time    // when it last answered
+	written       int64        // logStore.written at the last append; only slowDown uses it, without the lock
+
+	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (group_seed.go)
+}
+
+// get returns the follower, and the context for calls to it. It returns nil if this node no longer leads in that term.
+func (s *followers) get(run context.Context, id hraft.ServerID, term uint64) (*follower, context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || term <= s.endedTerm || term < s.term {
+		return nil, nil
+	}
+	if term > s.term {
+		s.endLocked()
+		s.term, s.byServer = term, make(map[hraft.ServerID]*follower)
+		s.ctx, s.end = context.WithCancel(run)
+	}
+	f := s.byServer[id]
+	if f == nil {
+		f = &follower{id: id}
+		s.byServer[id] = f
+	}
+	return f, s.ctx
+}
+
+// forget removes what the leader knows about a server.
+func (s *followers) forget(id hraft.ServerID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.byServer, id)
+}
+
+// lost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory until it comes back.
+func (s *followers) lost(term uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.endedTerm = max(s.endedTerm, term); s.endedTerm >= s.term {
+		s.endLocked()
+	}
+}
+
+func (s *followers) endLocked() {
+	if s.end != nil {
+		s.end()
+		s.end, s.byServer = nil, nil
+	}
+}
+
+// close ends all calls. The caller must then wait for s.calls.
+func (s *followers) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.endLocked()
+}
+
+// appendBegan notes that an ordinary append to f has begun. If it has entries, appendBegan removes and returns f's early append, or nil.
+func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (early *earlyAppend) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f.appending = true
+	if len(req.Entries) > 0 {
+		early, f.early = f.early, nil
+	}
+	return early
+}
+
+// answered records the answer to a request to f. req is nil if it was not an ordinary append.
+func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if req != nil {
+		f.appending = false
+	}
+	if err != nil {
+		return
+	}
+	f.contact = time.Now()
+	if req != nil && resp.Success {
+		f.matched, f.term = lastOf(req)
+		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
+		f.noReaders = resp.NoRetryBackoff
+	}
+}
+
+// lastOf returns the index and term of the last entry that a request covers.
+func lastOf(req *hraft.AppendEntriesRequest) (index, term uint64) {
+	if n := len(req.Entries); n > 0 {
+		return req.Entries[n-1].Index, req.Entries[n-1].Term
+	}
+	return req.PrevLogEntry, req.PrevLogTerm
+}
+
+// appendAfter returns an empty append that follows the last entry that f is known to have. The caller holds followers.mu.
+func (t *transport) appendAfter(f *follower, term, commit uint64) hraft.AppendEntriesRequest {
+	me := []byte(t.group.cfg.Server)
+	return hraft.AppendEntriesRequest{
+		RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax, ID: me, Addr: me},
+		Term:      term, PrevLogEntry: f.matched, PrevLogTerm: f.term, LeaderCommitIndex: commit,
+	}
+}

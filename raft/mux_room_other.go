@@ -1,0 +1,8 @@
+//go:build !linux
+
+package raft
+
+import "net"
+
+// roomOf returns a function that always reports false, because it is not known how much a socket takes here that is ready for writing.
+func roomOf(net.Conn) func() bool { return func() bool { return false } }
