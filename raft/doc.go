@@ -73,7 +73,8 @@
 // # Several replicas
 //
 //	group_early.go       the leader sends entries to followers while it syncs them itself
-//	group_push.go        the leader tells followers at once which entries are committed
+//	group_push.go        the leader tells followers which entries are committed
+//	group_rest.go        an idle group sends no heartbeats, and relies on the connections between its nodes
 //	group_confirm.go     a replica waits until it has everything that was acknowledged
 //	group_forward.go     a replica sends a request to the leader
 //	group_members.go     adds and removes servers, and transfers leadership

@@ -71,7 +71,8 @@ type GroupConfig struct {
 	// entries. Default 1 s. A shorter time costs CPU in every group.
 	CommitTimeout time.Duration
 	// LeaderLease is how long a leader continues without contact to a majority. The default and the maximum is HeartbeatTimeout: a follower
-	// answers heartbeats only after its current sync, and a slow sync must not end the leadership.
+	// answers heartbeats only after its current sync, and a slow sync must not end the leadership. With 3 s or more, and a Mux as
+	// Peers, an idle group sends no heartbeats: it relies on the connections between its nodes.
 	LeaderLease time.Duration
 	// MaxAppendEntries is the largest number of entries in one request to a follower, and also the length
 	// of the queue in front of raft. Default 32; from 16 to 1024. raft allocates that many pointers for

@@ -33,6 +33,8 @@ type follower struct {
 	appending     bool         // an ordinary append is in progress
 	pushing       bool         // a push waits for its answer
 	early         *earlyAppend // sent, and raft has not asked for its entries yet
+	heartbeats    int          // how many it has answered since its last entry
+	rest          *leaderRest  // nil if it does not rest
 	contact       time.Time    // when it last answered
 	written       int64        // logStore.written at the last append; only slowDown uses it, without the lock
 
@@ -96,12 +98,12 @@ func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (e
 	defer s.mu.Unlock()
 	f.appending = true
 	if len(req.Entries) > 0 {
-		early, f.early = f.early, nil
+		early, f.early, f.heartbeats = f.early, nil, 0
 	}
 	return early
 }
 
-// answered records the answer to a request to f. req is nil if it was not an ordinary append.
+// answered records the answer to a request to f. req is nil if it was a heartbeat.
 func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,6 +114,9 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 		return
 	}
 	f.contact = time.Now()
+	if req == nil {
+		f.heartbeats++
+	}
 	if req != nil && resp.Success {
 		f.matched, f.term = lastOf(req)
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))

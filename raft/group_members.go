@@ -53,14 +53,14 @@ func (s *followers) progress(id hraft.ServerID) (matched storage.Index, contact 
 	return 0, time.Time{}
 }
 
-// LastContact returns when this replica last heard from its leader. On the leader
-// it returns the current time. It returns zero if there never was a leader.
+// LastContact returns when this replica last heard from its leader. On the leader, and
+// while the group rests, it returns the current time. It returns zero if there never was a leader.
 func (g *Group) LastContact() time.Time {
 	r := g.current()
 	switch {
 	case r == nil:
 		return time.Time{}
-	case r.raft.State() == hraft.Leader:
+	case r.raft.State() == hraft.Leader || r.trans.rests():
 		return time.Now()
 	}
 	return r.raft.LastContact()

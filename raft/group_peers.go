@@ -50,13 +50,23 @@ type ContextPeers interface {
 	CallContext(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 }
 
-// directPeers are Peers that can send a small append from the caller's goroutine without blocking it. That saves a switch of goroutines on
+// directPeers are Peers that can send a small request from the caller's goroutine without blocking it. That saves a switch of goroutines on
 // the way of each record.
 type directPeers interface {
 	// begin sends req and returns the function that waits for the answer, which need not be called. It returns nil if it has not sent req.
 	begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer
 	// tell sends req, and the other node does not answer. It returns false if it has not sent req.
 	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool
+	// rest sends req. It returns nil if it has not sent it.
+	rest(group uint64, to ServerID, req *restRequest) restCall
+}
+
+// restCall is a restRequest that was sent.
+type restCall interface {
+	// alive reports whether the follower's node was heard just now.
+	alive() bool
+	// awaitBeat waits for the next beat at which that node is alive. It returns false if the rest or ctx ends first.
+	awaitBeat(ctx context.Context) bool
 }
 
 // awaitAnswer waits for the answer to an append until ctx ends. Its errors are those of Peers.Call.

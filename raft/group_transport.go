@@ -22,6 +22,7 @@ type transport struct {
 	ctx       context.Context
 	stop      context.CancelFunc
 	followers followers
+	rest      followerRest
 	ends      voterEnds
 	began     time.Time
 
@@ -59,10 +60,18 @@ func (t *transport) DecodePeer(b []byte) hraft.ServerAddress                    
 // NewRaft calls this method after it has scanned the log and before it starts a goroutine, which is exactly the end of the start.
 func (t *transport) SetHeartbeatHandler(func(hraft.RPC)) { t.booted() }
 
-// deliver gives one request to raft's main goroutine and waits for the answer. While that goroutine
-// waits for the disk, candidates continue to ask for votes. deliver gives up these requests after
-// ElectionTimeout, because their senders no longer wait. Otherwise they would accumulate.
+// deliver ends a rest, and then gives a request to raft.
 func (t *transport) deliver(request any) (any, error) {
+	if t.rests() {
+		t.wake()
+	}
+	return t.handOver(request)
+}
+
+// handOver gives one request to raft's main goroutine and waits for the answer. While that goroutine
+// waits for the disk, candidates continue to ask for votes. handOver gives up these requests after
+// ElectionTimeout, because their senders no longer wait. Otherwise they would accumulate.
+func (t *transport) handOver(request any) (any, error) {
 	ctx := t.ctx
 	switch request.(type) {
 	case *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest:
@@ -87,6 +96,7 @@ func (t *transport) deliver(request any) (any, error) {
 // close ends all requests to and from this replica.
 func (t *transport) close() {
 	t.stop()
+	t.wake()
 	t.followers.close()
 	t.followers.calls.Wait()
 }
@@ -139,7 +149,11 @@ func (t *transport) AppendEntries(id hraft.ServerID, _ hraft.ServerAddress, req 
 		return t.group.notLeader()
 	}
 	if len(req.Entries) == 0 && t.group.writeAge() > t.group.cfg.DiskStall {
+		t.endRest(f)
 		return &PeerError{Group: t.group.cfg.ID, Server: ServerID(id), reason: ErrDiskStalled}
+	}
+	if len(req.Entries) == 0 && t.answerAtRest(ctx, f, req, resp) {
+		return nil
 	}
 	if isHeartbeat(req) {
 		err := t.call(ctx, id, req, resp, nil)

@@ -46,6 +46,7 @@ type Link struct {
 // connection in each direction. mux_codec.go defines the messages. A Mux is safe for concurrent use.
 type Mux struct {
 	cfg    MuxConfig
+	began  time.Time
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	all    sync.WaitGroup // goroutines of links and calls of Serve
@@ -73,7 +74,7 @@ func NewMux(cfg MuxConfig) *Mux {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
 	}
-	m := &Mux{cfg: cfg, links: map[ServerID]*link{}}
+	m := &Mux{cfg: cfg, began: time.Now(), links: map[ServerID]*link{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
 }

@@ -39,6 +39,7 @@ import (
 //	12    outline of an append (group_seed.go): From u64 | To u64 |       Resume u64 | as append
 //	      SHA-256, 32 bytes | Count u32 | Count times Cut u32 |
 //	      as append, without Cut bytes after each entry's header
+//	13    rest (group_rest.go): Term u64 | LastIndex u64            nothing, when the rest ends
 //	255   -                                                         error: Code u8 | text; for "not leader"
 //	                                                                the text is the leader's name, or empty
 //
@@ -62,6 +63,7 @@ const (
 	kindRecords        uint8 = 10
 	kindEntries        uint8 = 11
 	kindOutline        uint8 = 12
+	kindRest           uint8 = 13
 	kindError          uint8 = 255
 )
 
@@ -154,6 +156,8 @@ func encodeRequest(group uint64, request any, snapshot io.Reader) (message, erro
 		m.kind, m.head = kindRecords, appendUint64s(nil, uint64(r.From), uint64(r.To))
 	case *EntriesRequest:
 		m.kind, m.head = kindEntries, appendUint64s(nil, uint64(r.From), uint64(r.To))
+	case *restRequest:
+		m.kind, m.head = kindRest, appendUint64s(nil, r.term, r.last)
 	case *ConfirmRequest:
 		m.kind = kindConfirm
 	case *ForwardRequest:
@@ -285,6 +289,8 @@ func decodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 		request = &EntriesRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64())}
 	case kindOutline:
 		request = d.outline(sender)
+	case kindRest:
+		request = &restRequest{RPCHeader: sender, term: d.u64(), last: d.u64()}
 	case kindConfirm:
 		request = &ConfirmRequest{}
 	case kindForward:

@@ -66,6 +66,7 @@ var requests = []any{
 	}, LogStart: 12, Since: 1_700_000_000_000},
 	&RecordsRequest{From: 3, To: 9},
 	&EntriesRequest{From: 3, To: 9},
+	&restRequest{RPCHeader: header("1.1"), term: 7, last: 5},
 	&ConfirmRequest{},
 	&ForwardRequest{Data: []byte("command")},
 }

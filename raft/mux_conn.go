@@ -128,7 +128,10 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 }
 
 // silent reports whether nothing has arrived for lostAfter.
-func (c *muxConn) silent() bool { return time.Since(time.Unix(0, c.heard.Load())) > lostAfter }
+func (c *muxConn) silent() bool { return c.silence() > lostAfter }
+
+// silence returns for how long nothing has arrived.
+func (c *muxConn) silence() time.Duration { return time.Since(time.Unix(0, c.heard.Load())) }
 
 // Read reads from the connection, for c.in.
 func (c *muxConn) Read(b []byte) (int, error) {

@@ -80,6 +80,10 @@ func (s *server) run(ctx context.Context) error {
 		if err != nil && !errors.Is(err, ErrRefused) {
 			return err
 		}
+		if r, ok := request.(*restRequest); ok {
+			s.rest(ctx, f, r)
+			continue
+		}
 		select {
 		case s.slots <- struct{}{}:
 		case <-s.ended:

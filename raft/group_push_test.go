@@ -1,0 +1,106 @@
+package raft
+
+import (
+	"bytes"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+
+	"github.com/tidewire/tidewire/storage"
+)
+
+// A follower with a reader learns of each commit at once, and does not answer that. A follower without one learns of it with the next entry,
+// or within pushEvery.
+func TestOnlyFollowersWithReadersGetEachCommit(t *testing.T) {
+	var reads atomic.Bool
+	reads.Store(true)
+	readers := func(id ServerID, c *PartitionConfig) {
+		c.ReadersWait = func() bool { return id == "2.1" && reads.Load() }
+	}
+	watchTrio(t, readers, func(t *testing.T, w *watchedTrio) {
+		const records = 20
+		wantWatermark := func(id ServerID, want uint64) {
+			t.Helper()
+			if got := w.replicas[id].HighWatermark(); got != storage.Offset(want) {
+				t.Fatalf("%s has the high watermark %d, want %d", id, got, want)
+			}
+		}
+		pass(100 * time.Millisecond) // before the first heartbeat
+		w.count()
+		for range records {
+			w.publish("1.1")
+			wantWatermark("2.1", w.next)
+			reads.Store(false) // the reader is busy with what it has got
+		}
+		wantWatermark("3.1", records-1)
+		pass(pushEvery)
+		wantWatermark("3.1", records)
+		got := w.count()
+		if got["2.1"] != (requestCount{records, records}) || got["3.1"] != (requestCount{records, 2}) {
+			t.Errorf("the requests are %+v", got)
+		}
+
+		pass(readersFor) // the reader has left
+		w.publish("1.1")
+		w.publish("1.1")
+		wantWatermark("2.1", w.next-1)
+	})
+}
+
+// Confirm on a follower without readers does not wait for the end of a pause.
+func TestConfirmDoesNotWaitForAPush(t *testing.T) {
+	noReaders := func(_ ServerID, c *PartitionConfig) { c.ReadersWait = func() bool { return false } }
+	watchTrio(t, noReaders, func(t *testing.T, w *watchedTrio) {
+		w.publish("1.1")
+		w.publish("1.1")
+		began, follower := time.Now(), w.replicas["2.1"]
+		must(t, follower.Group().Confirm(t.Context()))
+		if took, high := time.Since(began), follower.HighWatermark(); took != 0 || high != 2 {
+			t.Errorf("after %v of simulated time, the high watermark is %d", took, high)
+		}
+	})
+}
+
+// A push has no answer, so the leader does not notice that it is lost. The leader repeats it after the next heartbeat.
+func TestALostPushIsRepeated(t *testing.T) {
+	seldom := func(_ ServerID, c *PartitionConfig) { c.CommitTimeout = time.Hour }
+	watchTrio(t, seldom, func(t *testing.T, w *watchedTrio) {
+		pass(100 * time.Millisecond)
+		w.mu.Lock()
+		w.alter = func(corr uint32, kind *uint8) {
+			if corr == noAnswer {
+				*kind = unknownKind
+			}
+		}
+		w.mu.Unlock()
+		w.publish("1.1")
+		if high := w.replicas["2.1"].HighWatermark(); high != 0 {
+			t.Fatalf("the push has arrived: the high watermark is %d", high)
+		}
+		pass(watchedTimeout / 4)
+		if high := w.replicas["2.1"].HighWatermark(); high != 1 {
+			t.Errorf("the high watermark is %d", high)
+		}
+	})
+}
+
+// raft's main goroutine sends appends itself. A node that has stopped reading must not block it.
+func TestANodeThatDoesNotReadBlocksNoSender(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer l.Close()
+	conn, err := net.Dial("tcp", l.Addr().String())
+	must(t, err)
+	s := newSession(t.Context(), conn, "2.1")
+	defer s.end()
+	entry := &hraft.Log{Index: 1, Term: 1, Data: bytes.Repeat([]byte{7}, roomBytes/2)}
+	for range 64 << 20 / len(entry.Data) { // more than the buffers of a socket hold
+		m, err := encodeRequest(1, &hraft.AppendEntriesRequest{Term: 1, Entries: []*hraft.Log{entry}}, nil)
+		must(t, err)
+		s.heard.Store(time.Now().UnixNano())
+		must(t, s.send(m, noAnswer, sendWithoutBlocking)) // a write that blocks ends when the connection is lost
+	}
+}

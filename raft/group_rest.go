@@ -1,0 +1,169 @@
+package raft
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	hraft "github.com/hashicorp/raft"
+)
+
+// An idle group rests: the connection between two nodes stands in for the heartbeats between their replicas. A rest is one request of the
+// leader that the follower answers only when the rest ends. Until then, the leader's transport answers raft's heartbeats itself while the
+// connection is alive, and the follower's timers do not run.
+//
+//	what ends a rest                                  how the other replica learns of it
+//	the follower gets any request, or its raft stops  the follower answers
+//	the leader has a new entry                        the entry, or the next heartbeat, is such a request
+//	leadership ends, or the leader's disk hangs       the leader sends a last heartbeat
+//	the connection ends                               each end notices that within lostAfter
+//
+// So no message that ends a rest can be lost without ending it. A rest changes only when elections begin, which Raft's safety does not
+// depend on. But raft's VerifyLeader counts the transport's own answers, so its result proves nothing; Confirm uses a barrier.
+
+const (
+	// restAfter is how many heartbeats in a row a follower answers without an entry in between before it is asked to rest.
+	restAfter = 5
+	// restLease is the shortest LeaderLease with which a group rests. The transport answers a heartbeat only after up to restBeat.
+	restLease = 3 * time.Second
+)
+
+// restRequest asks a follower to rest if it has the leader's whole log, and knows that it is committed.
+type restRequest struct {
+	hraft.RPCHeader
+	term, last uint64
+}
+
+// heartbeat returns a heartbeat of the leader that asked for the rest.
+func (r *restRequest) heartbeat() *hraft.AppendEntriesRequest {
+	return &hraft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.term}
+}
+
+// leaderRest is the rest of one follower, on the leader.
+type leaderRest struct {
+	restCall
+	wake    func()      // sends the last heartbeat
+	release func() bool // keeps the end of the leadership from calling wake
+}
+
+// answerAtRest answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
+func (t *transport) answerAtRest(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) bool {
+	rest := t.restOf(ctx, f, req)
+	if rest == nil || !isHeartbeat(req) && !rest.alive() {
+		return false
+	}
+	if isHeartbeat(req) {
+		if !rest.awaitBeat(ctx) {
+			t.endRest(f)
+			return false
+		}
+		t.followers.answered(f, nil, nil, nil)
+		if r := t.group.current(); r != nil {
+			r.raft.VerifyLeader() // makes raft send the next heartbeat now; its timer would wake a thread for this group alone
+		}
+	}
+	*resp = hraft.AppendEntriesResponse{Term: req.Term, Success: true}
+	return true
+}
+
+// restOf returns the rest of f, or nil if f must get req.
+func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest) *leaderRest {
+	g := t.group
+	peers, ok := g.cfg.Peers.(directPeers)
+	if !ok || g.cfg.LeaderLease < restLease {
+		return nil
+	}
+	last := uint64(g.cfg.Log.Bounds().Last)
+	t.followers.mu.Lock()
+	defer t.followers.mu.Unlock()
+	switch {
+	case f.heartbeats < restAfter || f.knownCommit != last || g.Failed() != nil:
+		f.endRestLocked()
+	case !isHeartbeat(req) && req.PrevLogEntry != last:
+		return nil
+	case f.rest == nil && isHeartbeat(req):
+		ask := &restRequest{RPCHeader: req.RPCHeader, term: req.Term, last: last}
+		if call := peers.rest(g.cfg.ID, ServerID(f.id), ask); call != nil {
+			// Even a group that has failed may send this heartbeat, because it has led in that term.
+			wake := func() { peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat()) }
+			f.rest = &leaderRest{restCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
+		}
+	}
+	return f.rest
+}
+
+func (t *transport) endRest(f *follower) {
+	t.followers.mu.Lock()
+	defer t.followers.mu.Unlock()
+	f.endRestLocked()
+}
+
+// endRestLocked ends the rest of f, if it has one. The follower may have ended it because its raft has restarted, so it is sent the commit
+// index again.
+func (f *follower) endRestLocked() {
+	if f.rest == nil {
+		return
+	}
+	if f.rest.release() {
+		f.rest.wake()
+	}
+	f.rest, f.heartbeats, f.knownCommit = nil, 0, 0
+}
+
+// followerRest is the rest of this replica, while it follows.
+type followerRest struct {
+	mu   sync.Mutex             // held while a rest begins or ends
+	wake atomic.Pointer[func()] // ends the rest; nil if there is none
+}
+
+// beginRest lets this replica rest, if it agrees with the leader about everything. It reports whether it does, and then calls ended when the
+// rest ends, at the latest with conn. It does not block, so that a connection can call it before it reads the next request.
+func (g *Group) beginRest(conn context.Context, req *restRequest, ended func()) bool {
+	r := g.current()
+	if r == nil || !r.trans.rest.mu.TryLock() {
+		return false
+	}
+	t := r.trans
+	defer t.rest.mu.Unlock()
+	if t.rests() || t.ctx.Err() != nil || g.Failed() != nil || !r.follows(req) {
+		return false
+	}
+	awake := r.raft.ReloadableConfig()
+	resting := awake
+	resting.HeartbeatTimeout, resting.ElectionTimeout = singleTimeout, singleTimeout
+	if r.raft.ReloadConfig(resting) != nil {
+		return false
+	}
+	var release func() bool
+	wake := func() {
+		release()
+		// Without this heartbeat, raft would find that it has not heard from its leader for long, and would start an election at once.
+		_, _ = t.handOver(req.heartbeat()) // fails only if raft stops
+		_ = r.raft.ReloadConfig(awake)     // raft has accepted these values before
+		ended()
+	}
+	t.rest.wake.Store(&wake)
+	release = context.AfterFunc(conn, t.wake)
+	return true
+}
+
+// follows reports whether this replica follows the sender of req, and has its log and its commit index.
+func (r *run) follows(req *restRequest) bool {
+	_, leader := r.raft.LeaderWithID()
+	return r.raft.State() == hraft.Follower && string(leader) == string(req.ID) && r.raft.CurrentTerm() == req.term &&
+		r.raft.LastIndex() == req.last && r.raft.CommitIndex() == req.last
+}
+
+// rests reports whether this replica rests as a follower.
+func (t *transport) rests() bool { return t.rest.wake.Load() != nil }
+
+// wake ends the rest of this replica, if it has one.
+func (t *transport) wake() {
+	t.rest.mu.Lock()
+	defer t.rest.mu.Unlock()
+	if wake := t.rest.wake.Load(); wake != nil {
+		(*wake)()
+		t.rest.wake.Store(nil)
+	}
+}
