@@ -48,7 +48,7 @@ func main() {
 }
 
 func measure(ctx context.Context) error {
-	in := &runner{length: length{warming: time.Second, warmup: 500 * time.Millisecond, measured: 2 * time.Second}, fillDivisor: 1}
+	in := &runner{length: length{warming: 500 * time.Millisecond, warmup: 300 * time.Millisecond, measured: 1500 * time.Millisecond}, fillDivisor: 1}
 	flag.IntVar(&in.rounds, "rounds", 3, "number of rounds; each measures every system once")
 	quick := flag.Bool("quick", false, "run one short round as a test; do not quote its figures")
 	only := flag.String("cases", "", "measure only cases that match this regular expression")

@@ -120,6 +120,8 @@ func (j *jetStream) Ready(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, 250*time.Millisecond) // a cluster that has no leader yet never answers this request
+	defer cancel()
 	_, err = js.AccountInfo(ctx)
 	return err
 }

@@ -465,14 +465,14 @@ func TestCleanup(t *testing.T) {
 	}
 }
 
-// A client that is far behind another one of its system gets no further round, and neither does an entry that has used up its time.
+// A client that is far behind another one of its system gets no further round, and neither does a peer that would exceed its time.
 func TestDue(t *testing.T) {
 	row := &Row{Case: &Case{Metric: throughput}, Entries: []Column{
-		{System: "tidewire", Runs: runs(1000), Took: 3*roundTime - 1},
-		{System: "jetstream", Client: "fast", Runs: runs(100)},
+		{System: "tidewire", Runs: runs(1000), Took: 9 * roundTime},
+		{System: "jetstream", Client: "fast", Runs: runs(100, 100), Took: 2 * roundTime},
 		{System: "jetstream", Client: "raw", Runs: runs(81)},
 		{System: "jetstream", Client: "async", Runs: runs(79)},
-		{System: "redis-always", Runs: runs(50), Took: 3 * roundTime},
+		{System: "redis-always", Runs: runs(50), Took: 2 * roundTime},
 	}}
 	row.sum()
 	for i, want := range []bool{true, true, true, false, false} {
