@@ -77,13 +77,19 @@ func (l lostContact) cutOff(now time.Time) bool {
 func (rs *Replicas) WatchContact() {
 	var lost map[*raft.Group]lostContact
 	var ended time.Time // when endWaits last ran
+	var upBefore []raft.ServerID
 	for range rs.Every(peer.WatchEvery) {
 		now, up, was := time.Now(), rs.peers.ConnectedServers(), rs.CutOff()
 		still, end := make(map[*raft.Group]lostContact), false
+		sameLinks := slices.Equal(up, upBefore)
+		upBefore = up
 		for _, g := range rs.Groups() {
-			l := lost[g]
-			if c := contactOf(rs.Self, g.Leader(), g.Members, up); c != l.contact {
-				l = lostContact{c, now}
+			l, leader := lost[g], g.Leader()
+			// A leader keeps its majority while no link changes. Listing the members of each group would be most of an idle node's garbage.
+			if steady := sameLinks && leader == rs.Self && l.contact == contactLeader; !steady {
+				if c := contactOf(rs.Self, leader, g.Members, up); c != l.contact {
+					l = lostContact{c, now}
+				}
 			}
 			if l.contact != contactLeader {
 				still[g] = l

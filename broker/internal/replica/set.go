@@ -187,8 +187,9 @@ func (ps *Set) Arrived() map[Key]*Partition {
 
 // Groups returns all Raft groups that run here.
 func (rs *Replicas) Groups() []*raft.Group {
-	all := []*raft.Group{rs.Catalog.Group()}
-	for _, p := range rs.Partitions.All() {
+	parts := rs.Partitions.All()
+	all := append(make([]*raft.Group, 0, 1+len(parts)), rs.Catalog.Group())
+	for _, p := range parts {
 		all = append(all, p.Raft.Group())
 	}
 	return all
