@@ -22,7 +22,7 @@ func LimitHeap(limit int64) {
 // burst and also as the garbage of an idle node adds up.
 type IdleMemory struct {
 	allocated uint64 // bytes allocated since the process began, when look was last called
-	returned  uint64 // the same, when memory was last returned
+	kept      uint64 // bytes that the process had after it last returned memory
 	quiet     int    // calls of look in a row that found the node idle
 }
 
@@ -31,14 +31,14 @@ const (
 	quietBytes = 16 << 20
 	// quietLooks is how many calls in a row must find the node idle before memory is returned.
 	quietLooks = 3
-	// leastGarbage is how much a node that stays idle allocates before memory is returned again. If an eighth of the live heap is more,
-	// that counts, so that collections stay rare.
-	leastGarbage = 4 << 20
+	// leastGrowth is how much a node that stays idle grows before it returns memory again. If a sixteenth of its size is more, that counts,
+	// so that collections stay rare.
+	leastGrowth = 4 << 20
 )
 
 // Look checks whether the node is idle. The keeper calls it every KeepInterval.
 func (m *IdleMemory) Look() {
-	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(sample)
 	before := m.allocated
 	m.allocated = sample[0].Value.Uint64()
@@ -49,9 +49,16 @@ func (m *IdleMemory) Look() {
 	switch m.quiet++; {
 	case m.quiet == quietLooks:
 		runtime.GC() // pools give up their buffers only in the second collection, and each collection at most halves a stack
-	case m.quiet < quietLooks || m.allocated-m.returned < max(leastGarbage, sample[1].Value.Uint64()/8):
+	case m.quiet < quietLooks || kept() < m.kept+max(leastGrowth, m.kept/16):
 		return
 	}
 	debug.FreeOSMemory()
-	m.returned = m.allocated
+	m.kept = kept()
+}
+
+// kept returns how many bytes Go has from the operating system, and has not returned.
+func kept() uint64 {
+	sample := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64() - sample[1].Value.Uint64()
 }

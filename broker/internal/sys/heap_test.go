@@ -2,6 +2,7 @@ package sys
 
 import (
 	"runtime"
+	"runtime/debug"
 	"runtime/metrics"
 	"testing"
 )
@@ -37,6 +38,7 @@ var garbage []byte
 
 // A node that stays idle collects when its garbage has added up, and not before.
 func TestIdleGarbageIsCollected(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	var m IdleMemory
 	collects := func() bool {
 		sample := []metrics.Sample{{Name: "/gc/cycles/forced:gc-cycles"}}
@@ -49,10 +51,15 @@ func TestIdleGarbageIsCollected(t *testing.T) {
 	for m.quiet < quietLooks {
 		m.Look()
 	}
-	for i, want := range []bool{false, false, true, false} {
-		garbage = make([]byte, leastGarbage*2/5)
-		if got := collects(); got != want {
-			t.Errorf("look %d collects: %v", i, got)
-		}
+	if collects() {
+		t.Error("a node without garbage collects")
+	}
+	garbage = make([]byte, 2*leastGrowth)
+	garbage = nil
+	if !collects() {
+		t.Error("a node that has grown does not collect")
+	}
+	if collects() {
+		t.Error("it collects twice")
 	}
 }
