@@ -22,6 +22,8 @@ type Disk struct {
 
 	Data          *Dir
 	LogFiles      *filecache.Cache // Data.Fs for the logs and their pool, which share descriptors
+	logsOpened    atomic.Int64
+	ManyOpened    chan struct{} // gets a signal for each manyLogs logs that are opened
 	Pool          *storage.Pool
 	Hot           *storage.Memory
 	Syncs         *storage.SyncLimit
@@ -42,7 +44,7 @@ type Disk struct {
 
 // New returns the Disk of a node. It starts nothing.
 func New(env *base.Env) *Disk {
-	dk := &Disk{Env: env}
+	dk := &Disk{Env: env, ManyOpened: make(chan struct{}, 1)}
 	cfg := dk.Config()
 	dk.Syncs, dk.Hot, dk.Budget = storage.NewSyncLimit(concurrentSyncs), storage.NewMemory(cfg.HotMemory), raft.NewBudget(cfg.PublishMemory)
 	return dk

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
 
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/filecache"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/storage"
@@ -31,6 +32,9 @@ func (dk *Disk) newLogFiles() *filecache.Cache {
 	})
 }
 
+// manyLogs is a number of partitions that together keep about a MiB of the heap.
+const manyLogs = 32
+
 // OpenLog opens a log below the data directory, and logs what recovery found. sealed is called after the log has sealed a segment; it may
 // be nil. written counts the bytes that are appended.
 func (dk *Disk) OpenLog(dir string, group uint64, log *zap.Logger, sealed func(), written *atomic.Int64) (*storage.Log, error) {
@@ -40,6 +44,9 @@ func (dk *Disk) OpenLog(dir string, group uint64, log *zap.Logger, sealed func()
 	})
 	if err != nil {
 		return nil, err
+	}
+	if dk.logsOpened.Add(1)%manyLogs == 0 {
+		base.Signal(dk.ManyOpened)
 	}
 	reportRecovery(log, l.Recovered())
 	dk.Metrics.DamagedAtStart(len(l.Recovered().Damaged))

@@ -134,6 +134,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	n.keeping.Go(n.Keeper.Run)
 	n.keeping.Go(n.Disk.WatchDisk)
 	n.keeping.Go(n.Keeper.CoolLogs)
+	n.keeping.Go(n.Keeper.PackHeap)
 	n.keeping.Go(n.Consumers.WatchBacklogs)
 	n.keeping.Go(n.Keeper.WatchTraffic)
 	n.keeping.Go(n.Manager.Foretell)

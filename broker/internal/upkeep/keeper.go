@@ -2,6 +2,7 @@ package upkeep
 
 import (
 	"context"
+	"runtime"
 	"time"
 
 	"go.uber.org/zap"
@@ -114,6 +115,21 @@ func (kp *Keeper) CoolLogs() {
 			p.Raft.Cool()
 		}
 		kp.disk.LogFiles.Cool()
+	}
+}
+
+// PackHeap collects garbage while many partitions are being opened, for at most a fifth of the time, until the node stops. Go never moves an
+// object. With rare collections, the objects of partitions lie scattered among garbage, and keep twice their size in pages for ever.
+func (kp *Keeper) PackHeap() {
+	for {
+		select {
+		case <-kp.disk.ManyOpened:
+			began := time.Now()
+			runtime.GC()
+			kp.Pause(4 * time.Since(began))
+		case <-kp.Ctx.Done():
+			return
+		}
 	}
 }
 
