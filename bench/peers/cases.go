@@ -107,6 +107,7 @@ var (
 	busiest    = Metric{"CPU of the busiest node", "% of a core", true, func(r *Run) float64 { return 100 * r.Busiest }}
 	anonymous  = Metric{"memory", "MB", true, func(r *Run) float64 { return float64(r.Anonymous) / 1e6 }}
 	largest    = Metric{"resident memory of the largest node", "MiB", true, func(r *Run) float64 { return float64(r.Largest) / (1 << 20) }}
+	largestOwn = Metric{"anonymous memory of the largest node", "MiB", true, func(r *Run) float64 { return float64(r.LargestAnonymous) / (1 << 20) }}
 	stored     = Metric{"disk", "MB", true, func(r *Run) float64 { return float64(r.Stored) / 1e6 }}
 	kept       = Metric{"what the log holds", "MB", false, func(r *Run) float64 { return float64(r.Kept) / 1e6 }}
 	read       = Metric{"what each consumer reads", "MB/s", false, func(r *Run) float64 { return r.Read / 1e6 }}

@@ -90,19 +90,20 @@ type job struct {
 // Run is the result of running a Spec once. Costs cover the whole load and all its records, including the warm-up. Costs of the
 // server cover all its nodes.
 type Run struct {
-	Result    *bench.Result `json:"result"`
-	ServerCPU float64       `json:"server_cpu_us_per_record"` // user and system time
-	ClientCPU float64       `json:"client_cpu_us_per_record"`
-	Resident  int64         `json:"server_resident_bytes"` // at the end
-	Anonymous int64         `json:"server_anonymous_bytes"`
-	Largest   int64         `json:"largest_node_resident_bytes"`
-	Busy      float64       `json:"server_cores"`                            // cores that the server used on average
-	Busiest   float64       `json:"busiest_node_cores"`                      // cores that the busiest node used
-	Read      float64       `json:"read_bytes_per_second,omitempty"`         // by each consumer that ran during the load
-	Stored    int64         `json:"stored_bytes"`                            // bytes on the disk at the end
-	Kept      int64         `json:"kept_bytes,omitempty"`                    // part of Stored in the segments of Tidewire's partitions
-	Device    float64       `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
-	Allocs    float64       `json:"client_allocations_per_batch"`
+	Result           *bench.Result `json:"result"`
+	ServerCPU        float64       `json:"server_cpu_us_per_record"` // user and system time
+	ClientCPU        float64       `json:"client_cpu_us_per_record"`
+	Resident         int64         `json:"server_resident_bytes"` // at the end
+	Anonymous        int64         `json:"server_anonymous_bytes"`
+	Largest          int64         `json:"largest_node_resident_bytes"`
+	LargestAnonymous int64         `json:"largest_node_anonymous_bytes"`
+	Busy             float64       `json:"server_cores"`                            // cores that the server used on average
+	Busiest          float64       `json:"busiest_node_cores"`                      // cores that the busiest node used
+	Read             float64       `json:"read_bytes_per_second,omitempty"`         // by each consumer that ran during the load
+	Stored           int64         `json:"stored_bytes"`                            // bytes on the disk at the end
+	Kept             int64         `json:"kept_bytes,omitempty"`                    // part of Stored in the segments of Tidewire's partitions
+	Device           float64       `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
+	Allocs           float64       `json:"client_allocations_per_batch"`
 }
 
 // runJob reads a job, runs it, and writes the Run.
@@ -173,7 +174,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	n := float64(max(1, records.Load()))
 	cpu, most := after.since(before)
 	run := Run{Result: r, Busy: cpu.Seconds() / took.Seconds(), Busiest: most.Seconds() / took.Seconds(), Read: read, Stored: stored, Kept: kept, ServerCPU: micro(cpu) / n, ClientCPU: micro(now-mine) / n,
-		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest,
+		Resident: after.Resident, Anonymous: after.Anonymous, Largest: after.Largest, LargestAnonymous: after.LargestAnonymous,
 		Allocs: float64(heapAfter.Mallocs-heapBefore.Mallocs) / n * float64(max(1, j.Spec.Batch))}
 	if before.Device >= 0 && j.Spec.Kind == publish {
 		run.Device = float64(after.Device-before.Device) / (n * float64(j.Spec.Size))

@@ -33,7 +33,10 @@ var threeNodeCases = []Case{
 		}},
 	{Name: "3 replicas, 1,000 idle streams", Spec: replicated(Spec{Kind: idle, Streams: 1000}), Loads: 1, Metric: busiest,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream"}}, Goals: []Goal{{Reach: 5}},
-		Then: []Case{{Name: "3 replicas, 1,000 idle streams, memory", SameRuns: true, Metric: largest, Goals: []Goal{{Reach: 100}}}}},
+		Then: []Case{
+			{Name: "3 replicas, 1,000 idle streams, resident memory", SameRuns: true, Metric: largest, Goals: []Goal{{Reach: 100}}},
+			{Name: "3 replicas, 1,000 idle streams, anonymous memory", SameRuns: true, Metric: largestOwn, Goals: []Goal{{Reach: 100}}},
+		}},
 }
 
 var (

@@ -16,11 +16,12 @@ import (
 
 // usage is the consumption of some processes, and of the disk with their data.
 type usage struct {
-	CPU       []time.Duration // user and system time of each process
-	Resident  int64           // bytes of memory in use now
-	Anonymous int64           // part of Resident that is not backed by files
-	Largest   int64           // the most that one process has of Resident
-	Device    int64           // bytes written to the disk by all processes; -1 if unknown
+	CPU              []time.Duration // user and system time of each process
+	Resident         int64           // bytes of memory in use now
+	Anonymous        int64           // part of Resident that is not backed by files
+	Largest          int64           // the most that one process has of Resident
+	LargestAnonymous int64           // likewise of Anonymous
+	Device           int64           // bytes written to the disk by all processes; -1 if unknown
 }
 
 // since returns the CPU time that the processes have used since before, and the time of the busiest one.
@@ -38,11 +39,11 @@ func measureUsage(pids []int, dir string) (u usage, err error) {
 		return u, err
 	}
 	for _, pid := range pids {
-		others := u.Resident
+		others := u
 		if err := u.addMemory(pid); err != nil {
 			return u, err
 		}
-		u.Largest = max(u.Largest, u.Resident-others)
+		u.Largest, u.LargestAnonymous = max(u.Largest, u.Resident-others.Resident), max(u.LargestAnonymous, u.Anonymous-others.Anonymous)
 	}
 	u.Device, err = deviceWritten(dir)
 	return u, err
