@@ -93,7 +93,7 @@
 //	the group's resolver        waits for raft's futures, so that refused entries are noticed
 //	the group's leadership      handles each gain and loss of leadership, one after the other
 //	raft's replicators          one for each follower and one for its heartbeats: read entries, call Peers
-//	one goroutine per request   Group.Serve, for another node (mux.go)
+//	one goroutine per request   Group.Serve, for another node (mux_serve.go)
 //
 // # Problems of hashicorp/raft
 //

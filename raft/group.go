@@ -78,7 +78,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	g := &Group{
 		cfg:     cfg,
 		began:   time.Now(),
-		logger:  cfg.Logger.With(zap.Uint64("group", cfg.ID)),
+		logger:  cfg.Logger.WithLazy(zap.Uint64("group", cfg.ID)),
 		leading: make(chan struct{}),
 		slots:   make(chan struct{}, cfg.MaxAppendEntries-reservedSlots),
 	}

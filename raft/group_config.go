@@ -187,6 +187,6 @@ func (c *GroupConfig) raftConfig(notify chan<- bool, single bool) *hraft.Config 
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.NotifyCh = notify
-	conf.Logger = newLogger(c.Logger.With(zap.Uint64("group", c.ID)))
+	conf.Logger = newLogger(c.Logger.WithLazy(zap.Uint64("group", c.ID)))
 	return conf
 }

@@ -16,13 +16,15 @@ type waiter interface {
 // resolver waits for the futures of one run of raft, one after the other, in the order in which
 // they were submitted. No other goroutine waits for them. raft never resolves a future that it
 // still holds when it shuts down, so a run is shut down only after its resolver is idle.
+//
+// Its goroutine runs only while there are futures, because most groups of a node are idle.
 type resolver struct {
 	mu      sync.Mutex
 	queue   []resolution
-	waiting bool // waiting for a future that was taken from the queue
+	taken   []resolution // the part of the queue that the goroutine works on
+	running bool
 	closed  bool
-	idle    *sync.Cond    // uses mu; signalled when the queue is empty and waiting is false
-	wake    chan struct{} // has one place
+	idle    *sync.Cond // uses mu; signalled when the goroutine ends
 }
 
 type resolution struct {
@@ -31,68 +33,57 @@ type resolution struct {
 }
 
 func newResolver() *resolver {
-	r := &resolver{wake: make(chan struct{}, 1)}
+	r := new(resolver)
 	r.idle = sync.NewCond(&r.mu)
 	return r
 }
 
-// add adds a future to the queue. It never blocks.
+// add adds a future to the queue. It never blocks. After close, nobody waits for the future.
 func (r *resolver) add(f hraft.Future, w waiter) {
 	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return
+	}
 	r.queue = append(r.queue, resolution{f, w})
-	r.mu.Unlock()
-	r.signal()
-}
-
-func (r *resolver) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
+	if !r.running {
+		r.running = true
+		go r.run()
 	}
 }
 
-// run resolves futures until close is called.
+// run resolves futures until the queue is empty.
 func (r *resolver) run() {
-	var taken []resolution
-	for range r.wake {
-		for {
-			r.mu.Lock()
-			taken, r.queue = r.queue, taken[:0]
-			r.waiting = len(taken) > 0
-			if !r.waiting {
-				r.idle.Broadcast()
-			}
-			closed := r.closed
-			r.mu.Unlock()
-			if len(taken) == 0 {
-				if closed {
-					return
-				}
-				break
-			}
-			for _, t := range taken {
-				t.waiter.resolved(t.future, t.future.Error())
-			}
-			clear(taken)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.queue) > 0 {
+		r.taken, r.queue = r.queue, r.taken[:0]
+		r.mu.Unlock()
+		for _, t := range r.taken {
+			t.waiter.resolved(t.future, t.future.Error())
 		}
+		clear(r.taken)
+		r.mu.Lock()
 	}
+	r.running = false
+	r.idle.Broadcast()
 }
 
 // drain waits until all futures are resolved, including those that their waiters add.
 func (r *resolver) drain() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for len(r.queue) > 0 || r.waiting {
+	for r.running {
 		r.idle.Wait()
 	}
 }
 
-// close ends run when the queue is empty.
+// close takes no more futures, and waits until all others are resolved.
 func (r *resolver) close() {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
-	r.signal()
+	r.drain()
 }
 
 // notAppended reports whether err proves that raft never put the entry

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// run is one instance of hashicorp/raft, with the two goroutines that belong to it.
+// run is one instance of hashicorp/raft, with the goroutines that belong to it.
 type run struct {
 	raft     *hraft.Raft
 	trans    *transport
@@ -55,7 +55,6 @@ func (g *Group) start() error {
 	g.mu.Lock()
 	g.run = r
 	g.mu.Unlock()
-	r.done.Go(r.resolver.run)
 	r.done.Go(func() { g.followLeadership(r) })
 	g.clearMissing(r)
 	if onlyVoter(servers, g.cfg.Server) {

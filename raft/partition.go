@@ -232,7 +232,7 @@ func newPartition(cfg PartitionConfig) *Partition {
 	cfg = cfg.withDefaults()
 	p := &Partition{
 		cfg:     cfg,
-		logger:  cfg.Logger.With(zap.Uint64("group", cfg.ID)),
+		logger:  cfg.Logger.WithLazy(zap.Uint64("group", cfg.ID)),
 		flights: make(map[uint64]*flight),
 		state:   &partitionState{table: newProducerTable(defaultLimits)},
 	}
