@@ -43,7 +43,11 @@ func mayGoEarly(logs []*hraft.Log) bool {
 	return len(logs) <= maxAppendEntries && (len(logs) == 1 || bytes <= maxAppendBytes)
 }
 
-// sendEarly sends the entries to each voter that has all earlier ones. The other voters are busy, and get them from raft.
+// sendEarly sends the entries to each voter that has all earlier ones, or is getting the last of them. The other voters are further behind,
+// and get the entries from raft.
+//
+// The slower follower has often not answered for one entry when the next begins. If it got that one only after the leader's sync, it would
+// be busy again when the third begins. It would stay one sync behind, and the leader would always have to wait for the same follower.
 func (t *transport) sendEarly(logs []*hraft.Log, commit uint64) {
 	s := &t.followers
 	s.mu.Lock()
@@ -52,11 +56,15 @@ func (t *transport) sendEarly(logs []*hraft.Log, commit uint64) {
 		return
 	}
 	for _, f := range s.byServer {
-		if f.appending || f.matched+1 != logs[0].Index || t.group.isLearner(ServerID(f.id)) {
+		req := t.appendAfter(f, s.term, commit)
+		if f.appending {
+			req.PrevLogEntry, req.PrevLogTerm = f.sending, f.sendingTerm
+		}
+		if f.appending && f.early != nil || req.PrevLogEntry+1 != logs[0].Index || t.group.isLearner(ServerID(f.id)) {
 			continue
 		}
-		e := &earlyAppend{req: t.appendAfter(f, s.term, commit)}
-		e.req.Entries = logs
+		req.Entries = logs
+		e := &earlyAppend{req: req}
 		e.await = t.begin(f.id, &e.req)
 		f.early, f.sentCommit = e, max(f.sentCommit, min(commit, f.matched))
 	}
@@ -65,7 +73,7 @@ func (t *transport) sendEarly(logs []*hraft.Log, commit uint64) {
 // sendEntries sends an ordinary append, unless the follower accepts the same entries from an early one. In that case it cuts req down to
 // what the early append said, because raft counts all entries of req.
 func (t *transport) sendEntries(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse) error {
-	if e := t.followers.appendBegan(f, req); e != nil && e.req.PrevLogEntry == req.PrevLogEntry {
+	if e := t.followers.appendBegan(f, req); e != nil {
 		if err := e.await(ctx, resp); err == nil && resp.Success {
 			req.Entries = req.Entries[:min(len(req.Entries), len(e.req.Entries))]
 			req.LeaderCommitIndex = e.req.LeaderCommitIndex

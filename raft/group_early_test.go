@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -91,4 +93,27 @@ func TestALeaderLosesWhatItSentEarly(t *testing.T) {
 	if got, want := returned.readAll(100), leader.readAll(100); !reflect.DeepEqual(got, want) {
 		t.Errorf("the former leader has %v, the leader %v", got, want)
 	}
+}
+
+// A follower that still syncs one entry gets the next one early too, but no more than that.
+func TestTheSlowerFollowerStaysInStep(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		pass(100 * time.Millisecond) // before the first heartbeat
+		slow := w.replicas["3.1"]
+		_, resume := slow.node.fs.holdSync()
+		release := sync.OnceFunc(resume)
+		t.Cleanup(release)
+		w.count()
+		for range 5 {
+			w.publish("1.1")
+		}
+		if got := w.count()["3.1"]; got != (requestCount{answered: 2}) {
+			t.Errorf("during its sync, the follower has got %+v", got)
+		}
+		release()
+		synctest.Wait()
+		if got, want := slow.readAll(100), w.replicas["1.1"].readAll(100); len(want) != 5 || !reflect.DeepEqual(got, want) {
+			t.Errorf("the follower has %v, the leader %v", got, want)
+		}
+	})
 }

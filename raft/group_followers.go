@@ -25,18 +25,19 @@ type followers struct {
 
 // follower describes one follower. followers.mu guards it.
 type follower struct {
-	id            hraft.ServerID
-	matched, term uint64       // the last entry that the follower is known to have, and the term of that entry
-	knownCommit   uint64       // the highest commit index that the follower knows; never above matched
-	sentCommit    uint64       // the highest one that was sent to it, perhaps without an answer
-	noReaders     bool         // its last answer said that no reader waits there
-	appending     bool         // an ordinary append is in progress
-	pushing       bool         // a push waits for its answer
-	early         *earlyAppend // sent, and raft has not asked for its entries yet
-	heartbeats    int          // how many it has answered since its last entry
-	rest          *leaderRest  // nil if it does not rest
-	contact       time.Time    // when it last answered
-	written       int64        // logStore.written at the last append; only slowDown uses it, without the lock
+	id                   hraft.ServerID
+	matched, term        uint64       // the last entry that the follower is known to have, and the term of that entry
+	knownCommit          uint64       // the highest commit index that the follower knows; never above matched
+	sentCommit           uint64       // the highest one that was sent to it, perhaps without an answer
+	noReaders            bool         // its last answer said that no reader waits there
+	appending            bool         // an ordinary append is in progress
+	sending, sendingTerm uint64       // the last entry that it covers, and the term of that entry
+	pushing              bool         // a push waits for its answer
+	early                *earlyAppend // sent, and raft has not asked for its entries yet
+	heartbeats           int          // how many it has answered since its last entry
+	rest                 *leaderRest  // nil if it does not rest
+	contact              time.Time    // when it last answered
+	written              int64        // logStore.written at the last append; only slowDown uses it, without the lock
 
 	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (group_seed.go)
 }
@@ -92,14 +93,21 @@ func (s *followers) close() {
 	s.endLocked()
 }
 
-// appendBegan notes that an ordinary append to f has begun. If it has entries, appendBegan removes and returns f's early append, or nil.
+// appendBegan notes that an ordinary append to f has begun. If it has entries, appendBegan removes f's early append, and returns it if it
+// begins with the same entry.
 func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (early *earlyAppend) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.appending = true
-	if len(req.Entries) > 0 {
-		early, f.early, f.heartbeats = f.early, nil, 0
+	f.sending, f.sendingTerm = lastOf(req)
+	if len(req.Entries) == 0 {
+		return nil
 	}
+	early, f.early, f.heartbeats = f.early, nil, 0
+	if early == nil || early.req.PrevLogEntry != req.PrevLogEntry {
+		return nil
+	}
+	f.sending, f.sendingTerm = lastOf(&early.req)
 	return early
 }
 
