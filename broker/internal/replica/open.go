@@ -124,7 +124,7 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 }
 
 // Raft's timers for partitions, of which a node may have thousands. The detector notices a lost leader sooner than they do, and followers
-// are told at once what is committed. So the timers only repair what gets lost on the way.
+// are told what is committed. So the timers only repair what gets lost on the way. With a shorter partitionHeartbeat, idle groups do not rest.
 const (
 	partitionHeartbeat = 3 * time.Second
 	partitionCommit    = 5 * time.Second
