@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	hraft "github.com/hashicorp/raft"
 
@@ -98,7 +97,6 @@ func TestALeaderLosesWhatItSentEarly(t *testing.T) {
 // A follower that still syncs one entry gets the next one early too, but no more than that.
 func TestTheSlowerFollowerStaysInStep(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
-		pass(100 * time.Millisecond) // before the first heartbeat
 		slow := w.replicas["3.1"]
 		_, resume := slow.node.fs.holdSync()
 		release := sync.OnceFunc(resume)

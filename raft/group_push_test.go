@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	hraft "github.com/hashicorp/raft"
@@ -28,7 +29,6 @@ func TestOnlyFollowersWithReadersGetEachCommit(t *testing.T) {
 				t.Fatalf("%s has the high watermark %d, want %d", id, got, want)
 			}
 		}
-		pass(100 * time.Millisecond) // before the first heartbeat
 		w.count()
 		for range records {
 			w.publish("1.1")
@@ -50,16 +50,23 @@ func TestOnlyFollowersWithReadersGetEachCommit(t *testing.T) {
 	})
 }
 
-// Confirm on a follower without readers does not wait for the end of a pause.
+// Confirm on a follower without readers does not wait for the end of a pause, even if a record is committed together with its barrier.
 func TestConfirmDoesNotWaitForAPush(t *testing.T) {
 	noReaders := func(_ ServerID, c *PartitionConfig) { c.ReadersWait = func() bool { return false } }
 	watchTrio(t, noReaders, func(t *testing.T, w *watchedTrio) {
-		w.publish("1.1")
-		w.publish("1.1")
-		began, follower := time.Now(), w.replicas["2.1"]
-		must(t, follower.Group().Confirm(t.Context()))
-		if took, high := time.Since(began), follower.HighWatermark(); took != 0 || high != 2 {
-			t.Errorf("after %v of simulated time, the high watermark is %d", took, high)
+		began, leader, follower := time.Now(), w.replicas["1.1"], w.replicas["2.1"]
+		for i := range uint64(10) {
+			_, release := leader.node.fs.holdSync()
+			must(t, leader.Publish(&Pending{Producer: 7, Sequence: i, Count: 1}, batch(7, i, 100)))
+			confirmed := make(chan error)
+			go func() { confirmed <- follower.Group().Confirm(t.Context()) }()
+			synctest.Wait()
+			release()
+			must(t, <-confirmed)
+			must(t, leader.take(1)[0].Err)
+			if took, high := time.Since(began), follower.HighWatermark(); took != 0 || high != storage.Offset(i+1) {
+				t.Fatalf("after %v of simulated time, the high watermark is %d, want %d", took, high, i+1)
+			}
 		}
 	})
 }
@@ -68,7 +75,6 @@ func TestConfirmDoesNotWaitForAPush(t *testing.T) {
 func TestALostPushIsRepeated(t *testing.T) {
 	seldom := func(_ ServerID, c *PartitionConfig) { c.CommitTimeout = time.Hour }
 	watchTrio(t, seldom, func(t *testing.T, w *watchedTrio) {
-		pass(100 * time.Millisecond)
 		w.mu.Lock()
 		w.alter = func(corr uint32, kind *uint8) {
 			if corr == noAnswer {

@@ -68,6 +68,7 @@ func watchTrio(t *testing.T, change func(ServerID, *PartitionConfig), test func(
 			w.start(id, node)
 		}
 		w.replicas["1.1"].lead()
+		pass(100 * time.Millisecond) // all have the first entries, and the first heartbeat is not due yet
 		test(t, w)
 	})
 }

@@ -37,3 +37,5 @@ func (t *Tiering) Unread() *atomic.Pointer[failedRead] { return &t.unread }
 func (p *Partition) ReadableFrom(from, end storage.Offset) storage.Offset {
 	return p.readableFrom(from, end)
 }
+
+func (p *Partition) ReadersWait() bool { return p.readersWait() }
