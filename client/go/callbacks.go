@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"reflect"
 	"sync"
 	"sync/atomic"
 )
@@ -108,6 +109,7 @@ func (c *callbacks) run() {
 				close(t.mark)
 				continue
 			}
+			prefetch(t.calls)
 			for _, done := range t.calls {
 				ack := t.ack
 				if t.err == nil {
@@ -123,6 +125,14 @@ func (c *callbacks) run() {
 			c.mu.Unlock()
 		}
 		clear(batch)
+	}
+}
+
+// prefetch brings the closures of the callbacks into the processor's cache. With many records in flight they have left it. In this short loop the
+// processor waits for many of them at once. Between the callbacks it would wait for one after the other.
+func prefetch(calls []completion) {
+	for i := range calls {
+		reflect.ValueOf(calls[i].call).Pointer() // reads the first word of the closure
 	}
 }
 
