@@ -30,6 +30,8 @@ type logStore struct {
 	first []byte
 	// beforeWrite is called with the entries that StoreLogs is about to write. It must not block, and may be nil.
 	beforeWrite func([]*hraft.Log)
+	// afterWrite is called when these entries are durable. It must not block, and may be nil.
+	afterWrite func()
 	// beforeFirstAck is called before the first entries of a run are acknowledged. It may be nil.
 	beforeFirstAck func() error
 	// damaged is called with the error of each damaged entry that is needed and cannot be skipped. It must not block.
@@ -245,6 +247,9 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	}
 	if s.writes != nil {
 		s.writes.add(logs[0].Index, logs[len(logs)-1].Index, began, time.Now())
+	}
+	if s.afterWrite != nil {
+		s.afterWrite()
 	}
 	s.written.Add(int64(bytes))
 	clear(s.scratch)

@@ -169,6 +169,7 @@ type Partition struct {
 
 	inFlight []*outgoing // ordered by number; at most cfg.InFlight
 	wait     producerWait
+	turn     turn
 	flights  map[uint64]*flight
 	claimed  map[wire.ID]struct{} // ids of records that are queued or in flight
 	keys     recentKeys
@@ -215,7 +216,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		HeartbeatTimeout: cfg.HeartbeatTimeout, ElectionTimeout: cfg.ElectionTimeout,
 		CommitTimeout: cfg.CommitTimeout, LeaderLease: cfg.LeaderLease,
 		rule:  partitionRule{},
-		ready: func(g *Group) { p.group, p.to = g, g },
+		ready: func(g *Group) { p.group, p.to, g.logs.afterWrite = g, g, p.endTurn },
 	})
 	if err != nil {
 		if p.group != nil {

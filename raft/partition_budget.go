@@ -4,14 +4,17 @@ import "sync/atomic"
 
 // Budget limits how many bytes are queued and in flight in all partitions of a
 // node. It never blocks and is safe for concurrent use. A nil Budget has no limit.
+//
+// The partitions that share a Budget also take turns at the disk.
 type Budget struct {
 	limit atomic.Int64
 	used  atomic.Int64
+	turns chan struct{} // has a value for each partition that has a turn
 }
 
 // NewBudget returns a budget of limit bytes.
 func NewBudget(limit int64) *Budget {
-	b := new(Budget)
+	b := &Budget{turns: make(chan struct{}, writeTurns)}
 	b.SetLimit(limit)
 	return b
 }

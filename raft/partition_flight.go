@@ -72,13 +72,13 @@ func (r flightRange) holds(sequence uint64, b batchSum) bool {
 }
 
 // submitQueuedLocked seals and submits entries from the queue, as long as InFlight allows it and the next entry need not wait for more
-// batches. If raft has refused an entry, it submits nothing, because the next entry would be void.
+// batches or for its turn. If raft has refused an entry, it submits nothing, because the next entry would be void.
 func (p *Partition) submitQueuedLocked() {
 	for p.term != 0 && len(p.inFlight) < p.cfg.InFlight && !p.anyRefusedLocked() && !p.mustWaitLocked() {
-		o := p.nextLocked()
-		if o == nil {
+		if p.open == nil && len(p.full) == 0 || !p.takeTurnLocked() {
 			break
 		}
+		o := p.nextLocked()
 		p.sealLocked(o)
 		p.inFlight = append(p.inFlight, o)
 		if !p.submitLocked(o) {
@@ -139,6 +139,7 @@ func (p *Partition) submitLocked(o *outgoing) bool {
 	if err := p.to.submit(o.buf, o); err != nil {
 		o.futures--
 		o.refused = true
+		p.endTurn()
 		p.stepDownLocked(err)
 		return false
 	}
@@ -225,6 +226,9 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	o.futures--
+	if err != nil {
+		p.endTurn() // raft may not have written the entry
+	}
 	failed := p.to.Failed()
 	switch {
 	case o.finished:

@@ -28,7 +28,7 @@ func (p *Partition) Publish(pend *Pending, b []byte) error {
 }
 
 // Flush submits the queued batches to raft if fewer than InFlight entries are in raft's hands. Otherwise the partition submits them when
-// one of those entries is done, together with all batches that arrive until then. It may also wait a little longer (see producerWait).
+// one of those entries is done, together with all batches that arrive until then. It may also wait a little longer (see producerWait and turn).
 func (p *Partition) Flush() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -30,7 +30,7 @@
 // PublishAt publishes only if nobody else has published to the partition in between.
 //
 // There is nothing to tune. If nothing is in flight, the client sends a batch at once. Otherwise it collects records until
-// the next answer comes, so batches grow with the load.
+// the next answer comes, so batches grow with the load. If the answer takes long, it sends a large batch earlier.
 //
 // # Reading
 //

@@ -13,7 +13,7 @@ import (
 
 // producer publishes to one partition. It encodes records directly into the batch that it is building. If nothing of the
 // partition is in flight, it sends a batch at once. Otherwise it sends the batch when the last one in flight is answered,
-// or when the batch is full and the node's limits allow another one. So batches grow with the load, and no timer is needed.
+// or when the batch is full or overdue and the node's limits allow another one. So batches grow with the load, and no timer is needed.
 //
 // Order of locks: producer, topology, client, connection, outbox. Of two producers, the one whose stream was deleted comes first.
 type producer struct {
@@ -37,6 +37,7 @@ type producer struct {
 
 	lastBytes int   // size of the last batch, as an estimate for the next one
 	clock     int64 // the last time read, Unix ms
+	began     int64 // clock at the first record of the open batch
 	clockSkip int   // how many more records of this batch use clock
 
 	session      *session // nil while it is being opened, or not needed yet
@@ -94,7 +95,10 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 		}
 		p.separateLocked(t)
 	}
-	ms := p.timeOf(m)
+	ms := p.nowLocked()
+	if !m.Time.IsZero() {
+		ms = m.Time.UnixMilli()
+	}
 	headers := p.headersOf(m)
 	err := wire.ErrFull
 	for err == wire.ErrFull {
@@ -151,12 +155,9 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 	return nil
 }
 
-// timeOf returns the time of the record. Reading the clock would take a fifth of the time that a small record
+// nowLocked returns the time, Unix ms. Reading the clock would take a fifth of the time that a small record
 // needs. So after two readings in the same millisecond, the next few records of the batch use the last reading.
-func (p *producer) timeOf(m *Message) int64 {
-	if !m.Time.IsZero() {
-		return m.Time.UnixMilli()
-	}
+func (p *producer) nowLocked() int64 {
 	building := p.building()
 	if building && p.clockSkip > 0 && p.session != nil && !p.paused { // otherwise the batch may stay open for a long time
 		p.clockSkip--
@@ -198,6 +199,7 @@ func (p *producer) beginLocked(cost int) {
 		p.lastNumber++
 		p.open.number = p.lastNumber
 	}
+	p.began = p.clock
 	limit := p.c.cfg.maxBatchBytes
 	most := int(p.c.limit.Load())
 	if cost+64 > limit { // a large record gets a batch of its own
@@ -223,6 +225,18 @@ func (p *producer) sealLocked() {
 
 func (p *producer) building() bool { return p.open != nil && p.builder.Count() > 0 }
 
+// A batch is overdue if it has overdueBytes and is overdueMillis old.
+const (
+	overdueBytes  = 8 << 10
+	overdueMillis = 5
+)
+
+// overdue reports whether the open batch should not wait for the answers any longer. If they take long, the partition usually waits for its turn
+// at the disk, and a batch that arrives meanwhile gets the same sync. Compression needs large batches, so these always wait.
+func (p *producer) overdue() bool {
+	return p.builder.Size() >= overdueBytes && p.clock-p.began >= overdueMillis && !p.c.cfg.compress
+}
+
 // sendLocked gives all batches to the outbox that may be sent now. It reports
 // whether there were any. The caller must then call writeNow or writeSoon.
 func (p *producer) sendLocked() (queued bool) {
@@ -233,7 +247,7 @@ func (p *producer) sendLocked() (queued bool) {
 	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
 	for {
 		if p.sent == p.queue.len() {
-			if !p.building() || p.inFlight > 0 && p.open.number > p.flushTo || p.inFlight >= most {
+			if !p.building() || p.inFlight > 0 && p.open.number > p.flushTo && !p.overdue() || p.inFlight >= most {
 				return queued
 			}
 			p.sealLocked()

@@ -87,6 +87,51 @@ func TestBatchesGrowWithoutTimer(t *testing.T) {
 	}
 }
 
+// A batch that is large and old does not wait for the answer to the one before.
+func TestOverdueBatch(t *testing.T) {
+	large := strings.Repeat("x", overdueBytes)
+	for name, tc := range map[string]struct {
+		value   string
+		age     int64
+		options []Option
+		early   bool
+	}{
+		"large and old": {large, overdueMillis, nil, true},
+		"small":         {"x", overdueMillis, nil, false},
+		"young":         {large, -time.Hour.Milliseconds(), nil, false},
+		"compressed":    {large, overdueMillis, []Option{WithCompression()}, false},
+		"one at a time": {large, overdueMillis, []Option{WithMaxInFlightBatches(1)}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, c, p, corr := publishing(t, tc.options...)
+			publish := func(value string) {
+				if err := c.PublishAsync(t.Context(), message(value), nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			publish("1")
+			p.publish().want(t, 1, "1")
+			publish("2")
+			producer := (*c.topology.byName("orders").producers.Load())[0]
+			producer.mu.Lock()
+			producer.began -= tc.age
+			producer.mu.Unlock()
+			publish(tc.value)
+			publish("4")
+			p.ack(corr, 1, 1, 41)
+			if tc.early {
+				p.publish().want(t, 2, "2", tc.value)
+				p.ack(corr, 2, 2, 42)
+				p.publish().want(t, 4, "4")
+				p.ack(corr, 4, 1, 44)
+			} else {
+				p.publish().want(t, 2, "2", tc.value, "4")
+				p.ack(corr, 2, 3, 42)
+			}
+		})
+	}
+}
+
 // A callback may publish.
 func TestPublishFromCallback(t *testing.T) {
 	_, c, p, corr := publishing(t, WithMaxInFlight(1))
