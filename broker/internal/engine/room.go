@@ -14,6 +14,15 @@ import (
 // start needs that memory. It assumes that the replicas are spread evenly, and that all nodes have the limit of this one. The new replicas
 // count as existing until known is called: by then the catalog has them, or never will.
 func (en *Engine) roomFor(spec cluster.StreamSpec) (known func(), err error) {
+	return en.roomForReplicas(spec.Name, en.replicasOf(max(int(spec.Partitions), 1), cmp.Or(spec.Replicas, cluster.DefaultReplicas)))
+}
+
+// replicasOf returns how many replicas the nodes hold of a stream.
+func (en *Engine) replicasOf(partitions int, replicas uint8) int {
+	return partitions * max(min(int(replicas), len(en.Catalog.State().Nodes)), 1)
+}
+
+func (en *Engine) roomForReplicas(stream string, more int) (known func(), err error) {
 	if en.disk.Space.Full.Load() {
 		return nil, en.disk.Space.Refusal()
 	}
@@ -21,15 +30,14 @@ func (en *Engine) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	en.roomMu.Lock()
 	defer en.roomMu.Unlock()
 	state := en.Catalog.State()
-	nodes, partitions := max(len(state.Nodes), 1), max(int(spec.Partitions), 1)
-	have, more := en.pending, partitions*min(int(cmp.Or(spec.Replicas, cluster.DefaultReplicas)), nodes)
+	nodes, have := max(len(state.Nodes), 1), en.pending
 	for _, st := range state.Living() {
-		have += len(st.Partitions) * min(max(int(st.Replicas), 1), nodes)
+		have += en.replicasOf(len(st.Partitions), st.Replicas)
 	}
 	if each := (have + more + nodes - 1) / nodes; each > limit {
 		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Message: fmt.Sprintf(
 			"with %d more for stream %q, a node would hold %d partitions, and it has memory for %d: raise memory.limit, or delete streams",
-			partitions, spec.Name, each, limit)}
+			(more+nodes-1)/nodes, stream, each, limit)}
 	}
 	en.pending += more
 	return func() {
@@ -39,13 +47,24 @@ func (en *Engine) roomFor(spec cluster.StreamSpec) (known func(), err error) {
 	}, nil
 }
 
-// roomToGrow is roomFor for the partitions that an update adds to a stream.
+// roomToGrow is roomFor for the partitions and replicas that an update adds to a stream.
 func (en *Engine) roomToGrow(name string, update *cluster.StreamUpdate) (known func(), err error) {
 	st := en.Catalog.State().Stream(name)
-	if st == nil || update.Partitions == nil || int64(*update.Partitions) <= int64(len(st.Partitions)) {
+	if st == nil {
 		return func() {}, nil
 	}
-	return en.roomFor(cluster.StreamSpec{Name: name, Partitions: *update.Partitions - uint32(len(st.Partitions)), Replicas: st.Replicas})
+	partitions, replicas := len(st.Partitions), st.Replicas
+	if update.Partitions != nil {
+		partitions = int(*update.Partitions)
+	}
+	if update.Replicas != nil {
+		replicas = *update.Replicas
+	}
+	more := en.replicasOf(partitions, replicas) - en.replicasOf(len(st.Partitions), st.Replicas)
+	if more <= 0 {
+		return func() {}, nil
+	}
+	return en.roomForReplicas(name, more)
 }
 
 // The first node of Config.Nodes begins the cluster alone, and the others join a moment later. Until they have, a new stream would get fewer

@@ -153,7 +153,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 	}
 }
 
-// Many partitions start at once. A node refuses partitions for which it could not open the files, before they exist.
+// Many partitions start at once. A node refuses partitions for which it has no memory, before they exist.
 func TestManyPartitions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -170,6 +170,17 @@ func TestManyPartitions(t *testing.T) {
 		t.Errorf("%+v", e)
 	}
 	p.Create(wire.CreateStream{Name: "one"})
+}
+
+// More replicas of a stream need room as new partitions do.
+func TestMoreReplicasNeedRoom(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, func(c *base.Config) { c.MemoryLimit = 64 << 20 }) // room for 512
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "wide", Partitions: 513, Replicas: 1})
+	_, err := Operator(nodes[0]).UpdateStream(t.Context(), "wide", cluster.StreamUpdate{Replicas: new(uint8(3))}, false)
+	if e, ok := errors.AsType[*wire.Error](err); !ok || e.Code != wire.CodeLimit || e.Value != 512 {
+		t.Errorf("three replicas of 513 partitions: %v", err)
+	}
 }
 
 func TestMissingPartitionIsRefused(t *testing.T) {
