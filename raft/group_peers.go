@@ -57,8 +57,8 @@ type directPeers interface {
 	begin(group uint64, to ServerID, req *hraft.AppendEntriesRequest) awaitAnswer
 	// tell sends req, and the other node does not answer. It returns false if it has not sent req.
 	tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest) bool
-	// rest sends req. It returns nil if it has not sent it.
-	rest(group uint64, to ServerID, req *restRequest) restCall
+	// rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the group's other beats.
+	rest(group uint64, to ServerID, req *restRequest, late bool) restCall
 }
 
 // restCall is a restRequest that was sent.

@@ -84,13 +84,22 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 		return nil
 	case f.rest == nil && isHeartbeat(req):
 		ask := &restRequest{RPCHeader: req.RPCHeader, term: req.Term, last: last}
-		if call := peers.rest(g.cfg.ID, ServerID(f.id), ask); call != nil {
+		if call := peers.rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
 			// Even a group that has failed may send this heartbeat, because it has led in that term.
 			wake := func() { peers.tell(g.cfg.ID, ServerID(f.id), ask.heartbeat()) }
 			f.rest = &leaderRest{restCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
 		}
 	}
 	return f.rest
+}
+
+// isSecondLocked is true for every second follower, in the order of their names. If the followers take turns, the leader's last contact
+// to a majority is never older than half a beat. So its lease outlasts a longer pause of the process.
+func (s *followers) isSecondLocked(f *follower) (second bool) {
+	for id := range s.byServer {
+		second = second != (id < f.id)
+	}
+	return second
 }
 
 func (t *transport) endRest(f *follower) {

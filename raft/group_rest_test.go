@@ -180,3 +180,17 @@ func TestFollowersThatCannotRest(t *testing.T) {
 		}
 	})
 }
+
+// The followers take turns, so that a pause of the leader's process does not end its lease.
+func TestARestingLeaderHasHeardOfAMajorityLately(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		w.rest("1.1")
+		for range 50 {
+			pass(100 * time.Millisecond)
+			m := w.replicas["1.1"].Group().Members()
+			if age := min(time.Since(m[1].Contact), time.Since(m[2].Contact)); age > restBeat/2 {
+				t.Fatalf("its last contact was %v ago", age)
+			}
+		}
+	})
+}

@@ -16,7 +16,7 @@ const (
 )
 
 // rest implements directPeers.
-func (m *Mux) rest(group uint64, to ServerID, req *restRequest) restCall {
+func (m *Mux) rest(group uint64, to ServerID, req *restRequest, late bool) restCall {
 	s := m.connected(to)
 	msg, err := encodeRequest(group, req, nil)
 	if s == nil || err != nil {
@@ -26,7 +26,11 @@ func (m *Mux) rest(group uint64, to ServerID, req *restRequest) restCall {
 	if err != nil {
 		return nil
 	}
-	return muxRest{c, m.began.Add(-restBeat / restPhases * time.Duration(group%restPhases))}
+	phase := time.Duration(group % restPhases)
+	if late {
+		phase += restPhases / 2
+	}
+	return muxRest{c, m.began.Add(-restBeat / restPhases * phase)}
 }
 
 // muxRest is the restCall of a Mux.
