@@ -55,6 +55,7 @@ type Group struct {
 	changed time.Time     // when leads changed
 	leading chan struct{} // closed while this node leads
 
+	votes       votes
 	confirms    confirms
 	reconcileMu sync.Mutex // held during a change of members, so that there is one at a time
 

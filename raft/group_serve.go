@@ -56,6 +56,7 @@ func (g *Group) Deliver(request any) (any, error) {
 	if run == nil {
 		return nil, ErrClosed
 	}
+	deliver := run.trans.deliver
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
 		full := g.published(r.Entries) && g.cfg.Full()
@@ -75,6 +76,7 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
 			return nil, err
 		}
+		deliver = run.trans.deliverVote
 	case *hraft.RequestPreVoteRequest:
 		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {
 			return nil, err
@@ -83,7 +85,7 @@ func (g *Group) Deliver(request any) (any, error) {
 	default:
 		return nil, fmt.Errorf("%w: %T", ErrRefused, request)
 	}
-	response, err := run.trans.deliver(request)
+	response, err := deliver(request)
 	if failed := g.Failed(); failed != nil {
 		return nil, failed // the answer may depend on a term or vote that is not durable
 	}

@@ -160,15 +160,24 @@ func (d *detector) replaceLeader(server raft.ServerID) {
 	d.campaign(server, turns)
 }
 
-// campaign has this node's replicas stand for election, each group in its turn. It ends when the server is back, as the server may lead
-// again.
+// campaign has this node's replicas stand for election, each group in its turn. A replica that is electing another one waits for the next
+// turn. campaign ends when the server is back, as the server may lead again.
 func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
-	for i, groups := range turns {
+	var electing []*raft.Group
+	for i := 0; i < len(turns) || len(electing) > 0; i++ {
 		if i > 0 && (!d.pause(campaignEvery) || !d.suspects(server)) {
 			return
 		}
+		groups := electing
+		if electing = nil; i < len(turns) {
+			groups = append(groups, turns[i]...)
+		}
 		for _, g := range groups {
-			if g.Leader() == server || g.Leader() == "" {
+			switch leader := g.Leader(); {
+			case leader != server && leader != "":
+			case g.Electing():
+				electing = append(electing, g)
+			default:
 				if err := g.Campaign(); err != nil {
 					d.peers.Log.Debug("cannot stand for election", zap.Uint64("group", g.ID()), zap.Error(err))
 				}

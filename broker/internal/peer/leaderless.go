@@ -34,7 +34,7 @@ func (ps *Peers) WatchElections() {
 				continue
 			}
 			still[g] = first
-			if now.Sub(first) < leaderlessFor+time.Duration(turn)*campaignEvery {
+			if now.Sub(first) < leaderlessFor+time.Duration(turn)*campaignEvery || g.Electing() {
 				continue
 			}
 			still[g] = now
