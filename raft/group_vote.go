@@ -17,10 +17,10 @@ type votes struct {
 	until    atomic.Int64 // winnerWithin after the last vote that was granted, in nanoseconds after Group.began
 }
 
-// Electing reports whether this replica is about to vote for another one, or has just done so. It may then know no leader although one has
-// been elected, and a call of Campaign would depose that leader.
+// Electing reports whether this replica is about to vote for another one, or has just done so and has not heard from a leader since. A leader
+// may have been elected then, and a call of Campaign would depose it.
 func (g *Group) Electing() bool {
-	return g.votes.deciding.Load() > 0 || int64(time.Since(g.began)) < g.votes.until.Load()
+	return g.votes.deciding.Load() > 0 || g.Leader() == "" && int64(time.Since(g.began)) < g.votes.until.Load()
 }
 
 // deliverVote gives a request for a vote to raft.

@@ -9,6 +9,9 @@ import (
 // A voter knows no leader until it hears from the winner. Meanwhile it says that it is electing.
 func TestElecting(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		if w.replicas["3.1"].Group().Electing() {
+			t.Fatal("it has heard from the winner of the first election, and is still electing")
+		}
 		pass(winnerWithin)
 		w.silence("3.1")
 		voter := w.replicas["3.1"].Group()

@@ -173,17 +173,36 @@ func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
 			groups = append(groups, turns[i]...)
 		}
 		for _, g := range groups {
-			switch leader := g.Leader(); {
-			case leader != server && leader != "":
-			case g.Electing():
+			switch stepAtTurn(g.Leader(), server, g.Electing()) {
+			case stepWait:
 				electing = append(electing, g)
-			default:
+			case stepStand:
 				if err := g.Campaign(); err != nil {
 					d.peers.Log.Debug("cannot stand for election", zap.Uint64("group", g.ID()), zap.Error(err))
 				}
 			}
 		}
 	}
+}
+
+// step is what a replica does when its turn comes.
+type step uint8
+
+const (
+	stepNone  step = iota // it has a new leader
+	stepWait              // it would depose the winner of an election
+	stepStand             // it stands for election
+)
+
+// stepAtTurn decides for a replica that follows leader, after the server gone was lost.
+func stepAtTurn(leader, gone raft.ServerID, electing bool) step {
+	switch {
+	case leader != gone && leader != "":
+		return stepNone
+	case electing:
+		return stepWait
+	}
+	return stepStand
 }
 
 // turn is how many other voters of the group stand for election before this node does. stands is false if too few voters have lost the
