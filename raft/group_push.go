@@ -11,7 +11,7 @@ import (
 // would wait that long. So the leader pushes the commit index in an empty append: after it has applied entries, and after a follower has
 // acknowledged some. The append names the last entry that the follower has acknowledged in this term, so Raft's own checks make it safe.
 //
-// A push costs both nodes a third as much as the entry itself. So the follower does not answer it, and a follower without readers gets at
+// A push costs both nodes a system call and a switch of threads. So the follower does not answer it, and a follower without readers gets at
 // most one in pushEvery: in between, the next entry carries the commit index. After each answered heartbeat, the leader repeats the last
 // push with an answer, because it may have been lost. An idle group sends none.
 

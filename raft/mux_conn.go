@@ -237,7 +237,7 @@ func (c *muxConn) payload(f incoming) ([]byte, error) {
 	return b, c.verify(addSum(sumOf(f.corr, f.group, f.kind), b))
 }
 
-// sendMode says who writes a message.
+// sendMode selects the goroutine that writes a message.
 type sendMode uint8
 
 const (
