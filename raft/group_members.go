@@ -67,7 +67,7 @@ func (g *Group) LastContact() time.Time {
 }
 
 // Campaign makes this replica start an election now, even if others know a leader.
-// It returns before the election is decided. On the leader it does nothing.
+// It returns before the election is decided. On the leader and on a candidate it does nothing.
 //
 // Errors: ErrRefused for a replica without a vote; ErrClosed.
 func (g *Group) Campaign() error {

@@ -2,6 +2,7 @@ package raft
 
 import (
 	"testing"
+	"testing/synctest"
 
 	hraft "github.com/hashicorp/raft"
 )
@@ -25,6 +26,56 @@ func TestElecting(t *testing.T) {
 		}
 		if pass(winnerWithin); voter.Electing() {
 			t.Error("it still waits for a winner")
+		}
+	})
+}
+
+// The leader is gone, and both other replicas stand for election at the same moment. Each votes for itself.
+func TestSplitVote(t *testing.T) {
+	for winner, behind := range map[ServerID]ServerID{"2.1": "", "3.1": "2.1"} {
+		watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+			w.silence(behind)
+			w.publish("1.1")
+			w.silence("1.1")
+			term := w.replicas[winner].Group().Term()
+			release := w.holdRequests()
+			for _, id := range threeServers[1:] {
+				must(t, w.replicas[id].Group().Campaign())
+			}
+			synctest.Wait()
+			release()
+			pass(tieAfter / 2)
+			for _, id := range threeServers[1:] {
+				if g := w.replicas[id].Group(); !g.standsIn(uint64(term) + 1) {
+					t.Fatalf("the vote is not split: %s follows %q in term %d", id, g.Leader(), g.Term())
+				}
+			}
+			pass(tieAfter)
+			for _, id := range threeServers[1:] {
+				if got := w.replicas[id].Group().Leader(); got != winner {
+					t.Errorf("%s follows %q, want %s", id, got, winner)
+				}
+			}
+			w.publish(winner)
+		})
+	}
+}
+
+// If the third voter decides between two candidates, the loser leaves the winner alone.
+func TestRivalLosesToAMajority(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		term := w.replicas["1.1"].Group().Term()
+		release := w.holdRequests()
+		for _, id := range threeServers[1:] {
+			must(t, w.replicas[id].Group().Campaign())
+		}
+		synctest.Wait()
+		release()
+		pass(3 * tieAfter)
+		for id, p := range w.replicas {
+			if g := p.Group(); g.Leader() == "" || g.Term() != term+1 {
+				t.Errorf("%s follows %q in term %d, want a leader in term %d", id, g.Leader(), g.Term(), term+1)
+			}
 		}
 	})
 }

@@ -23,6 +23,7 @@ type watchedTrio struct {
 
 	mu       sync.Mutex
 	silent   ServerID
+	held     chan struct{}                  // requests wait until it is closed; nil: they do not
 	requests map[ServerID]requestCount      // by receiver
 	alter    func(corr uint32, kind *uint8) // changes the kind of a request, as its receiver sees it; may be nil
 }
@@ -117,6 +118,15 @@ func (w *watchedTrio) silence(id ServerID) {
 	w.silent = id
 }
 
+// holdRequests delays all requests until the call of release.
+func (w *watchedTrio) holdRequests() (release func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	held := make(chan struct{})
+	w.held = held
+	return func() { close(held) }
+}
+
 func (w *watchedTrio) isSilent(from, to ServerID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -139,6 +149,12 @@ func (c watchedConn) Read(b []byte) (int, error) {
 }
 
 func (c watchedConn) Write(b []byte) (int, error) {
+	c.trio.mu.Lock()
+	held := c.trio.held
+	c.trio.mu.Unlock()
+	if held != nil {
+		<-held
+	}
 	if c.trio.isSilent(c.from, c.to) {
 		return len(b), nil
 	}
