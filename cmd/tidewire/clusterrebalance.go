@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -40,6 +42,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 						return "the cluster has one node: there is nothing to spread"
 					case cancel:
 						return "moves that have begun are finished, and no others begin"
+					case w.Partitions == 0 && unevenLeaders(now) != "":
+						return "no replica has to move, but " + unevenLeaders(now)
 					case w.Partitions == 0:
 						return "replicas and leaderships are spread evenly: nothing has to move"
 					case w.Replicas == 0:
@@ -47,12 +51,14 @@ call the command again to see the progress, or with --cancel to stop.`,
 					}
 					return "the nodes pass " + w.copies() + " to each other"
 				},
-				ended: func(*adminv1.Cluster) string {
+				ended: func(now *adminv1.Cluster) string {
 					switch {
 					case idle:
 						return "there was nothing to cancel"
 					case cancel:
 						return "the moves are stopped"
+					case unevenLeaders(now) != "":
+						return "replicas are spread evenly, but " + unevenLeaders(now) + ": see `tidewire cluster status`"
 					}
 					return "replicas and leaderships are spread evenly"
 				},
@@ -63,4 +69,18 @@ call the command again to see the progress, or with --cancel to stop.`,
 	r = a.reshaping(c)
 	c.Flags().BoolVar(&cancel, "cancel", false, "stop: finish only the moves that have begun")
 	return c
+}
+
+// unevenLeaders says how many partitions the nodes lead, if that differs by more than one. Nodes that are down, drained or leaving do not count.
+func unevenLeaders(c *adminv1.Cluster) string {
+	var leads []uint32
+	for _, n := range c.Nodes {
+		if n.Reachable && !n.Drained && !n.Removing {
+			leads = append(leads, n.Leads)
+		}
+	}
+	if len(leads) == 0 || slices.Max(leads)-slices.Min(leads) < 2 {
+		return ""
+	}
+	return fmt.Sprintf("the nodes lead between %d and %d partitions", slices.Min(leads), slices.Max(leads))
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/cluster"
@@ -116,4 +117,27 @@ func TestDrainAndRebalanceByAdmin(t *testing.T) {
 	if !placement.InPlace(state, nodes[1].Placer.Statuses(t.Context(), state)) {
 		t.Error("the rebalance has ended, but not all replicas vote, or not all preferred leaders lead")
 	}
+}
+
+// The catalog prefers each node equally often, so it has nothing to change. The leaderships go back all the same.
+func TestRebalanceAfterATransfer(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	a := Administer(t, nodes[1])
+	st, err := Operator(nodes[0]).CreateStream(t.Context(), cluster.StreamSpec{Name: "s", Partitions: 3, Replicas: 3}, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	inPlace := func() bool {
+		state := nodes[1].Catalog.State()
+		return state.Stream("s") != nil && placement.InPlace(state, nodes[1].Placer.Statuses(t.Context(), state))
+	}
+	Eventually(t, "node 1 leads all partitions", func() bool {
+		moved, err := nodes[1].Placer.Transfer(t.Context(), admin.TransferRequest{Stream: st, To: 1})
+		return moved == 0 && err == nil && !inPlace()
+	})
+	if _, err := adminv1.NewClusterServiceClient(a.Conn).Rebalance(a.Ctx, &adminv1.RebalanceRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	Eventually(t, "each node leads one partition", inPlace)
 }

@@ -83,7 +83,7 @@ func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *clu
 		return false
 	}
 	mine := at.Nodes[0] == pl.Identity.Node
-	if l.Preferred != at.Nodes[0] {
+	if l.Preferred != at.Nodes[0] || state.Rebalance && (!l.Wanted || l.Wait > 0) {
 		l.Preferred, l.Wanted, l.Next, l.Wait = at.Nodes[0], true, now, 0
 	}
 	if l.Lost.Swap(false) {

@@ -15,7 +15,7 @@ const TransferTime = 5 * time.Second
 //
 // The catalog prefers one node for each partition. That node asks for the leadership once after its start, after it was drained, and after the
 // catalog began to prefer it. It also asks if it has lost the leadership without handing it over, for example because it was cut off. If an
-// operator has transferred the leadership, that stays.
+// operator has transferred the leadership, that stays until a rebalance. During a rebalance, the node asks without a wait.
 type Leadership struct {
 	Given   atomic.Bool // this node hands the leadership over
 	Lost    atomic.Bool // the leadership was lost, and not handed over
