@@ -13,14 +13,15 @@ const (
 	// winnerWithin is how soon after a vote the voter expects to hear from the new leader. The winner's node may have thousands of
 	// elections at once.
 	winnerWithin = time.Second
-	// tieAfter is how long a candidate that has a rival waits for other voters to decide between them.
-	tieAfter = 100 * time.Millisecond
+	// standAfter is how long a replica that has refused a weaker candidate waits for the other voters to elect it all the same.
+	standAfter = 100 * time.Millisecond
 )
 
 // votes tracks the requests of other candidates to this replica.
 type votes struct {
 	deciding atomic.Int32
-	until    atomic.Int64 // winnerWithin after the last vote that was granted, in nanoseconds after Group.began
+	term     atomic.Uint64 // of the last vote that was granted
+	until    atomic.Int64  // winnerWithin after that vote, in nanoseconds after Group.began
 }
 
 // Electing reports whether this replica is about to vote for another one, or has just done so and has not heard from a leader since. A leader
@@ -38,17 +39,17 @@ func (t *transport) deliverVote(request any) (any, error) {
 	rival := request.(*hraft.RequestVoteRequest)
 	switch r, ok := response.(*hraft.RequestVoteResponse); {
 	case ok && r.Granted:
+		g.votes.term.Store(rival.Term)
 		g.votes.until.Store(int64(time.Since(g.began) + winnerWithin))
-	case ok && g.standsIn(rival.Term) && g.outranks(rival):
-		g.goBackground(func() { t.breakTie(rival.Term) })
+	case ok && g.undecided(rival.Term) && g.outranks(rival):
+		g.goBackground(func() { t.standNext(rival.Term) })
 	}
 	return response, err
 }
 
-// standsIn reports whether this replica is a candidate in a term.
-func (g *Group) standsIn(term uint64) bool {
-	r := g.current()
-	return r != nil && r.raft.State() == hraft.Candidate && r.raft.CurrentTerm() == term
+// undecided reports whether this replica is in a term in which it knows no leader, and has voted for no other replica.
+func (g *Group) undecided(term uint64) bool {
+	return uint64(g.Term()) == term && g.Leader() == "" && g.votes.term.Load() != term
 }
 
 // outranks reports whether this replica's log reaches further than that of a rival. Of equal logs, the server with the lower id has the rank.
@@ -57,21 +58,27 @@ func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	return theirs.below(mine) || theirs == mine && g.cfg.Server < ServerID(rival.ID)
 }
 
-// breakTie begins the next election, if the one of a term is still open after tieAfter. Two candidates that have voted for themselves would
-// otherwise wait for raft's timer, which takes seconds. Only the one with the higher rank calls it, so they do not collide again.
+// standNext begins the next election, if the one of a term is still open after standAfter. The candidate may have a shorter log than this
+// replica, or both have voted for themselves. Otherwise the group would wait for a timer. Only the replica with the higher rank calls it, so
+// the two do not collide again.
 //
-// raft ignores timeoutNow while it is a candidate. A request for a vote in a later term makes it a follower first. This one names no candidate
+// raft ignores Campaign while it is a candidate. A request for a vote in a later term makes it a follower first. This one names no candidate
 // and no log: raft does not grant it, and keeps its term if it knows a leader by now.
-func (t *transport) breakTie(term uint64) {
+func (t *transport) standNext(term uint64) {
 	select {
-	case <-time.After(tieAfter):
+	case <-time.After(standAfter):
 	case <-t.ctx.Done():
-	}
-	if !t.group.standsIn(term) || t.mayCampaign() != nil {
 		return
 	}
-	response, _ := t.deliver(&hraft.RequestVoteRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}, Term: term + 1})
-	if r, ok := response.(*hraft.RequestVoteResponse); ok && r.Term == term+1 && t.group.Leader() == "" {
-		_ = t.timeoutNow() // if it fails, raft's timer decides
+	g := t.group
+	if !g.undecided(term) || t.mayCampaign() != nil {
+		return
+	}
+	if r := g.current(); r != nil && r.raft.State() == hraft.Candidate {
+		term++
+		_, _ = t.deliver(&hraft.RequestVoteRequest{RPCHeader: hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}, Term: term})
+	}
+	if g.undecided(term) {
+		_ = g.Campaign() // if it fails, the timers decide
 	}
 }

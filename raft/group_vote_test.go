@@ -44,13 +44,13 @@ func TestSplitVote(t *testing.T) {
 			}
 			synctest.Wait()
 			release()
-			pass(tieAfter / 2)
+			pass(standAfter / 2)
 			for _, id := range threeServers[1:] {
-				if g := w.replicas[id].Group(); !g.standsIn(uint64(term) + 1) {
+				if g := w.replicas[id].Group(); !g.undecided(uint64(term) + 1) {
 					t.Fatalf("the vote is not split: %s follows %q in term %d", id, g.Leader(), g.Term())
 				}
 			}
-			pass(tieAfter)
+			pass(standAfter)
 			for _, id := range threeServers[1:] {
 				if got := w.replicas[id].Group().Leader(); got != winner {
 					t.Errorf("%s follows %q, want %s", id, got, winner)
@@ -71,11 +71,25 @@ func TestRivalLosesToAMajority(t *testing.T) {
 		}
 		synctest.Wait()
 		release()
-		pass(3 * tieAfter)
+		pass(3 * standAfter)
 		for id, p := range w.replicas {
 			if g := p.Group(); g.Leader() == "" || g.Term() != term+1 {
 				t.Errorf("%s follows %q in term %d, want a leader in term %d", id, g.Leader(), g.Term(), term+1)
 			}
+		}
+	})
+}
+
+// The leader is gone, and the replica that lacks the last record stands for election. The other one does not wait for a timer.
+func TestLongerLogStandsNext(t *testing.T) {
+	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
+		w.silence("2.1")
+		w.publish("1.1")
+		w.silence("1.1")
+		must(t, w.replicas["2.1"].Group().Campaign())
+		pass(2 * standAfter)
+		if got := w.replicas["2.1"].Group().Leader(); got != "3.1" {
+			t.Errorf("2.1 follows %q, want 3.1", got)
 		}
 	})
 }
