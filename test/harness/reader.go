@@ -152,6 +152,10 @@ func (r *Reader) Each(stream uint64, partition uint32, from, to uint64, f func(o
 	for at := from; at < to; {
 		h, next, err := r.Fetch(wire.Fetch{Stream: stream, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: at},
 			MaxBytes: 1 << 20, MaxWait: 10 * time.Second, Read: wire.ReadMinOffset, MinOffset: to - 1}, to, f)
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeNotLeader && e.Retriable() && time.Since(moved) < Timeout {
+			<-time.After(e.RetryAfter) // an election takes long, for example because a replica with a torn log does not vote yet
+			continue
+		}
 		if err != nil {
 			return err
 		}
