@@ -4,8 +4,10 @@ package test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	client "github.com/tidewire/tidewire/client/go"
@@ -45,24 +47,33 @@ func TestUpgrade(t *testing.T) {
 }
 
 // publishAndConsume publishes a value, which must be the next one that a durable consumer gets.
+//
+// An old node does not say whether another member has had the partition. If the leader changes before the commit, the member therefore loses
+// its place, and the value may come again. Then publishAndConsume does the same with a further value.
 func publishAndConsume(ctx context.Context, t *testing.T, c *client.Client, value string) {
 	t.Helper()
-	if _, err := c.Publish(ctx, client.Message{Subject: "fresh", ID: value, Value: []byte(value)}); err != nil {
-		t.Fatal(err)
-	}
 	in, err := c.Consumer(ctx, "readers", "fresh")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer in.Close()
-	for rec, err := range in.All(ctx) {
-		if err != nil || string(rec.Value) != value {
-			t.Fatalf("%q, %v", rec.Value, err)
+	for uncommitted := []string(nil); ; uncommitted, value = append(uncommitted, value), value+", again" {
+		if _, err := c.Publish(ctx, client.Message{Subject: "fresh", ID: value, Value: []byte(value)}); err != nil {
+			t.Fatal(err)
 		}
-		break
-	}
-	if err := in.Commit(ctx); err != nil {
-		t.Fatal(err)
+		for rec, err := range in.All(ctx) {
+			if err == nil && string(rec.Value) == value {
+				break
+			}
+			if err != nil || !slices.Contains(uncommitted, string(rec.Value)) {
+				t.Fatalf("got %q, %v; want %q", rec.Value, err, value)
+			}
+		}
+		if err := in.Commit(ctx); err == nil {
+			return
+		} else if !errors.Is(err, client.ErrNotHeld) {
+			t.Fatal(err)
+		}
 	}
 }
 
