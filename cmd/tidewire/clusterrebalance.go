@@ -42,8 +42,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 						return "the cluster has one node: there is nothing to spread"
 					case cancel:
 						return "moves that have begun are finished, and no others begin"
-					case w.Partitions == 0 && unevenLeaders(now) != "":
-						return "no replica has to move, but " + unevenLeaders(now)
+					case w.Partitions == 0 && unequalShares(now) != "":
+						return "no replica has to move, but " + unequalShares(now)
 					case w.Partitions == 0:
 						return "replicas and leaderships are spread evenly: nothing has to move"
 					case w.Replicas == 0:
@@ -57,8 +57,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 						return "there was nothing to cancel"
 					case cancel:
 						return "the moves are stopped"
-					case unevenLeaders(now) != "":
-						return "replicas are spread evenly, but " + unevenLeaders(now) + ": see `tidewire cluster status`"
+					case unequalShares(now) != "":
+						return "the rebalance has ended, but " + unequalShares(now) + ": see `tidewire cluster status`, and run the command again later"
 					}
 					return "replicas and leaderships are spread evenly"
 				},
@@ -71,11 +71,15 @@ call the command again to see the progress, or with --cancel to stop.`,
 	return c
 }
 
-// unevenLeaders says how many partitions the nodes lead, if that differs by more than one. Nodes that are down, drained or leaving do not count.
-func unevenLeaders(c *adminv1.Cluster) string {
+// unequalShares says why the nodes may not have equal shares; it is empty if they have. Nodes that are drained or leave get no share.
+func unequalShares(c *adminv1.Cluster) string {
 	var leads []uint32
 	for _, n := range c.Nodes {
-		if n.Reachable && !n.Drained && !n.Removing {
+		switch {
+		case n.Drained || n.Removing:
+		case !n.Reachable:
+			return fmt.Sprintf("node %d does not answer, so it gets no replicas and leads nothing", n.Id)
+		default:
 			leads = append(leads, n.Leads)
 		}
 	}

@@ -156,13 +156,14 @@ func TestAdvanceSaysWhyNothingMoves(t *testing.T) {
 	}
 }
 
-func TestUnevenLeaders(t *testing.T) {
+func TestUnequalShares(t *testing.T) {
 	up := func(leads uint32) *adminv1.Member { return &adminv1.Member{Reachable: true, Leads: leads} }
 	for want, nodes := range map[string][]*adminv1.Member{
-		"": {up(4), up(3), {}, {Reachable: true, Drained: true}, {Reachable: true, Removing: true}},
-		"the nodes lead between 55 and 79 partitions": {up(79), up(55), up(66)},
+		"": {up(4), up(3), {Drained: true}, {Reachable: true, Removing: true}},
+		"node 4 does not answer, so it gets no replicas and leads nothing": {up(8), up(8), {Id: 4}},
+		"the nodes lead between 55 and 79 partitions":                      {up(79), up(55), up(66)},
 	} {
-		if got := unevenLeaders(&adminv1.Cluster{Nodes: nodes}); got != want {
+		if got := unequalShares(&adminv1.Cluster{Nodes: nodes}); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
