@@ -133,9 +133,9 @@ func TestParseRecordJSON(t *testing.T) {
 		}
 	}
 	m := client.Message{Headers: []client.Header{{Name: "of the last line"}}}
-	given := client.Message{Subject: "b", Key: []byte("K"), Headers: []client.Header{{Name: "more", Value: []byte("2")}}}
+	given := client.Message{Subject: "b", Key: []byte("K"), TTL: time.Second, Headers: []client.Header{{Name: "more", Value: []byte("2")}}}
 	if err := parseRecordJSON([]byte(` {"value":"v","headers":[{"name":"n","value_base64":"/w=="}],"key":"k"} `+"\r"), &given, &m); err != nil ||
-		!reflect.DeepEqual(m, client.Message{Subject: "b", Key: []byte("K"), Value: []byte("v"), Headers: []client.Header{{Name: "n", Value: []byte("\xff")}, {Name: "more", Value: []byte("2")}}}) {
+		!reflect.DeepEqual(m, client.Message{Subject: "b", Key: []byte("K"), Value: []byte("v"), TTL: time.Second, Headers: []client.Header{{Name: "n", Value: []byte("\xff")}, {Name: "more", Value: []byte("2")}}}) {
 		t.Errorf("%+v, %v", m, err)
 	}
 	for line, want := range map[string]string{

@@ -39,8 +39,8 @@ for another reason, the command says which lines are stored. If you press Ctrl-C
 command waits for input, it stores all complete lines and ends.
 
 --from-json publishes the records that "tidewire sub --json" printed, with their subjects,
-keys, headers and times. SUBJECT and --key replace those of the records, and --header adds a
-header. Publishing stops at a line that is not such a record; earlier lines are stored.
+keys, headers and times. SUBJECT, --key and --ttl replace those of the records, and --header
+adds a header. Publishing stops at a line that is not such a record; earlier lines are stored.
 
 With --id, you can repeat the command after a failure, and no record is stored twice. Use the
 same subject and key. Each partition remembers an id for two minutes or longer. Line number N

@@ -153,7 +153,7 @@ const jsonLineBytes = 10*wire.MaxBatch + 4<<10
 var errNoRecord = errors.New("is not a record as `tidewire sub --json` prints it")
 
 // parseRecordJSON makes m the record in a line of appendRecordJSON. Its value must be there; without a time it gets the present one.
-// The subject and key of given replace those of the record, and its headers are added.
+// The subject, key and TTL of given replace those of the record, and its headers are added.
 func parseRecordJSON(line []byte, given, m *client.Message) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", errNoRecord, fmt.Errorf(format, args...))
@@ -173,7 +173,7 @@ func parseRecordJSON(line []byte, given, m *client.Message) error {
 	if r.Value == nil {
 		return bad("it has no value")
 	}
-	*m = client.Message{Subject: r.Subject, Key: textOr(r.Key, r.KeyBase64), Value: []byte(*r.Value), Time: r.Time, Headers: m.Headers[:0]}
+	*m = client.Message{Subject: r.Subject, Key: textOr(r.Key, r.KeyBase64), Value: []byte(*r.Value), Time: r.Time, TTL: given.TTL, Headers: m.Headers[:0]}
 	switch r.Encoding {
 	case "", "utf8":
 	case "base64":
