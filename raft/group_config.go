@@ -38,6 +38,9 @@ type GroupConfig struct {
 	Voters []ServerID
 	// Join makes an empty log wait for the leader of an existing group, instead of writing a first entry of its own. Default: false.
 	Join bool
+	// Joining reports that this replica is being added to the group, until it is a voter. It must be set if the server may have had a
+	// replica of the group before. It must not block. Default: false.
+	Joining func() bool
 	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the leader sends them
 	// again later. It still accepts votes, heartbeats and entries that free space. Default: never full.
 	Full func() bool
@@ -110,6 +113,9 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	}
 	if c.Leadership == nil {
 		c.Leadership = func(bool, storage.Term) {}
+	}
+	if c.Joining == nil {
+		c.Joining = func() bool { return false }
 	}
 	if c.Full == nil {
 		c.Full = func() bool { return false }

@@ -104,9 +104,9 @@ func (g *Group) cutBefore(damage *storage.CorruptError) error {
 	return nil
 }
 
-// noteTornTail stores that Open cut off a torn tail, unless this server is the only one of the group.
+// noteTornTail stores that Open cut off a torn tail, unless this server is the only one of the group, or is no voter yet.
 func (g *Group) noteTornTail() error {
-	if !g.cfg.Log.Recovered().CutNonZero {
+	if !g.cfg.Log.Recovered().CutNonZero || g.inThePast() != nil {
 		return nil
 	}
 	if single, err := g.isSingle(); single || err != nil {
@@ -152,6 +152,9 @@ func (e *voterEnds) record(by ServerID, end position) {
 
 // mayLack reports whether a log with this end may lack entries that this replica has acknowledged and then lost.
 func (t *transport) mayLack(end position) bool {
+	if t.group.predatesJoin(end) {
+		return true
+	}
 	missing := t.group.cfg.Stable.missing()
 	if !end.below(missing) || !endOf(t.group.cfg.Log).below(missing) {
 		return false
@@ -217,7 +220,7 @@ func (g *Group) isSingle() (bool, error) {
 	if g.cfg.noPeers() {
 		return true, nil
 	}
-	if g.growing.Swap(false) { // only for one start: after that, the log names the new server
+	if g.growing.Swap(false) || g.inThePast() != nil { // growing lasts for one start: after that, the log names the new server
 		return false, nil
 	}
 	log := g.cfg.Log

@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -27,6 +28,7 @@ type followers struct {
 type follower struct {
 	id                   hraft.ServerID
 	matched, term        uint64       // the last entry that the follower is known to have, and the term of that entry
+	firstAsked           uint64       // the previous entry of the first append to it
 	knownCommit          uint64       // the highest commit index that the follower knows; never above matched
 	sentCommit           uint64       // the highest one that was sent to it, perhaps without an answer
 	noReaders            bool         // its last answer said that no reader waits there
@@ -98,7 +100,7 @@ func (s *followers) close() {
 func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (early *earlyAppend) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.appending = true
+	f.appending, f.firstAsked = true, cmp.Or(f.firstAsked, req.PrevLogEntry)
 	f.sending, f.sendingTerm = lastOf(req)
 	if len(req.Entries) == 0 {
 		return nil

@@ -80,6 +80,9 @@ func (g *Group) Campaign() error {
 	case !slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Server == g.cfg.Server && m.Voter }):
 		return fmt.Errorf("%w: %s has no vote in group %d", ErrRefused, g.cfg.Server, g.cfg.ID)
 	}
+	if err := g.inThePast(); err != nil {
+		return err
+	}
 	return r.trans.timeoutNow()
 }
 
@@ -231,6 +234,10 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 			}, false
 		}
 	}
+	r := g.current()
+	if r == nil {
+		return nil, false
+	}
 	var has, answering, missing int
 	var ready, surplus, gone []Member
 	last := g.cfg.Log.Bounds().Last
@@ -244,7 +251,7 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 				surplus = append(surplus, m)
 			}
 		case wantsVote(m.Server):
-			if missing++; g.answers(m) && g.nearEnd(m.Matched, last) {
+			if missing++; g.answers(m) && g.nearEnd(m.Matched, last) && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
 				ready = append(ready, m)
 			}
 		case !slices.Contains(learners, m.Server):

@@ -23,6 +23,11 @@ func (c *testGroups) start(id ServerID, change ...func(*GroupConfig)) *Group {
 	c.tb.Helper()
 	n := newNode(c.tb)
 	n.open()
+	return c.startOn(n, id, change...)
+}
+
+func (c *testGroups) startOn(n *testNode, id ServerID, change ...func(*GroupConfig)) *Group {
+	c.tb.Helper()
 	g, _, err := n.startGroup(append([]func(*GroupConfig){func(cfg *GroupConfig) {
 		cfg.Server, cfg.Join, cfg.Peers = id, id != "1.1", c.net.peers(id)
 		cfg.HeartbeatTimeout, cfg.ElectionTimeout = 300*time.Millisecond, 300*time.Millisecond

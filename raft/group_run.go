@@ -57,7 +57,7 @@ func (g *Group) start() error {
 	g.mu.Unlock()
 	r.done.Go(func() { g.followLeadership(r) })
 	g.clearMissing(r)
-	if onlyVoter(servers, g.cfg.Server) {
+	if onlyVoter(servers, g.cfg.Server) && g.inThePast() == nil {
 		if err := r.trans.timeoutNow(); err != nil {
 			g.logger.Warn("the only voter starts its election only after a timeout", zap.Error(err))
 		}
@@ -133,9 +133,12 @@ func (s guardedStable) SetUint64(key []byte, v uint64) error {
 	return err
 }
 
-// Set stores a vote.
+// Set stores a vote. Only here can a replica be kept from electing itself if it believes that it is the only voter.
 func (s guardedStable) Set(key, value []byte) error {
 	if err := s.group.Failed(); err != nil {
+		return err
+	}
+	if err := s.group.inThePast(); err != nil && ServerID(value) == s.group.cfg.Server {
 		return err
 	}
 	err := s.Stable.Set(key, value)

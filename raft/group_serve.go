@@ -71,6 +71,9 @@ func (g *Group) Deliver(request any) (any, error) {
 				return nil, fmt.Errorf("%w: entry %d without its payload", ErrRefused, l.Index)
 			}
 		}
+		if err := g.noteLeadersEnd(run, r); err != nil {
+			return nil, err
+		}
 		request = g.capped(r)
 	case *hraft.RequestVoteRequest:
 		if err := run.trans.mayVote(r.ID, r.LastLogTerm, r.LastLogIndex); err != nil {

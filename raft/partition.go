@@ -26,6 +26,8 @@ type PartitionConfig struct {
 	Voters []ServerID
 	Join   bool
 	Full   func() bool
+	// Joining is as in GroupConfig.
+	Joining func() bool
 	// Damaged is as in GroupConfig.
 	Damaged func(*storage.CorruptError)
 	// Learners is as in GroupConfig.
@@ -209,6 +211,7 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 	_, err := StartGroup(GroupConfig{
 		ID: cfg.ID, Server: cfg.Server, Log: cfg.Log, Stable: cfg.Stable, Machine: partitionMachine{p},
 		Logger: cfg.Logger, Fatal: cfg.Fatal, Peers: cfg.Peers, Voters: cfg.Voters, Join: cfg.Join, Full: cfg.Full, Damaged: cfg.Damaged,
+		Joining:          cfg.Joining,
 		Learners:         cfg.Learners,
 		ReadersWait:      cfg.ReadersWait,
 		Leadership:       p.leadership,

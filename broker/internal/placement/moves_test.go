@@ -2,6 +2,7 @@ package placement_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -15,6 +16,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -180,6 +182,43 @@ func TestMoveSurvivesItsLeader(t *testing.T) {
 	leader.Abort()
 	AwaitPlace(t, nodes, st, target...)
 	l.finish("s")
+}
+
+// Two nodes get replicas again that they have removed. The first entry of the log still names them as voters, and they are a majority.
+func TestReturningReplicasElectNobody(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3, func(c *base.Config) { c.MoveRate = 1 << 20 })
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
+	leader := LeaderOf(t, nodes, st)
+	fill(t, leader, st, 8<<20)
+	replicas := func(n uint32) {
+		t.Helper()
+		a := Administer(t, leader)
+		if _, err := a.UpdateStream(a.Ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "s", Replicas: n}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	replicas(1)
+	Eventually(t, "one replica is left", func() bool { return len(leader.Catalog.State().Stream("s").Partitions[0].Nodes) == 1 })
+	home := leader.Catalog.State().Stream("s").Partitions[0].Nodes[0]
+	AwaitPlace(t, nodes, st, home)
+	leader = LeaderOf(t, nodes, st)
+	replicas(3)
+	var returning *replica.Partition
+	Eventually(t, "a new replica has the first entries", func() bool {
+		for _, n := range nodes {
+			if p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID}]; n != leader && p != nil && p.Raft.Log().Bounds().Last > 0 {
+				returning = p
+			}
+		}
+		return returning != nil
+	})
+	leader.Replicas.MoveRate.SetRate(1)
+	if err := returning.Raft.Group().Campaign(); !errors.Is(err, raft.ErrRefused) {
+		t.Fatalf("a replica with %d of %d entries stands for election: %v", returning.Raft.Log().Bounds().Last, ReplicaOn(t, leader, st).Raft.Log().Bounds().Last, err)
+	}
+	leader.Replicas.MoveRate.SetRate(0)
+	AwaitPlace(t, nodes, st, 1, 2, 3)
 }
 
 // fill publishes records of so many bytes in total, which subscriptions to the subject of load do not get.

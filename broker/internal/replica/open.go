@@ -181,6 +181,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self) // this replica is new, or takes the place of one that was lost
 		}
 		p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
+		cfg.Joining = p.Joining.Load
 		if isNew && !p.Joining.Load() {
 			p.Lead.Preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
 		}
@@ -203,7 +204,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 	}
 	rs.Partitions.groups.Store(group, p)
 	p.Attached.Opened()
-	if !p.alone(rs.Self) {
+	if !p.alone(rs.Self) || p.Joining.Load() {
 		if isNew && !cfg.Join && rs.peers.FirstUp(meta.Servers) == rs.Self && meta.Servers[0] != rs.Self {
 			_ = p.Raft.Group().Campaign() // the replica that should lead is down; if this fails, Raft's timers decide
 		}
