@@ -153,6 +153,46 @@ func TestSubscribeToSeveralNodes(t *testing.T) {
 	other.next(wire.OpUnsub)
 }
 
+// The main node gets a replica of a partition that the client reads at another node, and sends its records too. The client drops them. If the
+// other node then stops serving the partition, the main node is ahead of what the program has.
+func TestMainNodeIsAheadOfTheOtherOne(t *testing.T) {
+	n := replicatedNetwork(t)
+	c := n.connect("a:1")
+	a := n.accept("a:1")
+	top := replicas(1, 5, 1)
+	r := async(func() (*Subscription, error) { return c.Subscribe(t.Context(), "orders.>", FromFirst()) })
+	a.answerMetadata(top)
+	a.answerMetadata(top)
+	corr, _ := a.subscribe()
+	s := wait(t, r).value
+	top.Streams[0].Partitions = append(top.Streams[0].Partitions, wire.PartitionInfo{Leader: 2, Epoch: 1, Replicas: wire.NodeListOf(2, 3)})
+	a.send(top.AppendTo(nil, 0, 0))
+	other := n.accept("c:1")
+	more, _ := other.subscribe()
+	other.send(recordsFrame(more, 1, 0, 1, newBatch("first")))
+	wantRecords(t, read(t, s, 1), "1/0=first")
+
+	a.send(recordsFrame(corr, 1, 0, 2, newBatch("first", "second")))
+	a.send(recordsFrame(corr, 0, 0, 1, newBatch("a")))
+	wantRecords(t, read(t, s, 1), "0/0=a")
+	eventually(t, "the client has stopped looking for partitions", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return !s.findingMissing
+	})
+	other.fail(more, wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorEndsCorr | wire.ErrorRetriable, RetryAfter: time.Hour})
+	eventually(t, "the other session has ended", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return len(s.extra) == 0
+	})
+	a.send(recordsFrame(corr, 1, 2, 3, newBatch("third")))
+	a.send(recordsFrame(corr, 0, 1, 2, newBatch("b")))
+	wantRecords(t, read(t, s, 1), "0/1=b") // not the third record without the second
+	s.Close()
+	a.next(wire.OpUnsub)
+}
+
 // During an election all nodes may refuse the client. After that, it must not keep to the node that is cut off, although that leads nothing.
 func TestAllNodesHaveRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -441,7 +441,9 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		return protocolError("RECORDS without credit: the window is %d bytes", b.granted)
 	}
 	b.credit -= it.size
-	if b.parts == nil && s.ownSessionLocked(key) != nil { // the node has a replica, but another node already serves the partition
+	// The node has a replica, but another node already serves the partition. If that ends, this session is still ahead by what was dropped,
+	// so it goes on dropping until keepMissingLocked has replaced it.
+	if b.parts == nil && (b.skipped[key] || s.ownSessionLocked(key) != nil) {
 		if b.skipped == nil {
 			b.skipped = make(map[partitionKey]bool)
 		}
