@@ -142,7 +142,7 @@ func TestOverlap(t *testing.T) {
 
 // Names, matching and overlap must follow the rules of the document. The naive functions implement them literally.
 func FuzzNames(f *testing.F) {
-	for _, s := range [][2]string{{"orders.new", "orders.*"}, {"a.b.c", "a.>"}, {"a..b", ">"}, {"größe", "*"}, {"*.b", "a.*"}, {"a\u2003b", "a\xff"}} {
+	for _, s := range [][2]string{{"orders.new", "orders.*"}, {"a.b.c", "a.>"}, {"a..b", ">"}, {"größe", "*"}, {"*.b", "a.*"}, {"a\u2003b", "a\xff"}, {"a/b", `a\b`}} {
 		f.Add(s[0], s[1])
 	}
 	f.Fuzz(func(t *testing.T, a, b string) {
@@ -186,7 +186,7 @@ func naiveTokens(s string, wildcards bool) bool {
 	// These are the characters that the document lists.
 	const space = "\u0020\u00a0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000"
 	for _, r := range s {
-		if r < 0x20 || r >= 0x7f && r <= 0x9f || strings.ContainsRune(space+`/\`, r) {
+		if r < 0x20 || r >= 0x7f && r <= 0x9f || strings.ContainsRune(space+`\`, r) {
 			return false
 		}
 	}
