@@ -1,7 +1,7 @@
 // Command nightly runs the tests that take too long for every change: hundreds of power cuts and kills, every fuzz target for minutes, a restart
 // with 2 GiB, and an idle node. It writes a page with the results:
 //
-//	go run ./test/nightly                         everything, about two hours; as root, on Linux
+//	go run ./test/nightly                         everything, over two hours; as root, on Linux
 //	go run ./test/nightly -cuts 50 -fuzz 10s      a shorter run
 //	go run ./test/nightly -run cluster -out x.md  only steps whose names match
 //
