@@ -227,6 +227,10 @@ func TestDemoNodes(t *testing.T) {
 	tmp := t.TempDir()
 	t.Setenv("TMPDIR", tmp)
 	p := spawn(t, "", "demo", "--nodes", "3", "--file", text)
+	if _, err := p.out.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	p.signal(syscall.SIGPIPE) // as after a write to the node that it has killed
 	story, err := io.ReadAll(p.out)
 	if err != nil {
 		t.Fatal(err)

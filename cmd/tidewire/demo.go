@@ -68,10 +68,14 @@ func (a *app) demoCommand() *cobra.Command {
 			if d.count != 1 && (d.count < 3 || d.count > maxDevNodes) {
 				return usage(c, fmt.Errorf("--nodes %d is neither 1 nor 3 to %d: with two, either is needed", d.count, maxDevNodes))
 			}
-			// Whatever comes, the node is stopped and the files are removed; so a second signal ends nothing early. To
-			// ask for SIGPIPE makes a write to a closed stdout an error, which say looks at.
-			ctx, stop := signal.NotifyContext(c.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE)
+			// Whatever comes, the node is stopped and the files are removed; so a second signal ends nothing early.
+			ctx, stop := signal.NotifyContext(c.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 			defer stop()
+			// To ask for SIGPIPE makes a write to a closed stdout an error, which say looks at. The signal itself must end nothing: a write to
+			// the node that the demo has killed raises it too.
+			brokenPipe := make(chan os.Signal, 1)
+			signal.Notify(brokenPipe, syscall.SIGPIPE)
+			defer signal.Stop(brokenPipe)
 			ctx, d.cancel = context.WithCancel(ctx)
 			defer d.cancel()
 			ctx, cancel := context.WithTimeout(ctx, demoLimit)
