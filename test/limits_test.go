@@ -89,7 +89,15 @@ func TestOutOfFiles(t *testing.T) {
 	for _, c := range held {
 		_ = c.Close()
 	}
-	harness.Connect(t, s.Address())
+	ctx := harness.Context(t)
+	again, err := client.Connect(ctx, s.Address())
+	for errors.Is(err, client.ErrOverloaded) && ctx.Err() == nil { // the node has yet to notice that the connections are closed
+		again, err = client.Connect(ctx, s.Address())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer again.Close()
 	await(t, j, s, 1000)
 	p.Finish(t)
 	before.awaitIdle(t)
