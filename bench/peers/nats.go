@@ -582,7 +582,15 @@ func (j *jetStream) Read(ctx context.Context, address string, spec Spec, each fu
 	return ctx.Err()
 }
 
-func (j *jetStream) Route(ctx context.Context, address string, spec Spec) (*bench.Route, error) {
+func (j *jetStream) Route(ctx context.Context, address string, spec Spec) (route *bench.Route, err error) {
+	err = retryWhileForming(ctx, spec, func() error { // a cluster may leave a request unanswered while it elects a leader
+		route, err = j.route(ctx, address)
+		return err
+	})
+	return route, err
+}
+
+func (j *jetStream) route(ctx context.Context, address string) (*bench.Route, error) {
 	out, err := j.dialLeader(ctx, address)
 	if err != nil {
 		return nil, err
