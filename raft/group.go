@@ -29,6 +29,8 @@ type Group struct {
 	voters  atomic.Int32
 	// onlyVoter is true if this server is the only one with a vote.
 	onlyVoter atomic.Bool
+	// wasOnlyVoter is true if it has been at any time since the start of the group.
+	wasOnlyVoter atomic.Bool
 	// learners are the members without a vote; nil if there is none.
 	learners atomic.Pointer[map[ServerID]bool]
 	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's timers depend on it.
@@ -99,7 +101,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	}
 	g.fsm = &fsm{
 		machine: cfg.Machine, header: g.logs.header, entry: g.logs.entry, rule: cfg.rule,
-		failed: g.Failed, fail: g.fail, configured: g.configured, moved: g.push,
+		failed: g.Failed, fail: g.fail, configured: g.membersCommitted, moved: g.push,
 	}
 	g.snaps = &snapshotStore{log: cfg.Log, fail: g.fail}
 	if cfg.ready != nil {

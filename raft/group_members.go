@@ -325,6 +325,16 @@ type changed chan error
 
 func (c changed) resolved(_ hraft.Future, err error) { c <- err }
 
+// membersCommitted handles a committed configuration. A server that is no longer the only voter stores that in a snapshot. Otherwise damage
+// in its log could hide the other voters from it after a restart, and it would elect itself beside their leader. raft refuses a snapshot if
+// the next configuration is already committed, so each later one asks again.
+func (g *Group) membersCommitted(c hraft.Configuration) {
+	g.configured(c)
+	if g.wasOnlyVoter.Load() && !g.onlyVoter.Load() {
+		g.snapshotSoon()
+	}
+}
+
 // configured stores how many voters the configuration has, and who the learners are.
 func (g *Group) configured(c hraft.Configuration) {
 	n := int32(0)
@@ -341,6 +351,7 @@ func (g *Group) configured(c hraft.Configuration) {
 	}
 	g.voters.Store(n)
 	g.onlyVoter.Store(onlyVoter(c, g.cfg.Server))
+	g.wasOnlyVoter.CompareAndSwap(false, g.onlyVoter.Load())
 	if learners == nil {
 		g.learners.Store(nil)
 	} else {

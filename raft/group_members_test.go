@@ -247,3 +247,47 @@ func TestAGroupGrowsWithDamageInItsLog(t *testing.T) {
 		t.Fatalf("applied %q", m.applied)
 	}
 }
+
+// The first server of a group is killed after the group has grown. Damage then hides the entries that gave the others their votes.
+func TestDamageDoesNotMakeAServerTheOnlyVoterAgain(t *testing.T) {
+	const before, during, after = "before the group grew", "while the others learned", "after they got their votes"
+	for name, damaged := range map[string][2]string{"one entry": {during, during}, "all changes of members": {before, after}} {
+		t.Run(name, func(t *testing.T) {
+			inSimulatedTime(t, func(t *testing.T, c *testGroups) {
+				first := c.start("1.1")
+				wait(t, first.Leading(), "leadership")
+				propose := func(data string) {
+					t.Helper()
+					_, err := first.Propose(t.Context(), []byte(data)).Wait()
+					must(t, err)
+					pass(time.Second)
+				}
+				propose(before)
+				c.start("2.1", joining)
+				c.start("3.1", joining)
+				c.reconcile(threeServers[:1], threeServers[1:])
+				propose(during)
+				c.reconcile(threeServers, nil)
+				propose(after)
+				propose("the last entry")
+
+				killed := c.nodes["1.1"].copyKilled()
+				first.Stop()
+				killed.damage([]byte(damaged[0]), []byte(damaged[1]))
+				killed.open()
+				c.net.isolate("1.1", true)
+				again := c.startOn(killed, "1.1")
+				pass(time.Minute)
+				if voters, _ := membersOf(again); again.IsLeader() || !slices.Equal(voters, threeServers) {
+					t.Fatalf("cut off from the others, it leads: %v; its voters are %v", again.IsLeader(), voters)
+				}
+
+				c.net.isolate("1.1", false)
+				pass(time.Minute)
+				if got, want := again.Applied(), c.leader().Applied(); got != want {
+					t.Errorf("it has applied %d of %d entries", got, want)
+				}
+			})
+		})
+	}
+}
