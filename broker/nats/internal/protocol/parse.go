@@ -66,13 +66,14 @@ func Parse(b []byte, o *Operation) (n int, err error) {
 	for start < len(b) && (b[start] == '\r' || b[start] == '\n') {
 		start++
 	}
-	end := bytes.IndexByte(b[start:min(len(b), start+MaxLine)], '\n')
+	begun := b[start:min(len(b), start+MaxLine)]
+	end := bytes.IndexByte(begun, '\n')
 	if end < 0 {
-		if len(b)-start >= MaxLine {
-			return 0, ErrLine
-		}
-		if !mayBegin(b[start:]) {
+		if !mayBegin(begun) { // before the length, so that the error does not depend on how much has arrived
 			return 0, ErrUnknown
+		}
+		if len(begun) == MaxLine {
+			return 0, ErrLine
 		}
 		return len(b) + 1, ErrShort
 	}

@@ -87,6 +87,7 @@ func TestParse(t *testing.T) {
 		{in: "SUB a b c d e f g\r\n", err: ErrParser},
 		{in: "UNSUB\r\n", err: ErrParser},
 		{in: "PUB " + long, err: ErrLine},
+		{in: "PUX " + long, err: ErrUnknown},
 		{in: "PUB " + long + " 0\r\n\r\n", err: ErrLine},
 	} {
 		for _, part := range []int{1, 7, 1 << 20} {
