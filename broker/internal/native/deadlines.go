@@ -44,6 +44,9 @@ func (p *progress) arrived(partial, consumed bool, now time.Time) {
 }
 
 func (s *session) checkDeadlines(now time.Time) {
+	if s.final > 0 { // the error that ends the connection is written when this round ends
+		return
+	}
 	cfg := s.server.Config()
 	s.shut()
 	s.checkMembers(now)

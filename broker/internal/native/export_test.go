@@ -80,6 +80,7 @@ func (r *reading) Remembered() int   { return r.remembered }
 type Session = session
 
 func (s *session) Backlog() int                           { return s.backlog() }
+func (s *session) CheckDeadlines(now time.Time)           { s.checkDeadlines(now) }
 func (s *session) Conn() gnet.Conn                        { return s.conn }
 func (s *session) Conversations() map[uint32]conversation { return s.conversations }
 func (s *session) Drop(why base.CloseReason, say string)  { s.drop(why, say) }

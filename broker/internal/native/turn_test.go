@@ -345,6 +345,22 @@ func TestNothingIsWrittenAfterTheEnd(t *testing.T) {
 	}
 }
 
+// The loop may check a connection's deadlines in the round in which an error ends it, before it writes. The client still gets the error.
+func TestLastErrorOutlastsTheSweep(t *testing.T) {
+	for _, silent := range []time.Duration{0, time.Hour} {
+		t.Run(fmt.Sprint("silent for ", silent), func(t *testing.T) {
+			n := StartNode(t, t.TempDir())
+			p := Connect(t, n)
+			onSession(n, func(s *native.Session) {
+				s.Fatal(&wire.Error{Code: wire.CodeState, Message: "enough"})
+				s.CheckDeadlines(time.Now().Add(silent))
+			})
+			p.RecvError(wire.CodeState)
+			p.RecvEnd()
+		})
+	}
+}
+
 // Other clients have many unfinished frames. That does not end the connection of a client that sends many requests.
 func TestUnfinishedFramesEndNobodyElse(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.InboundMemory = 4 << 20 })
