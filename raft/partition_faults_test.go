@@ -196,11 +196,19 @@ func (w *faultTest) restart() {
 func (w *faultTest) replace(id ServerID, old *testPartition, n *testNode) {
 	old.Close()
 	n.open()
+	snapshots := n.log.Snapshots()
+	covered := len(snapshots) > 0 && snapshots[len(snapshots)-1].Index >= n.log.Bounds().Last
 	w.mu.Lock()
 	w.trio.start(id, n)
 	w.mu.Unlock()
 	w.net.isolate(id, false)
 	eventually(w.t, "the full log of "+string(id), func() bool { return n.group().missing() == position{} })
+	if covered { // damage that a snapshot covers is not cut off: it stays until the node repairs it
+		eventually(w.t, "the repair of "+string(id), func() bool {
+			left, _ := w.replicas[id].repair()
+			return len(left) == 0
+		})
+	}
 	w.progress(20)
 }
 
