@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -159,9 +160,19 @@ func diskFull(t *testing.T, dir string) {
 	j.NewStream(t, s.Address())
 	p := harness.StartProducer(t, j, s.Address(), harness.ProducerConfig{BatchRecords: 64})
 
+	full := func() bool { return metric(t, http.DefaultClient, s.Address(), "tidewire_disk_full") == 1 }
+	// The node may refuse early, since it counts what is in flight twice, and then goes on. It must keep refusing once it has said that the
+	// disk is full, and less than an eighth of the floor is free above the floor.
+	floor := int64(metric(t, http.DefaultClient, s.Address(), "tidewire_disk_floor_bytes"))
+	staysFull := func() bool {
+		if free(t, dir) >= floor+floor/8 {
+			return false
+		}
+		log := s.Log()
+		return strings.LastIndex(log, "TW-4010") > strings.LastIndex(log, "there is space again") && full()
+	}
 	round := func(what string) {
-		full := func() bool { return metric(t, http.DefaultClient, s.Address(), "tidewire_disk_full") == 1 }
-		poll(t, s, what+": waiting until the node refuses publishes", full)
+		poll(t, s, what+": waiting until the node refuses publishes", staysFull)
 		j.MustCheck(t, s.Address()) // the producer goes on meanwhile: if the node accepted its records, they would fill the disk
 		acked, free := j.Acks(), free(t, dir)
 		if !full() {
