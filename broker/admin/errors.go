@@ -20,6 +20,7 @@ import (
 
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -53,6 +54,7 @@ var grpcCodes = map[wire.Code]codes.Code{
 	wire.CodeNotLeader: codes.Unavailable, wire.CodeLimit: codes.ResourceExhausted, wire.CodeUnknownOutcome: codes.Unavailable,
 	wire.CodeOffsetRange: codes.OutOfRange, wire.CodeDataLoss: codes.DataLoss, wire.CodeKeyChanged: codes.Aborted,
 	wire.CodeConsumerExists: codes.FailedPrecondition, wire.CodeNoDeadLetters: codes.FailedPrecondition, wire.CodeFenced: codes.Aborted, wire.CodeNotHeld: codes.Aborted, wire.CodeProducerExpired: codes.Aborted, wire.CodeProducerFenced: codes.Aborted,
+	wire.CodeSubjectMismatch: codes.InvalidArgument, wire.CodeBadChecksum: codes.InvalidArgument, wire.CodeBadBatch: codes.InvalidArgument,
 }
 
 // status turns an error into the one that the caller gets. No other function does that.
@@ -102,7 +104,7 @@ func (s *Server) status(method string, request any, err error) error {
 		}
 	}
 	if f.field == "" && f.code == codes.InvalidArgument {
-		details = append(details, violation(fieldOf(err), f.message))
+		details = append(details, violation(fieldOf(request, err), f.message))
 	}
 	name := s.resource(request)
 	if f.code == codes.PermissionDenied || f.code == codes.Unauthenticated { // the caller may not know the name that belongs to a number
@@ -123,7 +125,10 @@ func (s *Server) status(method string, request any, err error) error {
 }
 
 // fieldOf is the field of the request that an error from another package is about.
-func fieldOf(err error) string {
+func fieldOf(request any, err error) string {
+	if _, ok := request.(*adminv1.RestoreRecordsRequest); ok {
+		return "runs"
+	}
 	var name *wire.NameError
 	switch {
 	case !errors.As(err, &name):

@@ -122,8 +122,8 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 			return err
 		}
 		for rest := run.Batches; len(rest) > 0; {
-			b, err := wire.ParseBatch(rest)
-			if err == nil {
+			var b wire.Batch
+			if b, rest, err = wire.NextBatch(rest); err == nil {
 				err = b.Verify()
 			}
 			if err == nil {
@@ -132,7 +132,6 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 			if err != nil {
 				return err
 			}
-			rest = rest[len(b.Bytes):]
 		}
 	}
 	return nil

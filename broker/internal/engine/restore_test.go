@@ -6,12 +6,15 @@ import (
 	"slices"
 	"testing"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -75,6 +78,31 @@ func TestRestoreRecords(t *testing.T) {
 		if want := []string{"a0", "a1", "b0", "c0", "c1", "new0"}; !slices.Equal(found, want) || h.LogStart != 10 || h.Next != 26 || got[3].Offset != 20 {
 			t.Fatalf("%+v: %v", h, got)
 		}
+	}
+}
+
+// The caller learns what is wrong with its records, and does not hear that the node has failed.
+func TestRestoreOfWrongRecords(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st, api := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true}), Administer(t, n)
+	good := Batch(t, 0, Values("orders", 2, "a%d")...)
+	flipped := slices.Clone(good)
+	flipped[len(flipped)-1] ^= 1
+	for reason, batch := range map[string][]byte{
+		"SUBJECT_MISMATCH": Batch(t, 0, Values("bills", 1, "b%d")...),
+		"BAD_CHECKSUM":     flipped,
+		"MALFORMED":        good[:len(good)-1],
+	} {
+		run := wire.Run{Time: 5000, Batches: batch}
+		_, err := api.RestoreRecords(api.Ctx, &adminv1.RestoreRecordsRequest{Id: st.ID, Runs: run.AppendTo(nil)})
+		api.Refused(err, codes.InvalidArgument, reason)
+	}
+	early, late := wire.Run{Base: 2, Time: 4000, Batches: good}, wire.Run{Time: 5000, Batches: good}
+	_, err := api.RestoreRecords(api.Ctx, &adminv1.RestoreRecordsRequest{Id: st.ID, Runs: early.AppendTo(late.AppendTo(nil))})
+	api.Refused(err, codes.InvalidArgument, "BAD_BATCH")
+	if end := ReplicaOn(t, n, st).Raft.HighWatermark(); end != 0 {
+		t.Errorf("the partition ends at %d, want 0", end)
 	}
 }
 
