@@ -19,12 +19,9 @@ func (s *Server) Intercept(ctx context.Context, c net.Conn, authorization, metho
 	if authorization != "" {
 		ctx = metadata.NewIncomingContext(ctx, metadata.Pairs("authorization", authorization))
 	}
-	turn := s.calls.Reserve()
-	if turn.Delay() > callMaxWait {
-		turn.Cancel()
+	if !s.turn(s.calls) {
 		s.observe(ctx, method, began, errOverloaded)
 		return nil, errOverloaded
 	}
-	time.Sleep(turn.Delay())
 	return s.unary(ctx, request, &grpc.UnaryServerInfo{FullMethod: method}, handler)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -42,14 +43,26 @@ const (
 // publishes more needs ProduceStream, where a record costs much less.
 const recordRate = 10_000
 
-// errOverloaded refuses a call above the rate.
-var errOverloaded = func() error {
+// The refusals of calls above the rates.
+var errOverloaded, errRecordsOverloaded = overloaded(callRate), overloaded(recordRate)
+
+func overloaded(limit int) error {
 	id := explain.Wire(uint16(wire.CodeOverloaded))
-	return build(codes.ResourceExhausted, fmt.Sprintf("more than %d calls a second, over all clients of this node: call less often", callRate),
+	return build(codes.ResourceExhausted, fmt.Sprintf("more than %d calls a second, over all clients of this node: call less often", limit),
 		&errdetails.ErrorInfo{Reason: wire.CodeOverloaded.String(), Domain: domain,
-			Metadata: map[string]string{"id": id.String(), "limit": strconv.Itoa(callRate)}},
+			Metadata: map[string]string{"id": id.String(), "limit": strconv.Itoa(limit)}},
 		&errdetails.RetryInfo{RetryDelay: durationpb.New(callMaxWait)}, help(id))
-}()
+}
+
+// turn waits until a call may begin. It returns false if that would take longer than callMaxWait.
+func (s *Server) turn(calls *rate.Limiter) bool {
+	if calls.Allow() { // below the rate there is no deadline, which a pause of the node could use up
+		return true
+	}
+	wait, cancel := context.WithTimeout(s.ending, callMaxWait)
+	defer cancel()
+	return calls.Wait(wait) == nil || s.ending.Err() != nil // when the server ends, the handlers answer that the node stops
+}
 
 // admit lets a call begin. gRPC calls it on the goroutine that reads the connection. So a call that waits here costs no goroutine, and the
 // node reads nothing else from that client meanwhile.
@@ -59,17 +72,15 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 	if from.closed() { // gRPC had read this call before the connection was closed
 		return nil, errOverloaded
 	}
-	wait, cancel := context.WithTimeout(s.ending, callMaxWait)
-	defer cancel()
 	calls, refusal := s.calls, errOverloaded
 	if strings.HasPrefix(info.FullMethodName, "/"+logv1.LogService_ServiceDesc.ServiceName+"/") {
-		calls = s.records
+		calls, refusal = s.records, errRecordsOverloaded
 	} else if at := from.adminElsewhere(); at != "" {
 		calls, refusal = nil, build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at))
 	} else if strings.HasPrefix(info.FullMethodName, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
 		calls = s.checks
 	}
-	if calls != nil && (calls.Wait(wait) == nil || s.ending.Err() != nil) { // when the server ends, the handlers answer that the node stops
+	if calls != nil && s.turn(calls) {
 		from.admitted++
 		c, err := from.meter.begin(sizeOfCall(info.Header))
 		if err != nil {
