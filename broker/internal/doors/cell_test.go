@@ -30,7 +30,7 @@ const (
 	durableName  = "billing"
 )
 
-// cell is one way through one door, in one behaviour. It has a stream and a user of its own. The cells of a behaviour run at the same time.
+// cell is one way through one door, in one behaviour. It has a stream and a user of its own. The cells of a behaviour run side by side.
 type cell struct {
 	t    *testing.T
 	ctx  context.Context

@@ -94,7 +94,7 @@ var nativeDoor = &adapter[*native]{
 type native struct{ *client.Client }
 
 func dialNative(u *user) *native {
-	options := []client.Option{client.WithCloseTimeout(time.Millisecond)}
+	options := []client.Option{client.WithCloseTimeout(time.Millisecond), client.WithDialTimeout(Patience)}
 	if u.certs != "" {
 		options = append(options, client.WithCertificates(u.certs))
 	}

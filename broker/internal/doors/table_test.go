@@ -124,7 +124,11 @@ func TestBehaviours(t *testing.T) {
 	}
 }
 
-// run runs all cells of the behaviour at the same time, so that they share their waits.
+// turns limits the cells of all sites that work at the same time. Ten nodes share this process: on a busy machine, more cells would
+// use up each other's patience, and keep the nodes from their heartbeats.
+var turns = make(chan struct{}, 8)
+
+// run runs the cells of the behaviour side by side, so that they share their waits.
 func (b behaviour) run(t *testing.T, s *site) {
 	var running, preparing sync.WaitGroup
 	var struck sync.Once
@@ -140,8 +144,17 @@ func (b behaviour) run(t *testing.T, s *site) {
 				running.Go(func() {
 					defer ready()
 					t.Run(fmt.Sprintf("%s/%s/%s", w.op, d.describe().name, w.name), func(t *testing.T) {
+						turns <- struct{}{}
+						leave := sync.OnceFunc(func() { <-turns })
+						t.Cleanup(leave) // after the cell's own cleanup
 						c := &cell{t: t, ctx: Short(t), site: s, op: w.op, door: d, way: i}
-						c.together = func(fault func()) { ready(); preparing.Wait(); struck.Do(fault) }
+						c.together = func(fault func()) {
+							leave()
+							ready()
+							preparing.Wait()
+							struck.Do(fault)
+							c.ctx = Short(t)
+						}
 						c.plan()
 						r.check(c)
 					})
