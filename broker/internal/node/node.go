@@ -133,7 +133,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	}
 	n.keeping.Go(n.Keeper.Run)
 	n.keeping.Go(n.Disk.WatchDisk)
-	n.keeping.Go(n.Keeper.CoolLogs)
+	n.keeping.Go(n.Keeper.Cool)
 	n.keeping.Go(n.Keeper.PackHeap)
 	n.keeping.Go(n.Consumers.WatchBacklogs)
 	n.keeping.Go(n.Keeper.WatchTraffic)

@@ -36,7 +36,7 @@ const (
 	leastGrowth = 4 << 20
 )
 
-// Look checks whether the node is idle. The keeper calls it every KeepInterval.
+// Look checks whether the node is idle. Call it every ten seconds: between closer calls, a busy node allocates as little as an idle one.
 func (m *IdleMemory) Look() {
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(sample)

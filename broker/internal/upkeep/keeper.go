@@ -54,7 +54,6 @@ func (kp *Keeper) Run() {
 	clock.Start(noted, kp.Config().DeleteGrace)
 	waited := disk.LoadGraceTime(kp.disk.Data, kp.Log)
 	defer waited.Save()
-	var idle sys.IdleMemory
 	for {
 		kp.replicas.StartMissing()
 		kp.replicas.RemovePurged()
@@ -78,7 +77,6 @@ func (kp *Keeper) Run() {
 		kp.purgeDeleted(func(st *cluster.Stream) bool {
 			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || waited.Over(st, grace))
 		})
-		idle.Look()
 		if !kp.untilNext(tick) {
 			return
 		}
@@ -108,13 +106,16 @@ func (kp *Keeper) untilNext(tick *time.Ticker) bool {
 // coolAfter is how long a log must be idle before it gives up the memory of its hot tail, and its descriptors.
 const coolAfter = 10 * time.Second
 
-// CoolLogs has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, until the node stops.
-func (kp *Keeper) CoolLogs() {
+// Cool has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, and has an idle node return memory,
+// until the node stops.
+func (kp *Keeper) Cool() {
+	var idle sys.IdleMemory
 	for range kp.Every(coolAfter) {
 		for _, p := range kp.replicas.Partitions.All() {
 			p.Raft.Cool()
 		}
 		kp.disk.LogFiles.Cool()
+		idle.Look()
 	}
 }
 
