@@ -50,7 +50,7 @@ faults: build ## run the tests that cut networks and the power of disks, and the
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # With TAGS=faults, it also runs the tests of these packages that need root. The table of the doors runs alone: its ten nodes share one
-# process, and under the race detector they lose their leaders if that gets less than a third of a core.
+# process, and under the race detector they lose their leaders when that gets too little processor time.
 race-packages:
 	$(GOTEST) -vet=off -race -tags "$(TAGS)" -timeout 20m ./broker/internal/doors
 	$(GOTEST) -vet=off -race -tags "$(TAGS)" -p 4 -timeout 20m $(SLOW) $$($(GO) list ./... | grep -v -e /test -e /doors)

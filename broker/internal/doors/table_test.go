@@ -126,7 +126,7 @@ func TestBehaviours(t *testing.T) {
 
 // turns limits the cells of all sites that work at the same time. Ten nodes share this process: on a busy machine, more cells would
 // use up each other's patience, and keep the nodes from their heartbeats.
-var turns = make(chan struct{}, 8)
+var turns = make(chan struct{}, 4)
 
 // run runs the cells of the behaviour side by side, so that they share their waits.
 func (b behaviour) run(t *testing.T, s *site) {

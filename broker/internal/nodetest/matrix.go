@@ -100,12 +100,9 @@ func NewMatrixOf(t *testing.T, ca *TestCA, n *node.Node) *Matrix {
 	return m
 }
 
-func AddRules(t testing.TB, n *node.Node, rules ...auth.Rule) []auth.Rule {
+func AddRules(t testing.TB, n *node.Node, rules ...auth.Rule) (added []auth.Rule) {
 	t.Helper()
-	added, err := n.Catalog.AddRules(t.Context(), rules)
-	if err != nil {
-		t.Fatal(err)
-	}
+	changeCatalog(t, func() (err error) { added, err = n.Catalog.AddRules(t.Context(), rules); return err })
 	return added
 }
 

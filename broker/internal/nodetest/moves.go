@@ -38,7 +38,7 @@ func AwaitPlace(t *testing.T, nodes []*node.Node, st *cluster.Stream, want ...ui
 // Move moves the replicas of a stream's first partition.
 func Move(t *testing.T, n *node.Node, st *cluster.Stream, target ...uint64) {
 	t.Helper()
-	if err := n.Catalog.MoveReplicas(t.Context(), []cluster.Move{{Group: st.Partitions[0].Group, Target: target}}); err != nil {
-		t.Fatal(err)
-	}
+	changeCatalog(t, func() error {
+		return n.Catalog.MoveReplicas(t.Context(), []cluster.Move{{Group: st.Partitions[0].Group, Target: target}})
+	})
 }

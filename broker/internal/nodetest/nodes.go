@@ -1,6 +1,7 @@
 package nodetest
 
 import (
+	"errors"
 	"flag"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
 )
 
 const testSecret = "a secret of the tests"
@@ -43,7 +45,7 @@ func InCluster(other *node.Node) func(*base.Config) {
 }
 
 // Eventually waits for something that the nodes do by themselves.
-func Eventually(t *testing.T, what string, done func() bool) {
+func Eventually(t testing.TB, what string, done func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
@@ -53,6 +55,16 @@ func Eventually(t *testing.T, what string, done func() bool) {
 		case <-late:
 			t.Fatalf("not within %v: %s", Patience, what)
 		}
+	}
+}
+
+// changeCatalog makes a change that a test builds on. It tries again after an election: on a busy machine, the nodes may hold one at any time.
+func changeCatalog(t testing.TB, change func() error) {
+	t.Helper()
+	var err error
+	Eventually(t, "the catalog has a leader", func() bool { err = change(); return !errors.Is(err, raft.ErrNotLeader) })
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -36,12 +36,9 @@ func LeaderOf(t *testing.T, nodes []*node.Node, st *cluster.Stream) (leader *nod
 	return leader
 }
 
-func CreateOn(t *testing.T, n *node.Node, spec cluster.StreamSpec) *cluster.Stream {
+func CreateOn(t *testing.T, n *node.Node, spec cluster.StreamSpec) (st *cluster.Stream) {
 	t.Helper()
-	st, err := Operator(n).CreateStream(t.Context(), spec, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	changeCatalog(t, func() (err error) { st, err = Operator(n).CreateStream(t.Context(), spec, false); return err })
 	return st
 }
 
