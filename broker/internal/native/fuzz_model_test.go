@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -71,6 +72,7 @@ type talk struct {
 // sentBatch is one PUBLISH.
 type sentBatch struct {
 	wire.Batch
+	talk     *talk
 	part     replica.Key
 	producer uint64
 	values   [][]byte
@@ -219,7 +221,7 @@ func (x *exchange) frame(f wire.Frame) {
 
 func (x *exchange) batch(corr uint32, b wire.Batch) *sentBatch {
 	o := x.opens[corr]
-	s := &sentBatch{Batch: b, part: replica.Key{Stream: o.Stream, Number: o.Partition}, producer: o.Producer}
+	s := &sentBatch{Batch: b, talk: x.talk(corr), part: replica.Key{Stream: o.Stream, Number: o.Partition}, producer: o.Producer}
 	if b.Verify() != nil {
 		return s
 	}
@@ -574,11 +576,21 @@ func (b *fuzzBench) auditPart(t *testing.T, key replica.Key, start, high, logSta
 			continue
 		}
 		for i, v := range s.values {
-			if got, ok := stored[s.offset+uint64(i)]; !ok || got != string(v) && (s.producer != 0 || !ambiguous(batches, s)) {
+			if got, ok := stored[s.offset+uint64(i)]; !ok || got != string(v) && !s.replacedBy(got, i) && (s.producer != 0 || !ambiguous(batches, s)) {
 				t.Errorf("partition %v: sequence %d was acknowledged at offset %d, which has %q instead of %q", key, s.Sequence, s.offset, got, v)
 			}
 		}
 	}
+}
+
+// replacedBy reports whether the ACK of record i of s may have been that of a later batch, with this value at the same sequence. That needs
+// an ERROR for the sequence of s: cover cannot tell which batch it has refused.
+func (s *sentBatch) replacedBy(value string, i int) bool {
+	later := s.talk.batches[slices.Index(s.talk.batches, s)+1:]
+	return s.talk.refused[s.Sequence] > 0 && slices.ContainsFunc(later, func(o *sentBatch) bool {
+		at := s.Sequence + uint64(i) - o.Sequence
+		return at < uint64(len(o.values)) && string(o.values[at]) == value
+	})
 }
 
 // ambiguous reports whether other batches have claimed a sequence of s. Then the node has stored the one that came first.
