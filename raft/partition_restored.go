@@ -20,6 +20,10 @@ import (
 // maxRestoredBytes is the largest size of the batches in a restored entry. A batch that lost records can be larger than MaxEntryBytes.
 const maxRestoredBytes = wire.MaxFilteredBatch
 
+// maxRestoredOffsets is how far one call of Restore may move the end of a partition. Free offsets take entries too, one for each maxRecords of
+// them, and all are made before the first is proposed. A million records a second reach this limit after nine years.
+const maxRestoredOffsets = 1 << 48
+
 // restoredEntry encodes a restored entry.
 func restoredEntry(base storage.Offset, offsets uint32, time int64, batches int, region []byte) []byte {
 	b := make([]byte, entryHeaderBytes, entryHeaderBytes+len(region))
@@ -86,13 +90,14 @@ func (p *Partition) applyRestored(e storage.Entry, h entryHeader) {
 // Nobody may publish to the partition at the same time. All entries are written by the rules of that kind of entry (see above), so a call whose
 // outcome is unknown can be repeated. It works only on the leader and waits for the commit. It returns where the partition ends.
 //
-// Errors: ErrFormat for batches that cannot be stored, and times that go back; ErrNotLeader, ErrUnknownOutcome, ErrFailed, ErrClosed.
+// Errors: ErrFormat for batches that cannot be stored, times that go back, and offsets more than 2^48 above the end; ErrNotLeader,
+// ErrUnknownOutcome, ErrFailed, ErrClosed.
 func (p *Partition) Restore(ctx context.Context, runs []wire.Run, end storage.Offset) (storage.Offset, error) {
 	if !p.IsLeader() {
 		return p.HighWatermark(), p.group.notLeader()
 	}
 	at := p.HighWatermark()
-	b := restoring{base: at, at: at, time: p.LastTime()}
+	b := restoring{base: at, at: at, limit: min(at+maxRestoredOffsets, 1<<62), time: p.LastTime()}
 	for i := range runs {
 		if err := b.add(&runs[i]); err != nil {
 			return p.HighWatermark(), err
@@ -118,6 +123,7 @@ func (p *Partition) Restore(ctx context.Context, runs []wire.Run, end storage.Of
 // restoring makes entries of runs.
 type restoring struct {
 	at      storage.Offset // where the next batch goes
+	limit   storage.Offset // the highest offset to skip to
 	time    int64
 	entries [][]byte
 
@@ -164,8 +170,8 @@ func (r *restoring) add(run *wire.Run) error {
 
 // skipTo leaves the offsets below to free. They belong to the entry that is being filled, which ends there.
 func (r *restoring) skipTo(to storage.Offset) error {
-	if to > 1<<62 {
-		return malformed("entry", "offset %d", to)
+	if to > r.limit {
+		return malformed("offset", "%d is too far above the end of the partition: this call can reach %d", to, r.limit)
 	}
 	for to > r.at {
 		r.at = min(to, r.base+maxRecords)

@@ -105,8 +105,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	}
 	en.disk.Space.CountWrite(int64(len(r.Runs)))
 	end, err := p.Raft.Restore(ctx, runs, storage.Offset(r.End))
-	if errors.Is(err, raft.ErrFormat) {
-		err = base.BadBatch(err)
+	if errors.Is(err, raft.ErrFormat) { // the batches are whole, so an offset or a time is wrong
+		err = &wire.Error{Code: wire.CodeBadBatch, Message: err.Error()}
 	}
 	if err == nil && r.Start > 0 && end >= storage.Offset(r.Start) {
 		err = p.Raft.DeleteBelow(storage.Offset(r.Start))

@@ -101,8 +101,17 @@ func TestRestoreOfWrongRecords(t *testing.T) {
 	early, late := wire.Run{Base: 2, Time: 4000, Batches: good}, wire.Run{Time: 5000, Batches: good}
 	_, err := api.RestoreRecords(api.Ctx, &adminv1.RestoreRecordsRequest{Id: st.ID, Runs: early.AppendTo(late.AppendTo(nil))})
 	api.Refused(err, codes.InvalidArgument, "BAD_BATCH")
+	const tooFar = 1<<48 + 1
+	far := wire.Run{Base: tooFar, Time: 5000, Batches: good}
+	for _, r := range []*adminv1.RestoreRecordsRequest{{Id: st.ID, EndOffset: tooFar}, {Id: st.ID, Runs: far.AppendTo(nil)}} {
+		_, err = api.RestoreRecords(api.Ctx, r)
+		api.Refused(err, codes.InvalidArgument, "BAD_BATCH")
+	}
 	if end := ReplicaOn(t, n, st).Raft.HighWatermark(); end != 0 {
 		t.Errorf("the partition ends at %d, want 0", end)
+	}
+	if got, err := api.RestoreRecords(api.Ctx, &adminv1.RestoreRecordsRequest{Id: st.ID, EndOffset: 1 << 40}); err != nil || got.EndOffset != 1<<40 {
+		t.Errorf("an end within the limit: %v, %v", got, err)
 	}
 }
 

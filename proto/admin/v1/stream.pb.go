@@ -1907,7 +1907,8 @@ type RestoreRecordsRequest struct {
 	// Runs of records in the order of their offsets, as RECORDS of the native protocol carries them, at most 1 MiB. The first may begin
 	// before the end of the partition; what the partition has is skipped. Offsets between the runs stay free.
 	Runs []byte `protobuf:"bytes,3,opt,name=runs,proto3" json:"runs,omitempty"`
-	// Offsets below this one that have no record stay free. 0: the partition ends after the last record.
+	// Offsets below this one that have no record stay free. 0: the partition ends after the last record. One call can move the end
+	// of the partition by at most 2^48 offsets, with this field or with runs.
 	EndOffset uint64 `protobuf:"varint,4,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
 	// All records below this offset count as deleted by retention. Give it in the last call. 0: none.
 	StartOffset   uint64 `protobuf:"varint,5,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
