@@ -12,6 +12,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/test/harness"
 )
 
 func TestLog(t *testing.T) {
@@ -19,7 +20,9 @@ func TestLog(t *testing.T) {
 	n := startNode(t, dir, true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "hello", "--key", "k", "--header", "h=v")
-	c.typing("one\n\xff\n").ok("pub", "orders.new", "-", "--compress")
+	if err := harness.PublishBatch(n.Addr().String(), "orders", "orders.new", "one", "\xff"); err != nil {
+		t.Fatal(err)
+	}
 	c.fails(problem.ExitDataDir, []string{"log", "verify", dir}, "a node runs on "+dir, fmt.Sprintf("process %d", os.Getpid()), "stop that process first")
 	c.fails(problem.ExitDataDir, []string{"log", "dump", filepath.Join(dir, "partitions", "1")}, "a node runs on "+dir)
 	stopNode(t, n)
