@@ -2,17 +2,20 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/problem"
-	"github.com/tidewire/tidewire/test/harness"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 func TestLog(t *testing.T) {
@@ -20,9 +23,7 @@ func TestLog(t *testing.T) {
 	n := startNode(t, dir, true)
 	c := newCLI(t, n)
 	c.ok("pub", "orders.new", "hello", "--key", "k", "--header", "h=v")
-	if err := harness.PublishBatch(n.Addr().String(), "orders", "orders.new", "one", "\xff"); err != nil {
-		t.Fatal(err)
-	}
+	publishBatch(t, n.Addr().String(), "orders.new", "one", "\xff")
 	c.fails(problem.ExitDataDir, []string{"log", "verify", dir}, "a node runs on "+dir, fmt.Sprintf("process %d", os.Getpid()), "stop that process first")
 	c.fails(problem.ExitDataDir, []string{"log", "dump", filepath.Join(dir, "partitions", "1")}, "a node runs on "+dir)
 	stopNode(t, n)
@@ -51,6 +52,56 @@ func TestLog(t *testing.T) {
 		c.fails(problem.ExitNoInput, []string{"log", verb, filepath.Join(dir, "node.json")}, "is a file")
 		c.fails(problem.ExitNoInput, []string{"log", verb, t.TempDir()}, "there is no log in")
 	}
+}
+
+// publishBatch stores the values as one batch of a new producer, in the node's only stream. pub cannot promise that: where its batches end
+// depends on the scheduler.
+func publishBatch(t *testing.T, address, subject string, values ...string) {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	conn, err := net.Dial("tcp", address)
+	check(err)
+	defer conn.Close()
+	check(conn.SetDeadline(time.Now().Add(time.Minute)))
+	var in []byte
+	ask := func(request []byte, want wire.Op) []byte {
+		t.Helper()
+		_, err := conn.Write(request)
+		check(err)
+		for buf := make([]byte, 4096); ; {
+			f, n, err := wire.Decode(in, wire.DefaultFrameLimit)
+			if errors.Is(err, wire.ErrShort) {
+				n, err = conn.Read(buf)
+				check(err)
+				in = append(in, buf[:n]...)
+				continue
+			}
+			check(err)
+			if in = in[n:]; f.Op == want {
+				return f.Body
+			}
+			if f.Op == wire.OpError {
+				t.Fatalf("got ERROR %q, want %s", f.Body, want)
+			}
+		}
+	}
+	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit}
+	ask(hello.AppendTo([]byte(wire.Magic), 0), wire.OpWelcome)
+	var top wire.Topology
+	check(top.Decode(ask(new(wire.Metadata).AppendTo(nil, 1), wire.OpTopology)))
+	open := wire.Open{Stream: top.Streams[0].ID, MapVersion: top.Streams[0].MapVersion, Idempotent: true}
+	ask(open.AppendTo(nil, 2), wire.OpOpened)
+	var b wire.Builder
+	b.Reset(nil, wire.MaxBatch)
+	for _, v := range values {
+		check(b.Append(subject, nil, []byte(v), nil, time.Now().UnixMilli()))
+	}
+	ask(wire.AppendPublish(nil, 2, b.Finish(0, false)), wire.OpAck)
 }
 
 // fingerprint is every file below dir: its bytes and when it was changed.
