@@ -121,7 +121,10 @@ func (q *Queue) fail(i int, due, now int64, reason string) {
 		return
 	}
 	q.free(i, due, now)
-	q.noteFailure(&q.live[i], false, "") // only a dead letter needs the reason
+	if len(q.failures) >= mostReasons || !q.consumer.failsEarly(q.live[i].offset) {
+		reason = ""
+	}
+	q.noteFailure(&q.live[i], false, reason)
 }
 
 // unanswered notes that a worker has not answered for live[i]. A worker that gets a record again says when it begins with it. If it has not, the

@@ -116,6 +116,22 @@ func (c *Consumer) Deliveries(offset uint64) uint32 {
 	return 0
 }
 
+// OldestFailure returns the failure of the oldest unfinished record of a queue that has one, from an offset on.
+func (c *Consumer) OldestFailure(from uint64) (f Failure, ok bool) {
+	i := slices.IndexFunc(c.failed, func(f Failure) bool { return f.end() > from })
+	if i < 0 || c.Config.Kind != wire.KindQueue {
+		return f, false
+	}
+	f = c.failed[i]
+	f.Offset, f.Count = max(f.Offset, from), f.end()-max(f.Offset, from)
+	return f, true
+}
+
+// failsEarly reports whether a failure of a record would be among the mostReasons oldest.
+func (c *Consumer) failsEarly(offset uint64) bool {
+	return len(c.failed) < mostReasons || offset < c.failed[mostReasons-1].end()
+}
+
 // Holder returns the member that last got the partition of a consumer with positions; "" if it is not known.
 func (c *Consumer) Holder() string {
 	if f := c.failure(math.MaxUint64 - 1); f != nil {

@@ -54,6 +54,9 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.ClusterService/Rebalance":          auth.ChangeNodes,
 	"/tidewire.admin.v1.ClusterService/ListMoves":          auth.DescribeNode,
 
+	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
+	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
+
 	"/tidewire.admin.v1.ConfigService/GetConfig":    auth.DescribeConfig,
 	"/tidewire.admin.v1.ConfigService/ReloadConfig": auth.ReloadConfig,
 

@@ -4,18 +4,24 @@ import (
 	"context"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-
-	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 // GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
 func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
-	if s.cfg.Activity == nil {
-		return nil, &failure{explain.NoCluster, "NO_CLUSTER", codes.FailedPrecondition, "", "this node cannot tell what the cluster does"}
+	if s.cfg.Activity != nil {
+		out := s.cfg.Activity(ctx)
+		hideActivity(out, s.hides(ctx))
+		return out, nil
 	}
-	out, hidden := s.cfg.Activity(ctx), s.hides(ctx)
+	look, err := s.look(ctx, s.viewerOf(ctx), false)
+	if err != nil {
+		return nil, err
+	}
+	return look.state.Activity, nil
+}
+
+func hideActivity(out *adminv1.GetActivityResponse, hidden func(stream string) bool) {
 	out.Streams = slices.DeleteFunc(out.Streams, func(st *adminv1.StreamActivity) bool { return hidden(st.Name) })
 	for _, n := range out.Nodes {
 		if hidden(n.FillingStream) {
@@ -29,5 +35,4 @@ func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest)
 		}
 		n.ConsumerForecasts = slices.DeleteFunc(n.ConsumerForecasts, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
 	}
-	return out, nil
 }

@@ -108,8 +108,10 @@ type Config struct {
 	Confirm func(context.Context) error
 	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
 	Forecast func() *adminv1.Forecast
-	// Activity asks all nodes what they do. The server may change the result. nil: ClusterService refuses GetActivity.
+	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
+	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys.
+	MayRead func(id *auth.Identity, filters []string) bool
 	// ArchivedBytes returns what each partition of a stream has in the object store. nil: nothing.
 	ArchivedBytes func(*cluster.Stream) []uint64
 	Erasures      Erasures // nil: StreamService erases no records
@@ -128,12 +130,14 @@ type Server struct {
 	adminv1.UnsafeClusterServiceServer
 	adminv1.UnsafeConsumerServiceServer
 	adminv1.UnsafeQueueServiceServer
+	adminv1.UnsafeFindingServiceServer
 
 	cfg      Config
 	grpc     *grpc.Server
 	health   *health.Server
 	draining atomic.Bool
 	cutOff   cutOff
+	reading  atomic.Int32    // goroutines that read the disk for a look at the cluster
 	ending   context.Context // ends streams that only watch
 	end      context.CancelFunc
 	calls    *rate.Limiter
@@ -172,6 +176,7 @@ func New(cfg Config) *Server {
 		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
+	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)
 	if cfg.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)

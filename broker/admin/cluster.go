@@ -2,16 +2,14 @@ package admin
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -33,8 +31,9 @@ type ClusterInfo struct {
 	ID          string
 	Nodes       []Member
 	Rebalancing bool            // the cluster is spreading its replicas evenly
-	Leaderless  map[uint64]bool // the groups of partitions that no node leads, as far as the nodes answer
-	Problems    []string        // those that the fields of Nodes do not show, such as a lost log; one or two sentences each, with the remedy
+	Leaderless  map[uint64]bool // not used: Survey has the leaders
+	Problems    []string        // those that no other field shows; one or two sentences each, with the remedy
+	Survey      diagnose.Survey // what the judge of health needs
 }
 
 // The role of a replica in its group.
@@ -56,7 +55,7 @@ type Member struct {
 	Heard               time.Time // zero: never
 	Version             string    // empty: not known
 	Partitions, Leads   int
-	Votes               int    // partitions whose replica on this node votes: a new replica does not before it has caught up
+	Votes               int    // not used: Survey has the replicas
 	Lag                 uint64 // records that its replicas lack, without those that are moving
 	DiskTotal, DiskFree uint64 // bytes; 0: not known
 }
@@ -86,170 +85,40 @@ func (s *Server) cluster() (Cluster, error) {
 }
 
 // GetCluster implements adminv1.ClusterServiceServer.
-func (s *Server) GetCluster(ctx context.Context, _ *adminv1.GetClusterRequest) (*adminv1.GetClusterResponse, error) {
-	from, err := s.cluster()
+func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (*adminv1.GetClusterResponse, error) {
+	look, err := s.look(ctx, s.viewerOf(ctx), r.WithFindings)
 	if err != nil {
 		return nil, err
 	}
-	info, err := from.Cluster(ctx)
-	if err != nil {
-		return nil, err
-	}
-	slices.SortFunc(info.Nodes, func(a, b Member) int { return int(a.ID) - int(b.ID) })
-	sees := s.sees(ctx)
-	streams := slices.DeleteFunc(slices.Clone(s.cfg.Node.State().Living()), func(st *cluster.Stream) bool { return !sees(st) })
-	out := &adminv1.Cluster{Id: info.ID, Quorum: uint32(quorum(info.Nodes)), ProblemDetails: problems(&info, streams, time.Now()), Rebalancing: info.Rebalancing}
-	out.Problems = problemTexts(out.ProblemDetails)
-	for i := range info.Nodes {
-		n := &info.Nodes[i]
-		m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
-			Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
-		if !n.Heard.IsZero() {
-			m.HeardTime = timestamppb.New(n.Heard)
-		}
-		if n.DiskTotal > 0 {
-			m.Disk = &adminv1.Disk{TotalBytes: n.DiskTotal, FreeBytes: n.DiskFree}
-		}
-		out.Nodes = append(out.Nodes, m)
+	out := &adminv1.Cluster{Id: look.info.ID, Quorum: quorum(look.info.Nodes), Rebalancing: look.info.Rebalancing, Nodes: look.state.Nodes}
+	found := look.Why(diagnose.Target{}).Findings
+	if out.Problems, out.ProblemDetails = found.Problems(); r.WithFindings {
+		out.Findings = found.Serious().Proto()
 	}
 	return &adminv1.GetClusterResponse{Cluster: out}, nil
 }
 
-// voters counts the nodes that vote in the catalog, and those of them that are reachable.
-func voters(nodes []Member) (all, up int) {
+func (n *Member) proto() *adminv1.Member {
+	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
+		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
+	if !n.Heard.IsZero() {
+		m.HeardTime = timestamppb.New(n.Heard)
+	}
+	if n.DiskTotal > 0 {
+		m.Disk = &adminv1.Disk{TotalBytes: n.DiskTotal, FreeBytes: n.DiskFree}
+	}
+	return m
+}
+
+// quorum is how many of the nodes that vote in the catalog are a majority.
+func quorum(nodes []Member) uint32 {
+	voters := uint32(0)
 	for i := range nodes {
 		if nodes[i].Role != RoleLearner {
-			all++
-			if nodes[i].Reachable {
-				up++
-			}
+			voters++
 		}
 	}
-	return all, up
-}
-
-func quorum(nodes []Member) int {
-	all, _ := voters(nodes)
-	return all/2 + 1
-}
-
-// complete returns the nodes with a complete replica of a partition: all but those that a move has added.
-func complete(p *cluster.Partition) []uint64 {
-	return slices.DeleteFunc(slices.Clone(p.Nodes), func(n uint64) bool { return slices.Contains(p.Joining, n) })
-}
-
-// having names the streams with such a partition; "" if there are none.
-func having(streams []*cluster.Stream, such func(cluster.Partition) bool) string {
-	var names []string
-	for _, st := range streams {
-		if slices.ContainsFunc(st.Partitions, such) {
-			names = append(names, st.Name)
-		}
-	}
-	if n := len(names); n > 5 {
-		return strings.Join(names[:5], ", ") + fmt.Sprintf(" and %d more", n-5)
-	}
-	return strings.Join(names, ", ")
-}
-
-// muchLag is more records than are on their way while a node keeps up.
-const muchLag = 100_000
-
-// problems says what is wrong, the worst first.
-func problems(info *ClusterInfo, streams []*cluster.Stream, now time.Time) (found []*adminv1.Problem) {
-	add := func(kind string, node uint64, format string, args ...any) {
-		found = append(found, &adminv1.Problem{Kind: kind, Node: node, Text: fmt.Sprintf(format, args...)})
-	}
-	all, up := voters(info.Nodes)
-	if need := all/2 + 1; up < need {
-		add("no-quorum", 0, "Streams cannot be created, changed or deleted: %d of %d nodes that vote answer, and %d must. Start the nodes that do not answer. "+
-			"If their disks are lost for good, `tidewire cluster recover` lets the cluster go on from one node.", up, all, need)
-	}
-	down := map[uint64]bool{}
-	var givenUp []uint64
-	for i := range info.Nodes {
-		n := &info.Nodes[i]
-		if down[n.ID] = !n.Reachable; n.GivenUp {
-			givenUp = append(givenUp, n.ID)
-		}
-	}
-	stopped := func(p cluster.Partition) bool {
-		up, held := 0, slices.DeleteFunc(complete(&p), func(n uint64) bool { return slices.Contains(givenUp, n) })
-		for _, n := range held {
-			if !down[n] {
-				up++
-			}
-		}
-		return up < len(held)/2+1
-	}
-	if names := having(streams, stopped); names != "" {
-		add("streams-stopped", 0, "Some partitions take no publishes, since most of their replicas do not answer. Streams: %s. Start the nodes that do not answer.", names)
-	}
-	if names := having(streams, func(p cluster.Partition) bool { return info.Leaderless[p.Group] && !stopped(p) }); names != "" {
-		add("streams-electing", 0, "Some partitions have no leader yet, so publishes and reads wait. Streams: %s. Their replicas elect one by themselves, usually within seconds.", names)
-	}
-	for i := range info.Nodes {
-		n := &info.Nodes[i]
-		if n.Reachable {
-			continue
-		}
-		heard := "has not answered yet"
-		if !n.Heard.IsZero() {
-			heard = fmt.Sprintf("has not answered for %v", now.Sub(n.Heard).Round(time.Second))
-		}
-		todo := fmt.Sprintf("Start it again; if its disk is lost, start a new one with --replace %d.", n.ID)
-		switch {
-		case up < all/2+1: // without a majority, no node can be replaced or removed
-			todo = "Start it again."
-		case n.Removing:
-			todo = "It is leaving the cluster, so its replicas are copied from other nodes."
-		case n.GivenUp:
-			heard = "was given up when the cluster was recovered"
-			todo = fmt.Sprintf("Start a new one with an empty directory and --replace %d, or remove it. Until then, its partitions get no new copies.", n.ID)
-		case n.Drained:
-			todo = "It is drained: start it again after the maintenance, and then run `tidewire cluster undrain " + strconv.FormatUint(n.ID, 10) + "`."
-		}
-		add("node-down", n.ID, "Node %d at %s %s. %s", n.ID, n.Address, heard, todo)
-	}
-	held := map[uint64]int{} // how many partitions each node should have
-	for _, st := range streams {
-		for _, p := range st.Partitions {
-			for _, n := range complete(&p) {
-				held[n]++
-			}
-		}
-	}
-	for i := range info.Nodes {
-		n := &info.Nodes[i]
-		lacks := ""
-		switch missing := held[n.ID] - n.Votes; {
-		case !n.Reachable:
-		case missing > 0:
-			lacks = fmt.Sprintf("copies %d of its %d partitions", missing, held[n.ID])
-		case n.Lag >= muchLag:
-			lacks = fmt.Sprintf("lacks %d records", n.Lag)
-		}
-		if lacks != "" {
-			add("node-behind", n.ID, "Node %d still %s, and catches up by itself. Do not stop another node until it has.", n.ID, lacks)
-		}
-	}
-	if will := min(len(info.Nodes)-1+len(info.Nodes)%2, 5); all < will && len(givenUp) == 0 {
-		add("few-voters", 0, "Only %d of the %d nodes that will vote on streams do so yet; the others catch up by themselves. Do not stop a node until they have.", all, will)
-	}
-	if len(info.Nodes) == 2 {
-		add("two-nodes", 0, "The cluster has two nodes, and needs both to take publishes. Add a third, so that any one may fail.")
-	}
-	for _, text := range info.Problems {
-		add("other", 0, "%s", text)
-	}
-	return found
-}
-
-func problemTexts(problems []*adminv1.Problem) (texts []string) {
-	for _, p := range problems {
-		texts = append(texts, p.Text)
-	}
-	return texts
+	return voters/2 + 1
 }
 
 // TransferLeadership implements adminv1.ClusterServiceServer.

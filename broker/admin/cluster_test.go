@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,34 +60,6 @@ func TestGetCluster(t *testing.T) {
 	}
 }
 
-func TestProblems(t *testing.T) {
-	now := time.Unix(1_700_000_000, 0)
-	nodes := func(up ...bool) (all []Member) {
-		for i, reachable := range up {
-			all = append(all, Member{ID: uint64(i + 1), Address: "a:7420", Role: RoleVoter, Reachable: reachable, Heard: now.Add(-12 * time.Second)})
-		}
-		return all
-	}
-	for name, tc := range map[string]struct {
-		nodes []Member
-		want  []string // the beginning of each problem
-	}{
-		"one":            {nodes(true), nil},
-		"two":            {nodes(true, true), []string{"The cluster has two nodes"}},
-		"three":          {nodes(true, true, true), nil},
-		"one of 3 down":  {nodes(true, false, true), []string{"Node 2 at a:7420 has not answered for 12s"}},
-		"two of 3 down":  {nodes(true, false, false), []string{"Streams cannot be created", "Node 2", "Node 3"}},
-		"joining":        {append(nodes(true, true), Member{ID: 3, Role: RoleLearner, Reachable: true}), []string{"Only 2 of the 3 nodes"}},
-		"four":           {append(nodes(true, true, true), Member{ID: 4, Role: RoleLearner, Reachable: true}), nil},
-		"one far behind": {[]Member{{ID: 1, Reachable: true}, {ID: 2, Reachable: true, Lag: muchLag}, {ID: 3, Reachable: true, Lag: muchLag - 1}}, []string{"Node 2 still lacks 100000 records"}},
-	} {
-		got := problemTexts(problems(&ClusterInfo{Nodes: tc.nodes}, nil, now))
-		if !slices.EqualFunc(got, tc.want, strings.HasPrefix) {
-			t.Errorf("%s: %q", name, got)
-		}
-	}
-}
-
 func TestTransferLeadership(t *testing.T) {
 	c := &three{}
 	conn, _ := serve(t, &broken{}, telemetry.New(telemetry.Config{}), func(s *Server) { s.cfg.Cluster = c })
@@ -119,27 +90,5 @@ func TestTransferLeadership(t *testing.T) {
 		if err := movable(&TransferRequest{Stream: orders, Partitions: tc.partitions, To: tc.to}); (err == nil) != tc.ok {
 			t.Errorf("%+v: %v", tc, err)
 		}
-	}
-}
-
-// A node that has not copied everything yet is named, as stopping another one could leave no majority.
-func TestProblemsOfStreams(t *testing.T) {
-	on := cluster.Partition{Nodes: []uint64{1, 2, 3}}
-	streams := []*cluster.Stream{{Name: "orders", Partitions: []cluster.Partition{on, on}}}
-	nodes := []Member{{ID: 1, Reachable: true, Votes: 2}, {ID: 2, Reachable: true, Votes: 1}, {ID: 3, Reachable: true, Votes: 2}}
-	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes}, streams, time.Now())); len(got) != 1 || !strings.HasPrefix(got[0], "Node 2 still copies 1 of its 2 partitions") {
-		t.Errorf("while a replica is copied: %q", got)
-	}
-	nodes[1].Votes = 2
-	leaderless := map[uint64]bool{0: true}
-	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes, Leaderless: leaderless}, streams, time.Now())); len(got) != 1 || !strings.HasPrefix(got[0], "Some partitions have no leader yet") || !strings.Contains(got[0], "Streams: orders.") {
-		t.Errorf("before the election: %q", got)
-	}
-	nodes[1].Reachable, nodes[2].Reachable = false, false
-	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes, Leaderless: leaderless}, streams, time.Now())); len(got) != 4 {
-		t.Errorf("a partition that cannot elect a leader is named twice: %q", got)
-	}
-	if got := problemTexts(problems(&ClusterInfo{Nodes: nodes}, streams, time.Now())); len(got) != 4 || !strings.Contains(got[1], "Streams: orders.") {
-		t.Errorf("without a majority: %q", got)
 	}
 }

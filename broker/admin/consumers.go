@@ -75,6 +75,24 @@ type ConsumerState struct {
 	Rejected          *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
 	Lost              uint64        // unfinished records that retention has deleted
 	Full              bool          // a queue takes no later records until some are finished
+
+	// The fields below are those of adminv1.ConsumerPartition. Older nodes do not send them.
+	OldestRecord *UnfinishedRecord `json:",omitempty"`
+	PositionIdle time.Duration     `json:",omitempty"`
+	Crowding     float64           `json:",omitempty"`
+	SinceLost    *time.Duration    `json:",omitempty"`
+	LostAtMost   bool              `json:",omitempty"`
+	Rejoining    bool              `json:",omitempty"`
+}
+
+// UnfinishedRecord is adminv1.UnfinishedRecord.
+type UnfinishedRecord struct {
+	Offset    uint64
+	Subject   string
+	Key       []byte
+	Failures  uint32
+	LastError string
+	Rejected  bool
 }
 
 // Moved counts the records that a move repeats and skips.
@@ -147,12 +165,20 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		}
 		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
 			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
-			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full}
+			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full,
+			Crowding: st.Crowding, LostAtMost: st.LostAtMost, Rejoining: st.Rejoining}
+		if st.SinceLost != nil {
+			one.SinceLost = durationpb.New(*st.SinceLost)
+		}
+		if r := st.OldestRecord; r != nil && partitions {
+			one.Oldest = &adminv1.UnfinishedRecord{Offset: r.Offset, Subject: r.Subject, Key: r.Key, Failures: r.Failures,
+				LastError: strings.ToValidUTF8(r.LastError, "\uFFFD"), Rejected: r.Rejected}
+		}
 		if st.Stalled > 0 {
 			one.Stalled = durationpb.New(st.Stalled)
 		}
 		if lag.Records > 0 {
-			one.Idle = durationpb.New(st.Idle)
+			one.Idle, one.PositionIdle = durationpb.New(st.Idle), durationpb.New(st.PositionIdle)
 			if c.MostIdle == nil || st.Idle > c.MostIdle.Idle.AsDuration() {
 				c.MostIdle = one
 			}
@@ -220,14 +246,19 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[last].Name))
 			break
 		}
-		n := slices.IndexFunc(found, func(c ConsumerState) bool { return c.Name != found[0].Name })
-		if n < 0 {
-			n = len(found)
-		}
+		n := ofFirst(found)
 		out.Consumers = append(out.Consumers, merge(found[:n], silent, false))
 		found = found[n:]
 	}
 	return out, nil
+}
+
+// ofFirst returns how many of the sorted states belong to the first consumer.
+func ofFirst(states []ConsumerState) int {
+	if n := slices.IndexFunc(states, func(c ConsumerState) bool { return c.Name != states[0].Name }); n >= 0 {
+		return n
+	}
+	return len(states)
 }
 
 // unanswered lists silent partitions by stream.

@@ -28,6 +28,7 @@ func (c *Console) allCalls() map[string]call {
 		"Session":       callOf(adminv1.NodeService_GetNode_FullMethodName, c.session),
 		"Pulses":        callOf(adminv1.NodeService_GetForecast_FullMethodName, c.pulses),
 		"GetCluster":    callOf(adminv1.ClusterService_GetCluster_FullMethodName, c.admin.GetCluster),
+		"Examine":       callOf(adminv1.FindingService_Examine_FullMethodName, c.admin.Examine),
 		"ListMoves":     callOf(adminv1.ClusterService_ListMoves_FullMethodName, c.admin.ListMoves),
 		"ListStreams":   callOf(adminv1.StreamService_ListStreams_FullMethodName, c.admin.ListStreams),
 		"GetStream":     callOf(adminv1.StreamService_GetStream_FullMethodName, c.admin.GetStream),

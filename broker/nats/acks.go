@@ -125,6 +125,7 @@ func (k *consumer) refuse(offset uint64, argument []byte) {
 	if d == nil || d.queued {
 		return
 	}
+	k.noteFailure(offset, "NAK")
 	delay := time.Duration(0)
 	if len(argument) > 0 {
 		var r struct {

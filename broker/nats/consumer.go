@@ -25,6 +25,7 @@ type consumer struct {
 	shown   atomic.Pointer[jsapi.ConsumerConfig] // config, for other goroutines
 	removed atomic.Bool                          // somebody has removed it, or it has expired
 	stopped chan struct{}                        // closed when it has ended
+	use     use
 	state   *quota.Account
 	transit *quota.Account // ahead and reader
 
@@ -114,6 +115,7 @@ func (k *consumer) run() {
 	defer close(k.stopped)
 	defer k.stop()
 	defer k.stream.log.Follow(k.wake)()
+	defer k.showUse()()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for !k.over {
@@ -129,6 +131,7 @@ func (k *consumer) run() {
 		}
 		next := k.serve()
 		k.count()
+		k.noteUse()
 		timer.Reset(max(time.Until(next), 0))
 		select {
 		case <-k.inbox.wake:
@@ -296,6 +299,7 @@ func (k *consumer) takeBack(now time.Time) {
 	}
 	slices.Sort(late)
 	for _, offset := range late {
+		k.noteFailure(offset, "no answer within the ack wait")
 		k.redeliver(offset)
 	}
 }

@@ -128,6 +128,8 @@ var (
 	consumerOldest  = define("tidewire_consumer_oldest_seconds", gauge, "seconds", "How long ago the node received the oldest record that a consumer has not finished; 0 if there is none.", "stream", "consumer")
 	consumerStalled = define("tidewire_consumer_stalled_seconds", gauge, "seconds", "How long the slowest program that reads a partition for a consumer has finished none of the records that it has. If this grows, a program hangs, and nobody else reads the partition: tidewire consumer show names it. Only the leader of the partition knows.")
 
+	findings = define("tidewire_findings", gauge, "findings", "The problems and warnings that tidewire why shows for the whole cluster, as this node sees it. The node examines the cluster every 10 s. about is cluster, or a kind and a name, such as node 2. As many streams and consumers as telemetry.streams says have labels of their own. (other) sums the rest.", "level", "kind", "about")
+
 	forecastFull  = define("tidewire_forecast_disk_full_seconds", gauge, "seconds", "In how many seconds the disk may be full, at the level that warnings use: 30% of the possible courses are faster. +Inf: not within a week. Missing while the node has no forecast that is good enough.")
 	forecastLoss  = define("tidewire_forecast_consumer_loss_seconds", gauge, "seconds", "In how many seconds retention begins to delete records that a consumer has not finished, at its present speed. +Inf: not within a week. Only consumers that are more than a minute behind have this metric.", "stream", "consumer")
 	forecastPeak  = define("tidewire_forecast_peak_bytes", gauge, "bytes", "Bytes a second that the node will store in the busiest half hour of the next day.")

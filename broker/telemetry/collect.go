@@ -188,6 +188,9 @@ func (c *collector) collectState(emit emitter, s *State) {
 	emit(tierFailures, float64(s.Tiering.ReadFailures), "read")
 	emit(tierReads, float64(s.Tiering.Reads))
 	emit(tierRead, float64(s.Tiering.ReadBytes))
+	for f, count := range s.Findings {
+		emit(findings, float64(count), f.Level, f.Kind, f.About)
+	}
 	for _, b := range s.Backlogs {
 		emit(consumerLeft, float64(b.Records), b.Stream, b.Consumer)
 		age := 0.0

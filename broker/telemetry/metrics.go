@@ -59,9 +59,13 @@ type State struct {
 	Tiering                 Tiering
 	ConsumerStalled         time.Duration
 	Backlogs                []Backlog
+	Findings                map[Finding]int // how many there are of each
 	Forecast                *Forecast       // nil: there is none yet
 	Held                    map[string]Held // by the label of the stream
 }
+
+// Finding is a problem or a warning of the cluster, by its labels.
+type Finding struct{ Level, Kind, About string }
 
 // Tiering is what a node does with the object store.
 type Tiering struct {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -22,11 +23,12 @@ func (a *app) clusterCommand() *cobra.Command {
 		Use: "cluster", Short: "Show the nodes of a cluster, and change which nodes do the work",
 		Long: `Show the nodes of a cluster and any problems, take nodes out of the cluster for a while or
 for good, and spread the work over new ones. The commands work with any node of the cluster.`,
-		Example: "  tidewire cluster status\n  tidewire cluster drain 2               # before you stop node 2 for maintenance\n" +
+		Example: "  tidewire cluster status\n  tidewire cluster can-stop 2 --wait     # before you restart node 2\n" +
+			"  tidewire cluster drain 2               # before you stop node 2 for maintenance\n" +
 			"  tidewire cluster replace 2 --with 4    # move everything from an old machine to a new one\n" +
 			"  tidewire cluster rebalance             # after nodes have joined",
 	}
-	c.AddCommand(a.clusterStatusCommand(), a.clusterTransferCommand(), a.clusterDrainCommand(), a.clusterUndrainCommand(), a.clusterRemoveCommand(),
+	c.AddCommand(a.clusterStatusCommand(), a.clusterCanStopCommand(), a.clusterTransferCommand(), a.clusterDrainCommand(), a.clusterUndrainCommand(), a.clusterRemoveCommand(),
 		a.clusterReplaceCommand(), a.clusterRebalanceCommand(), a.clusterRecoverCommand())
 	return c
 }
@@ -36,7 +38,9 @@ type clusterJSON struct {
 	ID       string       `json:"id" doc:"id of the cluster, 32 hexadecimal digits"`
 	Quorum   uint32       `json:"quorum" doc:"number of voting nodes that must be up to create, change or delete a stream"`
 	Nodes    []memberJSON `json:"nodes" doc:"nodes of the cluster, ordered by number"`
-	Problems []string     `json:"problems" doc:"problems and how to solve them, the worst first"`
+	Problems []string     `json:"problems" doc:"the findings about nodes and replicas for whose end --wait waits, each as a text with its remedy, the worst first"`
+
+	Findings diagnose.Findings `json:"findings" doc:"all problems and warnings, as tidewire why shows them"`
 
 	Rebalancing bool       `json:"rebalancing" doc:"the cluster is spreading its replicas evenly"`
 	Moves       []moveJSON `json:"moves" doc:"partitions whose replicas are moving now"`
@@ -74,11 +78,12 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 		Use: "status", Aliases: []string{"show", "ls"}, Short: "Show the nodes and any problems",
 		Long: `Show every node of the cluster: whether the node answers, its role in the catalog of
 streams, how many partitions it leads and stores, and how many records its replicas still
-lack. Below the nodes, the command lists the replicas that are moving, and problems and how
-to solve them.
+lack. Below the nodes, the command lists the replicas that are moving, and the problems and
+warnings that tidewire why finds.
 
-With --wait, the command asks again until there is no problem and everything has moved. It
-fails if that takes longer. A script can use this to know when it may stop the next node.`,
+With --wait, the command asks again until all nodes work and have their records, and
+everything has moved. It fails if that takes longer. It does not wait for consumers, or for
+what is only slow. Before you stop a node, ask tidewire cluster can-stop.`,
 		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo all is well\n  tidewire cluster status -o json | jq -r '.problems[]'", Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if wait < 0 {
@@ -90,6 +95,7 @@ fails if that takes longer. A script can use this to know when it may stop the n
 			if err != nil {
 				return err
 			}
+			j.Findings.AddFlags(connectionFlags(c))
 			if err := v.print(j, func() { a.showCluster(&j, v.wide()) }); err != nil || wait == 0 || j.settled() {
 				return err
 			}
@@ -110,7 +116,7 @@ fails if that takes longer. A script can use this to know when it may stop the n
 func (cn *connection) clusterSettled(ctx context.Context, wait time.Duration) (clusterJSON, error) {
 	deadline := time.Now().Add(wait)
 	for {
-		got, err := cn.clusterStatus(ctx)
+		got, err := cn.clusterStatus(ctx, true)
 		left := time.Until(deadline)
 		if err == nil && got.settled() || left <= 0 {
 			return got, err
@@ -123,9 +129,9 @@ func (cn *connection) clusterSettled(ctx context.Context, wait time.Duration) (c
 	}
 }
 
-func (cn *connection) clusterStatus(ctx context.Context) (j clusterJSON, err error) {
+func (cn *connection) clusterStatus(ctx context.Context, findings bool) (j clusterJSON, err error) {
 	err = cn.adminCall(ctx, explain.NodeRequest, "the cluster cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
+		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{WithFindings: findings})
 		if err != nil {
 			return err
 		}
@@ -138,7 +144,7 @@ func (cn *connection) clusterStatus(ctx context.Context) (j clusterJSON, err err
 
 func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) clusterJSON {
 	j := clusterJSON{ID: c.GetId(), Quorum: c.GetQuorum(), Nodes: []memberJSON{}, Problems: append([]string{}, c.GetProblems()...),
-		Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moves.GetMoves()), Left: toWorkJSON(moves.GetLeft())}
+		Findings: diagnose.FindingsOf(c.GetFindings()), Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moves.GetMoves()), Left: toWorkJSON(moves.GetLeft())}
 	for _, n := range c.GetNodes() {
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
 			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
@@ -161,8 +167,13 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 		}
 	}
 	state := "no problems"
-	if n := len(c.Problems); n > 0 {
-		state = prose.Plural(n, "problem")
+	switch {
+	case len(c.Findings) == 0 && len(c.Problems) > 0: // from an older version
+		state = prose.Plural(len(c.Problems), "problem")
+	case len(c.Problems) > 0 || len(c.Findings) > 0 && c.Findings[0].Level == diagnose.LevelProblem:
+		state = c.Findings.Summary()
+	case len(c.Findings) > 0:
+		state += ", " + c.Findings.Summary()
 	}
 	fmt.Fprintf(a.out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, prose.Plural(len(c.Nodes), "node"), state)
 	head := []string{"NODE", "ADDRESS", "STATE", "CATALOG", "LEADS", "PARTITIONS", "LAG", "DISK FREE"}
@@ -199,8 +210,10 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 	}
 	a.headed(rows)
 	a.showMoves(c.Moves, &c.Left)
-	for _, p := range c.Problems {
-		fmt.Fprintf(a.out, "\n%s\n", p)
+	if a.showFindings(c.Findings, wide); len(c.Findings) == 0 {
+		for _, p := range c.Problems {
+			fmt.Fprintf(a.out, "\n%s\n", p)
+		}
 	}
 }
 

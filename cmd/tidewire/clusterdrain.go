@@ -23,7 +23,7 @@ func (cn *connection) node(c *cobra.Command, s string) (uint64, error) {
 	if s == "" || strings.Trim(s, "-0123456789") == "" {
 		return 0, unknown
 	}
-	now, err := cn.clusterStatus(c.Context())
+	now, err := cn.clusterStatus(c.Context(), false)
 	if err != nil {
 		return 0, err
 	}
@@ -93,7 +93,7 @@ func drainedText(now *adminv1.Cluster, id uint64, onlyHere []string) string {
 		return fmt.Sprintf("node %d is drained, but while it is stopped, nobody can use these streams: %s. After the maintenance, run `tidewire cluster undrain %d`",
 			id, prose.SomeNames(onlyHere), id)
 	case len(now.Problems) > 0:
-		return fmt.Sprintf("node %d is drained, but the cluster has problems: run `tidewire cluster status` before you stop the node", id)
+		return fmt.Sprintf("node %d is drained, but the cluster has problems: run `tidewire cluster can-stop %d` before you stop the node", id, id)
 	}
 	return fmt.Sprintf("node %d is drained: you can stop it. After the maintenance, run `tidewire cluster undrain %d`", id, id)
 }

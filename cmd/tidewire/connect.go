@@ -357,8 +357,8 @@ type troubleError struct{ check, reason string }
 
 func (e *troubleError) Error() string { return e.reason }
 
-// trouble is what a node's health says of why nothing can be stored: its disk has no room, or there is no leader. It is nil if
-// all is well, or nobody answers.
+// trouble is what a node's health says of why nothing can be stored: its disk has no room, or there is no leader. If the nodes are
+// ready, it is the outage that they find. It is nil if all is well, or nobody answers.
 func (cn *connection) trouble() error {
 	for _, address := range hostPorts(cn.address()) {
 		checks := cn.proof.health(context.Background(), address, min(cn.timeout, silentAfter)).Checks
@@ -368,7 +368,7 @@ func (cn *connection) trouble() error {
 			}
 		}
 	}
-	return nil
+	return cn.outage()
 }
 
 // blamed says what keeps the node from storing anything if err says only that there was no answer, or that the node has no room.

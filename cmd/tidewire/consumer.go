@@ -81,6 +81,25 @@ type consumerPartitionJSON struct {
 	First     uint64  `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
 	Next      uint64  `json:"next_offset" doc:"offset that the next record will get"`
 	Lag       lagJSON `json:"lag" doc:"how far the consumer is behind in this partition"`
+
+	Oldest *unfinishedJSON `json:"oldest,omitempty" doc:"the oldest unfinished record, if it has failed or has waited for 10 seconds"`
+}
+
+type unfinishedJSON struct {
+	Offset    uint64 `json:"offset" doc:"offset of the record"`
+	Subject   string `json:"subject,omitempty" doc:"its subject; missing if the node has not read the record"`
+	Key       string `json:"key,omitempty" doc:"its key, with U+FFFD for bytes that are not UTF-8"`
+	Failures  uint32 `json:"failures,omitempty" doc:"a queue: how many of its deliveries have failed"`
+	LastError string `json:"last_error,omitempty" doc:"a queue: what the worker said after the last of them"`
+
+	text string
+}
+
+func unfinishedOf(r *adminv1.UnfinishedRecord) *unfinishedJSON {
+	if r == nil {
+		return nil
+	}
+	return &unfinishedJSON{r.Offset, r.Subject, string(r.Key), r.Failures, r.LastError, diagnose.DescribeRecord(r)}
 }
 
 func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
@@ -109,7 +128,8 @@ func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost}
 	for _, p := range c.PartitionStates {
 		out.Partitions = append(out.Partitions, consumerPartitionJSON{Stream: p.Stream, Partition: p.Partition, Position: p.Position, Above: p.FinishedAbove,
-			InFlight: p.InFlight, Waiting: p.Waiting, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now)})
+			InFlight: p.InFlight, Waiting: p.Waiting, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now),
+			Oldest: unfinishedOf(p.Oldest)})
 	}
 	return out
 }
@@ -131,7 +151,7 @@ func (a *app) consumerLsCommand() *cobra.Command {
 			out := []consumerJSON{}
 			var unanswered []string
 			err := cn.consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				all, silent, err := diagnose.ListConsumers(ctx, s)
+				all, silent, err := listConsumers(ctx, s)
 				unanswered = silent
 				now := time.Now()
 				out = out[:0]
@@ -258,7 +278,11 @@ func (a *app) showConsumer(one *consumerJSON) {
 		rows = append(rows, []string{"lost", prose.Plural(one.Lost, "record") + " that retention deleted first"})
 	}
 	for i := range one.Partitions {
-		if p := &one.Partitions[i]; p.Full {
+		p := &one.Partitions[i]
+		if p.Oldest != nil && p.Oldest.Failures > 0 {
+			rows = append(rows, []string{"fails", fmt.Sprintf("%s/%d: %s", p.Stream, p.Partition, p.Oldest.text)})
+		}
+		if p.Full {
 			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d gives out no later records until the one at offset %d or others are finished (%s)",
 				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
 		}
@@ -295,7 +319,7 @@ func (cn *connection) completeConsumers(c *cobra.Command) {
 		ctx, cancel := context.WithTimeout(c.Context(), completePatience)
 		defer cancel()
 		_ = cn.consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
-			all, _, err := diagnose.ListConsumers(ctx, s)
+			all, _, err := listConsumers(ctx, s)
 			for _, one := range all {
 				out = append(out, one.Name)
 			}

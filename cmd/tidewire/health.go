@@ -46,7 +46,7 @@ type checkJSON struct {
 	Name   string `json:"name" doc:"name of the check"`
 	OK     bool   `json:"ok" doc:"the check passes"`
 	Reason string `json:"reason,omitempty" doc:"why the check fails"`
-	Note   string `json:"note,omitempty" doc:"a warning although the check passes: damaged records on disk, or a catalog older than the data"`
+	Note   string `json:"note,omitempty" doc:"a warning although the check passes: partitions without a leader, damaged records on disk, or a catalog older than the data"`
 }
 
 func (a *app) healthCommand() *cobra.Command {

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
-	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -125,7 +124,7 @@ for both ends that.`,
 				if err != nil {
 					return err
 				}
-				now = diagnose.WithPartitions(ctx, s, got.Stream)
+				now = withPartitions(ctx, s, got.Stream)
 				return nil
 			})
 			if err == nil && spread.replicas > 0 {

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -70,7 +69,7 @@ func (a *app) streamUndeleteCommand() *cobra.Command {
 				if err != nil {
 					return notUndeleted(err, failed, st)
 				}
-				now = diagnose.WithPartitions(ctx, s, got.Stream)
+				now = withPartitions(ctx, s, got.Stream)
 				return nil
 			})
 			if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	tea "charm.land/bubbletea/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const topLong = `Show streams, consumers and nodes with their rates, their lag and what is wrong with them, and
@@ -52,7 +54,7 @@ func (a *app) topCommand() *cobra.Command {
 			if interval < fastestTop {
 				return usage(c, fmt.Errorf("--interval %v is below %v", interval, fastestTop))
 			}
-			s, err := cn.firstSnapshot(c.Context())
+			s, err := sightingOf(judged(c.Context(), cn, examiningAll))
 			if err != nil {
 				return err
 			}
@@ -61,8 +63,17 @@ func (a *app) topCommand() *cobra.Command {
 				return v.print(top, func() { a.showTop(top, tables) })
 			}
 			screen := &topScreen{interval: interval, table: tables[0], order: order, color: a.outColor, flags: connectionFlags(c)}
-			screen.take = func(last *diagnose.Snapshot) (*diagnose.Snapshot, error) {
-				return cn.snapshot(c.Context(), cn.topAddresses(last))
+			var asking sync.Mutex // guards cn
+			screen.take = func(last *sighting) (*sighting, error) {
+				asking.Lock()
+				defer asking.Unlock()
+				return sightingOf(judgedAt(c.Context(), cn, cn.topAddresses(last), examiningAll))
+			}
+			screen.examine = func(last *sighting, t diagnose.Target) (*diagnose.Report, error) {
+				asking.Lock()
+				defer asking.Unlock()
+				got, _, err := judgedAt(c.Context(), cn, cn.topAddresses(last), examining(&adminv1.ExamineRequest{Kind: t.Kind, Target: t.Name}))
+				return diagnose.ReportOf(got.GetReport()), err
 			}
 			screen.show(s)
 			return a.runScreen(screen)
@@ -85,8 +96,8 @@ func tableNamed(prefix string) string {
 }
 
 // topAddresses are the addresses at which top asks next: the one that has answered, those that the user gave, and those of all nodes.
-func (cn *connection) topAddresses(last *diagnose.Snapshot) (all []string) {
-	for _, address := range slices.Concat([]string{last.From}, hostPorts(cn.address()), last.Addresses()) {
+func (cn *connection) topAddresses(last *sighting) (all []string) {
+	for _, address := range slices.Concat([]string{last.from}, hostPorts(cn.address()), last.Addresses()) {
 		if !slices.Contains(all, address) {
 			all = append(all, address)
 		}

@@ -10,16 +10,25 @@ import (
 
 	tea "charm.land/bubbletea/v2"
 	"github.com/mattn/go-runewidth"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/diagnose/diagnosetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+func sighted(s *diagnose.Snapshot) *sighting {
+	return &sighting{Snapshot: s, report: s.Why(diagnose.Target{})}
+}
+
 func newScreen(s *diagnose.Snapshot, width, height int) *topScreen {
 	screen := &topScreen{table: topStreams, order: byRate, interval: time.Hour}
-	screen.show(s)
+	screen.examine = func(last *sighting, about diagnose.Target) (*diagnose.Report, error) {
+		if about.Kind == diagnose.KindStream && last.Named[about.Name] == nil {
+			return nil, errors.New("there is no such stream")
+		}
+		return last.Why(about), nil
+	}
+	screen.show(sighted(s))
 	screen.Update(tea.WindowSizeMsg{Width: width, Height: height})
 	return screen
 }
@@ -33,18 +42,19 @@ func (t *topScreen) keys(names string) (quit bool) {
 		if !ok {
 			key = tea.KeyPressMsg{Code: rune(name[0]), Text: name}
 		}
-		_, next := t.Update(key)
-		quit = next != nil
+		quit = false
+		if _, next := t.Update(key); next != nil {
+			msg := next()
+			_, quit = msg.(tea.QuitMsg)
+			t.Update(msg)
+		}
 	}
 	return quit
 }
 
 func TestTopScreen(t *testing.T) {
-	s := diagnosetest.Healthy()
-	diagnosetest.Behind(s, 50*time.Second, 45*time.Second)
-	s.Nodes[1].Activity.Sync = durationpb.New(300 * time.Millisecond)
-	s.Streams[0].Activity.Subscriptions, s.Streams[0].Activity.PublishedRecords = 0, 900
-	diagnosetest.Lose(s, 3)
+	s := diagnosetest.Planted("consumer billing Lag.Oldest=-50s", "consumer billing MostIdle.Idle=45s", "node 2 Activity.Sync=300ms",
+		"stream clicks Activity.Subscriptions=0", "stream clicks Activity.PublishedRecords=900", "ended 3", "for 1m")
 	screen := newScreen(s, 80, 9)
 	var story strings.Builder
 	for _, keys := range []string{"", "L", "N j", "/ C L x backspace", "enter esc", "tab", "enter", "G", "esc : n o enter", ": x enter", "/ z enter", "w", "?"} {
@@ -56,7 +66,7 @@ func TestTopScreen(t *testing.T) {
 			story.WriteString(strings.TrimRight(line, " \n") + "\n")
 		}
 	}
-	story.WriteString("# --once\n" + printed(func(a *app) { a.showTop(topOf(s, byRate), topTables) }))
+	story.WriteString("# --once\n" + printed(func(a *app) { a.showTop(topOf(sighted(s), byRate), topTables) }))
 	golden(t, "top.txt", story.String())
 	for keys, want := range map[string]bool{"q": true, ": q enter": true, "/ ctrl+c": true, "/ q": false} {
 		if got := newScreen(s, 80, 9).keys(keys); got != want {
@@ -74,7 +84,7 @@ func TestTopUpdates(t *testing.T) {
 	for _, x := range []struct {
 		update taken
 		first  string
-	}{{taken{snapshot: next}, "nothing is wrong"}, {taken{err: errors.New("\x1b[2J")}, "not updated since"}, {taken{snapshot: next}, "nothing is wrong"}} {
+	}{{taken{snapshot: sighted(next)}, "nothing is wrong"}, {taken{err: errors.New("\x1b[2J")}, "not updated since"}, {taken{snapshot: sighted(next)}, "nothing is wrong"}} {
 		_, again := screen.Update(x.update)
 		lines := strings.Split(screen.View().Content, "\n")
 		if again == nil || !strings.HasPrefix(lines[0], x.first) || strings.Contains(lines[0], "\x1b") || !strings.HasPrefix(lines[3], "> clicks  1.00 M/s") {
@@ -84,7 +94,8 @@ func TestTopUpdates(t *testing.T) {
 	screen.keys("enter")
 	next = diagnosetest.Healthy()
 	next.Streams, next.Named = nil, nil
-	if screen.Update(taken{snapshot: next}); !strings.Contains(screen.View().Content, "it does not exist") {
+	_, both := screen.Update(taken{snapshot: sighted(next)}) // the next update, and the report for the page
+	if screen.Update(both().(tea.BatchMsg)[1]()); !strings.Contains(screen.View().Content, "there is no such stream") {
 		t.Errorf("a stream that is gone:\n%s", screen.View().Content)
 	}
 }

@@ -28,13 +28,16 @@ const topKeys = `  1 2 3, tab     streams, consumers, nodes; also :streams, :con
 
 // topScreen is the screen of top (tea.Model).
 type topScreen struct {
-	take     func(last *diagnose.Snapshot) (*diagnose.Snapshot, error) // runs on another goroutine, one call at a time
+	// These ask the cluster, on other goroutines.
+	take    func(last *sighting) (*sighting, error)
+	examine func(last *sighting, about diagnose.Target) (*diagnose.Report, error)
+
 	interval time.Duration
 	flags    [][2]string // for the commands that explanations suggest
 	color    bool
 
 	width, height int
-	snapshot      *diagnose.Snapshot
+	snapshot      *sighting
 	top           *topJSON
 	failure       string // why the latest update has failed
 
@@ -47,15 +50,25 @@ type topScreen struct {
 
 	page     func() []string // the lines of a text that covers the table; nil: there is none
 	pageLine int             // the first of them on the screen
+
+	explained *diagnose.Target // what the page explains; nil: nothing
+	asking    bool             // examine runs
+}
+
+// examined is the result of examine.
+type examined struct {
+	about  diagnose.Target
+	report *diagnose.Report
+	err    error
 }
 
 // taken is the result of an update.
 type taken struct {
-	snapshot *diagnose.Snapshot
+	snapshot *sighting
 	err      error
 }
 
-func (t *topScreen) show(s *diagnose.Snapshot) {
+func (t *topScreen) show(s *sighting) {
 	t.snapshot, t.top, t.failure = s, topOf(s, t.order), ""
 }
 
@@ -76,21 +89,32 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 	case tea.WindowSizeMsg:
 		t.width, t.height = msg.Width, msg.Height
 	case taken:
-		switch status.Code(msg.err) {
-		case codes.OK:
+		if t.failure = failureText(msg.err); msg.err == nil {
 			t.show(msg.snapshot)
-		case codes.Unavailable, codes.DeadlineExceeded:
-			t.failure = "no node answers"
-		default:
-			t.failure = status.Convert(msg.err).Message()
 		}
-		next = t.takeNext()
+		next = tea.Batch(t.takeNext(), t.examineNext())
+	case examined:
+		if t.asking = false; t.explained != nil && *t.explained == msg.about {
+			t.showExamined(msg)
+		} else {
+			next = t.examineNext()
+		}
 	case tea.KeyPressMsg:
+		before := t.explained
 		if t.press(msg) {
 			next = tea.Quit
+		} else if t.explained != before {
+			next = t.examineNext()
 		}
 	}
 	return t, next
+}
+
+func failureText(err error) string {
+	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
+		return "no node answers"
+	}
+	return status.Convert(err).Message()
 }
 
 // press handles a key, and reports whether top ends.
@@ -123,12 +147,12 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 	case "w":
 		t.explain(diagnose.Target{})
 	case "?":
-		t.page, t.pageLine = func() []string { return strings.Split(topKeys, "\n") }, 0
+		t.page, t.pageLine, t.explained = func() []string { return strings.Split(topKeys, "\n") }, 0, nil
 	case "esc":
 		if t.page == nil {
 			t.filter = ""
 		}
-		t.page = nil
+		t.page, t.explained = nil, nil
 	default:
 		if by, moving := moves[name]; moving {
 			t.move(by)
@@ -173,17 +197,36 @@ func (t *topScreen) command(word string) (quit bool) {
 }
 
 func (t *topScreen) open(table string) {
-	t.table, t.filter, t.selected, t.page = table, "", diagnose.Target{}, nil
+	t.table, t.filter, t.selected, t.page, t.explained = table, "", diagnose.Target{}, nil, nil
 }
 
 // explain covers the table with the report of why, which follows the updates.
 func (t *topScreen) explain(about diagnose.Target) {
-	t.pageLine = 0
+	t.page, t.pageLine, t.explained = func() []string { return []string{about.String() + ": asking the nodes…"} }, 0, &about
+}
+
+// examineNext asks for the report of the page, unless it does already.
+func (t *topScreen) examineNext() tea.Cmd {
+	if t.explained == nil || t.asking {
+		return nil
+	}
+	t.asking = true
+	last, about := t.snapshot, *t.explained
+	return func() tea.Msg {
+		r, err := t.examine(last, about)
+		return examined{about, r, err}
+	}
+}
+
+func (t *topScreen) showExamined(e examined) {
+	if e.err != nil {
+		t.page = func() []string { return strings.Split(e.about.String()+": "+failureText(e.err), "\n") }
+		return
+	}
+	e.report.Findings.AddFlags(t.flags)
 	t.page = func() []string {
 		var text strings.Builder
-		r := t.snapshot.Why(about)
-		r.AddFlags(t.flags)
-		(&app{out: &text, width: t.width}).showReport(r, false)
+		(&app{out: &text, width: t.width}).showReport(e.report, false)
 		return strings.Split(runewidth.Wrap(strings.TrimSpace(text.String()), max(t.width, 1)), "\n") // also commands must be shown in full
 	}
 }

@@ -71,11 +71,15 @@ type topNodeJSON struct {
 }
 
 // topOf returns the tables in an order. Rows that it does not tell apart keep the order of their names.
-func topOf(s *diagnose.Snapshot, order string) *topJSON {
-	r := s.Why(diagnose.Target{})
+func topOf(s *sighting, order string) *topJSON {
+	r := s.report
 	kinds := make(map[string][]string)
 	for _, f := range r.Findings.Serious() {
 		kinds[f.About] = append(kinds[f.About], f.Kind)
+		for _, name := range f.Streams { // tidewire why about one of them says stream-stopped for streams-stopped
+			about := diagnose.Target{Kind: diagnose.KindStream, Name: name}.String()
+			kinds[about] = append(kinds[about], strings.Replace(f.Kind, "streams-", "stream-", 1))
+		}
 	}
 	trouble := func(about string) []string { return append([]string{}, slices.Compact(kinds[about])...) }
 	top := &topJSON{Time: *prose.TimeOf(s.Now), State: r.Findings.Summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/mattn/go-runewidth"
 	"github.com/spf13/cobra"
 
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const whyLong = `Explain why nothing arrives, why there is no leader, why something is slow, or why disk space
@@ -37,24 +39,23 @@ func (a *app) whyCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "why [[KIND] NAME]", Short: "Explain what is wrong, and what helps", Long: whyLong, Example: whyExample, Args: cobra.MaximumNArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
-			kind := ""
-			if len(args) == 2 {
-				if kind = args[0]; !slices.Contains(diagnose.TargetKinds, kind) {
-					return usage(c, fmt.Errorf("the kind %q is none of %s", kind, strings.Join(diagnose.TargetKinds, ", ")))
+			request := new(adminv1.ExamineRequest)
+			if len(args) > 0 {
+				if request.Target = args[len(args)-1]; request.Target == "" || !utf8.ValidString(request.Target) {
+					return usage(c, fmt.Errorf("%q is no name", request.Target))
 				}
 			}
-			s, err := cn.firstSnapshot(c.Context())
+			if len(args) == 2 {
+				if request.Kind = args[0]; !slices.Contains(diagnose.TargetKinds, request.Kind) {
+					return usage(c, fmt.Errorf("the kind %q is none of %s", request.Kind, strings.Join(diagnose.TargetKinds, ", ")))
+				}
+			}
+			got, _, err := judged(c.Context(), cn, examining(request))
 			if err != nil {
 				return err
 			}
-			var t diagnose.Target
-			if len(args) > 0 {
-				if t, err = s.Resolve(kind, args[len(args)-1]); err != nil {
-					return err
-				}
-			}
-			r := s.Why(t)
-			r.AddFlags(connectionFlags(c))
+			r := diagnose.ReportOf(got.Report)
+			r.Findings.AddFlags(connectionFlags(c))
 			return v.print(r, func() { a.showReport(r, v.wide()) })
 		},
 	}
@@ -81,9 +82,22 @@ const mostOfKind = 5
 func (a *app) showReport(r *diagnose.Report, all bool) {
 	fmt.Fprintf(a.out, "%s: %s\n", r.About, r.Findings.Summary())
 	a.paragraph("", r.State)
+	a.showFindings(r.Findings, all)
+	if len(r.Findings.Serious()) == 0 || all {
+		fmt.Fprintln(a.out)
+		label := "checked:"
+		for _, check := range r.Checked {
+			a.paragraph(label, check)
+			label = " "
+		}
+	}
+}
+
+// showFindings prints findings, each after an empty line.
+func (a *app) showFindings(found diagnose.Findings, all bool) {
 	shown, more := make(map[string]int), 0
-	for i := range r.Findings {
-		f := &r.Findings[i]
+	for i := range found {
+		f := &found[i]
 		if shown[f.Kind]++; shown[f.Kind] > mostOfKind && !all {
 			more++
 			continue
@@ -91,7 +105,7 @@ func (a *app) showReport(r *diagnose.Report, all bool) {
 		fmt.Fprintln(a.out)
 		a.paragraph(f.Level+":", f.What)
 		a.paragraph("  why:", f.Why)
-		if i > 0 && len(f.Do) > 0 && r.Findings[i-1].Kind == f.Kind && slices.Equal(r.Findings[i-1].Do, f.Do) {
+		if i > 0 && len(f.Do) > 0 && found[i-1].Kind == f.Kind && slices.Equal(found[i-1].Do, f.Do) {
 			a.paragraph("  do:", "The same as above.")
 			continue
 		}
@@ -104,14 +118,6 @@ func (a *app) showReport(r *diagnose.Report, all bool) {
 	}
 	if more > 0 {
 		fmt.Fprintf(a.out, "\nand %s of the same kinds; tidewire why -o wide shows all\n", prose.Numbered(more, "more finding", "more findings"))
-	}
-	if len(r.Findings.Serious()) == 0 || all {
-		fmt.Fprintln(a.out)
-		label := "checked:"
-		for _, check := range r.Checked {
-			a.paragraph(label, check)
-			label = " "
-		}
 	}
 }
 
@@ -156,7 +162,7 @@ func (cn *connection) completeTargets(c *cobra.Command, args []string, _ string)
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), 3*completePatience) // the cluster waits two seconds for a node that hangs
 	defer cancel()
-	s, err := cn.snapshot(ctx, hostPorts(cn.address()))
+	s, err := sightingOf(judgedAt(ctx, cn, hostPorts(cn.address()), examiningAll))
 	if err != nil { // an error is no completion
 		return out, cobra.ShellCompDirectiveNoFileComp
 	}

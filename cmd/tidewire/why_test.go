@@ -90,9 +90,9 @@ func TestWhyStuckProgram(t *testing.T) {
 	}
 	a := &app{getenv: func(k string) string { return c.env[k] }, err: new(buffer)}
 	cn := a.connection(a.versionCommand())
-	var s *diagnose.Snapshot
+	var s *sighting
 	waitFor(t, "an owner", func() bool {
-		if s, err = cn.firstSnapshot(t.Context()); err != nil {
+		if s, err = sightingOf(judged(t.Context(), cn, examiningAll)); err != nil {
 			t.Fatal(err)
 		}
 		return len(s.Consumers) == 1 && s.Consumers[0].MostIdle.GetOwner() != ""

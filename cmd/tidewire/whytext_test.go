@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -11,32 +13,41 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// The text of each trouble is in a golden file, and the commands that it suggests exist.
 func TestFindingsText(t *testing.T) {
 	var story strings.Builder
-	for _, x := range diagnosetest.Troubles() {
-		s := diagnosetest.Healthy()
-		x.Plant(s)
-		r := s.Why(x.About)
-		for _, f := range r.Findings {
-			for _, do := range f.Do {
-				checkCommand(t, do.Command)
-			}
-		}
-		if x.Kinds != "" || story.Len() == 0 {
-			fmt.Fprintf(&story, "# %s\n%s\n", x.Name, printed(func(a *app) { a.width = 100; a.showReport(r, false) }))
-		}
+	for _, changes := range [][]string{nil, {"ended 2", "node 3 Activity.DiskFull=true", "stream clicks Activity.Subscriptions=0"}, {"cluster Nodes.*.Activity.Sync=200ms", "for 1m"}} {
+		s := diagnosetest.Planted(changes...)
+		fmt.Fprintf(&story, "# %s\n%s\n", strings.Join(changes, ", "), printed(func(a *app) { a.width = 100; a.showReport(s.Why(diagnose.Target{}), false) }))
+		fmt.Fprintf(&story, "%s\n", printed(func(a *app) { a.width = 100; a.showVerdict(s.CanStop(s.Node(1), false), false) }))
 	}
 	golden(t, "why.txt", story.String())
+}
+
+// The commands that findings suggest exist.
+func TestCommandsOfFindings(t *testing.T) {
+	files, _ := filepath.Glob("../../internal/diagnose/testdata/*.txt")
+	checked := 0
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if command, ok := strings.CutPrefix(strings.TrimSpace(line), "$ "); ok {
+				checkCommand(t, command)
+				checked++
+			}
+		}
+	}
+	if checked == 0 {
+		t.Error("the scripts of the judge have no commands")
+	}
 }
 
 // checkCommand fails unless tidewire takes the flags and the number of arguments of a command line.
 func checkCommand(t *testing.T, line string) {
 	t.Helper()
-	if line == "" {
-		return
-	}
-	args := strings.Fields(strings.NewReplacer("SIZE", "1GiB", "DURATION", "1h", "WHERE", "1h", "'", "").Replace(line))[1:]
+	args := strings.Fields(strings.NewReplacer("SIZE", "1GiB", "DURATION", "1h", "WHERE", "1h", " N", " 5", "'", "").Replace(line))[1:]
 	c, rest, err := (&app{getenv: func(string) string { return "" }}).root().Find(args)
 	if err == nil {
 		err = c.ParseFlags(rest)

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +13,14 @@ import (
 
 // ShortStall is how long a program may work on a record before consumer show mentions it.
 const ShortStall = 30 * time.Second
+
+const (
+	// A record of a queue is stuck when it has failed manyFailures times and has been the oldest for failingFor.
+	manyFailures = 5
+	failingFor   = 10 * time.Second
+
+	mostCrowding = 0.8 // if a larger part of the records stays together, spreading them gains little
+)
 
 var consumerChecks = []string{"consumers: a program uses them, they finish records, keep up, and lose nothing to retention"}
 
@@ -39,57 +48,154 @@ func (s *Snapshot) left(c *adminv1.Consumer) string {
 }
 
 // examineConsumer adds what is wrong with a consumer.
-func (s *Snapshot) examineConsumer(found *findings, c *adminv1.Consumer) {
-	if c.Lag.GetRecords() == 0 {
-		return
+func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
+	if c.Lag.GetRecords() > 0 && !s.waitsForCluster(c) {
+		s.examineProgress(found, c)
 	}
+	s.examineLosing(found, c)
+	s.examineLost(found, c)
+}
+
+// waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that trouble is then the cause.
+func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
+	return slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool {
+		return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.answers(&g, 0) }) ||
+			slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
+	})
+}
+
+func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	idle := c.MostIdle.GetIdle().AsDuration()
 	patience := max(ShortStall, c.Queue.GetAckWait().AsDuration())
-	// NATS clients are no members, but count as subscriptions.
-	otherClients := slices.ContainsFunc(s.streamsOf(c), func(st *Stream) bool { return st.Activity.Subscriptions > 0 })
-	switch {
-	case len(c.Members) == 0 && (!otherClients || idle >= ShortStall):
-		found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
-			because("It has %s.", s.left(c)).do("Start its program, or look in the program's log why it cannot connect.").
-			do("If the consumer is not needed any more:", "consumer", "rm", c.Name)
+	absent := len(c.Members) == 0
+	switch blocked := blockedIn(c, patience); {
+	case absent && slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining):
+	case absent:
+		f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no program takes its records.", c.Name).
+			because("It has %s.", s.left(c)).do("Start its program, or look in the program's log why it cannot connect.")
+		s.adviseSkip(f, "If the consumer is not needed any more:", "consumer", "rm", c.Name)
 	case c.Full:
-		found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
-			because("Each partition has %s.", QueueLimits()).do("See where it is full, and the oldest record that is not finished:", "consumer", "show", c.Name).
-			do("If that record always fails, make it a dead letter:", "consumer", "reject", c.Name, "OFFSET")
+		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
+			because("Each partition has %s.", QueueLimits())
+		if len(blocked) > 0 {
+			s.explainRecord(f, c, blocked[0])
+		}
+		f.do("See where it is full:", "consumer", "show", c.Name)
+	case len(blocked) > 0:
+		s.explainBlocked(found, c, blocked)
 	case idle >= patience:
 		s.explainStuck(found, c)
 	case s.Lag(c) >= 2*patience:
 		s.explainBehind(found, c)
 	}
-	s.examineLoss(found, c)
+}
+
+// adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the cluster does.
+func (s *Snapshot) adviseSkip(f *Finding, text string, args ...any) {
+	if !s.outage() {
+		f.do(text, args...)
+	} else {
+		f.do("End the outage of the cluster first, as it may be the cause:", "why")
+	}
+}
+
+// blockedIn returns the partitions in which the oldest record of a queue is not finished, whatever the later ones do. Those with most
+// failures come first.
+func blockedIn(c *adminv1.Consumer, patience time.Duration) (all []*adminv1.ConsumerPartition) {
+	for _, p := range c.PartitionStates {
+		failures, held := p.Oldest.GetFailures(), p.PositionIdle.AsDuration()
+		if c.Queue != nil && p.Oldest != nil && (failures >= manyFailures && held >= failingFor || failures > 0 && held >= patience ||
+			p.InFlight > 0 && held >= 2*patience) {
+			all = append(all, p)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *adminv1.ConsumerPartition) int { return cmp.Compare(b.Oldest.Failures, a.Oldest.Failures) })
+	return all
+}
+
+// explainBlocked adds a queue with a record that is not finished.
+func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) {
+	p, level := blocked[0], LevelProblem
+	if c.Queue.MaxDeliveries > 0 && p.Oldest.Failures > 0 && !p.Oldest.Rejected { // it ends by itself
+		level = levelWarning
+	}
+	f := found.add(level, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck at offset %d of %s/%d.", c.Name, p.Oldest.Offset, p.Stream, p.Partition)
+	s.explainRecord(f, c, p)
+	if f.because("The queue has %s.", s.left(c)); len(blocked) > 1 {
+		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:", "consumer", "show", c.Name)
+	}
+}
+
+// explainRecord says why the oldest record of a queue is not finished, and what helps.
+func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, p *adminv1.ConsumerPartition) {
+	r := p.Oldest
+	f.because("%s.", DescribeRecord(r))
+	if len(r.Key) > 0 {
+		f.because("Later records with this key wait for it.")
+	}
+	switch {
+	case r.Rejected:
+		f.because("The queue has given it up, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", c.Queue.DeadLetter)
+		return
+	case r.Failures == 0:
+		f.because("A worker has had it for %s.", prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
+	case c.Queue.MaxDeliveries == 0:
+		f.because("The queue never gives up a record that fails.").do("Correct the worker. The queue then goes on by itself.")
+	default:
+		f.because("The queue gives it up after %s.", prose.Numbered(c.Queue.MaxDeliveries, "delivery", "deliveries")).do("Correct the worker. The queue then goes on by itself.")
+	}
+	text := "To make the record a dead letter:"
+	if c.Queue.DeadLetter == "" {
+		text = "To give the record up; the queue keeps no dead letters:"
+	}
+	s.adviseSkip(f, text, "consumer", "reject", c.Name, r.Offset, "--stream", p.Stream, "--partition", p.Partition)
+}
+
+// mostKey is how many bytes of a key a text shows.
+const mostKey = 100
+
+// DescribeRecord names an unfinished record and its failures, in a sentence without its full stop.
+func DescribeRecord(r *adminv1.UnfinishedRecord) string {
+	said := fmt.Sprintf("The record at offset %d", r.Offset)
+	switch {
+	case len(r.Key) > mostKey:
+		said += fmt.Sprintf(" with a key that begins with %q", r.Key[:mostKey])
+	case len(r.Key) > 0:
+		said += fmt.Sprintf(" with the key %q", r.Key)
+	case r.Subject != "":
+		said += " with the subject " + r.Subject
+	}
+	if r.Failures == 0 {
+		return said + " is not finished"
+	}
+	if said += " has failed " + prose.Plural(r.Failures, "time"); r.LastError != "" {
+		said += fmt.Sprintf(", last with %q", r.LastError)
+	}
+	return said
 }
 
 // explainStuck adds a consumer whose members finish nothing in a partition.
-func (s *Snapshot) explainStuck(found *findings, c *adminv1.Consumer) {
+func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer) {
 	p := c.MostIdle
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: it has finished nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
 		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
+	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch {
 	case c.Queue == nil && p.Owner != "":
-		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, max(p.Position, p.StartOffset))
+		f.because("The program %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
 	case p.InFlight > 0 || p.Waiting > 0:
 		f.because("Its workers hold %s without an answer, and %s waiting for another delivery.", prose.Plural(p.InFlight, "record"), prose.Numbered(p.Waiting, "is", "are"))
-		if c.Queue.GetMaxDeliveries() == 0 {
-			f.because("The queue never gives up a record that fails.")
-		}
 	default:
 		f.because("Its programs are connected, but ask for no records: %s.", prose.SomeNames(c.Members))
 	}
 	f.do("Look at the log of the program, and restart it. See all partitions and their members:", "consumer", "show", c.Name)
 	if c.Queue == nil {
-		f.do("To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, max(p.Position, p.StartOffset)+1, "--stream", p.Stream, "--partition", p.Partition)
-	} else if p.Waiting > 0 {
-		f.do("If the oldest record always fails, make it a dead letter:", "consumer", "reject", c.Name, max(p.Position, p.StartOffset), "--stream", p.Stream, "--partition", p.Partition)
+		s.adviseSkip(f, "To skip that record, which the consumer then never gets:", "consumer", "seek", c.Name, offset+1, "--stream", p.Stream, "--partition", p.Partition)
 	}
 }
 
 // explainBehind adds a consumer that works, but has old records left.
-func (s *Snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
+func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) {
 	arriving := 0.0
 	for _, st := range s.streamsOf(c) {
 		arriving += st.Activity.PublishedRecords
@@ -101,49 +207,29 @@ func (s *Snapshot) explainBehind(found *findings, c *adminv1.Consumer) {
 	} else {
 		f.because("At these rates it does not catch up.")
 	}
-	if c.Queue != nil && c.Queue.MaxDeliveries == 0 && c.MostIdle.GetWaiting() > 0 {
-		f.because("Some records wait for another delivery, and the queue never gives up a record that fails.")
+	var worst *adminv1.ConsumerPartition
+	for _, p := range c.PartitionStates {
+		if worst == nil || p.Lag.GetRecords() > worst.Lag.GetRecords() {
+			worst = p
+		}
 	}
-	switch streams := s.streamsOf(c); {
-	case c.Queue != nil || len(c.Members) < int(c.Partitions) || len(streams) != 1:
-		f.do("Make its program faster, or run more copies of it. See where it is behind:", "consumer", "show", c.Name)
+	shares := c.Queue == nil && len(c.Members) >= int(c.Partitions) // more members would get nothing
+	switch st := s.Named[worst.GetStream()]; {
+	case worst.GetCrowding() > mostCrowding && (c.Queue != nil || shares):
+		f.because("%.0f%% of the records that wait in %s/%d have one key, or one subject and no key. They stay in order, so neither more members nor more partitions help.",
+			100*worst.Crowding, worst.Stream, worst.Partition).do("Make its program faster, or have the publishers use more keys.")
+	case shares && st != nil && worst.Crowding > 0:
+		f.do("Make its program faster. Only one member reads each partition, so more members need more partitions. New records would spread over them:",
+			"stream", "edit", st.Name, "--partitions", 2*st.Partitions)
+	case shares:
+		f.do("Make its program faster. See where it is behind:", "consumer", "show", c.Name)
 	default:
-		f.do("Make its program faster. Only one member reads each partition, so more members need more partitions:",
-			"stream", "edit", streams[0].Name, "--partitions", 2*streams[0].Partitions)
-	}
-}
-
-// examineLoss finds a consumer whose unfinished records retention will delete.
-func (s *Snapshot) examineLoss(found *findings, c *adminv1.Consumer) {
-	for _, st := range s.streamsOf(c) {
-		var loses *time.Time
-		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && len(c.Streams) == 1 && s.Lag(c) > age/4*3 {
-			loses = prose.TimeOf(c.Lag.Oldest.AsTime().Add(age))
-		}
-		for _, n := range s.Nodes {
-			for _, f := range n.Activity.GetConsumerForecasts() {
-				if f.Consumer == c.Name && f.Stream == st.Name && f.LosesTime != nil && (loses == nil || f.LosesTime.AsTime().Before(*loses)) {
-					loses = prose.TimeOf(f.LosesTime.AsTime())
-				}
-			}
-		}
-		if loses == nil {
-			continue
-		}
-		flag, value := "--max-age", "DURATION"
-		if r := st.Retention; r.GetMaxAge() == nil && r.GetMaxBytes() > 0 {
-			flag, value = "--max-bytes", "SIZE"
-		} else if r.GetMaxAge() == nil {
-			flag, value = "--max-records", "N"
-		}
-		found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, prose.When(loses, s.Now)).
-			because("The stream %s, whether consumers have finished the records or not.", st.keeps()).
-			do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, flag, value)
+		f.do("Make its program faster, or run more copies of it. See where it is behind:", "consumer", "show", c.Name)
 	}
 }
 
 // examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.
-func examineMembers(found *findings, c *adminv1.Consumer) {
+func examineMembers(found *Findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
 		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
 			do("Look at the whole cluster:", "why")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -18,7 +19,7 @@ const (
 
 var levels = []string{LevelProblem, levelWarning, levelNote}
 
-// Finding is one thing that why has noticed.
+// Finding is one thing that the judge has noticed.
 type Finding struct {
 	Level string   `json:"level" doc:"problem: something does not work; warning: it works badly, or will stop working; note: it may be intended"`
 	Kind  string   `json:"kind" doc:"what was found, such as consumer-stuck; the guide 'When something is wrong' lists all kinds"`
@@ -26,6 +27,11 @@ type Finding struct {
 	What  string   `json:"what" doc:"what was found, in a sentence"`
 	Why   string   `json:"why,omitempty" doc:"the cause and the consequences, as far as they are known"`
 	Do    []Remedy `json:"do" doc:"what helps; often these are alternatives"`
+
+	Streams []string `json:"streams,omitempty" doc:"the streams that a finding about the cluster concerns"`
+
+	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
+	unsettles bool          // cluster status --wait waits for its end
 }
 
 // Remedy is one thing that helps against a finding.
@@ -34,11 +40,11 @@ type Remedy struct {
 	Command string `json:"command,omitempty" doc:"a command that does it; words in capitals stand for values that you choose"`
 }
 
-// findings are the results of an examination.
-type findings []Finding
+// Findings are the results of an examination.
+type Findings []Finding
 
 // add adds a finding, and returns it so that the caller can complete it before the next add.
-func (all *findings) add(level, kind, about, format string, args ...any) *Finding {
+func (all *Findings) add(level, kind, about, format string, args ...any) *Finding {
 	*all = append(*all, Finding{Level: level, Kind: kind, About: about, What: prose.Printable(fmt.Sprintf(format, args...)), Do: []Remedy{}})
 	return &(*all)[len(*all)-1]
 }
@@ -62,8 +68,25 @@ func (f *Finding) do(text string, args ...any) *Finding {
 	return f
 }
 
+// unsettling marks a finding for whose end cluster status --wait waits.
+func (f *Finding) unsettling() *Finding {
+	f.unsettles = true
+	return f
+}
+
+// Text is the whole finding in one paragraph.
+func (f *Finding) Text() string {
+	parts := []string{f.What, f.Why}
+	for _, do := range f.Do {
+		if parts = append(parts, do.Text); do.Command != "" {
+			parts = append(parts, "`"+do.Command+"`.")
+		}
+	}
+	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " ")
+}
+
 // sorted returns the findings, the most serious first. Within a level, those about first come first, and those of a kind stay together.
-func (all findings) sorted(first string) findings {
+func (all Findings) sorted(first string) Findings {
 	place := make(map[string]int) // of the first finding of each kind
 	for i, f := range slices.Backward(all) {
 		place[f.Kind] = i
@@ -75,18 +98,23 @@ func (all findings) sorted(first string) findings {
 		}
 		return []int{slices.Index(levels, f.Level), other, place[f.Kind]}
 	}
-	out := append(findings{}, all...)
+	out := append(Findings{}, all...)
 	slices.SortStableFunc(out, func(a, b Finding) int { return slices.Compare(rank(&a), rank(&b)) })
 	return out
 }
 
 // Serious returns the findings that are more than notes.
-func (all findings) Serious() findings {
+func (all Findings) Serious() Findings {
 	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool { return f.Level == levelNote })
 }
 
+// Unsettling returns the findings about nodes and replicas for whose end cluster status --wait waits.
+func (all Findings) Unsettling() Findings {
+	return slices.DeleteFunc(all.Serious(), func(f Finding) bool { return !f.unsettles })
+}
+
 // Summary counts the problems and warnings.
-func (all findings) Summary() string {
+func (all Findings) Summary() string {
 	var parts []string
 	for _, level := range []string{LevelProblem, levelWarning} {
 		n := 0
@@ -107,15 +135,15 @@ type Report struct {
 	About    string   `json:"about" doc:"what was examined: cluster, or a kind and a name"`
 	OK       bool     `json:"ok" doc:"there is no problem and no warning"`
 	State    string   `json:"state" doc:"what it does at present, in a line"`
-	Findings findings `json:"findings" doc:"what was found, the most serious first"`
+	Findings Findings `json:"findings" doc:"what was found, the most serious first"`
 	Checked  []string `json:"checked" doc:"what the command has looked at"`
 }
 
 // AddFlags adds flags to the commands that lack them. Otherwise a command that the user copies could change another cluster.
-func (r *Report) AddFlags(flags [][2]string) {
-	for i := range r.Findings {
-		for j := range r.Findings[i].Do {
-			do := &r.Findings[i].Do[j]
+func (all Findings) AddFlags(flags [][2]string) {
+	for i := range all {
+		for j := range all[i].Do {
+			do := &all[i].Do[j]
 			for _, flag := range flags {
 				if do.Command != "" && !strings.Contains(do.Command, " "+flag[0]+" ") {
 					do.Command += " " + flag[0] + " " + flag[1]

@@ -3,24 +3,13 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-const (
-	// A disk is slow if its syncs take slowSync. It is also slow if they take noticeableSync, and slowerSync times as long as on the other nodes.
-	slowSync       = 100 * time.Millisecond
-	noticeableSync = 10 * time.Millisecond
-	slowerSync     = 4
-
-	hangingWrite = 5 * time.Second // a node is not ready after this time
-	fullSoon     = time.Hour       // within this time, the present rates count more than a forecast
-	fullLater    = 3 * 24 * time.Hour
-	busyMemory   = 0.9 // part of the memory for publishes
-)
+// certificateWarning is how long before its end a certificate is reported at the earliest.
+const certificateWarning = 30 * 24 * time.Hour
 
 var nodeChecks = []string{
 	"nodes: they answer, have all records, and lead a fair share of the partitions",
@@ -48,80 +37,170 @@ func (n *Node) describe() string {
 	return said
 }
 
-// examineCluster adds the problems that belong to no single node or stream.
-func (s *Snapshot) examineCluster(found *findings) {
-	for _, p := range s.Problems {
-		level := levelWarning
-		switch p.Kind {
-		case "node-down", "node-behind", "streams-stopped", "streams-electing":
-			continue // examineNode and examineStream say more about them
-		case "no-quorum":
-			level = LevelProblem
-		}
-		what, rest := firstSentence(p.Text)
-		found.add(level, p.Kind, "cluster", "%s", what).because("%s", rest).do("See the state of all nodes:", "cluster", "status")
-	}
-}
-
-func firstSentence(text string) (first, rest string) {
-	if first, rest, ok := strings.Cut(text, ". "); ok {
-		return first + ".", rest
-	}
-	return text, ""
-}
-
 // examineNode adds what is wrong with a node.
-func (s *Snapshot) examineNode(found *findings, n *Node) {
-	for _, p := range s.Problems {
-		if p.Node != n.Id {
-			continue
-		}
-		what, rest := firstSentence(p.Text)
-		switch p.Kind {
-		case "node-down":
-			s.explainDown(found.add(LevelProblem, p.Kind, n.About(), "%s", what), n, rest)
-		case "node-behind":
-			found.add(levelWarning, p.Kind, n.About(), "%s", what).because("%s", rest).do("Wait until it has caught up:", "cluster", "status", "--wait", "1h")
-		}
-	}
+func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	if !n.Reachable {
+		s.examineSilence(found, n)
 		return
 	}
+	s.examineLinks(found, n)
+	s.examineLag(found, n)
+	s.examineCertificates(found, n)
+	s.examineDrain(found, n)
 	s.examineLeads(found, n)
 	if n.Activity == nil {
 		found.add(levelNote, "node-unmeasured", n.About(), "Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
-			because("It runs an older version, or was slow to answer.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
+			because("It runs an older version.").do("See the versions of the nodes:", "cluster", "status", "-o", "wide")
 		return
 	}
 	s.examineSpeed(found, n)
 	s.examineSpace(found, n)
-	examineDeleting(found, n)
+	s.examineDeleting(found, n)
 }
 
-// explainDown says what depends on a node that does not answer. advice is that of the cluster.
-func (s *Snapshot) explainDown(f *Finding, n *Node, advice string) {
-	var stopped, weakened []string
+// examineSilence says why a node does not answer.
+func (s *Snapshot) examineSilence(found *Findings, n *Node) {
+	if s.isolated() {
+		return // examineCatalog says it once
+	}
+	if other := s.reacherOf(n); other != nil {
+		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d at %s does not answer node %d, but node %d reaches it.", n.Id, n.Address, s.Asked, other.Id).unsettling().
+			because("The network between the two is cut, or the node is too busy to answer. Its disk and its replicas were not checked.").
+			do(fmt.Sprintf("Check routes and firewalls between the machines of node %d and node %d, in both directions.", s.Asked, n.Id))
+		return
+	}
+	heard := "has not answered yet"
+	if n.HeardTime != nil {
+		heard = "has not answered for " + prose.Roughly(max(s.Now.Sub(n.HeardTime.AsTime()), 0))
+	}
+	if n.GivenUp {
+		found.add(LevelProblem, "node-down", n.About(), "Node %d at %s was given up when the cluster was recovered.", n.Id, n.Address).unsettling().
+			because("Until it is replaced, its partitions get no new copies.").
+			do(fmt.Sprintf("Start a new node with an empty directory and --replace %d.", n.Id)).do("Or remove it:", "cluster", "remove", n.Id)
+		return
+	}
+	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
+	switch n.Port {
+	case PortRefuses:
+		f.because("It does not run: its machine refuses connections to its port.").do("Start it again. If it has ended by itself, its log says why.")
+	case PortAccepts:
+		f.because("Its process hangs: the port accepts connections, and nothing follows. A node whose certificate or secret is refused looks the same.").
+			do("Look at its log, and restart it.")
+	default:
+		f.because("It is cut off from the other nodes, or its machine is off: connections to it get no reply at all.").
+			do("Repair the network to its machine, or start the machine and the node.")
+	}
+	s.explainWeakened(f, n)
+	switch {
+	case !s.commits(s.catalog()): // without a majority, no node can be replaced or removed
+	case n.Removing:
+		f.because("It is leaving the cluster, so its replicas are copied from other nodes.")
+	case n.Drained:
+		f.do("It is drained. When it runs again after the maintenance:", "cluster", "undrain", n.Id)
+	default:
+		f.do(fmt.Sprintf("If its disk is lost, start a new node with an empty directory and --replace %d.", n.Id))
+	}
+}
+
+// explainWeakened names the streams that go on without the replicas of a node.
+func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
+	var names []string
 	for _, st := range s.Streams {
-		switch {
-		case !slices.Contains(st.Activity.Nodes, n.Id):
-		case len(st.Activity.Stopped) > 0:
-			stopped = append(stopped, st.Name)
-		default:
-			weakened = append(weakened, st.Name)
+		if slices.Contains(st.Activity.Nodes, n.Id) && len(s.stopped(st)) == 0 {
+			names = append(names, st.Name)
 		}
 	}
-	f.because("The node is stopped, hangs, or is cut off from the node that was asked.")
-	if len(stopped) > 0 {
-		f.because("These streams have partitions that take no publishes: %s.", prose.SomeNames(stopped))
+	if len(names) > 0 {
+		f.because("These streams go on with fewer replicas: %s.", prose.SomeNames(names))
 	}
-	if len(weakened) > 0 {
-		f.because("These streams work with fewer replicas: %s.", prose.SomeNames(weakened))
+}
+
+// examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at its higher number.
+func (s *Snapshot) examineLinks(found *Findings, n *Node) {
+	var names []string
+	for _, other := range s.Nodes {
+		if other.Id < n.Id && other.Reachable && !linked(n, other) {
+			names = append(names, other.About())
+		}
 	}
-	f.do("Ask the node itself:", "health", "--server", n.Address).do(advice)
+	if len(names) > 0 {
+		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is cut off from %s.", n.Id, prose.SomeNames(names)).unsettling().after(linkPatience).
+			because("All of them run, but a replica gets no records from a leader that it does not reach.").
+			do("Check routes and firewalls between their machines, in both directions.")
+	}
+}
+
+// examineLag finds a node whose replicas lack records, unless another trouble of the node explains that.
+func (s *Snapshot) examineLag(found *Findings, n *Node) {
+	held, copying, behind := 0, 0, 0
+	for _, st := range s.Streams {
+		for i := range st.Groups {
+			g := &st.Groups[i]
+			if r := g.replicaOn(n.Id); r != nil && !r.Joining {
+				held++
+				switch leader := s.Node(g.Leader); {
+				case leader == nil || !linked(n, leader): // another finding says why it gets no records
+				case s.troubleOf(g, r) == troubleCopies:
+					copying++
+				case s.troubleOf(g, r) == troubleLags:
+					behind++
+				}
+			}
+		}
+	}
+	var f *Finding
+	switch {
+	case copying > 0:
+		f = found.add(levelWarning, "node-behind", n.About(), "Node %d still copies %d of its %d partitions.", n.Id, copying, held)
+	case behind > 0:
+		f = found.add(levelWarning, "node-behind", n.About(), "Node %d lags in %d of its %d partitions: it lacks %s.", n.Id, behind, held, prose.Plural(n.Lag, "record"))
+	default:
+		return
+	}
+	f.unsettling().because("It catches up by itself, unless its disk or its network is slower than the publishers.").
+		do("Stop no other node until it has caught up:", "cluster", "status", "--wait", "1h")
+}
+
+// examineCertificates finds a certificate that should have been renewed by now. That is usually done when a third of its life is left.
+func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
+	for _, c := range n.Certificates {
+		left := c.Ends.Sub(s.Now)
+		if left >= min(certificateWarning, c.Ends.Sub(c.Begins)/4) {
+			continue
+		}
+		whose, about, date := "A certificate of "+n.About(), n.About(), c.Ends.UTC().Format("2006-01-02 15:04 UTC")
+		if c.CA {
+			whose, about = "The certificate of the CA", "cluster"
+		}
+		level, what, why := levelWarning, whose+" expires on "+date+".", "After that, no client and no other node can connect."
+		if left <= 0 {
+			level, what, why = LevelProblem, whose+" expired on "+date+".", "No client and no other node can connect."
+		}
+		if slices.ContainsFunc(*found, func(f Finding) bool { return f.What == what }) {
+			continue // the nodes share the CA
+		}
+		if f := found.add(level, "certificate-expires", about, "%s", what).unsettling().because("%s", why); c.CA {
+			f.do("Give the cluster a new CA, as docs/guides/security.md describes for a stolen key.")
+		} else {
+			f.do("Renew it with `tidewire cert renew` where ca.key is, or with its issuer. Then copy the new file to the certificates of the node.")
+		}
+	}
+}
+
+// examineDrain finds a drained node that still has to lead.
+func (s *Snapshot) examineDrain(found *Findings, n *Node) {
+	if len(n.MustLead) == 0 {
+		return
+	}
+	f := found.add(levelWarning, "drain-waits", n.About(), "Node %d is drained and still leads %s that no other node can take.", n.Id, prose.Plural(len(n.MustLead), "partition")).unsettling()
+	if i := slices.IndexFunc(n.MustLead, func(m MustLead) bool { return s.Named[m.Stream] != nil }); i >= 0 {
+		f.because("For example, stream %s, partition %d: %s.", n.MustLead[i].Stream, n.MustLead[i].Partition, n.MustLead[i].Reason)
+	}
+	f.do("Do not stop it before this says that you can:", "cluster", "can-stop", n.Id)
 }
 
 // examineLeads finds a node that leads nothing, or much more than its share.
-func (s *Snapshot) examineLeads(found *findings, n *Node) {
+func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	if n.Drained && !n.Removing {
 		found.add(levelNote, "node-drained", n.About(), "Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
 			do("When its maintenance is over:", "cluster", "undrain", n.Id)
@@ -136,117 +215,4 @@ func (s *Snapshot) examineLeads(found *findings, n *Node) {
 		found.add(levelNote, "node-leads-much", n.About(), "Node %d leads %s of %s.", n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
 			because("A leader takes all publishes of its partitions, and serves their consumers.").do("Spread the work:", "cluster", "rebalance")
 	}
-}
-
-// examineSpace finds a disk that is full, or will be.
-func (s *Snapshot) examineSpace(found *findings, n *Node) {
-	a, free := n.Activity, prose.Size(n.Disk.GetFreeBytes())
-	forecast, stream := a.DiskForecast, ""
-	var f *Finding
-	switch {
-	case a.DiskFull:
-		f = found.add(LevelProblem, "disk-full", n.About(), "The disk of node %d is almost full, so the node refuses publishes.", n.Id).
-			because("%s are free. Publishing continues by itself when there is space.", free)
-		stream = a.LargestStream
-	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < fullSoon):
-		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
-			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free)
-		stream = a.FillingStream
-	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
-		at, will := forecast.FullTime, "will probably be"
-		if at == nil {
-			at, will = forecast.AlarmTime, "may be"
-		}
-		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.Now)).
-			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
-		stream = forecast.Stream
-	default:
-		return
-	}
-	if st := s.Named[stream]; st != nil {
-		if a.DiskFull {
-			f.because("Stream %s uses most, %s, and %s.", stream, prose.Size(a.LargestBytes), st.keeps())
-		} else {
-			f.because("Stream %s grows most, and %s.", stream, st.keeps())
-		}
-		f.do("Keep less of the stream, which deletes its oldest records:", "stream", "edit", stream, "--max-bytes", "SIZE")
-	}
-	if len(s.Deleted) > 0 {
-		f.do("See the deleted streams, whose records stay on disk until they are purged:", "stream", "ls", "--deleted")
-	}
-	f.do("Enlarge the disk, or remove other files from it.")
-}
-
-// othersSync is the median of the sync times of the other nodes, or the shorter of two. It is 0 if none is known.
-func (s *Snapshot) othersSync(n *Node) time.Duration {
-	var all []time.Duration
-	for _, other := range s.Nodes {
-		if other != n && other.Activity.GetSync() != nil {
-			all = append(all, other.Activity.Sync.AsDuration())
-		}
-	}
-	if len(all) == 0 {
-		return 0
-	}
-	slices.Sort(all)
-	return all[(len(all)-1)/2]
-}
-
-// examineSpeed finds a disk that hangs or is slow, and a node that gets more than it can store.
-func (s *Snapshot) examineSpeed(found *findings, n *Node) {
-	a := n.Activity
-	sync, others := a.Sync.AsDuration(), s.othersSync(n)
-	slower := others > 0 && sync >= noticeableSync && sync >= slowerSync*others
-	var f *Finding
-	switch {
-	case a.WriteAge.AsDuration() > hangingWrite:
-		f = found.add(LevelProblem, "disk-hangs", n.About(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration()))
-	case slower:
-		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
-	case sync >= slowSync:
-		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync))
-	}
-	if f != nil {
-		f.because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another program.").
-			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
-		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
-			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
-		} else if slower && !n.Drained && s.othersCanLead(n) {
-			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
-		}
-	}
-	if a.PublishMemory >= busyMemory {
-		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.", n.Id).
-			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
-			do("See which streams get most:", "top", "streams")
-	}
-}
-
-func (s *Snapshot) othersCanLead(n *Node) bool {
-	return slices.ContainsFunc(s.Nodes, func(other *Node) bool { return other != n && other.Reachable && !other.Drained })
-}
-
-// examineDeleting finds why a node does not free space.
-func examineDeleting(found *findings, n *Node) {
-	if n.Activity.CatalogOlder {
-		found.add(levelWarning, "catalog-older", n.About(), "Node %d deletes nothing, neither by retention nor by purging.", n.Id).
-			because("Its catalog of streams is older than its data, for example after a restore.").
-			do("Check what the streams keep:", "stream", "ls").do("Then remove the file catalog.older from the node's data directory.")
-	}
-	if n.Activity.ClockDistrusted {
-		found.add(levelWarning, "clock-distrusted", n.About(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
-			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node goes on when the clocks agree and have been steady for a while.").
-			do("Correct the clocks if they are wrong.")
-	}
-}
-
-// examineDeleted adds a deleted stream, which still uses space.
-func (s *Snapshot) examineDeleted(found *findings, st *adminv1.Stream) *Finding {
-	f := found.add(levelNote, "stream-deleted", "stream "+st.Name, "Stream %s (#%d) was deleted %s ago, and its records are still on disk.", st.Name, st.Id,
-		prose.Roughly(max(s.Now.Sub(st.DeleteTime.AsTime()), 0)))
-	if st.DeletedBytes > 0 {
-		f.because("They use %s on the node that was asked.", prose.Size(st.DeletedBytes))
-	}
-	return f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.Now)).
-		do("Bring it back:", "stream", "undelete", "--id", st.Id).do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)
 }

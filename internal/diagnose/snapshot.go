@@ -1,7 +1,8 @@
-// Package diagnose finds what is wrong with a cluster, and what helps, for tidewire why and tidewire top.
+// Package diagnose is the one judge of a cluster's health. It turns a Snapshot into findings, each with its cause, its level and what helps.
 //
-// Take asks the admin API for a Snapshot, and changes nothing. Resolve and Why do no I/O: the same snapshot always gives the same Report.
-// The limits by which they judge are the constants in node.go, stream.go and consumer.go.
+// Every node runs it, for the admin API and for its metrics. So tidewire why, top, cluster status, cluster can-stop, the console and the
+// alerts all say the same. The package does no I/O: the same snapshot always gives the same findings. The limits by which it judges are the
+// constants at the top of its files, and testdata has a script for each trouble.
 package diagnose
 
 import (
@@ -11,48 +12,136 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Snapshot is the state of a cluster at one moment, from which why and top work.
+// Snapshot is the state of a cluster at one moment, as one node sees it.
 type Snapshot struct {
 	Now       time.Time // by the clock of the node that was asked
-	From      string    // the address at which it was asked
-	Problems  []*adminv1.Problem
+	Asked     uint64    // that node
 	Nodes     []*Node
 	Streams   []*Stream
+	Hidden    []*Stream // the user may not see them; only CanStop takes them into account
 	Deleted   []*adminv1.Stream
 	Consumers []*adminv1.Consumer
+	Named     map[string]*Stream
 
-	Named      map[string]*Stream
-	unanswered bool // some partitions did not answer, so consumers may be missing
+	Joined, Listed int      // how many nodes have joined so far, and how many cluster.nodes lists
+	Others         []string // troubles of no known kind, with their remedies
+	Unanswered     bool     // some partitions did not answer, so consumers may be missing
+	Seen           Seen
+
+	hasOutage *bool // the result of outage; nil: not known yet
 }
 
 // Node is a member of the cluster, with what it does at present.
 type Node struct {
 	*adminv1.Member
 	Activity *adminv1.NodeActivity // nil: the node does not answer, or runs an older version
+	NodeFacts
+}
+
+// NodeFacts is what the judge needs of a node besides what the admin API shows. Of an older version, some are not known and so zero.
+type NodeFacts struct {
+	Port    Port // of a node that does not answer
+	GivenUp bool // by a recovery; no new node has replaced it yet
+
+	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
+	Hears        []uint64 // those of which it has heard just now
+	Starting     bool     // it has not caught up since its start
+	Stopping     bool
+	DiskHangs    bool
+	DiskFloor    uint64    // bytes that it keeps free
+	Clock        time.Time // zero: not known
+	Certificates []Certificate
+	Damaged      []Damage
+	MoreDamaged  int    // ranges that Damaged leaves out
+	Unmoved      string // why old records do not move to the object store
+	Unread       string // why readers wait for the object store
+	MustLead     []MustLead
+}
+
+// Port is what happens when the node that was asked connects to another one.
+type Port uint8
+
+// The states of a port.
+const (
+	PortUnreachable Port = iota // nothing comes back, or the name does not resolve
+	PortRefuses                 // the machine runs, and no process listens
+	PortAccepts
+)
+
+// Certificate is one that a node needs.
+type Certificate struct {
+	Begins time.Time `json:"begins"` // zero: not known
+	Ends   time.Time `json:"ends"`
+	CA     bool      `json:"ca,omitempty"`
+}
+
+// Damage is a range of records that fail their checksums.
+type Damage struct {
+	Stream     string
+	Partition  int
+	Start, End uint64
+	Repair     Repair
+}
+
+// Repair is what becomes of damaged records.
+type Repair uint8
+
+// The states of a repair.
+const (
+	RepairRuns  Repair = iota
+	RepairWaits        // no replica with a good copy has answered
+	RepairLost         // no replica has a good copy
+	RepairNever        // the stream keeps only the newest records of each key, and nobody knows which were there
+)
+
+// MustLead is a partition that a drained node cannot pass on.
+type MustLead struct {
+	Stream    string
+	Partition int
+	Reason    string
 }
 
 // Stream is a stream, with its traffic and its consumers.
 type Stream struct {
 	*adminv1.Stream
 	Activity  *adminv1.StreamActivity
+	Groups    []Group // by the number of the partition
 	Consumers []*adminv1.Consumer
 }
 
-// NewSnapshot joins the answers of the admin API. It leaves out a stream that was created or deleted between them.
-func NewSnapshot(c *adminv1.Cluster, activity *adminv1.GetActivityResponse, streams []*adminv1.Stream, consumers []*adminv1.Consumer) *Snapshot {
-	s := &Snapshot{Now: activity.Time.AsTime(), Problems: c.ProblemDetails, Consumers: consumers, Named: make(map[string]*Stream)}
-	for _, m := range c.Nodes {
+// Group is the replicas of a partition, or the voters of the catalog.
+type Group struct {
+	Leader   uint64 // the node that says that it leads; 0: none
+	Replicas []Replica
+	Earlier  uint64 // the high watermark of some seconds ago
+	Bytes    uint64 // size of its records, also of those in the object store
+}
+
+// Replica is one node's copy of a partition. Votes and End are zero if the node does not answer, or has not opened it.
+type Replica struct {
+	Node    uint64
+	Joining bool // a move has added it
+	Votes   bool
+	End     uint64 // the first offset that it lacks
+}
+
+// NewSnapshot joins the parts of a state. It leaves out a stream that was created or deleted between them.
+func NewSnapshot(state *adminv1.ClusterState) *Snapshot {
+	s := &Snapshot{Now: state.Activity.GetTime().AsTime(), Consumers: state.Consumers, Named: make(map[string]*Stream)}
+	for _, m := range state.Nodes {
 		n := &Node{Member: m}
-		if i := slices.IndexFunc(activity.Nodes, func(a *adminv1.NodeActivity) bool { return a.Node == m.Id }); i >= 0 {
-			n.Activity = activity.Nodes[i]
+		for _, a := range state.Activity.GetNodes() {
+			if a.Node == m.Id {
+				n.Activity = a
+			}
 		}
 		s.Nodes = append(s.Nodes, n)
 	}
 	active := make(map[string]*adminv1.StreamActivity)
-	for _, a := range activity.Streams {
+	for _, a := range state.Activity.GetStreams() {
 		active[a.Name] = a
 	}
-	for _, st := range streams {
+	for _, st := range state.Streams {
 		if st.DeleteTime != nil {
 			s.Deleted = append(s.Deleted, st)
 		} else if a := active[st.Name]; a != nil {
@@ -60,12 +149,54 @@ func NewSnapshot(c *adminv1.Cluster, activity *adminv1.GetActivityResponse, stre
 			s.Streams = append(s.Streams, s.Named[st.Name])
 		}
 	}
-	for _, c := range consumers {
+	for _, c := range s.Consumers {
 		for _, st := range s.streamsOf(c) {
 			st.Consumers = append(st.Consumers, c)
 		}
 	}
 	return s
+}
+
+// Survey is what a node has learned from all nodes, besides the list of them.
+type Survey struct {
+	Asked          uint64
+	Activity       *adminv1.GetActivityResponse // without the partitions that are stopped or electing
+	Nodes          map[uint64]NodeFacts
+	Groups         map[string][]Group // by the name of the stream
+	Joined, Listed int
+	Seen           Seen
+}
+
+// Add completes a snapshot with the survey from which its activity comes. It sets the partitions that are stopped or electing there.
+func (s *Snapshot) Add(survey *Survey) {
+	s.Asked, s.Joined, s.Listed, s.Seen = survey.Asked, survey.Joined, survey.Listed, survey.Seen
+	for _, n := range s.Nodes {
+		n.NodeFacts = survey.Nodes[n.Id]
+	}
+	for _, st := range s.Streams {
+		st.Groups = survey.Groups[st.Name]
+		st.Activity.Stopped, st.Activity.Electing = s.stopped(st), s.electing(st)
+	}
+}
+
+// Hide moves the streams that the user may not see to Hidden.
+func (s *Snapshot) Hide(hidden func(name string) bool) {
+	s.Streams = slices.DeleteFunc(s.Streams, func(st *Stream) bool {
+		if !hidden(st.Name) {
+			return false
+		}
+		delete(s.Named, st.Name)
+		s.Hidden = append(s.Hidden, st)
+		return true
+	})
+}
+
+// Node returns the node with a number, or nil.
+func (s *Snapshot) Node(id uint64) *Node {
+	if i := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Id == id }); i >= 0 {
+		return s.Nodes[i]
+	}
+	return nil
 }
 
 // streamsOf returns the streams that a consumer reads.

@@ -3,11 +3,11 @@ package diagnose
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
 const (
@@ -15,7 +15,7 @@ const (
 	slowAck = 100 * time.Millisecond // far more than a sync and a round trip should take
 )
 
-var streamChecks = []string{"streams: each partition has a leader, publishes are acknowledged fast, and a client reads the records"}
+var streamChecks = []string{"streams: each partition can commit, publishes are acknowledged fast, and a client reads the records"}
 
 // About is the name by which findings refer to the stream.
 func (st *Stream) About() string { return "stream " + st.Name }
@@ -28,14 +28,16 @@ func (st *Stream) describe() string {
 		said += ", acknowledged after " + prose.Span(a.Ack.AsDuration())
 	}
 	said += fmt.Sprintf("; %s, %s", prose.Plural(a.Subscriptions, "subscription"), prose.Plural(len(st.Consumers), "consumer"))
-	if !st.served() {
+	if !st.led() {
 		said += "; partitions without a leader may not be counted"
 	}
 	return said
 }
 
-// served reports whether all partitions have a leader.
-func (st *Stream) served() bool { return len(st.Activity.Stopped)+len(st.Activity.Electing) == 0 }
+// led reports whether all partitions have a leader.
+func (st *Stream) led() bool {
+	return !slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 })
+}
 
 // limits are the limits of the stream's retention, in words.
 func (st *Stream) limits() (all []string) {
@@ -62,68 +64,42 @@ func (st *Stream) keeps() string {
 	return "keeps all records for ever"
 }
 
-// examineStream adds what is wrong with a stream.
-func (s *Snapshot) examineStream(found *findings, st *Stream) {
-	s.examineLeaders(found, st)
+// examineStream adds what is wrong with a stream. asked: the user has asked about it, so symptoms count too.
+func (s *Snapshot) examineStream(found *Findings, st *Stream, asked bool) {
+	if asked {
+		s.examinePartitions(found, st)
+	}
 	if st.Restoring {
 		found.add(levelWarning, "stream-restoring", st.About(), "Stream %s is being restored, so it takes no publishes and deletes nothing.", st.Name).
 			do("If the restore was interrupted, run the same tidewire backup restore again.")
 		return
 	}
-	if ack := st.Activity.Ack.AsDuration(); ack >= slowAck {
-		s.explainSlow(found.add(levelWarning, "stream-slow", st.About(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, prose.Span(ack)), st)
+	if st.Activity.Ack.AsDuration() >= slowAck && len(s.stopped(st)) == 0 {
+		s.explainSlow(found, st, asked)
 	}
 	s.examineReaders(found, st)
 }
 
-// examineLeaders says why partitions have no leader.
-func (s *Snapshot) examineLeaders(found *findings, st *Stream) {
-	if stopped := st.Activity.Stopped; len(stopped) > 0 {
-		var down []string
-		for _, n := range s.nodesOf(st) {
-			if !n.Reachable {
-				down = append(down, n.About())
-			}
-		}
-		f := found.add(LevelProblem, "stream-stopped", st.About(), "Stream %s has no leader for %s, so publishes and consumers wait.", st.Name, partitionNames(stopped))
-		if st.Replicas == 1 {
-			f.because("Each partition has only one replica.")
-		} else {
-			f.because("A leader needs %d of the %d replicas.", st.Replicas/2+1, st.Replicas)
-		}
-		if len(down) > 0 {
-			f.because("There is no answer from %s.", prose.SomeNames(down))
-		}
-		f.do("Start the nodes that do not answer, and see where the replicas are:", "stream", "show", st.Name)
-	}
-	if electing := st.Activity.Electing; len(electing) > 0 {
-		found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).
-			because("Enough replicas answer, and usually elect one within seconds. If they do not, they cannot reach each other or cannot write; their logs say why.").
-			do("Wait for the election:", "cluster", "status", "--wait", "30s")
-	}
-}
-
-func partitionNames(numbers []uint32) string {
-	names := make([]string, len(numbers))
-	for i, number := range numbers {
-		names[i] = strconv.Itoa(int(number))
-	}
-	if len(names) == 1 {
-		return "partition " + names[0]
-	}
-	return "partitions " + prose.SomeNames(names)
-}
-
-// explainSlow says whether the disks explain slow acknowledgements.
-func (s *Snapshot) explainSlow(f *Finding, st *Stream) {
-	var slowest *Node
+// explainSlow adds a stream with slow acknowledgements, unless a finding about one of its nodes is the cause. Those must be in found already.
+func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
+	var slowest, cause *Node
 	for _, n := range s.nodesOf(st) {
 		if n.Activity.GetSync() != nil && (slowest == nil || n.Activity.Sync.AsDuration() > slowest.Activity.Sync.AsDuration()) {
 			slowest = n
 		}
 	}
 	if slowest != nil && 4*slowest.Activity.Sync.AsDuration() >= st.Activity.Ack.AsDuration() { // a batch also waits for the entries before it
-		f.because("A sync takes %s on node %d.", prose.Span(slowest.Activity.Sync.AsDuration()), slowest.Id).do("Look at that node:", "why", "node", slowest.Id)
+		cause = slowest
+	}
+	if !asked && slices.ContainsFunc(*found, func(f Finding) bool {
+		return f.Kind == "disk-slow" && cause != nil && f.About == cause.About() ||
+			f.Kind == "node-overloaded" && slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.About() == f.About })
+	}) {
+		return
+	}
+	f := found.add(levelWarning, "stream-slow", st.About(), "Publishes to stream %s wait %s for their acknowledgement.", st.Name, prose.Span(st.Activity.Ack.AsDuration())).after(burstPatience)
+	if cause != nil {
+		f.because("A sync takes %s on node %d.", prose.Span(cause.Activity.Sync.AsDuration()), cause.Id).do("Look at that node:", "why", "node", cause.Id)
 		return
 	}
 	if slowest != nil {
@@ -134,10 +110,10 @@ func (s *Snapshot) explainSlow(f *Finding, st *Stream) {
 }
 
 // examineReaders finds a stream that no client reads. A stream that keeps the newest records of each key is there to be read at any time.
-func (s *Snapshot) examineReaders(found *findings, st *Stream) {
+func (s *Snapshot) examineReaders(found *Findings, st *Stream) {
 	a := st.Activity
 	read := a.Subscriptions > 0 || len(st.Consumers) > 0 || a.SinceRead != nil && a.SinceRead.AsDuration() < lately
-	unknown := !st.served() || slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Reachable && n.Activity == nil })
+	unknown := !st.led() || s.Unanswered || slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Activity == nil })
 	if read || unknown || a.Records == 0 || st.KeepLatest > 0 {
 		return
 	}
@@ -160,10 +136,10 @@ func (s *Snapshot) examineReaders(found *findings, st *Stream) {
 }
 
 // examineArrivals says that no records arrive. That is often intended, so only a question about the stream or its consumers leads here.
-func examineArrivals(found *findings, st *Stream) {
+func examineArrivals(found *Findings, st *Stream) {
 	var f *Finding
 	switch a := st.Activity; {
-	case !st.served() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
+	case !st.led() || st.Restoring || a.SincePublished != nil && a.SincePublished.AsDuration() < lately:
 		return
 	case a.SincePublished != nil:
 		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s for %s.", st.Name, prose.Roughly(a.SincePublished.AsDuration()))
@@ -176,7 +152,7 @@ func examineArrivals(found *findings, st *Stream) {
 }
 
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
-func (s *Snapshot) examineRetention(found *findings, st *Stream) {
+func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 	a, r, partitions := st.Activity, st.Retention, uint64(st.Partitions)
 	switch {
 	case a.Records == 0 || st.Restoring:
@@ -197,4 +173,15 @@ func (s *Snapshot) examineRetention(found *findings, st *Stream) {
 		}
 		f.do("To remove old records at once, which cannot be undone:", "stream", "purge", st.Name, "--before", "WHERE")
 	}
+}
+
+// examineDeleted adds a deleted stream, which still uses space.
+func (s *Snapshot) examineDeleted(found *Findings, st *adminv1.Stream) *Finding {
+	f := found.add(levelNote, "stream-deleted", "stream "+st.Name, "Stream %s (#%d) was deleted %s ago, and its records are still on disk.", st.Name, st.Id,
+		prose.Roughly(max(s.Now.Sub(st.DeleteTime.AsTime()), 0)))
+	if st.DeletedBytes > 0 {
+		f.because("They use %s on the node that was asked.", prose.Size(st.DeletedBytes))
+	}
+	return f.because("Nobody can publish to it or read it. It is purged %s.", prose.When(prose.TimeOf(st.PurgeTime.AsTime()), s.Now)).
+		do("Bring it back:", "stream", "undelete", "--id", st.Id).do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)
 }

@@ -99,7 +99,7 @@ func (s *Snapshot) unknown(kind, name string, names []string) error {
 	if near := spelling.Nearest(name, names); near != "" {
 		p.Todo = "did you mean tidewire why " + strings.TrimSpace(kind+" "+near) + "?"
 	}
-	if s.unanswered && (kind == "" || kind == KindConsumer) {
+	if s.Unanswered && (kind == "" || kind == KindConsumer) {
 		p.What = fmt.Sprintf("%q was not found", name)
 		p.Err = errors.New("some partitions have no leader, and only a leader knows the consumers of a partition")
 		p.Todo = "`tidewire why` without a name says why there is no leader"

@@ -12,9 +12,17 @@ import (
 
 // Why examines a target, and everything on which it depends.
 func (s *Snapshot) Why(t Target) *Report {
+	r := s.examine(t)
+	r.Findings = s.lasting(r.Findings, t.Kind != "").sorted(r.About)
+	r.State, r.OK = prose.Printable(r.State), len(r.Findings.Serious()) == 0
+	return r
+}
+
+// examine returns a report with all findings, also those that have not lasted yet.
+func (s *Snapshot) examine(t Target) *Report {
 	r := &Report{About: t.String(), State: "it does not exist", Checked: slices.Concat(streamChecks, consumerChecks, nodeChecks)}
 	found := &r.Findings
-	s.examineCluster(found)
+	s.examineCatalog(found)
 	switch t.Kind {
 	case KindStream:
 		s.whyStream(r, t.Name)
@@ -34,13 +42,13 @@ func (s *Snapshot) Why(t Target) *Report {
 	default:
 		s.whyCluster(r)
 	}
+	s.examineShared(found)
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
-	r.State, r.Findings = prose.Printable(r.State), r.Findings.sorted(r.About)
-	r.OK = len(r.Findings.Serious()) == 0
 	return r
 }
 
 func (s *Snapshot) whyCluster(r *Report) {
+	s.examineOutages(&r.Findings, s.Streams)
 	up, published := 0, 0.0
 	for _, n := range s.Nodes {
 		s.examineNode(&r.Findings, n)
@@ -49,7 +57,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 		}
 	}
 	for _, st := range s.Streams {
-		s.examineStream(&r.Findings, st)
+		s.examineStream(&r.Findings, st, false)
 	}
 	for _, c := range s.Consumers {
 		s.examineConsumer(&r.Findings, c)
@@ -58,19 +66,15 @@ func (s *Snapshot) whyCluster(r *Report) {
 		s.examineDeleted(&r.Findings, st)
 	}
 	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"), prose.Plural(len(s.Consumers), "consumer"), prose.Rate(published))
-	if s.unanswered {
+	if s.Unanswered {
 		r.State += "; the consumers of partitions without a leader are not known"
 	}
 }
 
 func (s *Snapshot) whyNode(r *Report, n *Node) {
-	r.State, r.Checked = n.describe(), slices.Concat(nodeChecks, []string{"streams: those with replicas on the node have leaders"})
+	r.State, r.Checked = n.describe(), slices.Concat(nodeChecks, []string{"streams: those with replicas on the node take publishes"})
 	s.examineNode(&r.Findings, n)
-	for _, st := range s.Streams {
-		if slices.Contains(st.Activity.Nodes, n.Id) {
-			s.examineLeaders(&r.Findings, st)
-		}
-	}
+	s.examineOutages(&r.Findings, slices.DeleteFunc(slices.Clone(s.Streams), func(st *Stream) bool { return !slices.Contains(st.Activity.Nodes, n.Id) }))
 	if st := s.Named[n.Activity.GetLargestStream()]; st != nil {
 		s.examineRetention(&r.Findings, st)
 	}
@@ -125,7 +129,7 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 }
 
 // explainUncaptured adds a subject or filter that no stream captures.
-func (s *Snapshot) explainUncaptured(found *findings, filter string) {
+func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
 	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream captures %s.", filter).
 		because("Readers get nothing, and only a node for experiments (tidewire dev) creates a stream for a publish.")
 	first, _, _ := strings.Cut(filter, ".")
@@ -147,14 +151,14 @@ func (s *Snapshot) explainUncaptured(found *findings, filter string) {
 }
 
 // examineStreams examines streams that the user has asked about, and their nodes.
-func (s *Snapshot) examineStreams(found *findings, streams []*Stream) {
+func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 	for _, n := range s.Nodes {
 		if slices.ContainsFunc(streams, func(st *Stream) bool { return slices.Contains(st.Activity.Nodes, n.Id) }) {
 			s.examineNode(found, n)
 		}
 	}
 	for _, st := range streams {
-		s.examineStream(found, st)
+		s.examineStream(found, st, true)
 		examineArrivals(found, st)
 	}
 }

@@ -44,6 +44,7 @@ const (
 	SomeConsumers    ID = 6041
 	UnknownName      ID = 6042
 	AmbiguousName    ID = 6043
+	CannotStop       ID = 6044
 	AccessRequest    ID = 6050
 	UnknownToken     ID = 6051
 	NotErased        ID = 6052
@@ -180,6 +181,9 @@ var commandEntries = []Entry{
 	{NoRecord, "line is not a record",
 		"`tidewire pub --from-json` read a line that is not a record as `tidewire sub --json` prints it. Publishing stops at this line. Earlier lines are stored.",
 		"Correct the line. It must be one JSON object with the fields that docs/reference/output.md lists for `tidewire sub`. To publish the lines as they are, leave out --from-json."},
+	{CannotStop, "the node cannot stop now",
+		"Without the node, some partitions or the catalog would have no majority of replicas that can store records. `tidewire cluster can-stop` names them, and the nodes that are the cause.",
+		"Leave the node running, and mend the other nodes. With --wait, the command ends as soon as the node can stop."},
 	{AccessRequest, "request about rules or tokens failed",
 		"The node did not carry out a request about rules or tokens, for the reason that the message gives.",
 		"Correct that and try again."},

@@ -156,6 +156,14 @@ func (c *leftCounter) oldest(ranges []consumers.Range) (ms int64) {
 // read calls visit for each run with records of r: when the broker received it, and how many of them match. It ends when visit returns
 // false or the budget is used up, and returns where that was.
 func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
+	return c.runs(r, chunk, func(run replica.Run, within consumers.Range) bool {
+		n, err := c.inRun(run, within)
+		return err == nil && visit(int64(run.Time), n)
+	})
+}
+
+// runs is read with the runs themselves. Only their records that are within the range count.
+func (c *leftCounter) runs(r consumers.Range, chunk int, visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
 	if r.Start >= r.End {
 		return r.End
 	}
@@ -175,8 +183,7 @@ func (c *leftCounter) read(r consumers.Range, chunk int, visit func(received int
 		}
 		*c.budget -= reader.Scanned() - scanned + 1
 		for run := range got.Runs {
-			n, err := c.inRun(run, consumers.Range{Start: from, End: r.End})
-			if err != nil || !visit(int64(run.Time), n) {
+			if !visit(run, consumers.Range{Start: from, End: r.End}) {
 				return min(max(run.Base, from), r.End)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -32,8 +33,9 @@ type State struct {
 	// ignore this element, since its stream does not exist, and do not send one.
 	Leads []uint64
 
-	ID   uint64            `json:"-"` // of the consumer
-	left []consumers.Range // unfinished records, whether they match the filters or not
+	ID      uint64             `json:"-"` // of the consumer
+	left    []consumers.Range  // unfinished records, whether they match the filters or not
+	failure *consumers.Failure // of the oldest record of a queue that has failed
 }
 
 // consumersHere answers for the partitions that this node leads.
@@ -57,6 +59,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		if r.Change == nil {
 			Of(p).countLeft(states, r.Name == "", &budget)
 			Of(p).pace.addProgress(states, time.Now())
+			Of(p).lookAtLeft(states, &budget)
 		}
 		for i := range states {
 			if r.Change != nil {
@@ -115,7 +118,14 @@ func (a *Partition) States(name string) (all []State) {
 		s := State{StreamID: p.Stream().ID, ID: c.ID, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor, Above: c.Done(),
 			Start: start, High: high}}
 		_, passed := consumers.Sum(c.Left(0, start)) // nobody has come to these yet
-		s.Lost = c.Lost + passed
+		s.Lost, s.LostAtMost = c.Lost+passed, c.Lost+passed > 0 && !base.CoversAll(p.Stream(), c.Config.Filters)
+		if passed > 0 || !c.Untold.Empty() {
+			s.SinceLost = new(time.Duration)
+		}
+		if f, ok := c.OldestFailure(start); ok {
+			s.failure = &f
+		}
+		s.Rejoining = c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
 		if records, first := uint64(bounds.End-bounds.Start), max(c.Floor, start); records > 0 && high > first {
 			left := high - first - min(s.Above, high-first)
 			s.Bytes = uint64(float64(bounds.Bytes) * float64(left) / float64(records))
@@ -135,6 +145,9 @@ func (a *Partition) States(name string) (all []State) {
 				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
 				s.Full = g.queue.Full()
 			}
+		}
+		if use := a.uses[c.Name]; use != nil {
+			s.addUse(*use)
 		}
 		all = append(all, s)
 	}

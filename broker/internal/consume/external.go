@@ -1,6 +1,8 @@
 package consume
 
 import (
+	"time"
+
 	"github.com/tidewire/tidewire/consumers"
 )
 
@@ -45,4 +47,38 @@ func (a *Partition) StoreLoss(name string, id uint64, lost consumers.Range, coun
 			a.noteToldLocked(id, told)
 		}
 	})
+}
+
+// Use tells when a client last used a consumer of such a door, and which record is the oldest that has failed. It is called with Partition.mu.
+type Use func() (used time.Time, offset uint64, failures uint32, why string)
+
+// externalMember stands for the clients of such a door among the members of a consumer.
+const externalMember = "(NATS)"
+
+// Watch has descriptions of a consumer include its use, until stop.
+func (a *Partition) Watch(name string, use Use) (stop func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.uses == nil {
+		a.uses = make(map[string]*Use)
+	}
+	a.uses[name] = &use
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.uses[name] == &use {
+			delete(a.uses, name)
+		}
+	}
+}
+
+// addUse adds what a door says about the consumer. Its clients are silent while they work, so they count until an answer is overdue.
+func (s *State) addUse(use Use) {
+	used, offset, failures, why := use()
+	if time.Since(used) < max(consumers.DefaultAckWait, s.Config.AckWait)+DefaultSession {
+		s.Members = append(s.Members, externalMember)
+	}
+	if failures > 0 && offset >= s.Floor {
+		s.failure = &consumers.Failure{Offset: offset, Count: 1, Deliveries: failures, Reason: why}
+	}
 }

@@ -22,6 +22,26 @@ type paceSample struct {
 type consumerSample struct {
 	finished uint64    // records
 	moved    time.Time // time of the latest sample in which it had finished more, or all
+	floor    uint64
+	advanced time.Time // time of the latest sample in which its floor had risen, or it had finished all
+	lost     uint64    // records
+	lostAt   time.Time // time of the latest sample in which it had lost more; zero: there was none
+}
+
+// next returns the sample that follows s. known is false if s is no sample.
+func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
+	afresh := !known || c.Unfinished() == 0
+	if finished := c.Floor + c.Above; afresh || finished != s.finished {
+		s.finished, s.moved = finished, now
+	}
+	if afresh || c.Floor != s.floor {
+		s.floor, s.advanced = c.Floor, now
+	}
+	if known && c.Lost > s.lost {
+		s.lostAt = now
+	}
+	s.lost = c.Lost
+	return s
 }
 
 // SamplePace notes how far the consumers are. The node calls it whenever it samples the traffic of the partition.
@@ -43,11 +63,8 @@ func (p *pace) sample(now time.Time, all []State) {
 	}
 	for i := range all {
 		c := &all[i]
-		one, known := p.lastLocked(c.ID)
-		if finished := c.Floor + c.Above; !known || finished != one.finished || c.Unfinished() == 0 {
-			one = consumerSample{finished, now}
-		}
-		next.consumers[c.ID] = one
+		last, known := p.lastLocked(c.ID)
+		next.consumers[c.ID] = last.next(c, known, now)
 	}
 	if len(p.samples) == replica.TrafficSamples {
 		p.samples = append(p.samples[:0], p.samples[1:]...)
@@ -63,7 +80,7 @@ func (p *pace) lastLocked(id uint64) (s consumerSample, known bool) {
 	return s, known
 }
 
-// addProgress sets the speed and the idle time of consumers whose unfinished records have been counted.
+// addProgress sets the speed, the idle times and the time of the last loss of consumers whose unfinished records have been counted.
 func (p *pace) addProgress(all []State, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -77,12 +94,17 @@ func (p *pace) addProgress(all []State, now time.Time) {
 			}
 		}
 		last, known := p.lastLocked(c.ID)
-		if !known || last.finished != finished || c.Left == 0 {
+		present := last.next(c, known, now)
+		if c.SinceLost == nil && !present.lostAt.IsZero() {
+			c.SinceLost = new(now.Sub(present.lostAt))
+		}
+		if c.Left == 0 {
 			continue
 		}
-		c.Idle = now.Sub(last.moved)
+		c.Idle, c.PositionIdle = now.Sub(present.moved), now.Sub(present.advanced)
 		if c.Oldest != 0 { // until that record came, its filters may have left out all records
-			c.Idle = max(min(c.Idle, now.Sub(time.UnixMilli(c.Oldest))), 0)
+			age := max(now.Sub(time.UnixMilli(c.Oldest)), 0)
+			c.Idle, c.PositionIdle = min(c.Idle, age), min(c.PositionIdle, age)
 		}
 	}
 }

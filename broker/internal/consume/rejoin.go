@@ -20,13 +20,15 @@ const (
 
 // earlierHolders are the members that had the partition when this node began to lead it.
 type earlierHolders struct {
-	since time.Time
-	names map[uint64]string // by the ID of the consumer; only until its first member joins
+	since  time.Time
+	names  map[uint64]string // by the ID of the consumer; only until its first member joins
+	lastID uint64            // consumers with a higher ID have not had another leader
 }
 
 func holdersOf(state *consumers.State) earlierHolders {
 	h := earlierHolders{since: time.Now(), names: make(map[uint64]string)}
 	for _, c := range state.Consumers() {
+		h.lastID = max(h.lastID, c.ID)
 		if name := c.Holder(); name != "" {
 			h.names[c.ID] = name
 		}

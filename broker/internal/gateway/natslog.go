@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -163,6 +164,11 @@ func (l callerLog) Erase(filter string, below uint64) error {
 func (l natsLog) Consumer(name string) (nats.ConsumerState, bool) {
 	s, ok := consume.Of(l.p).Stored(name)
 	return nats.ConsumerState{ID: s.ID, From: s.From, To: s.To, Open: s.Open, Untold: nats.Loss{Start: s.Untold.Start, End: s.Untold.End}}, ok
+}
+
+// WatchConsumer implements an optional method of nats.Log.
+func (l natsLog) WatchConsumer(name string, use func() (used time.Time, offset uint64, failures uint32, why string)) (stop func()) {
+	return consume.Of(l.p).Watch(name, use)
 }
 
 // KeepConsumer implements nats.Log.

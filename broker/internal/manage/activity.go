@@ -2,7 +2,6 @@ package manage
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"math"
 	"slices"
@@ -88,10 +87,8 @@ func positive(d time.Duration) *durationpb.Duration {
 	return durationpb.New(d)
 }
 
-// clusterActivity asks all nodes what they do, and adds up their answers for each stream.
-func (mg *Manager) clusterActivity(ctx context.Context) *adminv1.GetActivityResponse {
-	state := mg.Catalog.State()
-	statuses := mg.placer.AskStatuses(ctx, state, placement.StatusRequest{Activity: true})
+// clusterActivity adds up what the nodes do for each stream.
+func (mg *Manager) clusterActivity(state *cluster.State, statuses map[uint64]placement.NodeStatus, replicas map[uint64]placement.GroupReplicas) *adminv1.GetActivityResponse {
 	out := &adminv1.GetActivityResponse{Time: timestamppb.New(mg.Config().Clock())}
 	for _, id := range slices.Sorted(maps.Keys(statuses)) {
 		node := new(adminv1.NodeActivity)
@@ -99,10 +96,9 @@ func (mg *Manager) clusterActivity(ctx context.Context) *adminv1.GetActivityResp
 			out.Nodes = append(out.Nodes, node)
 		}
 	}
-	replicas := placement.ReplicasOf(statuses)
 	for _, st := range state.Living() {
 		one := &adminv1.StreamActivity{Name: st.Name}
-		mg.addReplicas(one, st, statuses, replicas)
+		addReplicas(one, st, replicas)
 		addTraffic(one, st, statuses)
 		out.Streams = append(out.Streams, one)
 	}
@@ -110,39 +106,27 @@ func (mg *Manager) clusterActivity(ctx context.Context) *adminv1.GetActivityResp
 	return out
 }
 
-// addReplicas sets where a stream is, how large it is, and which of its partitions have no leader.
-func (mg *Manager) addReplicas(to *adminv1.StreamActivity, st *cluster.Stream, statuses map[uint64]placement.NodeStatus, replicas map[uint64]placement.GroupReplicas) {
+// addReplicas sets where a stream is, and how large it is.
+func addReplicas(to *adminv1.StreamActivity, st *cluster.Stream, replicas map[uint64]placement.GroupReplicas) {
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
-		var furthest replica.State
-		complete, up, led := 0, 0, false
-		for id, r := range replicas[p.Group] {
-			led = led || mg.NodeOf(r.Leader) == id // what others say may be out of date
-			if r.High >= furthest.High {
-				furthest = r
-			}
-		}
-		for _, id := range p.Nodes {
-			if slices.Contains(p.Joining, id) || mg.Catalog.State().GivenUp(id) {
-				continue
-			}
-			complete++
-			if _, answers := statuses[id]; answers {
-				up++
-			}
-		}
-		switch {
-		case up <= complete/2:
-			to.Stopped = append(to.Stopped, uint32(i))
-		case !led:
-			to.Electing = append(to.Electing, uint32(i))
-		}
+		furthest := furthestOf(replicas[p.Group])
 		to.Records += furthest.High - min(furthest.Start, furthest.High)
 		to.Bytes += furthest.Bytes
 		to.Nodes = append(to.Nodes, p.Nodes...)
 	}
 	slices.Sort(to.Nodes)
 	to.Nodes = slices.Compact(to.Nodes)
+}
+
+// furthestOf returns the replica with the highest high watermark.
+func furthestOf(on placement.GroupReplicas) (furthest replica.State) {
+	for _, r := range on {
+		if r.High >= furthest.High {
+			furthest = r
+		}
+	}
+	return furthest
 }
 
 // addTraffic sets the rates and the readers of a stream.

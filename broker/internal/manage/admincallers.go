@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/cluster"
 )
 
@@ -32,4 +33,9 @@ func (a *adminCallers) Sees(id *auth.Identity) func(*cluster.Stream) bool {
 // Acted implements admin.Access.
 func (a *adminCallers) Acted(id *auth.Identity, action, stream, request string, err error) {
 	a.manager.guard.Audit.Acted(id, action, stream, request, err)
+}
+
+// mayRead is admin.Config.MayRead.
+func (mg *Manager) mayRead(id *auth.Identity, filters []string) bool {
+	return mg.guard.Decide(new(access.Answers), id, auth.Read, "", filters) == nil
 }

@@ -2,15 +2,15 @@ package manage
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
-	"github.com/tidewire/tidewire/broker/internal/upkeep"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -18,8 +18,20 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	disk := mg.disk.State()
 	s := placement.NodeStatus{Version: mg.Built, Now: mg.Config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
 	if mg.Certs != nil {
-		s.CertEnds = min(mg.Certs.Leaf().NotAfter.UnixMilli(), mg.Certs.CA().NotAfter.UnixMilli())
+		leaf, ca := mg.Certs.Leaf(), mg.Certs.CA()
+		s.CertEnds = min(leaf.NotAfter.UnixMilli(), ca.NotAfter.UnixMilli())
+		s.Certificates = []diagnose.Certificate{{Begins: leaf.NotBefore, Ends: leaf.NotAfter}, {Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true}}
 	}
+	s.Reaches = []uint64{mg.Identity.Node}
+	for _, l := range mg.peers.Links() {
+		if l.Up {
+			s.Reaches = append(s.Reaches, mg.NodeOf(l.To))
+		}
+		if l.Up && time.Since(l.Heard) < peer.HeardWithin {
+			s.Hears = append(s.Hears, mg.NodeOf(l.To))
+		}
+	}
+	s.Starting, s.Stopping, s.DiskFloor = mg.placer.CheckReplicas() != nil, mg.Draining.Load(), uint64(disk.Floor)
 	s.Damaged, s.MoreDamaged = mg.replicas.Damaged()
 	if why := mg.replicas.Tiering.Problem.Load(); why != nil {
 		s.Tiering = *why
@@ -28,6 +40,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	for _, p := range mg.replicas.Partitions.All() {
 		r := p.State()
 		r.Votes = slices.ContainsFunc(p.Raft.Group().Members(), func(m raft.Member) bool { return m.Server == mg.Self && m.Voter })
+		r.Earlier = new(p.Traffic.EarlierHigh())
 		s.Replicas = append(s.Replicas, r)
 	}
 	if request.Activity {
@@ -45,8 +58,8 @@ type adminCluster struct {
 // Cluster implements admin.Cluster.
 func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 	state := mg.Catalog.State()
-	info := admin.ClusterInfo{ID: mg.Identity.ClusterHex, Rebalancing: state.Rebalance, Leaderless: make(map[uint64]bool)}
-	statuses := mg.placer.Statuses(ctx, state)
+	info := admin.ClusterInfo{ID: mg.Identity.ClusterHex, Rebalancing: state.Rebalance}
+	statuses := mg.placer.AskStatuses(ctx, state, placement.StatusRequest{Activity: true})
 	ends := make(map[uint64]uint64) // how far any replica of a group reaches
 	for _, s := range statuses {
 		for _, r := range s.Replicas {
@@ -57,14 +70,6 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 	for _, st := range state.Streams {
 		for i := range st.Partitions {
 			placed[st.Partitions[i].Group] = &st.Partitions[i]
-			info.Leaderless[st.Partitions[i].Group] = true
-		}
-	}
-	for id, s := range statuses {
-		for _, r := range s.Replicas {
-			if mg.NodeOf(r.Leader) == id { // what others say may be out of date
-				delete(info.Leaderless, r.Group)
-			}
 		}
 	}
 	heard := make(map[raft.ServerID]time.Time)
@@ -91,50 +96,12 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 			if p := placed[r.Group]; p != nil && (!slices.Contains(p.Nodes, id) || slices.Contains(p.Joining, id)) {
 				continue // the replica comes or goes
 			}
-			if r.Votes {
-				one.Votes++
-			}
 			one.Lag += ends[r.Group] - min(r.End, ends[r.Group])
 		}
 		info.Nodes = append(info.Nodes, one)
-		if s.Tiering != "" {
-			info.Problems = append(info.Problems, fmt.Sprintf("Old records stay on the disks, because node %d cannot move them to the object store. %s.", id, s.Tiering))
-		}
-		if s.Unread != "" {
-			info.Problems = append(info.Problems, fmt.Sprintf("Readers of old records wait, because node %d cannot read the object store: %s.", id, s.Unread))
-		}
-		if left := time.Until(time.UnixMilli(s.CertEnds)); s.CertEnds != 0 && left < certsWarning {
-			info.Problems = append(info.Problems, expiryProblem(id, time.UnixMilli(s.CertEnds), left))
-		}
 	}
-	info.Problems = append(info.Problems, mg.engine.GatherProblems()...)
-	info.Problems = append(info.Problems, damageProblems(statuses)...)
-	info.Problems = append(info.Problems, placement.DrainProblems(state, statuses)...)
-	if ahead := clockSpread(statuses); ahead > upkeep.MostClockSpread {
-		info.Problems = append(info.Problems, fmt.Sprintf("The clocks of the nodes differ by %s. Until they agree, no record is deleted for its age and no deleted stream is purged. Set them by NTP.", ahead.Round(time.Second)))
-	}
+	info.Survey = mg.survey(ctx, state, statuses, info.Nodes)
 	return info, nil
-}
-
-// expiryProblem says that a certificate of a node expires, or has expired.
-func expiryProblem(node uint64, expires time.Time, left time.Duration) string {
-	said := "A certificate of node %d expires on %s. After that, nobody can connect to the node. "
-	if left <= 0 {
-		said = "A certificate of node %d expired on %s, so nobody can connect to the node. "
-	}
-	return fmt.Sprintf(said+"Renew it where ca.key is, with `tidewire cert renew`, and copy the new file to the certificates of the node. "+
-		"If the CA itself expires, the cluster needs a new one.", node, expires.UTC().Format(time.DateOnly))
-}
-
-func clockSpread(statuses map[uint64]placement.NodeStatus) time.Duration {
-	var first, last int64
-	for _, s := range statuses {
-		if first == 0 || s.Now < first {
-			first = s.Now
-		}
-		last = max(last, s.Now)
-	}
-	return time.Duration(last-first) * time.Millisecond
 }
 
 // roleOf is the role of a server in a group, as far as this replica knows.
@@ -173,6 +140,3 @@ func (mg *Manager) Replicas(ctx context.Context, st *cluster.Stream) [][]admin.R
 	}
 	return out
 }
-
-// certsWarning is how long before its end a certificate is a problem. The node renews its own earlier, if it can.
-const certsWarning = 30 * 24 * time.Hour

@@ -3,6 +3,7 @@ package manage
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/native"
@@ -16,13 +17,14 @@ func (mg *Manager) liveChecks() []web.Check {
 	return []web.Check{{Name: "loops", Func: mg.server.CheckLoops}}
 }
 
-// readyChecks say whether the node can serve.
+// readyChecks say whether the node can serve. They ask no other node, and fail only for a trouble of this one, or if it reaches no majority.
+// Whether the cluster is well is for package diagnose to say.
 func (mg *Manager) readyChecks() []web.Check {
 	return []web.Check{
 		{Name: "loops", Func: mg.server.CheckLoops},
 		{Name: "not-draining", Func: mg.checkDraining},
 		{Name: "catalog", Func: mg.CheckCatalog, Note: mg.disk.NoteOlderCatalog},
-		{Name: "partitions", Func: mg.CheckPartitions, Note: mg.NoteDamage},
+		{Name: "partitions", Func: mg.CheckPartitions, Note: mg.notePartitions},
 		{Name: "disk", Func: mg.checkDisk, Note: mg.replicas.NoteTiering},
 		{Name: "writes", Func: mg.checkWrites},
 		{Name: "replicas", Func: mg.placer.CheckReplicas, With: "replicas"},
@@ -37,7 +39,7 @@ func (mg *Manager) checkDraining() error {
 }
 
 func (mg *Manager) CheckCatalog() error {
-	if mg.Catalog.Group().Leader() == "" || mg.CutOff() {
+	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() {
 		return errors.New("the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
 	}
 	if we, waits := errors.AsType[*wire.Error](mg.engine.CheckGathered(0)); waits {
@@ -46,14 +48,38 @@ func (mg *Manager) CheckCatalog() error {
 	return nil
 }
 
-// CheckPartitions returns an error that names a few of the partitions that take no publishes.
+// CheckPartitions returns an error that names a few of the partitions that this node should serve and does not. After the start, it also waits
+// for the elections that can succeed.
 func (mg *Manager) CheckPartitions() error {
+	elected := mg.elected.Load()
+	names := mg.namePartitions(func(p *replica.Partition) bool {
+		return p == nil || !p.Serves() && (!p.Replicated() || !elected && !p.CutOff())
+	})
+	if names != "" {
+		return errors.New(names + "; the log says why")
+	}
+	if mg.Catalog.Group().Leader() != "" {
+		mg.elected.Store(true)
+	}
+	return nil
+}
+
+// notePartitions names what this node cannot serve although it is ready.
+func (mg *Manager) notePartitions() string {
+	names := mg.namePartitions(func(p *replica.Partition) bool { return p != nil && !p.Serves() })
+	if names == "" {
+		return mg.NoteDamage()
+	}
+	return strings.TrimSuffix(names+"; they have no leader, and `tidewire why` says why. "+mg.NoteDamage(), " ")
+}
+
+// namePartitions names a few of the partitions that take no publishes; "" if there are none. such gets nil for one that is not open.
+func (mg *Manager) namePartitions(such func(*replica.Partition) bool) string {
 	const named = 5
 	var first string
 	total, bad := 0, 0
 	mg.replicas.EachPartition(func(stream string, number int, p *replica.Partition) {
-		total++
-		if p != nil && p.Serves() {
+		if total++; !such(p) {
 			return
 		}
 		if bad++; bad <= named {
@@ -61,13 +87,12 @@ func (mg *Manager) CheckPartitions() error {
 		}
 	})
 	if bad == 0 {
-		return nil
+		return ""
 	}
-	more := ""
 	if bad > named {
-		more = " …"
+		first += " …"
 	}
-	return fmt.Errorf("%d of %d take no publishes:%s%s; the log says why", bad, total, first, more)
+	return fmt.Sprintf("%d of %d take no publishes:%s", bad, total, first)
 }
 
 // checkDisk uses the last look at the disk, so that a file system that hangs does not make the check hang.

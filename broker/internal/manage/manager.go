@@ -43,6 +43,8 @@ type Manager struct {
 	pulses   pulses
 	serving  sync.WaitGroup // the goroutines of web and admin
 	foretold atomic.Pointer[adminv1.Forecast]
+	judged   atomic.Pointer[judged] // nil before the first examination
+	elected  atomic.Bool            // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.

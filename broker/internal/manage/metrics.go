@@ -126,6 +126,9 @@ func (mg *Manager) Measure() telemetry.State {
 		}
 	}
 	mg.measureForecast(&s)
+	if j := mg.judged.Load(); j != nil {
+		s.Findings = j.findings
+	}
 	s.Ready = true
 	for _, c := range mg.readyChecks() {
 		if c.With != "" {

@@ -169,6 +169,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 		n.keeping.Go(n.Replicas.WatchContact)
 		n.keeping.Go(n.Placer.KeepBridged)
 	}
+	n.keeping.Go(n.Manager.Judge)
 	n.Log.Info("ready", zap.Stringer("address", n.Bound), zap.String("data", n.Disk.Data.Dir), zap.String("cluster", n.Identity.ClusterHex),
 		zap.Uint64("node", n.Identity.Node), zap.Int("partitions", len(n.Replicas.Partitions.All())), zap.Bool("dev", cfg.Dev), zap.Duration("took", time.Since(began)))
 	return n, nil

@@ -82,13 +82,7 @@ func TestFirstNodeWaitsForTheOthers(t *testing.T) {
 	a := NewAlike(t, 3, func(*base.Config) {})
 	StopNode(t, StartNode(t, a.Data(0), InCluster(nil), func(c *base.Config) { c.Address = a.Addresses[0] })) // it has begun the cluster
 	first := a.Start(0).Ready()
-	problems := func() string {
-		info, err := (first.Manager).Cluster(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		return strings.Join(info.Problems, " ")
-	}
+	problems := func() string { return strings.Join(Problems(t, first), " ") }
 	if err := first.Manager.CheckCatalog(); err == nil || !strings.Contains(problems(), "Only 1 of the 3 nodes") {
 		t.Errorf("the check of readiness returns %v, and the problems are %q", err, problems())
 	}

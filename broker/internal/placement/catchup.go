@@ -43,10 +43,11 @@ func (pl *Placer) AwaitReplicas() {
 }
 
 // compareReplicas counts the replicas here that lack records which their leader had at the last look. It returns what the leaders have now. A replica
-// without a leader that answers counts as well.
+// without a leader that answers counts as well, unless so many nodes are down that there can be none.
 func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
 	state, own := pl.Catalog.State(), pl.Identity.Node
-	replicas := ReplicasOf(pl.Statuses(pl.Ctx, state))
+	statuses := pl.Statuses(pl.Ctx, state)
+	replicas := ReplicasOf(statuses)
 	high = make(map[uint64]uint64)
 	behind := int64(0)
 	for _, st := range state.Living() {
@@ -58,6 +59,10 @@ func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uin
 			leader, led := on[pl.NodeOf(on.Leader())]
 			if led {
 				high[p.Group] = leader.High
+			}
+			up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { _, answers := statuses[id]; return !answers })
+			if !led && len(up) <= len(p.Nodes)/2 && len(statuses) > len(state.Nodes)/2 {
+				continue // a node that has just started may not have reached the others yet, so most of the cluster must answer
 			}
 			seen, known := before[p.Group]
 			if mine, ok := on[own]; !ok || !mine.Votes || !led || !known || mine.End < seen {

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // Drain implements admin.Mover.
@@ -136,23 +136,17 @@ func keepsLeading(state *cluster.State, st *cluster.Stream, number int, on Group
 	return leader, fmt.Sprintf("node %d is drained, but has to lead, because the other replicas are on drained nodes too: undrain one of them (%s)", leader, nodeList(drained))
 }
 
-// DrainProblems names the drained nodes that still have to lead.
-func DrainProblems(state *cluster.State, statuses map[uint64]NodeStatus) (problems []string) {
-	replicas := ReplicasOf(statuses)
-	leads := make(map[uint64]int)
-	reasons := make(map[uint64]string)
+// MustLead returns the partitions that drained nodes still have to lead, by node.
+func MustLead(state *cluster.State, replicas map[uint64]GroupReplicas) map[uint64][]diagnose.MustLead {
+	found := make(map[uint64][]diagnose.MustLead)
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
 			if leader, reason := keepsLeading(state, st, i, replicas[st.Partitions[i].Group]); reason != "" {
-				leads[leader]++
-				reasons[leader] = fmt.Sprintf("stream %s, partition %d: %s", st.Name, i, reason)
+				found[leader] = append(found[leader], diagnose.MustLead{Stream: st.Name, Partition: i, Reason: reason})
 			}
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(leads)) {
-		problems = append(problems, fmt.Sprintf("Node %d is drained and still leads partitions (%d) that no other node can take. Do not stop it yet. For example, %s.", id, leads[id], reasons[id]))
-	}
-	return problems
+	return found
 }
 
 // moving describes the move of a partition.

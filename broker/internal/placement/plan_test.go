@@ -50,14 +50,14 @@ func TestLeadersInPlace(t *testing.T) {
 		is.Drained = id != third
 		drained.Nodes[id] = &is
 	}
-	if got := placement.DrainProblems(&drained, seen(first, true)); len(got) > 0 {
-		t.Errorf("node %d can lead, but: %q", third, got)
+	if got := placement.MustLead(&drained, placement.ReplicasOf(seen(first, true))); len(got) > 0 {
+		t.Errorf("node %d can lead, but: %v", third, got)
 	}
 	if leader, why := placement.KeepsLeading(&drained, st, 0, placement.ReplicasOf(seen(first, false))[p.Group]); leader != first || !strings.Contains(why, "until node") {
 		t.Errorf("node %d keeps leading, because %q", leader, why)
 	}
 	drained.Nodes[third].Drained = true
-	if got := placement.DrainProblems(&drained, seen(first, true)); len(got) != 1 || !strings.Contains(got[0], "undrain one of them") {
-		t.Errorf("all nodes are drained, and the problems are %q", got)
+	if got := placement.MustLead(&drained, placement.ReplicasOf(seen(first, true))); len(got) != 1 || len(got[first]) != 1 || !strings.Contains(got[first][0].Reason, "undrain one of them") {
+		t.Errorf("all nodes are drained, and they must lead %v", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -24,6 +25,14 @@ type NodeStatus struct {
 
 	Tiering string `json:"tiering,omitempty"` // why old records do not move to the object store; empty: they do
 	Unread  string `json:"unread,omitempty"`  // why readers wait for the object store; empty: none does
+
+	// Older versions do not send these. They are those of diagnose.NodeFacts.
+	Reaches      []uint64               `json:"reaches,omitempty"`
+	Hears        []uint64               `json:"hears,omitempty"`
+	Starting     bool                   `json:"starting,omitempty"`
+	Stopping     bool                   `json:"stopping,omitempty"`
+	DiskFloor    uint64                 `json:"disk_floor,omitempty"`
+	Certificates []diagnose.Certificate `json:"certificates,omitempty"`
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 }

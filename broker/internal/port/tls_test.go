@@ -2,13 +2,16 @@ package port_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -51,9 +54,13 @@ func TestTLSCluster(t *testing.T) {
 			return int(voters) == len(nodes) && len(n.Catalog.State().Nodes) == len(nodes)
 		})
 	}
-	info, err := (nodes[0].Manager).Cluster(t.Context())
-	if err != nil || len(info.Problems) != len(nodes) || !strings.Contains(info.Problems[2], "certificate of node 3 expires on") { // within the hour
-		t.Errorf("problems %q, %v", info.Problems, err)
+	s := Examined(t, nodes[0]) // the certificates are new, and valid for an hour
+	if found := s.Why(diagnose.Target{}).Findings.Unsettling(); slices.ContainsFunc(found, expires) {
+		t.Errorf("a new certificate is reported: %v", found)
+	}
+	s.Now = s.Now.Add(55 * time.Minute)
+	if found := s.Why(diagnose.Target{Kind: diagnose.KindNode, Name: "3"}).Findings; !slices.ContainsFunc(found, expires) {
+		t.Errorf("shortly before the end of the certificates, the findings are %v", found)
 	}
 	st, err := Operator(nodes[1]).CreateStream(t.Context(), cluster.StreamSpec{Name: "orders"}, false)
 	if err != nil {
@@ -70,3 +77,5 @@ func TestTLSCluster(t *testing.T) {
 		t.Errorf("ack %+v, %v", a, err)
 	}
 }
+
+func expires(f diagnose.Finding) bool { return f.Kind == "certificate-expires" }

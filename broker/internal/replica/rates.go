@@ -36,6 +36,7 @@ type trafficSample struct {
 	at        time.Time
 	published published
 	written   int64
+	high      uint64 // the high watermark
 }
 
 func (t *Traffic) Subscribed() { t.subscriptions.Add(1) }
@@ -70,13 +71,23 @@ func (o publishObserver) Entry(e raft.EntryTimes) {
 }
 
 // Sample adds a sample, and drops the oldest.
-func (t *Traffic) Sample(now time.Time, written int64) {
+func (t *Traffic) Sample(now time.Time, written int64, high uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.samples) == TrafficSamples {
 		t.samples = append(t.samples[:0], t.samples[1:]...)
 	}
-	t.samples = append(t.samples, trafficSample{at: now, published: t.published, written: written})
+	t.samples = append(t.samples, trafficSample{at: now, published: t.published, written: written, high: high})
+}
+
+// EarlierHigh returns the high watermark of 5 to 10 seconds ago. A replica that keeps up has all records below it.
+func (t *Traffic) EarlierHigh() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.samples) < 2 {
+		return 0
+	}
+	return t.samples[len(t.samples)-2].high
 }
 
 // RateSeconds is the time over which a rate is taken. It has a minimum, so that the first records of a new partition do not count as a

@@ -21,12 +21,12 @@ func TestTrafficRates(t *testing.T) {
 	if got, want := tr.Measure(at(2), 2000), (Rates{Entries: .2, Records: 20, Bytes: 200, Waited: .2, Written: 400, SincePublished: time.Second}); got != want {
 		t.Errorf("a new partition has %+v, want %+v", got, want)
 	}
-	tr.Sample(at(5), 2000)
-	tr.Sample(at(10), 2000)
+	tr.Sample(at(5), 2000, 0)
+	tr.Sample(at(10), 2000, 0)
 	if got := tr.Measure(at(10), 2000); got.Records != 10 {
 		t.Errorf("after 10 s: %+v", got)
 	}
-	tr.Sample(at(15), 2000)
+	tr.Sample(at(15), 2000, 0)
 	if got, want := tr.Measure(at(16), 2000), (Rates{SincePublished: 15 * time.Second}); got != want {
 		t.Errorf("after 16 s: %+v, want %+v", got, want)
 	}

@@ -20,11 +20,7 @@ import (
 // problems returns what `cluster status` says about damage.
 func problems(t *testing.T, n *node.Node) string {
 	t.Helper()
-	info, err := (n.Manager).Cluster(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return strings.Join(slices.DeleteFunc(info.Problems, func(p string) bool { return !strings.Contains(p, "damaged") }), "\n")
+	return strings.Join(slices.DeleteFunc(Problems(t, n), func(p string) bool { return !strings.Contains(p, "damaged") }), "\n")
 }
 
 // Each node finds the damage of its disk by itself, and fetches the records again. What is damaged everywhere is reported by its offsets.

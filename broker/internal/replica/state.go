@@ -33,6 +33,8 @@ type State struct {
 	Votes  bool          `json:"votes,omitempty"` // only in NodeStatus; a new replica does not vote before it has caught up
 	Rate   uint64        `json:"rate,omitempty"`  // bytes a second that a new replica gets
 	Moved  uint64        `json:"moved,omitempty"` // size of the records in the object store
+
+	Earlier *uint64 `json:"earlier,omitempty"` // Traffic.EarlierHigh; only in NodeStatus, and not from older versions
 }
 
 // ConfirmTime bounds the wait for a leader's confirmation. An election takes less.

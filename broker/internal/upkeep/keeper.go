@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // Keeper does the work in the background that deletes or moves records.
@@ -152,9 +153,6 @@ func (kp *Keeper) purgeDeleted(over func(*cluster.Stream) bool) {
 	}
 }
 
-// MostClockSpread is how far the clocks of the nodes may differ. Beyond that, nothing is deleted for its age.
-const MostClockSpread = time.Minute
-
 // clocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
 // its clock. A node whose clock is days ahead would take all of them for old.
 func (kp *Keeper) clocksAgree() bool {
@@ -162,7 +160,7 @@ func (kp *Keeper) clocksAgree() bool {
 	defer cancel()
 	agree := true
 	for r := range peer.AskAll[int64](ctx, kp.peers, kp.peers.LinkedServers(), peer.AskClock, nil) {
-		if apart := kp.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil && apart > MostClockSpread {
+		if apart := kp.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil && apart > diagnose.MostClockSpread {
 			kp.Log.Warn("clocks differ: nothing is deleted for its age until they agree", zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
 			agree = false
 		}
@@ -174,7 +172,7 @@ func (kp *Keeper) clocksAgree() bool {
 func (kp *Keeper) WatchTraffic() {
 	for range kp.Every(replica.TrafficEvery) {
 		for _, p := range kp.replicas.Partitions.All() {
-			p.Traffic.Sample(time.Now(), p.Written.Load())
+			p.Traffic.Sample(time.Now(), p.Written.Load(), p.High())
 			consume.Of(p).SamplePace(time.Now())
 		}
 	}

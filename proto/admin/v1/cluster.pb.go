@@ -24,7 +24,9 @@ const (
 )
 
 type GetClusterRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Also return Cluster.findings. The node then asks about all consumers too.
+	WithFindings  bool `protobuf:"varint,1,opt,name=with_findings,json=withFindings,proto3" json:"with_findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -57,6 +59,13 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
 	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GetClusterRequest) GetWithFindings() bool {
+	if x != nil {
+		return x.WithFindings
+	}
+	return false
 }
 
 type GetClusterResponse struct {
@@ -113,14 +122,17 @@ type Cluster struct {
 	Quorum uint32 `protobuf:"varint,2,opt,name=quorum,proto3" json:"quorum,omitempty"`
 	// The nodes, ordered by id.
 	Nodes []*Member `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	// Current problems, the most serious first. Each has a sentence or two and says what helps. Empty if there are none.
+	// The findings about nodes and replicas that keep the cluster from being settled, the most serious first. Each is a text that says what
+	// helps. Empty if there are none.
 	Problems []string `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
 	// Whether the cluster is spreading its replicas evenly, as Rebalance asked.
 	Rebalancing bool `protobuf:"varint,5,opt,name=rebalancing,proto3" json:"rebalancing,omitempty"`
 	// The same problems, for programs.
 	ProblemDetails []*Problem `protobuf:"bytes,6,rep,name=problem_details,json=problemDetails,proto3" json:"problem_details,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// All problems and warnings, also those of streams and consumers, as FindingService.Examine returns them. Only with with_findings.
+	Findings      []*Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -195,13 +207,174 @@ func (x *Cluster) GetProblemDetails() []*Problem {
 	return nil
 }
 
+func (x *Cluster) GetFindings() []*Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+// Finding is one thing that is wrong, or will be, with its cause and what helps.
+type Finding struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "problem": something does not work. "warning": it works badly, or will stop working. "note": it may be intended.
+	Level string `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"`
+	// What was found, such as "consumer-stuck". The guide "When something is wrong" lists all kinds. Later versions may have more.
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// "cluster", or a kind and a name, such as "node 2" or "stream orders".
+	About string `protobuf:"bytes,3,opt,name=about,proto3" json:"about,omitempty"`
+	// What was found, in a sentence.
+	What string `protobuf:"bytes,4,opt,name=what,proto3" json:"what,omitempty"`
+	// The cause and the consequences, as far as they are known.
+	Why string `protobuf:"bytes,5,opt,name=why,proto3" json:"why,omitempty"`
+	// What helps. Often these are alternatives.
+	Remedies []*Remedy `protobuf:"bytes,6,rep,name=remedies,proto3" json:"remedies,omitempty"`
+	// Names of the streams that a finding about the cluster concerns.
+	Streams       []string `protobuf:"bytes,7,rep,name=streams,proto3" json:"streams,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Finding) Reset() {
+	*x = Finding{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Finding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Finding) ProtoMessage() {}
+
+func (x *Finding) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Finding.ProtoReflect.Descriptor instead.
+func (*Finding) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Finding) GetLevel() string {
+	if x != nil {
+		return x.Level
+	}
+	return ""
+}
+
+func (x *Finding) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Finding) GetAbout() string {
+	if x != nil {
+		return x.About
+	}
+	return ""
+}
+
+func (x *Finding) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *Finding) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *Finding) GetRemedies() []*Remedy {
+	if x != nil {
+		return x.Remedies
+	}
+	return nil
+}
+
+func (x *Finding) GetStreams() []string {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+// Remedy is one thing that helps against a finding.
+type Remedy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What to do.
+	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// A command line that does it; empty if there is none. Words in capitals stand for values that you choose.
+	Command       string `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Remedy) Reset() {
+	*x = Remedy{}
+	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remedy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remedy) ProtoMessage() {}
+
+func (x *Remedy) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remedy.ProtoReflect.Descriptor instead.
+func (*Remedy) Descriptor() ([]byte, []int) {
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Remedy) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Remedy) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
 // Problem is a problem of a cluster.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "no-quorum", "streams-stopped", "streams-electing", "node-down", "node-behind", "few-voters", "two-nodes" or "other". Later versions
-	// may have more kinds.
+	// The kind of the finding, such as "no-quorum", "node-down" or "disk-full".
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// The node that has the problem. 0 if there is no single one, and for the kind "other".
+	// The node that has the problem. 0 if there is no single one.
 	Node uint64 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
 	// What is wrong and what helps, as in Cluster.problems.
 	Text          string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
@@ -211,7 +384,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	mi := &file_admin_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -223,7 +396,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[3]
+	mi := &file_admin_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -236,7 +409,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Problem) GetKind() string {
@@ -297,7 +470,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	mi := &file_admin_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -309,7 +482,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[4]
+	mi := &file_admin_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -322,7 +495,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Member) GetId() uint64 {
@@ -431,7 +604,7 @@ type GetActivityRequest struct {
 
 func (x *GetActivityRequest) Reset() {
 	*x = GetActivityRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	mi := &file_admin_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -443,7 +616,7 @@ func (x *GetActivityRequest) String() string {
 func (*GetActivityRequest) ProtoMessage() {}
 
 func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[5]
+	mi := &file_admin_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -456,7 +629,7 @@ func (x *GetActivityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityRequest.ProtoReflect.Descriptor instead.
 func (*GetActivityRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 // Rates and means are those of the last 10 to 15 seconds.
@@ -474,7 +647,7 @@ type GetActivityResponse struct {
 
 func (x *GetActivityResponse) Reset() {
 	*x = GetActivityResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	mi := &file_admin_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +659,7 @@ func (x *GetActivityResponse) String() string {
 func (*GetActivityResponse) ProtoMessage() {}
 
 func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[6]
+	mi := &file_admin_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +672,7 @@ func (x *GetActivityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetActivityResponse.ProtoReflect.Descriptor instead.
 func (*GetActivityResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetActivityResponse) GetTime() *timestamppb.Timestamp {
@@ -566,7 +739,7 @@ type NodeActivity struct {
 
 func (x *NodeActivity) Reset() {
 	*x = NodeActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +751,7 @@ func (x *NodeActivity) String() string {
 func (*NodeActivity) ProtoMessage() {}
 
 func (x *NodeActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[7]
+	mi := &file_admin_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +764,7 @@ func (x *NodeActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeActivity.ProtoReflect.Descriptor instead.
 func (*NodeActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NodeActivity) GetNode() uint64 {
@@ -747,7 +920,7 @@ type StreamActivity struct {
 
 func (x *StreamActivity) Reset() {
 	*x = StreamActivity{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -759,7 +932,7 @@ func (x *StreamActivity) String() string {
 func (*StreamActivity) ProtoMessage() {}
 
 func (x *StreamActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[8]
+	mi := &file_admin_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -772,7 +945,7 @@ func (x *StreamActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamActivity.ProtoReflect.Descriptor instead.
 func (*StreamActivity) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StreamActivity) GetName() string {
@@ -875,7 +1048,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -887,7 +1060,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[9]
+	mi := &file_admin_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -900,7 +1073,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TransferLeadershipRequest) GetStream() string {
@@ -941,7 +1114,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1126,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[10]
+	mi := &file_admin_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1139,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TransferLeadershipResponse) GetMoved() uint32 {
@@ -993,7 +1166,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1178,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[11]
+	mi := &file_admin_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1191,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Work) GetPartitions() uint32 {
@@ -1061,7 +1234,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1246,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[12]
+	mi := &file_admin_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1259,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DrainNodeRequest) GetNode() uint64 {
@@ -1116,7 +1289,7 @@ type DrainNodeResponse struct {
 
 func (x *DrainNodeResponse) Reset() {
 	*x = DrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1301,7 @@ func (x *DrainNodeResponse) String() string {
 func (*DrainNodeResponse) ProtoMessage() {}
 
 func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[13]
+	mi := &file_admin_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1314,7 @@ func (x *DrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*DrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DrainNodeResponse) GetWork() *Work {
@@ -1170,7 +1343,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1355,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[14]
+	mi := &file_admin_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1195,7 +1368,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UndrainNodeRequest) GetNode() uint64 {
@@ -1220,7 +1393,7 @@ type UndrainNodeResponse struct {
 
 func (x *UndrainNodeResponse) Reset() {
 	*x = UndrainNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1405,7 @@ func (x *UndrainNodeResponse) String() string {
 func (*UndrainNodeResponse) ProtoMessage() {}
 
 func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[15]
+	mi := &file_admin_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1418,7 @@ func (x *UndrainNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeResponse.ProtoReflect.Descriptor instead.
 func (*UndrainNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 type RemoveNodeRequest struct {
@@ -1262,7 +1435,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1447,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[16]
+	mi := &file_admin_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1460,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RemoveNodeRequest) GetNode() uint64 {
@@ -1321,7 +1494,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1333,7 +1506,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[17]
+	mi := &file_admin_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1346,7 +1519,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RemoveNodeResponse) GetWork() *Work {
@@ -1368,7 +1541,7 @@ type KeepNodeRequest struct {
 
 func (x *KeepNodeRequest) Reset() {
 	*x = KeepNodeRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1553,7 @@ func (x *KeepNodeRequest) String() string {
 func (*KeepNodeRequest) ProtoMessage() {}
 
 func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[18]
+	mi := &file_admin_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1566,7 @@ func (x *KeepNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeRequest.ProtoReflect.Descriptor instead.
 func (*KeepNodeRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *KeepNodeRequest) GetNode() uint64 {
@@ -1418,7 +1591,7 @@ type KeepNodeResponse struct {
 
 func (x *KeepNodeResponse) Reset() {
 	*x = KeepNodeResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1603,7 @@ func (x *KeepNodeResponse) String() string {
 func (*KeepNodeResponse) ProtoMessage() {}
 
 func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[19]
+	mi := &file_admin_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1616,7 @@ func (x *KeepNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepNodeResponse.ProtoReflect.Descriptor instead.
 func (*KeepNodeResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 type RebalanceRequest struct {
@@ -1458,7 +1631,7 @@ type RebalanceRequest struct {
 
 func (x *RebalanceRequest) Reset() {
 	*x = RebalanceRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1643,7 @@ func (x *RebalanceRequest) String() string {
 func (*RebalanceRequest) ProtoMessage() {}
 
 func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[20]
+	mi := &file_admin_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1656,7 @@ func (x *RebalanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceRequest.ProtoReflect.Descriptor instead.
 func (*RebalanceRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RebalanceRequest) GetStop() bool {
@@ -1510,7 +1683,7 @@ type RebalanceResponse struct {
 
 func (x *RebalanceResponse) Reset() {
 	*x = RebalanceResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1695,7 @@ func (x *RebalanceResponse) String() string {
 func (*RebalanceResponse) ProtoMessage() {}
 
 func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[21]
+	mi := &file_admin_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1708,7 @@ func (x *RebalanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RebalanceResponse.ProtoReflect.Descriptor instead.
 func (*RebalanceResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RebalanceResponse) GetWork() *Work {
@@ -1557,7 +1730,7 @@ type ListMovesRequest struct {
 
 func (x *ListMovesRequest) Reset() {
 	*x = ListMovesRequest{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1742,7 @@ func (x *ListMovesRequest) String() string {
 func (*ListMovesRequest) ProtoMessage() {}
 
 func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[22]
+	mi := &file_admin_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1755,7 @@ func (x *ListMovesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesRequest.ProtoReflect.Descriptor instead.
 func (*ListMovesRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListMovesRequest) GetStream() string {
@@ -1611,7 +1784,7 @@ type ListMovesResponse struct {
 
 func (x *ListMovesResponse) Reset() {
 	*x = ListMovesResponse{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1796,7 @@ func (x *ListMovesResponse) String() string {
 func (*ListMovesResponse) ProtoMessage() {}
 
 func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[23]
+	mi := &file_admin_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1809,7 @@ func (x *ListMovesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMovesResponse.ProtoReflect.Descriptor instead.
 func (*ListMovesResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListMovesResponse) GetMoves() []*Move {
@@ -1678,7 +1851,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1863,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_cluster_proto_msgTypes[24]
+	mi := &file_admin_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1876,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Move) GetStream() string {
@@ -1766,17 +1939,30 @@ var File_admin_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x16admin/v1/cluster.proto\x12\x11tidewire.admin.v1\x1a\x13admin/v1/node.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x13\n" +
-	"\x11GetClusterRequest\"J\n" +
+	"\x16admin/v1/cluster.proto\x12\x11tidewire.admin.v1\x1a\x13admin/v1/node.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"8\n" +
+	"\x11GetClusterRequest\x12#\n" +
+	"\rwith_findings\x18\x01 \x01(\bR\fwithFindings\"J\n" +
 	"\x12GetClusterResponse\x124\n" +
-	"\acluster\x18\x01 \x01(\v2\x1a.tidewire.admin.v1.ClusterR\acluster\"\xe5\x01\n" +
+	"\acluster\x18\x01 \x01(\v2\x1a.tidewire.admin.v1.ClusterR\acluster\"\x9d\x02\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12/\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x19.tidewire.admin.v1.MemberR\x05nodes\x12\x1a\n" +
 	"\bproblems\x18\x04 \x03(\tR\bproblems\x12 \n" +
 	"\vrebalancing\x18\x05 \x01(\bR\vrebalancing\x12C\n" +
-	"\x0fproblem_details\x18\x06 \x03(\v2\x1a.tidewire.admin.v1.ProblemR\x0eproblemDetails\"E\n" +
+	"\x0fproblem_details\x18\x06 \x03(\v2\x1a.tidewire.admin.v1.ProblemR\x0eproblemDetails\x126\n" +
+	"\bfindings\x18\a \x03(\v2\x1a.tidewire.admin.v1.FindingR\bfindings\"\xc0\x01\n" +
+	"\aFinding\x12\x14\n" +
+	"\x05level\x18\x01 \x01(\tR\x05level\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05about\x18\x03 \x01(\tR\x05about\x12\x12\n" +
+	"\x04what\x18\x04 \x01(\tR\x04what\x12\x10\n" +
+	"\x03why\x18\x05 \x01(\tR\x03why\x125\n" +
+	"\bremedies\x18\x06 \x03(\v2\x19.tidewire.admin.v1.RemedyR\bremedies\x12\x18\n" +
+	"\astreams\x18\a \x03(\tR\astreams\"6\n" +
+	"\x06Remedy\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\"E\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x12\n" +
@@ -1921,84 +2107,88 @@ func file_admin_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_admin_v1_cluster_proto_rawDescData
 }
 
-var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_admin_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_admin_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),          // 0: tidewire.admin.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),         // 1: tidewire.admin.v1.GetClusterResponse
 	(*Cluster)(nil),                    // 2: tidewire.admin.v1.Cluster
-	(*Problem)(nil),                    // 3: tidewire.admin.v1.Problem
-	(*Member)(nil),                     // 4: tidewire.admin.v1.Member
-	(*GetActivityRequest)(nil),         // 5: tidewire.admin.v1.GetActivityRequest
-	(*GetActivityResponse)(nil),        // 6: tidewire.admin.v1.GetActivityResponse
-	(*NodeActivity)(nil),               // 7: tidewire.admin.v1.NodeActivity
-	(*StreamActivity)(nil),             // 8: tidewire.admin.v1.StreamActivity
-	(*TransferLeadershipRequest)(nil),  // 9: tidewire.admin.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 10: tidewire.admin.v1.TransferLeadershipResponse
-	(*Work)(nil),                       // 11: tidewire.admin.v1.Work
-	(*DrainNodeRequest)(nil),           // 12: tidewire.admin.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),          // 13: tidewire.admin.v1.DrainNodeResponse
-	(*UndrainNodeRequest)(nil),         // 14: tidewire.admin.v1.UndrainNodeRequest
-	(*UndrainNodeResponse)(nil),        // 15: tidewire.admin.v1.UndrainNodeResponse
-	(*RemoveNodeRequest)(nil),          // 16: tidewire.admin.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 17: tidewire.admin.v1.RemoveNodeResponse
-	(*KeepNodeRequest)(nil),            // 18: tidewire.admin.v1.KeepNodeRequest
-	(*KeepNodeResponse)(nil),           // 19: tidewire.admin.v1.KeepNodeResponse
-	(*RebalanceRequest)(nil),           // 20: tidewire.admin.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),          // 21: tidewire.admin.v1.RebalanceResponse
-	(*ListMovesRequest)(nil),           // 22: tidewire.admin.v1.ListMovesRequest
-	(*ListMovesResponse)(nil),          // 23: tidewire.admin.v1.ListMovesResponse
-	(*Move)(nil),                       // 24: tidewire.admin.v1.Move
-	(*timestamppb.Timestamp)(nil),      // 25: google.protobuf.Timestamp
-	(*Disk)(nil),                       // 26: tidewire.admin.v1.Disk
-	(*durationpb.Duration)(nil),        // 27: google.protobuf.Duration
-	(*DiskForecast)(nil),               // 28: tidewire.admin.v1.DiskForecast
-	(*ConsumerForecast)(nil),           // 29: tidewire.admin.v1.ConsumerForecast
+	(*Finding)(nil),                    // 3: tidewire.admin.v1.Finding
+	(*Remedy)(nil),                     // 4: tidewire.admin.v1.Remedy
+	(*Problem)(nil),                    // 5: tidewire.admin.v1.Problem
+	(*Member)(nil),                     // 6: tidewire.admin.v1.Member
+	(*GetActivityRequest)(nil),         // 7: tidewire.admin.v1.GetActivityRequest
+	(*GetActivityResponse)(nil),        // 8: tidewire.admin.v1.GetActivityResponse
+	(*NodeActivity)(nil),               // 9: tidewire.admin.v1.NodeActivity
+	(*StreamActivity)(nil),             // 10: tidewire.admin.v1.StreamActivity
+	(*TransferLeadershipRequest)(nil),  // 11: tidewire.admin.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 12: tidewire.admin.v1.TransferLeadershipResponse
+	(*Work)(nil),                       // 13: tidewire.admin.v1.Work
+	(*DrainNodeRequest)(nil),           // 14: tidewire.admin.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),          // 15: tidewire.admin.v1.DrainNodeResponse
+	(*UndrainNodeRequest)(nil),         // 16: tidewire.admin.v1.UndrainNodeRequest
+	(*UndrainNodeResponse)(nil),        // 17: tidewire.admin.v1.UndrainNodeResponse
+	(*RemoveNodeRequest)(nil),          // 18: tidewire.admin.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 19: tidewire.admin.v1.RemoveNodeResponse
+	(*KeepNodeRequest)(nil),            // 20: tidewire.admin.v1.KeepNodeRequest
+	(*KeepNodeResponse)(nil),           // 21: tidewire.admin.v1.KeepNodeResponse
+	(*RebalanceRequest)(nil),           // 22: tidewire.admin.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),          // 23: tidewire.admin.v1.RebalanceResponse
+	(*ListMovesRequest)(nil),           // 24: tidewire.admin.v1.ListMovesRequest
+	(*ListMovesResponse)(nil),          // 25: tidewire.admin.v1.ListMovesResponse
+	(*Move)(nil),                       // 26: tidewire.admin.v1.Move
+	(*timestamppb.Timestamp)(nil),      // 27: google.protobuf.Timestamp
+	(*Disk)(nil),                       // 28: tidewire.admin.v1.Disk
+	(*durationpb.Duration)(nil),        // 29: google.protobuf.Duration
+	(*DiskForecast)(nil),               // 30: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),           // 31: tidewire.admin.v1.ConsumerForecast
 }
 var file_admin_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.GetClusterResponse.cluster:type_name -> tidewire.admin.v1.Cluster
-	4,  // 1: tidewire.admin.v1.Cluster.nodes:type_name -> tidewire.admin.v1.Member
-	3,  // 2: tidewire.admin.v1.Cluster.problem_details:type_name -> tidewire.admin.v1.Problem
-	25, // 3: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
-	26, // 4: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
-	25, // 5: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
-	7,  // 6: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
-	8,  // 7: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
-	27, // 8: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
-	27, // 9: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
-	27, // 10: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
-	28, // 11: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
-	29, // 12: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
-	27, // 13: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
-	27, // 14: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
-	27, // 15: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
-	11, // 16: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	11, // 17: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
-	11, // 18: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
-	24, // 19: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
-	11, // 20: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
-	0,  // 21: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
-	5,  // 22: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
-	9,  // 23: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
-	12, // 24: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
-	14, // 25: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
-	16, // 26: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
-	18, // 27: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
-	20, // 28: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
-	22, // 29: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
-	1,  // 30: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
-	6,  // 31: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
-	10, // 32: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
-	13, // 33: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
-	15, // 34: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
-	17, // 35: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
-	19, // 36: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
-	21, // 37: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
-	23, // 38: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
-	30, // [30:39] is the sub-list for method output_type
-	21, // [21:30] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	6,  // 1: tidewire.admin.v1.Cluster.nodes:type_name -> tidewire.admin.v1.Member
+	5,  // 2: tidewire.admin.v1.Cluster.problem_details:type_name -> tidewire.admin.v1.Problem
+	3,  // 3: tidewire.admin.v1.Cluster.findings:type_name -> tidewire.admin.v1.Finding
+	4,  // 4: tidewire.admin.v1.Finding.remedies:type_name -> tidewire.admin.v1.Remedy
+	27, // 5: tidewire.admin.v1.Member.heard_time:type_name -> google.protobuf.Timestamp
+	28, // 6: tidewire.admin.v1.Member.disk:type_name -> tidewire.admin.v1.Disk
+	27, // 7: tidewire.admin.v1.GetActivityResponse.time:type_name -> google.protobuf.Timestamp
+	9,  // 8: tidewire.admin.v1.GetActivityResponse.nodes:type_name -> tidewire.admin.v1.NodeActivity
+	10, // 9: tidewire.admin.v1.GetActivityResponse.streams:type_name -> tidewire.admin.v1.StreamActivity
+	29, // 10: tidewire.admin.v1.NodeActivity.sync:type_name -> google.protobuf.Duration
+	29, // 11: tidewire.admin.v1.NodeActivity.write_age:type_name -> google.protobuf.Duration
+	29, // 12: tidewire.admin.v1.NodeActivity.full_after:type_name -> google.protobuf.Duration
+	30, // 13: tidewire.admin.v1.NodeActivity.disk_forecast:type_name -> tidewire.admin.v1.DiskForecast
+	31, // 14: tidewire.admin.v1.NodeActivity.consumer_forecasts:type_name -> tidewire.admin.v1.ConsumerForecast
+	29, // 15: tidewire.admin.v1.StreamActivity.ack:type_name -> google.protobuf.Duration
+	29, // 16: tidewire.admin.v1.StreamActivity.since_published:type_name -> google.protobuf.Duration
+	29, // 17: tidewire.admin.v1.StreamActivity.since_read:type_name -> google.protobuf.Duration
+	13, // 18: tidewire.admin.v1.DrainNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	13, // 19: tidewire.admin.v1.RemoveNodeResponse.work:type_name -> tidewire.admin.v1.Work
+	13, // 20: tidewire.admin.v1.RebalanceResponse.work:type_name -> tidewire.admin.v1.Work
+	26, // 21: tidewire.admin.v1.ListMovesResponse.moves:type_name -> tidewire.admin.v1.Move
+	13, // 22: tidewire.admin.v1.ListMovesResponse.left:type_name -> tidewire.admin.v1.Work
+	0,  // 23: tidewire.admin.v1.ClusterService.GetCluster:input_type -> tidewire.admin.v1.GetClusterRequest
+	7,  // 24: tidewire.admin.v1.ClusterService.GetActivity:input_type -> tidewire.admin.v1.GetActivityRequest
+	11, // 25: tidewire.admin.v1.ClusterService.TransferLeadership:input_type -> tidewire.admin.v1.TransferLeadershipRequest
+	14, // 26: tidewire.admin.v1.ClusterService.DrainNode:input_type -> tidewire.admin.v1.DrainNodeRequest
+	16, // 27: tidewire.admin.v1.ClusterService.UndrainNode:input_type -> tidewire.admin.v1.UndrainNodeRequest
+	18, // 28: tidewire.admin.v1.ClusterService.RemoveNode:input_type -> tidewire.admin.v1.RemoveNodeRequest
+	20, // 29: tidewire.admin.v1.ClusterService.KeepNode:input_type -> tidewire.admin.v1.KeepNodeRequest
+	22, // 30: tidewire.admin.v1.ClusterService.Rebalance:input_type -> tidewire.admin.v1.RebalanceRequest
+	24, // 31: tidewire.admin.v1.ClusterService.ListMoves:input_type -> tidewire.admin.v1.ListMovesRequest
+	1,  // 32: tidewire.admin.v1.ClusterService.GetCluster:output_type -> tidewire.admin.v1.GetClusterResponse
+	8,  // 33: tidewire.admin.v1.ClusterService.GetActivity:output_type -> tidewire.admin.v1.GetActivityResponse
+	12, // 34: tidewire.admin.v1.ClusterService.TransferLeadership:output_type -> tidewire.admin.v1.TransferLeadershipResponse
+	15, // 35: tidewire.admin.v1.ClusterService.DrainNode:output_type -> tidewire.admin.v1.DrainNodeResponse
+	17, // 36: tidewire.admin.v1.ClusterService.UndrainNode:output_type -> tidewire.admin.v1.UndrainNodeResponse
+	19, // 37: tidewire.admin.v1.ClusterService.RemoveNode:output_type -> tidewire.admin.v1.RemoveNodeResponse
+	21, // 38: tidewire.admin.v1.ClusterService.KeepNode:output_type -> tidewire.admin.v1.KeepNodeResponse
+	23, // 39: tidewire.admin.v1.ClusterService.Rebalance:output_type -> tidewire.admin.v1.RebalanceResponse
+	25, // 40: tidewire.admin.v1.ClusterService.ListMoves:output_type -> tidewire.admin.v1.ListMovesResponse
+	32, // [32:41] is the sub-list for method output_type
+	23, // [23:32] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_cluster_proto_init() }
@@ -2013,7 +2203,7 @@ func file_admin_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_cluster_proto_rawDesc), len(file_admin_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

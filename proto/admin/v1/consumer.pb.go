@@ -375,7 +375,20 @@ type ConsumerPartition struct {
 	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
 	// The queue takes no later records until some are finished: 65,536 are with workers or wait for another delivery, or 524,288 runs of records wait
 	// for an earlier record with the same key.
-	Full          bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
+	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
+	// The oldest unfinished record, if it has failed or has waited for a while. ListConsumers leaves it out.
+	Oldest *UnfinishedRecord `protobuf:"bytes,16,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	// The position has not moved for at least this long, although there are unfinished records. A queue may finish later ones meanwhile.
+	PositionIdle *durationpb.Duration `protobuf:"bytes,17,opt,name=position_idle,json=positionIdle,proto3" json:"position_idle,omitempty"`
+	// The largest part of the next unfinished records that cannot be spread, 0 to 1. For a queue, that is the records with one key. With
+	// positions, it is those that would share a partition if the stream had twice as many. 0: not measured, because few records wait.
+	Crowding float64 `protobuf:"fixed64,18,opt,name=crowding,proto3" json:"crowding,omitempty"`
+	// Time since the consumer last lost records here. 0 while no program knows of the loss. Absent if the present leader has seen none.
+	SinceLost *durationpb.Duration `protobuf:"bytes,19,opt,name=since_lost,json=sinceLost,proto3" json:"since_lost,omitempty"`
+	// The number in lost is an upper limit, because some of these records may not match the filters.
+	LostAtMost bool `protobuf:"varint,20,opt,name=lost_at_most,json=lostAtMost,proto3" json:"lost_at_most,omitempty"`
+	// The partition has just got another leader, and the members may not have joined it yet.
+	Rejoining     bool `protobuf:"varint,21,opt,name=rejoining,proto3" json:"rejoining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -515,6 +528,139 @@ func (x *ConsumerPartition) GetFull() bool {
 	return false
 }
 
+func (x *ConsumerPartition) GetOldest() *UnfinishedRecord {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetPositionIdle() *durationpb.Duration {
+	if x != nil {
+		return x.PositionIdle
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetCrowding() float64 {
+	if x != nil {
+		return x.Crowding
+	}
+	return 0
+}
+
+func (x *ConsumerPartition) GetSinceLost() *durationpb.Duration {
+	if x != nil {
+		return x.SinceLost
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetLostAtMost() bool {
+	if x != nil {
+		return x.LostAtMost
+	}
+	return false
+}
+
+func (x *ConsumerPartition) GetRejoining() bool {
+	if x != nil {
+		return x.Rejoining
+	}
+	return false
+}
+
+// UnfinishedRecord is a record that a consumer has not finished.
+type UnfinishedRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Offset of the record.
+	Offset uint64 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	// Its subject. Empty if the node would have to read too much, or from the object store.
+	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Its key. Empty if it has none, or if the subject is not known.
+	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// Number of its deliveries that have failed. Only a queue has them.
+	Failures uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
+	// What the worker said after the last of them.
+	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
+	// The queue has given the record up, and has not stored its dead letter yet.
+	Rejected      bool `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnfinishedRecord) Reset() {
+	*x = UnfinishedRecord{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnfinishedRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnfinishedRecord) ProtoMessage() {}
+
+func (x *UnfinishedRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnfinishedRecord.ProtoReflect.Descriptor instead.
+func (*UnfinishedRecord) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *UnfinishedRecord) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *UnfinishedRecord) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *UnfinishedRecord) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *UnfinishedRecord) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *UnfinishedRecord) GetLastError() string {
+	if x != nil {
+		return x.LastError
+	}
+	return ""
+}
+
+func (x *UnfinishedRecord) GetRejected() bool {
+	if x != nil {
+		return x.Rejected
+	}
+	return false
+}
+
 type ListConsumersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Return only consumers that read this stream. Empty: all.
@@ -529,7 +675,7 @@ type ListConsumersRequest struct {
 
 func (x *ListConsumersRequest) Reset() {
 	*x = ListConsumersRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[4]
+	mi := &file_admin_v1_consumer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -541,7 +687,7 @@ func (x *ListConsumersRequest) String() string {
 func (*ListConsumersRequest) ProtoMessage() {}
 
 func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[4]
+	mi := &file_admin_v1_consumer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -554,7 +700,7 @@ func (x *ListConsumersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersRequest.ProtoReflect.Descriptor instead.
 func (*ListConsumersRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListConsumersRequest) GetStream() string {
@@ -592,7 +738,7 @@ type ListConsumersResponse struct {
 
 func (x *ListConsumersResponse) Reset() {
 	*x = ListConsumersResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[5]
+	mi := &file_admin_v1_consumer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -604,7 +750,7 @@ func (x *ListConsumersResponse) String() string {
 func (*ListConsumersResponse) ProtoMessage() {}
 
 func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[5]
+	mi := &file_admin_v1_consumer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -617,7 +763,7 @@ func (x *ListConsumersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumersResponse.ProtoReflect.Descriptor instead.
 func (*ListConsumersResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListConsumersResponse) GetConsumers() []*Consumer {
@@ -654,7 +800,7 @@ type UnansweredPartitions struct {
 
 func (x *UnansweredPartitions) Reset() {
 	*x = UnansweredPartitions{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[6]
+	mi := &file_admin_v1_consumer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +812,7 @@ func (x *UnansweredPartitions) String() string {
 func (*UnansweredPartitions) ProtoMessage() {}
 
 func (x *UnansweredPartitions) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[6]
+	mi := &file_admin_v1_consumer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +825,7 @@ func (x *UnansweredPartitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnansweredPartitions.ProtoReflect.Descriptor instead.
 func (*UnansweredPartitions) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *UnansweredPartitions) GetStream() string {
@@ -706,7 +852,7 @@ type GetConsumerRequest struct {
 
 func (x *GetConsumerRequest) Reset() {
 	*x = GetConsumerRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[7]
+	mi := &file_admin_v1_consumer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -718,7 +864,7 @@ func (x *GetConsumerRequest) String() string {
 func (*GetConsumerRequest) ProtoMessage() {}
 
 func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[7]
+	mi := &file_admin_v1_consumer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -731,7 +877,7 @@ func (x *GetConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerRequest.ProtoReflect.Descriptor instead.
 func (*GetConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetConsumerRequest) GetConsumer() string {
@@ -751,7 +897,7 @@ type GetConsumerResponse struct {
 
 func (x *GetConsumerResponse) Reset() {
 	*x = GetConsumerResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[8]
+	mi := &file_admin_v1_consumer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -763,7 +909,7 @@ func (x *GetConsumerResponse) String() string {
 func (*GetConsumerResponse) ProtoMessage() {}
 
 func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[8]
+	mi := &file_admin_v1_consumer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -776,7 +922,7 @@ func (x *GetConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConsumerResponse.ProtoReflect.Descriptor instead.
 func (*GetConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetConsumerResponse) GetConsumer() *Consumer {
@@ -811,7 +957,7 @@ type SeekConsumerRequest struct {
 
 func (x *SeekConsumerRequest) Reset() {
 	*x = SeekConsumerRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[9]
+	mi := &file_admin_v1_consumer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +969,7 @@ func (x *SeekConsumerRequest) String() string {
 func (*SeekConsumerRequest) ProtoMessage() {}
 
 func (x *SeekConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[9]
+	mi := &file_admin_v1_consumer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +982,7 @@ func (x *SeekConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekConsumerRequest.ProtoReflect.Descriptor instead.
 func (*SeekConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SeekConsumerRequest) GetConsumer() string {
@@ -952,7 +1098,7 @@ type SeekConsumerResponse struct {
 
 func (x *SeekConsumerResponse) Reset() {
 	*x = SeekConsumerResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[10]
+	mi := &file_admin_v1_consumer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -964,7 +1110,7 @@ func (x *SeekConsumerResponse) String() string {
 func (*SeekConsumerResponse) ProtoMessage() {}
 
 func (x *SeekConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[10]
+	mi := &file_admin_v1_consumer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -977,7 +1123,7 @@ func (x *SeekConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SeekConsumerResponse.ProtoReflect.Descriptor instead.
 func (*SeekConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SeekConsumerResponse) GetSeeks() []*Seek {
@@ -1010,7 +1156,7 @@ type Seek struct {
 
 func (x *Seek) Reset() {
 	*x = Seek{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[11]
+	mi := &file_admin_v1_consumer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1168,7 @@ func (x *Seek) String() string {
 func (*Seek) ProtoMessage() {}
 
 func (x *Seek) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[11]
+	mi := &file_admin_v1_consumer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1181,7 @@ func (x *Seek) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seek.ProtoReflect.Descriptor instead.
 func (*Seek) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Seek) GetStream() string {
@@ -1097,7 +1243,7 @@ type DeleteConsumerRequest struct {
 
 func (x *DeleteConsumerRequest) Reset() {
 	*x = DeleteConsumerRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[12]
+	mi := &file_admin_v1_consumer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1109,7 +1255,7 @@ func (x *DeleteConsumerRequest) String() string {
 func (*DeleteConsumerRequest) ProtoMessage() {}
 
 func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[12]
+	mi := &file_admin_v1_consumer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1122,7 +1268,7 @@ func (x *DeleteConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerRequest.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteConsumerRequest) GetConsumer() string {
@@ -1140,7 +1286,7 @@ type DeleteConsumerResponse struct {
 
 func (x *DeleteConsumerResponse) Reset() {
 	*x = DeleteConsumerResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[13]
+	mi := &file_admin_v1_consumer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1152,7 +1298,7 @@ func (x *DeleteConsumerResponse) String() string {
 func (*DeleteConsumerResponse) ProtoMessage() {}
 
 func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[13]
+	mi := &file_admin_v1_consumer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1165,7 +1311,7 @@ func (x *DeleteConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteConsumerResponse.ProtoReflect.Descriptor instead.
 func (*DeleteConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{14}
 }
 
 type RedriveConsumerRequest struct {
@@ -1187,7 +1333,7 @@ type RedriveConsumerRequest struct {
 
 func (x *RedriveConsumerRequest) Reset() {
 	*x = RedriveConsumerRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[14]
+	mi := &file_admin_v1_consumer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1345,7 @@ func (x *RedriveConsumerRequest) String() string {
 func (*RedriveConsumerRequest) ProtoMessage() {}
 
 func (x *RedriveConsumerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[14]
+	mi := &file_admin_v1_consumer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1358,7 @@ func (x *RedriveConsumerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveConsumerRequest.ProtoReflect.Descriptor instead.
 func (*RedriveConsumerRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RedriveConsumerRequest) GetConsumer() string {
@@ -1262,7 +1408,7 @@ type RedriveConsumerResponse struct {
 
 func (x *RedriveConsumerResponse) Reset() {
 	*x = RedriveConsumerResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[15]
+	mi := &file_admin_v1_consumer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1420,7 @@ func (x *RedriveConsumerResponse) String() string {
 func (*RedriveConsumerResponse) ProtoMessage() {}
 
 func (x *RedriveConsumerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[15]
+	mi := &file_admin_v1_consumer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1433,7 @@ func (x *RedriveConsumerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedriveConsumerResponse.ProtoReflect.Descriptor instead.
 func (*RedriveConsumerResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RedriveConsumerResponse) GetPublished() uint32 {
@@ -1319,7 +1465,7 @@ type DeadLetters struct {
 
 func (x *DeadLetters) Reset() {
 	*x = DeadLetters{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[16]
+	mi := &file_admin_v1_consumer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1331,7 +1477,7 @@ func (x *DeadLetters) String() string {
 func (*DeadLetters) ProtoMessage() {}
 
 func (x *DeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[16]
+	mi := &file_admin_v1_consumer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1344,7 +1490,7 @@ func (x *DeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetters.ProtoReflect.Descriptor instead.
 func (*DeadLetters) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeadLetters) GetReason() string {
@@ -1388,7 +1534,7 @@ type RejectRecordRequest struct {
 
 func (x *RejectRecordRequest) Reset() {
 	*x = RejectRecordRequest{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[17]
+	mi := &file_admin_v1_consumer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1546,7 @@ func (x *RejectRecordRequest) String() string {
 func (*RejectRecordRequest) ProtoMessage() {}
 
 func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[17]
+	mi := &file_admin_v1_consumer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1559,7 @@ func (x *RejectRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectRecordRequest.ProtoReflect.Descriptor instead.
 func (*RejectRecordRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RejectRecordRequest) GetConsumer() string {
@@ -1476,7 +1622,7 @@ type RejectRecordResponse struct {
 
 func (x *RejectRecordResponse) Reset() {
 	*x = RejectRecordResponse{}
-	mi := &file_admin_v1_consumer_proto_msgTypes[18]
+	mi := &file_admin_v1_consumer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1634,7 @@ func (x *RejectRecordResponse) String() string {
 func (*RejectRecordResponse) ProtoMessage() {}
 
 func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_consumer_proto_msgTypes[18]
+	mi := &file_admin_v1_consumer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1647,7 @@ func (x *RejectRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectRecordResponse.ProtoReflect.Descriptor instead.
 func (*RejectRecordResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RejectRecordResponse) GetStream() string {
@@ -1573,7 +1719,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xf6\x03\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\x89\x06\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1590,7 +1736,23 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\astalled\x18\f \x01(\v2\x19.google.protobuf.DurationR\astalled\x12-\n" +
 	"\x04idle\x18\r \x01(\v2\x19.google.protobuf.DurationR\x04idle\x12\x12\n" +
 	"\x04lost\x18\x0e \x01(\x04R\x04lost\x12\x12\n" +
-	"\x04full\x18\x0f \x01(\bR\x04full\"j\n" +
+	"\x04full\x18\x0f \x01(\bR\x04full\x12;\n" +
+	"\x06oldest\x18\x10 \x01(\v2#.tidewire.admin.v1.UnfinishedRecordR\x06oldest\x12>\n" +
+	"\rposition_idle\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\fpositionIdle\x12\x1a\n" +
+	"\bcrowding\x18\x12 \x01(\x01R\bcrowding\x128\n" +
+	"\n" +
+	"since_lost\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\tsinceLost\x12 \n" +
+	"\flost_at_most\x18\x14 \x01(\bR\n" +
+	"lostAtMost\x12\x1c\n" +
+	"\trejoining\x18\x15 \x01(\bR\trejoining\"\xad\x01\n" +
+	"\x10UnfinishedRecord\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1a\n" +
+	"\bfailures\x18\x04 \x01(\rR\bfailures\x12\x1d\n" +
+	"\n" +
+	"last_error\x18\x05 \x01(\tR\tlastError\x12\x1a\n" +
+	"\brejected\x18\x06 \x01(\bR\brejected\"j\n" +
 	"\x14ListConsumersRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
@@ -1688,65 +1850,69 @@ func file_admin_v1_consumer_proto_rawDescGZIP() []byte {
 	return file_admin_v1_consumer_proto_rawDescData
 }
 
-var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_admin_v1_consumer_proto_goTypes = []any{
 	(*Consumer)(nil),                // 0: tidewire.admin.v1.Consumer
 	(*QueueSettings)(nil),           // 1: tidewire.admin.v1.QueueSettings
 	(*Lag)(nil),                     // 2: tidewire.admin.v1.Lag
 	(*ConsumerPartition)(nil),       // 3: tidewire.admin.v1.ConsumerPartition
-	(*ListConsumersRequest)(nil),    // 4: tidewire.admin.v1.ListConsumersRequest
-	(*ListConsumersResponse)(nil),   // 5: tidewire.admin.v1.ListConsumersResponse
-	(*UnansweredPartitions)(nil),    // 6: tidewire.admin.v1.UnansweredPartitions
-	(*GetConsumerRequest)(nil),      // 7: tidewire.admin.v1.GetConsumerRequest
-	(*GetConsumerResponse)(nil),     // 8: tidewire.admin.v1.GetConsumerResponse
-	(*SeekConsumerRequest)(nil),     // 9: tidewire.admin.v1.SeekConsumerRequest
-	(*SeekConsumerResponse)(nil),    // 10: tidewire.admin.v1.SeekConsumerResponse
-	(*Seek)(nil),                    // 11: tidewire.admin.v1.Seek
-	(*DeleteConsumerRequest)(nil),   // 12: tidewire.admin.v1.DeleteConsumerRequest
-	(*DeleteConsumerResponse)(nil),  // 13: tidewire.admin.v1.DeleteConsumerResponse
-	(*RedriveConsumerRequest)(nil),  // 14: tidewire.admin.v1.RedriveConsumerRequest
-	(*RedriveConsumerResponse)(nil), // 15: tidewire.admin.v1.RedriveConsumerResponse
-	(*DeadLetters)(nil),             // 16: tidewire.admin.v1.DeadLetters
-	(*RejectRecordRequest)(nil),     // 17: tidewire.admin.v1.RejectRecordRequest
-	(*RejectRecordResponse)(nil),    // 18: tidewire.admin.v1.RejectRecordResponse
-	(*durationpb.Duration)(nil),     // 19: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 20: google.protobuf.Timestamp
+	(*UnfinishedRecord)(nil),        // 4: tidewire.admin.v1.UnfinishedRecord
+	(*ListConsumersRequest)(nil),    // 5: tidewire.admin.v1.ListConsumersRequest
+	(*ListConsumersResponse)(nil),   // 6: tidewire.admin.v1.ListConsumersResponse
+	(*UnansweredPartitions)(nil),    // 7: tidewire.admin.v1.UnansweredPartitions
+	(*GetConsumerRequest)(nil),      // 8: tidewire.admin.v1.GetConsumerRequest
+	(*GetConsumerResponse)(nil),     // 9: tidewire.admin.v1.GetConsumerResponse
+	(*SeekConsumerRequest)(nil),     // 10: tidewire.admin.v1.SeekConsumerRequest
+	(*SeekConsumerResponse)(nil),    // 11: tidewire.admin.v1.SeekConsumerResponse
+	(*Seek)(nil),                    // 12: tidewire.admin.v1.Seek
+	(*DeleteConsumerRequest)(nil),   // 13: tidewire.admin.v1.DeleteConsumerRequest
+	(*DeleteConsumerResponse)(nil),  // 14: tidewire.admin.v1.DeleteConsumerResponse
+	(*RedriveConsumerRequest)(nil),  // 15: tidewire.admin.v1.RedriveConsumerRequest
+	(*RedriveConsumerResponse)(nil), // 16: tidewire.admin.v1.RedriveConsumerResponse
+	(*DeadLetters)(nil),             // 17: tidewire.admin.v1.DeadLetters
+	(*RejectRecordRequest)(nil),     // 18: tidewire.admin.v1.RejectRecordRequest
+	(*RejectRecordResponse)(nil),    // 19: tidewire.admin.v1.RejectRecordResponse
+	(*durationpb.Duration)(nil),     // 20: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
 }
 var file_admin_v1_consumer_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.Consumer.lag:type_name -> tidewire.admin.v1.Lag
 	3,  // 1: tidewire.admin.v1.Consumer.partition_states:type_name -> tidewire.admin.v1.ConsumerPartition
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
-	19, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
+	20, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
-	19, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	19, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	20, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	20, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	20, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	21, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
 	2,  // 8: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	19, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	19, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
-	0,  // 11: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	6,  // 12: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 13: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	20, // 14: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	11, // 15: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	16, // 16: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	4,  // 17: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	7,  // 18: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	9,  // 19: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	12, // 20: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	14, // 21: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	17, // 22: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	5,  // 23: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	8,  // 24: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	10, // 25: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	13, // 26: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	15, // 27: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	18, // 28: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	23, // [23:29] is the sub-list for method output_type
-	17, // [17:23] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	20, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	20, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	4,  // 11: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
+	20, // 12: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	20, // 13: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	0,  // 14: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 15: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 16: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	21, // 17: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 18: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	17, // 19: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 20: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 21: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 22: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 23: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 24: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	18, // 25: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	6,  // 26: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 27: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 28: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 29: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 30: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	19, // 31: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	26, // [26:32] is the sub-list for method output_type
+	20, // [20:26] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }
@@ -1754,20 +1920,20 @@ func file_admin_v1_consumer_proto_init() {
 	if File_admin_v1_consumer_proto != nil {
 		return
 	}
-	file_admin_v1_consumer_proto_msgTypes[9].OneofWrappers = []any{
+	file_admin_v1_consumer_proto_msgTypes[10].OneofWrappers = []any{
 		(*SeekConsumerRequest_First)(nil),
 		(*SeekConsumerRequest_Next)(nil),
 		(*SeekConsumerRequest_Offset)(nil),
 		(*SeekConsumerRequest_Time)(nil),
 	}
-	file_admin_v1_consumer_proto_msgTypes[17].OneofWrappers = []any{}
+	file_admin_v1_consumer_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_consumer_proto_rawDesc), len(file_admin_v1_consumer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

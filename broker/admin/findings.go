@@ -1,0 +1,70 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/tidewire/tidewire/internal/diagnose"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Examine implements adminv1.FindingServiceServer.
+func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*adminv1.ExamineResponse, error) {
+	switch {
+	case r.Kind != "" && !slices.Contains(diagnose.TargetKinds, r.Kind):
+		return nil, badField("kind", "%q is none of %s", r.Kind, strings.Join(diagnose.TargetKinds, ", "))
+	case r.Kind != "" && r.Target == "":
+		return nil, badField("target", "is missing: a kind needs one")
+	}
+	l, err := s.look(ctx, s.viewerOf(ctx), true)
+	if err != nil {
+		return nil, err
+	}
+	var t diagnose.Target
+	if r.Target != "" {
+		if t, err = l.Resolve(r.Kind, r.Target); err != nil {
+			return nil, unresolved(err)
+		}
+	}
+	out := &adminv1.ExamineResponse{Report: l.Why(t).Proto()}
+	if r.WithState {
+		out.State = l.state
+		for _, c := range out.State.Consumers {
+			c.PartitionStates = nil
+		}
+	}
+	return out, nil
+}
+
+// unresolved is the failure for a name that means nothing, or several things. A line break parts what is wrong from what helps.
+func unresolved(err error) error {
+	p, ok := errors.AsType[*problem.Error](err)
+	if !ok {
+		return err
+	}
+	f := &failure{p.ID, "BAD_REQUEST", codes.InvalidArgument, "target", strings.TrimSpace(p.Error() + "\n" + p.Todo)}
+	if p.ID == explain.UnknownName {
+		f.reason, f.code = "UNKNOWN_NAME", codes.NotFound
+	}
+	return f
+}
+
+// CanStop implements adminv1.FindingServiceServer.
+func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*adminv1.CanStopResponse, error) {
+	l, err := s.look(ctx, s.viewerOf(ctx), false)
+	if err != nil {
+		return nil, err
+	}
+	n := l.Node(r.Node)
+	if n == nil {
+		return nil, badField("node", "there is no node %d", r.Node)
+	}
+	v := l.CanStop(n, r.AllowFewReplicas)
+	return &adminv1.CanStopResponse{Ok: v.OK, Lasting: v.Lasting, Findings: v.Findings.Proto()}, nil
+}

@@ -1,0 +1,113 @@
+package manage
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/native"
+	"github.com/tidewire/tidewire/broker/internal/placement"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
+)
+
+// survey turns the answers of the nodes into the facts from which package diagnose judges.
+func (mg *Manager) survey(ctx context.Context, state *cluster.State, statuses map[uint64]placement.NodeStatus, members []admin.Member) diagnose.Survey {
+	replicas := placement.ReplicasOf(statuses)
+	s := diagnose.Survey{Asked: mg.Identity.Node, Activity: mg.clusterActivity(state, statuses, replicas), Nodes: make(map[uint64]diagnose.NodeFacts),
+		Groups: make(map[string][]diagnose.Group)}
+	s.Joined, s.Listed = mg.engine.Gathered()
+	if j := mg.judged.Load(); j != nil {
+		s.Seen = j.seen
+	}
+	ports, mustLead := knock(ctx, members), placement.MustLead(state, replicas)
+	for i, m := range members {
+		facts := diagnose.NodeFacts{Port: ports[i]}
+		if status, answers := statuses[m.ID]; answers {
+			facts = factsOf(&status)
+		}
+		facts.GivenUp, facts.MustLead = m.GivenUp, mustLead[m.ID]
+		for _, a := range s.Activity.Nodes {
+			facts.DiskHangs = facts.DiskHangs || a.Node == m.ID && a.WriteAge.AsDuration() > native.WriteStall
+		}
+		s.Nodes[m.ID] = facts
+	}
+	for _, st := range state.Living() {
+		groups := make([]diagnose.Group, len(st.Partitions))
+		for i := range st.Partitions {
+			groups[i] = mg.groupOf(state, &st.Partitions[i], replicas[st.Partitions[i].Group])
+		}
+		s.Groups[st.Name] = groups
+	}
+	return s
+}
+
+var repairs = map[replica.RepairState]diagnose.Repair{replica.RepairWaits: diagnose.RepairWaits, replica.RepairLost: diagnose.RepairLost, replica.RepairNever: diagnose.RepairNever}
+
+func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
+	facts := diagnose.NodeFacts{Reaches: s.Reaches, Hears: s.Hears, Starting: s.Starting, Stopping: s.Stopping, DiskFloor: s.DiskFloor, Clock: time.UnixMilli(s.Now),
+		Certificates: s.Certificates, MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread}
+	if s.Certificates == nil && s.CertEnds != 0 { // an older version
+		facts.Certificates = []diagnose.Certificate{{Ends: time.UnixMilli(s.CertEnds)}}
+	}
+	for _, d := range s.Damaged {
+		facts.Damaged = append(facts.Damaged, diagnose.Damage{Stream: d.Stream, Partition: d.Partition, Start: d.Start, End: d.End, Repair: repairs[d.State]})
+	}
+	return facts
+}
+
+// muchLag is more records than are usually on their way while a replica keeps up. It counts if only older versions have replicas.
+const muchLag = 100_000
+
+func (mg *Manager) groupOf(state *cluster.State, p *cluster.Partition, on placement.GroupReplicas) diagnose.Group {
+	furthest := furthestOf(on)
+	g := diagnose.Group{Bytes: furthest.Bytes + furthest.Moved}
+	measured, term := false, uint64(0)
+	for id, r := range on {
+		if mg.NodeOf(r.Leader) == id && r.Term >= term { // what others say may be out of date
+			g.Leader, term = id, r.Term
+		}
+		if r.Earlier != nil {
+			g.Earlier, measured = max(g.Earlier, *r.Earlier), true
+		}
+	}
+	if !measured {
+		g.Earlier = furthest.High - min(furthest.High, muchLag)
+	}
+	for _, id := range p.Nodes {
+		if !state.GivenUp(id) {
+			g.Replicas = append(g.Replicas, diagnose.Replica{Node: id, Joining: slices.Contains(p.Joining, id), Votes: on[id].Votes, End: on[id].End})
+		}
+	}
+	return g
+}
+
+// knockTime is how long the machine of a node may take to accept or refuse a connection.
+const knockTime = 500 * time.Millisecond
+
+// knock connects to the members that do not answer. That tells a node that has ended from one that hangs, and both from one that is cut off.
+func knock(ctx context.Context, members []admin.Member) []diagnose.Port {
+	ports := make([]diagnose.Port, len(members))
+	var all sync.WaitGroup
+	for i, m := range members {
+		if m.Reachable || m.GivenUp {
+			continue
+		}
+		all.Go(func() {
+			c, err := (&net.Dialer{Timeout: knockTime}).DialContext(ctx, "tcp", m.Address)
+			if err == nil {
+				ports[i], _ = diagnose.PortAccepts, c.Close()
+			} else if errors.Is(err, syscall.ECONNREFUSED) {
+				ports[i] = diagnose.PortRefuses
+			}
+		})
+	}
+	all.Wait()
+	return ports
+}

@@ -1,0 +1,138 @@
+package diagnose
+
+import (
+	"slices"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// enoughReplicas is how many replicas a group needs to commit without any one of them.
+const enoughReplicas = 3
+
+// Verdict says whether a node can stop, as --json prints it.
+type Verdict struct {
+	Node     uint64   `json:"node" doc:"number of the node"`
+	OK       bool     `json:"ok" doc:"the node can stop"`
+	Lasting  bool     `json:"lasting" doc:"the answer stays no until somebody adds replicas or nodes"`
+	Findings Findings `json:"findings" doc:"what would stop, followed by the troubles of other nodes that are the cause"`
+}
+
+// CanStop says whether all partitions and the catalog would commit without a node. With allowFew, those may stop that have too few replicas to
+// bear the loss of any.
+func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
+	var needed, few []*Stream
+	var groups []*Group
+	for _, st := range slices.Concat(s.Streams, s.Hidden) {
+		var of []*Group
+		for i := range st.Groups {
+			if s.needs(&st.Groups[i], n) {
+				of = append(of, &st.Groups[i])
+			}
+		}
+		switch {
+		case len(of) == 0:
+		case st.Replicas < enoughReplicas:
+			few = append(few, st)
+		default:
+			needed, groups = append(needed, st), append(groups, of...)
+		}
+	}
+	catalog := s.catalog()
+	catalogNeeds := s.needs(catalog, n)
+	fewNodes := catalogNeeds && len(s.Nodes) < enoughReplicas
+	if catalogNeeds && !fewNodes {
+		groups = append(groups, catalog)
+	}
+
+	v := &Verdict{Node: n.Id, Lasting: !allowFew && (fewNodes || len(few) > 0), Findings: Findings{}}
+	v.OK = !v.Lasting && len(groups) == 0
+	if fewNodes || len(few) > 0 {
+		s.explainFew(&v.Findings, n, few, fewNodes, allowFew)
+	}
+	if len(groups) > 0 {
+		s.explainNeeded(&v.Findings, n, needed, groups)
+	}
+	v.Findings = v.Findings.sorted(n.About())
+	return v
+}
+
+// needs reports whether stopping a node harms a group. A replica that cannot store records may go, so that an operator can mend its node,
+// unless the group would then have no leader for its readers.
+func (s *Snapshot) needs(g *Group, n *Node) bool {
+	r := g.replicaOn(n.Id)
+	if r == nil || r.Joining && !r.Votes && n.Reachable || s.commitsWithout(g, n.Id, func(t trouble) bool { return t == troubleNone }) {
+		return false
+	}
+	switch s.troubleOf(g, r) {
+	case troubleDown: // unless it is the node that was asked that is cut off
+		return n.Port != PortRefuses && !s.commits(s.catalog())
+	case troubleHangs:
+		return false
+	case troubleFull:
+		return s.answers(g, 0) && !s.answers(g, n.Id)
+	}
+	return true
+}
+
+// streamNames lists streams, and only counts those that the user may not see.
+func (s *Snapshot) streamNames(streams []*Stream) (text string, names []string) {
+	for _, st := range streams {
+		if s.Named[st.Name] != nil {
+			names = append(names, st.Name)
+		}
+	}
+	text = prose.SomeNames(names)
+	if hidden := len(streams) - len(names); hidden > 0 {
+		if text != "" {
+			text += ", and "
+		}
+		text += prose.Count(hidden) + " that you may not see"
+	}
+	return text, names
+}
+
+// explainFew adds what stops with any of its nodes.
+func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes, allowed bool) {
+	level := LevelProblem
+	if allowed {
+		level = levelNote
+	}
+	var f *Finding
+	if text, names := s.streamNames(few); len(few) > 0 {
+		f = found.add(level, "few-replicas", n.About(), "These streams take no publishes in some partitions while node %d is stopped: %s.", n.Id, text).
+			because("They have fewer than %d replicas.", enoughReplicas)
+		f.Streams = names
+	} else {
+		f = found.add(level, "few-replicas", n.About(), "Streams cannot be created, changed or deleted while node %d is stopped.", n.Id)
+	}
+	if len(s.Nodes) < enoughReplicas {
+		f.because("The cluster has only %s.", prose.Plural(len(s.Nodes), "node")).do("To stop any one node without harm, run three.")
+	} else if len(f.Streams) > 0 {
+		f.do("Give each of them more replicas:", "stream", "edit", f.Streams[0], "--replicas", enoughReplicas)
+	}
+	if !allowed {
+		f.do("If they may wait meanwhile:", "cluster", "can-stop", n.Id, "--allow-few-replicas")
+	}
+}
+
+// explainNeeded adds the groups that need a node because of troubles of others, and the findings about those.
+func (s *Snapshot) explainNeeded(found *Findings, n *Node, streams []*Stream, groups []*Group) {
+	var f *Finding
+	if text, names := s.streamNames(streams); len(streams) > 0 {
+		f = found.add(LevelProblem, "node-needed", n.About(), "Without node %d, these streams would take no publishes in some partitions: %s.", n.Id, text)
+		f.Streams = names
+	} else {
+		f = found.add(LevelProblem, "node-needed", n.About(), "Without node %d, streams could not be created, changed or deleted.", n.Id)
+	}
+	if causes := s.causes(n.Id, groups...); causes != "" {
+		f.because("A majority of the replicas is needed, but %s.", causes)
+	} else {
+		f.because("New replicas have not caught up yet.")
+	}
+	f.do("Mend the other nodes if they need it, and wait:", "cluster", "can-stop", n.Id, "--wait", "10m")
+	for _, other := range s.examine(Target{}).Findings.Unsettling() {
+		if other.About != "cluster" && (other.About != n.About() || other.Kind == "no-quorum" || other.Kind == "node-cut-off") && other.Kind != "certificate-expires" {
+			*found = append(*found, other)
+		}
+	}
+}

@@ -1,0 +1,173 @@
+package diagnose
+
+import (
+	"slices"
+)
+
+// A group commits if a majority of its voters can store records and one of them reaches the others. All findings about outages, and
+// CanStop, follow from commitsWithout.
+
+// trouble is why a replica does not count for a majority.
+type trouble uint8
+
+const (
+	troubleNone     trouble = iota
+	troubleDown             // its node answers nobody
+	troubleUnseen           // its node does not answer the node that was asked, but another one reaches it
+	troubleHangs            // its disk hangs
+	troubleFull             // its disk is full
+	troubleCopies           // it is new, or not open yet
+	troubleLags             // it lacks records that were committed some seconds ago
+	troubleStarting         // its node has not caught up since its start
+	troubleStopping         // its node stops
+)
+
+// troubleTexts complete a sentence that begins with a node.
+var troubleTexts = map[trouble]string{troubleDown: "is down", troubleUnseen: "does not answer", troubleHangs: "has a disk that hangs", troubleFull: "has a full disk",
+	troubleCopies: "still copies records", troubleLags: "lags", troubleStarting: "catches up after its start", troubleStopping: "is stopping"}
+
+// passing reports whether the replica may well count at present. CanStop does not rely on it.
+func (t trouble) passing() bool {
+	return t == troubleNone || t == troubleUnseen || t == troubleStarting || t == troubleStopping
+}
+
+// catalogEnd stands for the end of the catalog's replicas. They take changes also on a full disk, and are too small to lag.
+const catalogEnd = ^uint64(0)
+
+// catalog returns the voters of the catalog as a group.
+func (s *Snapshot) catalog() *Group {
+	g := new(Group)
+	for _, n := range s.Nodes {
+		if n.Role != "learner" {
+			g.Replicas = append(g.Replicas, Replica{Node: n.Id, Votes: true, End: catalogEnd})
+		}
+	}
+	return g
+}
+
+func (g *Group) replicaOn(node uint64) *Replica {
+	if i := slices.IndexFunc(g.Replicas, func(r Replica) bool { return r.Node == node }); i >= 0 {
+		return &g.Replicas[i]
+	}
+	return nil
+}
+
+func (s *Snapshot) troubleOf(g *Group, r *Replica) trouble {
+	switch n := s.Node(r.Node); {
+	case n == nil, !n.Reachable && s.reacherOf(n) == nil:
+		return troubleDown
+	case !n.Reachable:
+		return troubleUnseen
+	case n.DiskHangs:
+		return troubleHangs
+	case n.Activity.GetDiskFull() && r.End != catalogEnd:
+		return troubleFull
+	case !r.Votes:
+		return troubleCopies
+	case r.End < g.Earlier:
+		return troubleLags
+	case n.Stopping:
+		return troubleStopping
+	case n.Starting:
+		return troubleStarting
+	}
+	return troubleNone
+}
+
+// reacherOf returns a node that answers and hears from n, other than the one that was asked; nil if there is none. If the port refuses,
+// the other node has not noticed the end yet.
+func (s *Snapshot) reacherOf(n *Node) *Node {
+	for _, other := range s.Nodes {
+		if other.Reachable && other.Id != s.Asked && other != n && n.Port != PortRefuses && slices.Contains(other.Hears, n.Id) {
+			return other
+		}
+	}
+	return nil
+}
+
+// linked reports whether two nodes have connections to each other, as far as they say.
+func linked(a, b *Node) bool {
+	return (a.Reaches == nil || slices.Contains(a.Reaches, b.Id)) && (b.Reaches == nil || slices.Contains(b.Reaches, a.Id))
+}
+
+// voters returns the replicas of which a majority is needed. A new replica is one when it votes.
+func (g *Group) voters() []Replica {
+	return slices.DeleteFunc(slices.Clone(g.Replicas), func(r Replica) bool { return r.Joining && !r.Votes })
+}
+
+// commitsWithout reports whether a group commits without a node, if only the replicas with certain troubles count. 0 is no node.
+func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bool) bool {
+	var good []*Node
+	voters := 0
+	for i := range g.Replicas {
+		r := &g.Replicas[i]
+		t := s.troubleOf(g, r)
+		mayVote := node != 0 && (t == troubleDown || t == troubleUnseen) // nobody can ask it
+		if r.Joining && !r.Votes && !mayVote {
+			continue
+		}
+		if voters++; r.Node != node && counts(t) {
+			good = append(good, s.Node(r.Node))
+		}
+	}
+	return slices.ContainsFunc(good, func(leader *Node) bool {
+		reached := 0
+		for _, n := range good {
+			if linked(leader, n) {
+				reached++
+			}
+		}
+		return reached > voters/2
+	})
+}
+
+// commits reports whether a group can commit now, if it has a leader.
+func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, 0, trouble.passing) }
+
+// answers reports whether a group can have a leader without a node. It then serves readers and consumers, also if it has no room for records.
+func (s *Snapshot) answers(g *Group, without uint64) bool {
+	return s.commitsWithout(g, without, func(t trouble) bool { return t != troubleDown && t != troubleHangs })
+}
+
+// stopped returns the partitions of a stream that cannot commit. It leaves out those whose replicas are only being opened.
+func (s *Snapshot) stopped(st *Stream) (numbers []uint32) {
+	for i := range st.Groups {
+		g := &st.Groups[i]
+		opening := g.Leader == 0 && s.commitsWithout(g, 0, func(t trouble) bool { return t.passing() || t == troubleCopies })
+		if !opening && !s.commits(g) {
+			numbers = append(numbers, uint32(i))
+		}
+	}
+	return numbers
+}
+
+// electing returns the partitions of a stream that could commit, but have no leader.
+func (s *Snapshot) electing(st *Stream) (numbers []uint32) {
+	stopped := s.stopped(st)
+	for i := range st.Groups {
+		g := &st.Groups[i]
+		unseen := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return s.troubleOf(g, &r) == troubleUnseen }) // it may lead
+		if _, is := slices.BinarySearch(stopped, uint32(i)); g.Leader == 0 && !is && !unseen {
+			numbers = append(numbers, uint32(i))
+		}
+	}
+	return numbers
+}
+
+// outage reports whether the catalog or any partition takes no changes.
+func (s *Snapshot) outage() bool {
+	if s.hasOutage == nil {
+		s.hasOutage = new(!s.commits(s.catalog()) || slices.ContainsFunc(slices.Concat(s.Streams, s.Hidden), func(st *Stream) bool {
+			return len(s.stopped(st))+len(s.electing(st)) > 0
+		}))
+	}
+	return *s.hasOutage
+}
+
+// isolated reports whether nothing at all comes back from any other node. More likely than that all their machines are off, the node that was
+// asked is cut off.
+func (s *Snapshot) isolated() bool {
+	return len(s.Nodes) > 2 && !slices.ContainsFunc(s.Nodes, func(n *Node) bool {
+		return n.Id != s.Asked && (n.Reachable || n.Port != PortUnreachable || n.GivenUp)
+	})
+}

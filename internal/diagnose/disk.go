@@ -1,0 +1,136 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+const (
+	// A disk is slow if its syncs take slowSync. It is also slow if they take noticeableSync, and slowerSync times as long as on the other nodes.
+	slowSync       = 100 * time.Millisecond
+	noticeableSync = 10 * time.Millisecond
+	slowerSync     = 4
+
+	fullSoon   = time.Hour // within this time, the present rates count more than a forecast
+	fullLater  = 3 * 24 * time.Hour
+	fullShare  = 60  // the present rates count when they have lasted for this part of the time until the disk is full
+	busyMemory = 0.9 // part of the memory for publishes
+)
+
+// examineSpace finds a disk that is full, or will be.
+func (s *Snapshot) examineSpace(found *Findings, n *Node) {
+	a, free := n.Activity, prose.Size(n.Disk.GetFreeBytes())
+	forecast, stream := a.DiskForecast, ""
+	var f *Finding
+	switch {
+	case a.DiskFull:
+		f = found.add(LevelProblem, "disk-full", n.About(), "The disk of node %d is almost full, so the node stores no records.", n.Id).unsettling()
+		if n.DiskFloor > 0 && n.DiskFloor >= n.Disk.GetTotalBytes() {
+			f.because("The node is to keep %s free, but its whole disk has only %s.", prose.Size(n.DiskFloor), prose.Size(n.Disk.GetTotalBytes())).
+				do("Lower storage.min-free in its configuration, and have it read that:", "config", "reload", "--server", n.Address)
+			s.explainWeakened(f, n)
+			return
+		}
+		if f.because("%s are free.", free); n.DiskFloor > 0 {
+			f.because("The node keeps %s free (storage.min-free).", prose.Size(n.DiskFloor))
+		}
+		s.explainWeakened(f.because("It goes on by itself when there is space."), n)
+		stream = a.LargestStream
+	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < fullSoon):
+		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
+			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
+			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))
+		stream = a.FillingStream
+	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
+		at, will := forecast.FullTime, "will probably be"
+		if at == nil {
+			at, will = forecast.AlarmTime, "may be"
+		}
+		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.Now)).
+			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
+		stream = forecast.Stream
+	default:
+		return
+	}
+	if st := s.Named[stream]; st != nil {
+		if a.DiskFull {
+			f.because("Stream %s uses most, %s, and %s.", stream, prose.Size(a.LargestBytes), st.keeps())
+		} else {
+			f.because("Stream %s grows most, and %s.", stream, st.keeps())
+		}
+		f.do("Keep less of the stream, which deletes its oldest records:", "stream", "edit", stream, "--max-bytes", "SIZE")
+	}
+	if len(s.Deleted) > 0 {
+		f.do("See the deleted streams, whose records stay on disk until they are purged:", "stream", "ls", "--deleted")
+	}
+	f.do("Enlarge the disk, or remove other files from it.")
+}
+
+// othersSync is the median of the sync times of the other nodes, or the shorter of two. It is 0 if none is known.
+func (s *Snapshot) othersSync(n *Node) time.Duration {
+	var all []time.Duration
+	for _, other := range s.Nodes {
+		if other != n && other.Activity.GetSync() != nil {
+			all = append(all, other.Activity.Sync.AsDuration())
+		}
+	}
+	if len(all) == 0 {
+		return 0
+	}
+	slices.Sort(all)
+	return all[(len(all)-1)/2]
+}
+
+// examineSpeed finds a disk that hangs or is slow, and a node that gets more than it can store.
+func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
+	a := n.Activity
+	sync, others := a.Sync.AsDuration(), s.othersSync(n)
+	slower := others > 0 && sync >= noticeableSync && sync >= slowerSync*others
+	var f *Finding
+	switch {
+	case n.DiskHangs:
+		f = found.add(LevelProblem, "disk-hangs", n.About(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration())).unsettling()
+		s.explainWeakened(f.because("The node stores nothing until the write returns."), n)
+		f.do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg. The node goes on by itself when the disk does.")
+		return
+	case slower:
+		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
+	case sync >= slowSync:
+		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync))
+	}
+	switch {
+	case f != nil:
+		f.after(burstPatience).because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another program.").
+			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
+		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
+			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
+		} else if slower && !n.Drained && s.othersCanLead(n) {
+			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
+		}
+	case a.PublishMemory >= busyMemory && !s.outage():
+		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.", n.Id).after(burstPatience).
+			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
+			do("See which streams get most:", "top", "streams")
+	}
+}
+
+func (s *Snapshot) othersCanLead(n *Node) bool {
+	return slices.ContainsFunc(s.Nodes, func(other *Node) bool { return other != n && other.Reachable && !other.Drained })
+}
+
+// examineDeleting finds why a node does not free space.
+func (s *Snapshot) examineDeleting(found *Findings, n *Node) {
+	if n.Activity.CatalogOlder {
+		found.add(levelWarning, "catalog-older", n.About(), "Node %d deletes nothing, neither by retention nor by purging.", n.Id).
+			because("Its catalog of streams is older than its data, for example after a restore.").
+			do("Check what the streams keep:", "stream", "ls").do("Then remove the file catalog.older from the node's data directory.")
+	}
+	if _, _, differ := s.clocks(); n.Activity.ClockDistrusted && !differ {
+		found.add(levelWarning, "clock-distrusted", n.About(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
+			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node goes on when the clocks agree and have been steady for a while.").
+			do("Correct the clocks if they are wrong.")
+	}
+}

@@ -1,0 +1,56 @@
+package diagnose
+
+import (
+	"time"
+)
+
+// A snapshot cannot tell a burst from a trouble. So a node examines its cluster every WatchEvery, and remembers since when it has seen each
+// finding. Those that a burst can cause count only when they have lasted.
+
+const (
+	// WatchEvery is how often a node calls Watch.
+	WatchEvery = 10 * time.Second
+
+	burstPatience = 30 * time.Second // rates are those of 15 seconds, so a short burst shows for that long
+	linkPatience  = 5 * time.Second  // a node that has started connects to all others sooner
+)
+
+// Seen says since when a node has seen each finding in all its examinations, by kind and subject. Nobody changes it after Watch has returned it.
+type Seen map[[2]string]time.Time
+
+func (f *Finding) key() [2]string { return [2]string{f.Kind, f.About} }
+
+// after has a finding count only when it has lasted so long.
+func (f *Finding) after(patience time.Duration) *Finding {
+	f.patience = patience
+	return f
+}
+
+// Watch examines the whole cluster. It returns the findings, and what the next snapshots need as Seen.
+func (s *Snapshot) Watch() (Findings, Seen) {
+	all, next := s.examine(Target{}).Findings, make(Seen)
+	for i := range all {
+		if f := &all[i]; f.patience > 0 {
+			since, known := s.Seen[f.key()]
+			if !known || since.After(s.Now) { // the clock was set back
+				since = s.Now
+			}
+			next[f.key()] = since
+		}
+	}
+	return s.lasting(all, false), next
+}
+
+// lasting leaves out the findings that have not lasted long enough. If the user has asked about something, they become notes instead.
+func (s *Snapshot) lasting(all Findings, asked bool) (kept Findings) {
+	for _, f := range all {
+		switch since, known := s.Seen[f.key()]; {
+		case f.patience == 0 || known && s.Now.Sub(since) >= f.patience:
+			kept = append(kept, f)
+		case asked:
+			f.Level = levelNote
+			kept = append(kept, *f.because("This has only just begun, and may pass."))
+		}
+	}
+	return kept
+}

@@ -1,0 +1,155 @@
+package diagnose
+
+import (
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const (
+	// nearLimit is the part of a limit of retention at which a consumer's oldest unfinished record is in danger.
+	nearLimit = 0.75
+	// burstAge is how old that record must be, if a program reads and the limit is one of size or number. A burst can fill a small stream at once.
+	burstAge = 10 * time.Second
+	// freshLoss is for how long a loss is a problem after a program has learned of it. Then it is a note.
+	freshLoss = 30 * time.Second
+)
+
+// limit is a limit of retention, with the flag that raises it.
+type limit struct{ flag, value string }
+
+var (
+	ageLimit    = limit{"--max-age", "DURATION"}
+	sizeLimit   = limit{"--max-bytes", "SIZE"}
+	numberLimit = limit{"--max-records", "N"}
+)
+
+// nearest returns the limit that the oldest unfinished record of a partition comes nearest to, and how near: 1 is at the limit.
+func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, part float64) {
+	consider := func(other limit, used, most float64) {
+		if most > 0 && (used/most > part || l == limit{}) {
+			l, part = other, used/most
+		}
+	}
+	age := time.Duration(0)
+	if p.Lag.GetOldest() != nil {
+		age = s.Now.Sub(p.Lag.Oldest.AsTime())
+	}
+	consider(ageLimit, float64(age), float64(st.Retention.GetMaxAge().AsDuration()))
+	if st.KeepsWhenFull || p.HighWatermark <= p.StartOffset {
+		return l, part
+	}
+	after := float64(p.HighWatermark - min(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark)) // records that push it out
+	consider(numberLimit, after, float64(st.Retention.GetMaxRecords()))
+	if int(p.Partition) < len(st.Groups) {
+		consider(sizeLimit, after*float64(st.Groups[p.Partition].Bytes)/float64(p.HighWatermark-p.StartOffset), float64(st.Retention.GetMaxBytes()))
+	}
+	return l, part
+}
+
+// nearestOf is nearest for all partitions of a stream that a consumer reads. at is nil if it has nothing left there.
+func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part float64, at *adminv1.ConsumerPartition) {
+	for _, p := range c.PartitionStates {
+		if p.Stream != st.Name {
+			continue
+		}
+		other, near := s.nearest(st, p)
+		if p.Lag.GetRecords() > 0 && (at == nil || near > part) {
+			l, part, at = other, near, p
+		} else if l == (limit{}) {
+			l = other
+		}
+	}
+	return l, part, at
+}
+
+// examineLosing finds a consumer whose unfinished records retention will delete.
+func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
+	if since, lost := sinceLost(c); lost && since < freshLoss {
+		return // examineLost says more
+	}
+	for _, st := range s.streamsOf(c) {
+		l, part, p := s.nearestOf(st, c)
+		if p == nil || l == (limit{}) {
+			continue
+		}
+		var at *time.Time
+		for _, n := range s.Nodes {
+			for _, f := range n.Activity.GetConsumerForecasts() {
+				if f.Consumer == c.Name && f.Stream == st.Name && f.LosesTime != nil && (at == nil || f.LosesTime.AsTime().Before(*at)) {
+					at = prose.TimeOf(f.LosesTime.AsTime())
+				}
+			}
+		}
+		near := part >= nearLimit && (l == ageLimit || len(c.Members) == 0 && !p.Rejoining || s.Lag(c) >= burstAge)
+		when := ""
+		switch {
+		case near && part >= 1:
+			when = "at any moment"
+		case near && l == ageLimit:
+			when = prose.When(prose.TimeOf(p.Lag.Oldest.AsTime().Add(st.Retention.MaxAge.AsDuration())), s.Now)
+		case near:
+			when = "soon"
+		case at != nil:
+			when = prose.When(at, s.Now)
+		default:
+			continue
+		}
+		f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when).
+			because("The stream %s, whether consumers have finished the records or not.", st.keeps())
+		if near {
+			f.because("In partition %d, the oldest unfinished record has reached %.0f%% of that.", p.Partition, 100*part)
+		}
+		f.do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, l.flag, l.value)
+	}
+}
+
+// sinceLost returns the time since a consumer last lost records. known is false if no leader has seen that.
+func sinceLost(c *adminv1.Consumer) (since time.Duration, known bool) {
+	for _, p := range c.PartitionStates {
+		if p.SinceLost != nil && (!known || p.SinceLost.AsDuration() < since) {
+			since, known = p.SinceLost.AsDuration(), true
+		}
+	}
+	return since, known
+}
+
+// examineLost reports the records that retention has deleted before a consumer had finished them.
+func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
+	var most *adminv1.ConsumerPartition
+	atMost := false
+	for _, p := range c.PartitionStates {
+		if atMost = atMost || p.LostAtMost; p.Lost > most.GetLost() {
+			most = p
+		}
+	}
+	if most == nil {
+		return
+	}
+	since, known := sinceLost(c)
+	level, what := LevelProblem, "Consumer %s has lost %s."
+	if atMost {
+		level, what = levelWarning, "Consumer %s may have lost up to %s."
+	}
+	if !known || since >= freshLoss {
+		level = levelNote
+	}
+	f := found.add(level, "consumer-lost", AboutConsumer(c), what, c.Name, prose.Plural(c.Lost, "record")).because("Retention deleted them before the consumer had finished them.")
+	if atMost {
+		f.because("Some may not have matched its filters.")
+	}
+	if since >= freshLoss {
+		f.because("That was %s ago.", prose.Roughly(since))
+	}
+	if st := s.Named[most.Stream]; st != nil && len(st.limits()) > 0 {
+		f.because("Stream %s %s.", st.Name, st.keeps())
+		if l, _, _ := s.nearestOf(st, c); l != (limit{}) {
+			f.do("Keep more, so that it loses no others:", "stream", "edit", st.Name, l.flag, l.value)
+		}
+	}
+	if known && since == 0 && len(c.Members) == 0 {
+		f.do("Start its program. It learns which records are missing, and goes on with the oldest that is left.")
+	}
+	f.do("See where it has lost them. A backup may still have them:", "consumer", "show", c.Name)
+}

@@ -1,0 +1,135 @@
+package diagnose
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// examineCatalog adds what keeps the catalog from taking changes, now or after the next failure.
+func (s *Snapshot) examineCatalog(found *Findings) {
+	catalog := s.catalog()
+	switch {
+	case s.isolated():
+		found.add(LevelProblem, "no-quorum", fmt.Sprint("node ", s.Asked), "Node %d is cut off: it reaches no other node.", s.Asked).unsettling().
+			because("Connections to the others get no reply at all. They may go on without it, unless their machines are off.").
+			do("Repair the network of its machine.").do("Ask another node what works:", "why", "--server", s.Addresses()[1])
+	case !s.commits(catalog):
+		found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted.").unsettling().
+			because("That needs %d of the %d nodes that vote, but %s.", len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(0, catalog)).
+			do("Bring these nodes back. If their disks are lost for good, `tidewire cluster recover` lets the cluster go on from one node.")
+	}
+	givenUp := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.GivenUp })
+	if will := min(len(s.Nodes)-1+len(s.Nodes)%2, 5); len(catalog.Replicas) < will && !givenUp {
+		found.add(levelWarning, "few-voters", "cluster", "Only %d of the %d nodes that will vote on streams do so yet.", len(catalog.Replicas), will).unsettling().
+			because("The others catch up by themselves.").do("Stop no node until they have:", "cluster", "status", "--wait", "5m")
+	}
+	switch {
+	case s.Joined < s.Listed:
+		found.add(levelWarning, "nodes-missing", "cluster", "Only %d of the %d nodes of cluster.nodes have joined.", s.Joined, s.Listed).unsettling().
+			because("New streams wait until they can have their replicas.").do("Start the other nodes, or look at their logs.")
+	case len(s.Nodes) == 2:
+		found.add(levelWarning, "two-nodes", "cluster", "The cluster has two nodes, and needs both to take publishes.").unsettling().
+			do("Add a third, so that any one may fail.")
+	}
+}
+
+// causes names the nodes whose replicas of groups do not count, each once. It leaves out the node except.
+func (s *Snapshot) causes(except uint64, groups ...*Group) string {
+	worst, cut := make(map[uint64]trouble), false
+	for _, g := range groups {
+		for _, r := range g.voters() {
+			if t := s.troubleOf(g, &r); r.Node != except && t != troubleNone && (except != 0 || !t.passing()) && (worst[r.Node] == troubleNone || t < worst[r.Node]) {
+				worst[r.Node] = t
+			}
+		}
+		cut = cut || s.cutBetween(g, except)
+	}
+	var all []string
+	for _, id := range slices.Sorted(maps.Keys(worst)) {
+		all = append(all, fmt.Sprintf("node %d %s", id, troubleTexts[worst[id]]))
+	}
+	if cut {
+		all = append(all, "some of the nodes do not reach each other")
+	}
+	if last := len(all) - 1; last > 0 {
+		return strings.Join(all[:last], ", ") + " and " + all[last]
+	}
+	return strings.Join(all, "")
+}
+
+// cutBetween reports whether two nodes of a group answer, and have no connection to each other.
+func (s *Snapshot) cutBetween(g *Group, except uint64) bool {
+	up := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return !n.Reachable || n.Id == except || g.replicaOn(n.Id) == nil })
+	return slices.ContainsFunc(up, func(a *Node) bool { return slices.ContainsFunc(up, func(b *Node) bool { return !linked(a, b) }) })
+}
+
+// groups returns some partitions of a stream.
+func (st *Stream) groups(numbers []uint32) (all []*Group) {
+	for _, number := range numbers {
+		all = append(all, &st.Groups[number])
+	}
+	return all
+}
+
+const (
+	mendNodes   = "Bring back or mend these nodes, as their own findings say. Publishing then goes on by itself."
+	electsAlone = "Enough replicas answer, and usually elect one within seconds. If they do not, their logs say why."
+)
+
+// examineOutages adds one finding for all streams with partitions that cannot commit, and one for all that wait for an election.
+func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
+	if s.isolated() {
+		return
+	}
+	var stopped, electing []string
+	var groups []*Group
+	for _, st := range streams {
+		if numbers := s.stopped(st); len(numbers) > 0 {
+			stopped, groups = append(stopped, st.Name), append(groups, st.groups(numbers)...)
+		}
+		if len(s.electing(st)) > 0 {
+			electing = append(electing, st.Name)
+		}
+	}
+	if len(stopped) > 0 {
+		found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.", prose.SomeNames(stopped)).unsettling().
+			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...)).do(mendNodes).Streams = stopped
+	}
+	if len(electing) > 0 {
+		found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling().
+			because(electsAlone).do("Wait for the election:", "cluster", "status", "--wait", "30s").Streams = electing
+	}
+}
+
+// examinePartitions is examineOutages for a stream about which the user has asked.
+func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
+	if stopped := s.stopped(st); len(stopped) > 0 && !s.isolated() {
+		f := found.add(LevelProblem, "stream-stopped", st.About(), "Stream %s takes no publishes in %s.", st.Name, partitionNames(stopped))
+		if causes := s.causes(0, st.groups(stopped)...); st.Replicas == 1 {
+			f.because("Each partition has only one replica, and %s.", causes)
+		} else {
+			f.because("A record needs %d of the %d replicas, but %s.", st.Replicas/2+1, st.Replicas, causes)
+		}
+		f.do(mendNodes).do("See where the replicas are:", "stream", "show", st.Name)
+	}
+	if electing := s.electing(st); len(electing) > 0 {
+		found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).
+			because(electsAlone).do("Wait for the election:", "cluster", "status", "--wait", "30s")
+	}
+}
+
+func partitionNames(numbers []uint32) string {
+	names := make([]string, len(numbers))
+	for i, number := range numbers {
+		names[i] = strconv.Itoa(int(number))
+	}
+	if len(names) == 1 {
+		return "partition " + names[0]
+	}
+	return "partitions " + prose.SomeNames(names)
+}

@@ -1,0 +1,101 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+)
+
+// MostClockSpread is how far the clocks of the nodes may differ. Beyond that, nothing is deleted for its age.
+const MostClockSpread = time.Minute
+
+// examineShared adds the troubles that several nodes usually have together, each once.
+func (s *Snapshot) examineShared(found *Findings) {
+	s.examineDamage(found)
+	s.examineStore(found, LevelProblem, "Readers of old records wait, because %s cannot read the object store.", func(n *Node) string { return n.Unread })
+	s.examineStore(found, levelWarning, "Old records stay on the disks, because %s cannot move them to the object store.", func(n *Node) string { return n.Unmoved })
+	if first, last, differ := s.clocks(); differ {
+		found.add(levelWarning, "clocks-differ", "cluster", "The clocks of the nodes differ by %s.", last.Clock.Sub(first.Clock).Round(time.Second)).unsettling().
+			because("That of node %d is ahead of that of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
+			do("Set them by NTP.")
+	}
+	for _, text := range s.Others {
+		found.add(levelWarning, "other", "cluster", "%s", text).unsettling()
+	}
+}
+
+// clocks returns the nodes with the earliest and the latest clock, and whether they differ too much.
+func (s *Snapshot) clocks() (first, last *Node, differ bool) {
+	for _, n := range s.Nodes {
+		if n.Clock.IsZero() {
+			continue
+		}
+		if first == nil || n.Clock.Before(first.Clock) {
+			first = n
+		}
+		if last == nil || n.Clock.After(last.Clock) {
+			last = n
+		}
+	}
+	return first, last, first != nil && last.Clock.Sub(first.Clock) > MostClockSpread
+}
+
+// nodeNames lists the numbers of nodes after the word node or nodes.
+func nodeNames(ids []string) string {
+	if last := len(ids) - 1; last > 0 {
+		return "nodes " + strings.Join(ids[:last], ", ") + " and " + ids[last]
+	}
+	return "node " + ids[0]
+}
+
+// examineStore adds one finding for all nodes for which why returns a reason.
+func (s *Snapshot) examineStore(found *Findings, level, format string, why func(*Node) string) {
+	var ids []string
+	reason := ""
+	for _, n := range s.Nodes {
+		if why(n) != "" {
+			ids, reason = append(ids, fmt.Sprint(n.Id)), why(n)
+		}
+	}
+	if len(ids) > 0 {
+		found.add(level, "store-fails", "cluster", format, nodeNames(ids)).unsettling().because("The last error: %s.", reason).
+			do("Check that the store runs, and the address and the credentials in the settings of tiering. The nodes try again by themselves.")
+	}
+}
+
+// examineDamage says what is damaged, and what becomes of it. Records that are lost are mostly damaged on several nodes.
+func (s *Snapshot) examineDamage(found *Findings) {
+	nodes := make(map[Damage][]string)
+	var all []Damage
+	for _, n := range s.Nodes {
+		for _, d := range n.Damaged {
+			if nodes[d] == nil && s.Named[d.Stream] != nil {
+				all = append(all, d)
+			}
+			nodes[d] = append(nodes[d], fmt.Sprint(n.Id))
+		}
+	}
+	for _, d := range all {
+		f := found.add(levelWarning, "records-damaged", "stream "+d.Stream, "Offsets %d to %d of stream %s, partition %d, are damaged on the disk of %s.",
+			d.Start, d.End-1, d.Stream, d.Partition, nodeNames(nodes[d])).unsettling()
+		switch d.Repair {
+		case RepairLost:
+			f.because("No node has a good copy, so these records are lost.").Level = LevelProblem
+		case RepairWaits:
+			f.because("They will be fetched again when a node with a good copy answers.")
+		case RepairNever:
+			f.because("The stream keeps only the newest records of each key, and the node no longer knows which it had there.").
+				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %s.", nodes[d][0]))
+		default:
+			f.because("They are being fetched again from another node.")
+		}
+		f.do("Check the disk.")
+	}
+	for _, n := range slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return n.MoreDamaged == 0 }) {
+		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id, prose.Numbered(n.MoreDamaged, "more damaged range", "more damaged ranges")).unsettling().
+			do("Check the disk.")
+	}
+}
