@@ -81,7 +81,7 @@ type ConsumerState struct {
 	PositionIdle time.Duration     `json:",omitempty"`
 	Crowding     float64           `json:",omitempty"`
 	SinceLost    *time.Duration    `json:",omitempty"`
-	LostAtMost   bool              `json:",omitempty"`
+	LostAtLeast  uint64            `json:",omitempty"`
 	Rejoining    bool              `json:",omitempty"`
 }
 
@@ -166,7 +166,7 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
 			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
 			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full,
-			Crowding: st.Crowding, LostAtMost: st.LostAtMost, Rejoining: st.Rejoining}
+			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining}
 		if st.SinceLost != nil {
 			one.SinceLost = durationpb.New(*st.SinceLost)
 		}

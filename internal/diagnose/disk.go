@@ -38,7 +38,11 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 			f.because("The node keeps %s free (storage.min-free).", prose.Size(n.DiskFloor))
 		}
 		s.explainWeakened(f.because("It goes on by itself when there is space."), n)
-		stream = a.LargestStream
+		if used := s.streamBytes(n); used+n.Disk.GetFreeBytes() >= n.DiskFloor {
+			stream = a.LargestStream
+		} else {
+			f.because("Its streams use only %s, so keeping less of them would not be enough.", prose.Size(used))
+		}
 	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < fullSoon):
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
@@ -67,6 +71,16 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		f.do("See the deleted streams, whose records stay on disk until they are purged:", "stream", "ls", "--deleted")
 	}
 	f.do("Enlarge the disk, or remove other files from it.")
+}
+
+// streamBytes is at most how much the streams use of the disk of a node.
+func (s *Snapshot) streamBytes(n *Node) (bytes uint64) {
+	for _, st := range slices.Concat(s.Streams, s.Hidden) {
+		if slices.Contains(st.Activity.Nodes, n.Id) {
+			bytes += st.Activity.Bytes
+		}
+	}
+	return bytes
 }
 
 // othersSync is the median of the sync times of the other nodes, or the shorter of two. It is 0 if none is known.

@@ -118,9 +118,9 @@ func sinceLost(c *adminv1.Consumer) (since time.Duration, known bool) {
 // examineLost reports the records that retention has deleted before a consumer had finished them.
 func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	var most *adminv1.ConsumerPartition
-	atMost := false
+	atLeast := uint64(0)
 	for _, p := range c.PartitionStates {
-		if atMost = atMost || p.LostAtMost; p.Lost > most.GetLost() {
+		if atLeast += p.LostAtLeast; p.Lost > most.GetLost() {
 			most = p
 		}
 	}
@@ -128,15 +128,19 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 		return
 	}
 	since, known := sinceLost(c)
-	level, what := LevelProblem, "Consumer %s has lost %s."
-	if atMost {
-		level, what = levelWarning, "Consumer %s may have lost up to %s."
+	level, what := LevelProblem, "has lost "
+	switch {
+	case atLeast == 0:
+		level, what = levelWarning, "may have lost up to "
+	case atLeast < c.Lost:
+		what = "has lost between " + prose.Count(atLeast) + " and "
 	}
 	if !known || since >= freshLoss {
 		level = levelNote
 	}
-	f := found.add(level, "consumer-lost", AboutConsumer(c), what, c.Name, prose.Plural(c.Lost, "record")).because("Retention deleted them before the consumer had finished them.")
-	if atMost {
+	f := found.add(level, "consumer-lost", AboutConsumer(c), "Consumer %s %s%s.", c.Name, what, prose.Plural(c.Lost, "record")).
+		because("Retention deleted them before the consumer had finished them.")
+	if atLeast < c.Lost {
 		f.because("Some may not have matched its filters.")
 	}
 	if since >= freshLoss {

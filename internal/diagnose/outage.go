@@ -42,8 +42,12 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 func (s *Snapshot) causes(except uint64, groups ...*Group) string {
 	worst, cut := make(map[uint64]trouble), false
 	for _, g := range groups {
+		// If the group would be stopped even with the replicas that lag, they lag because it is.
+		lagIsCause := except != 0 || s.commitsWithout(g, 0, func(t trouble) bool { return t.passing() || t == troubleLags })
 		for _, r := range g.voters() {
-			if t := s.troubleOf(g, &r); r.Node != except && t != troubleNone && (except != 0 || !t.passing()) && (worst[r.Node] == troubleNone || t < worst[r.Node]) {
+			switch t := s.troubleOf(g, &r); {
+			case r.Node == except, t == troubleNone, except == 0 && t.passing(), t == troubleLags && !lagIsCause:
+			case worst[r.Node] == troubleNone || t < worst[r.Node]:
 				worst[r.Node] = t
 			}
 		}

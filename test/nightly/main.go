@@ -116,6 +116,8 @@ func tests(o options) []step {
 		test("200 random faults in a cluster", "^TestClusterSchedule$", "TIDEWIRE_FAULTS=200"),
 		test("single faults in a cluster", "^(TestClusterPause|TestClusterRestart|TestClusterRefuses|TestClusterPartition|TestClusterDeposed|TestClusterDisk|TestClusterDamage)$",
 			"TIDEWIRE_PAUSE_SECONDS=30"),
+		test("troubles, their findings and their remedies", "^TestTroubles$", "TIDEWIRE_TROUBLES=all"),
+		test("no findings under bursts", "^TestHealthyBursts$"),
 		test("kills and cut networks under TLS", "^(TestClusterKill|TestClusterPartition|TestClusterDeposed)$", "TIDEWIRE_TLS=1"),
 		test("upgrades from earlier versions", "^(TestUpgrade|TestUpgradeOneNode)$"),
 		test(fmt.Sprintf("%d power cuts", o.cuts), "^TestPowerCut", fmt.Sprintf("TIDEWIRE_POWER_CUTS=%d", o.cuts)),

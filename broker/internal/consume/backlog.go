@@ -5,9 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/storage"
 )
 
 const (
@@ -75,25 +73,4 @@ func (a *Partition) Any() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.state.Used()
-}
-
-// CountLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It reads some of them to find
-// out which ones a consumer wants. If that is not enough, it counts too few.
-func (a *Partition) CountLost(from, to storage.Offset) {
-	p := a.part
-	budget := int64(backlogBytes)
-	for _, s := range a.States("") {
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: &budget}
-		for _, r := range s.left {
-			r.Start, r.End = max(r.Start, uint64(from)), min(r.End, uint64(to))
-			if r.Start >= r.End {
-				continue
-			}
-			lost := r.End - r.Start
-			if p.Hides() || !base.CoversAll(p.Stream(), c.filters) {
-				lost, _ = c.count(r)
-			}
-			p.Count.Lost.Add(lost)
-		}
-	}
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -117,11 +116,7 @@ func (a *Partition) States(name string) (all []State) {
 	for _, c := range found {
 		s := State{StreamID: p.Stream().ID, ID: c.ID, left: c.Left(start, high), ConsumerState: admin.ConsumerState{Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor, Above: c.Done(),
 			Start: start, High: high}}
-		_, passed := consumers.Sum(c.Left(0, start)) // nobody has come to these yet
-		s.Lost, s.LostAtMost = c.Lost+passed, c.Lost+passed > 0 && !base.CoversAll(p.Stream(), c.Config.Filters)
-		if passed > 0 || !c.Untold.Empty() {
-			s.SinceLost = new(time.Duration)
-		}
+		a.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
 		}

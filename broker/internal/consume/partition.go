@@ -38,7 +38,8 @@ type Partition struct {
 	flushing bool
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
 	earlier  earlierHolders
-	uses     map[string]*Use // of the consumers of other doors, by name
+	tallies  map[uint64]tally // by the ID of the consumer
+	uses     map[string]*Use  // of the consumers of other doors, by name
 
 	inheritance
 }

@@ -7,6 +7,7 @@ import (
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
 // A partition whose only replica is on a node that is down has no leader. Otherwise readers would take it for an empty one.
@@ -20,11 +21,8 @@ func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
 	holder := nodes[2].Identity.Node
 	asked := nodes[0]
 	Eventually(t, "it knows the stream", func() bool { return asked.Catalog.State().Stream("single") != nil })
-	a := asked.Manager
-	Eventually(t, "all partitions have leaders", func() bool {
-		info, err := a.Cluster(t.Context())
-		return err == nil && len(info.Leaderless) == 0
-	})
+	leaderless := func(g diagnose.Group) bool { return g.Leader == 0 }
+	Eventually(t, "all partitions have leaders", func() bool { return !slices.ContainsFunc(Examined(t, asked).Named["single"].Groups, leaderless) })
 	StopNode(t, nodes[2])
 
 	c, err := client.Connect(t.Context(), asked.Addr().String())
@@ -36,15 +34,12 @@ func TestClusterPartitionOfNodeThatIsDown(t *testing.T) {
 	if err != nil || len(listed) != 1 {
 		t.Fatalf("%+v, %v", listed, err)
 	}
-	info, err := a.Cluster(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	groups := Examined(t, asked).Named["single"].Groups
 	told := asked.Manager.AdminNode().Partitions(st)
 	for i, p := range st.Partitions {
 		down := p.Nodes[0] == holder
-		if client, admin := listed[0].Partitions[i].Leader, told[i].Leader; (client == 0) != down || (admin == 0) != down || info.Leaderless[p.Group] != down {
-			t.Errorf("partition %d on node %d: leader %d, for the admin API %d; leaderless: %v", i, p.Nodes[0], client, admin, info.Leaderless[p.Group])
+		if client, admin := listed[0].Partitions[i].Leader, told[i].Leader; (client == 0) != down || (admin == 0) != down || leaderless(groups[i]) != down {
+			t.Errorf("partition %d on node %d: leader %d, for the admin API %d; leaderless: %v", i, p.Nodes[0], client, admin, leaderless(groups[i]))
 		}
 	}
 }

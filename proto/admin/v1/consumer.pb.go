@@ -385,8 +385,8 @@ type ConsumerPartition struct {
 	Crowding float64 `protobuf:"fixed64,18,opt,name=crowding,proto3" json:"crowding,omitempty"`
 	// Time since the consumer last lost records here. 0 while no program knows of the loss. Absent if the present leader has seen none.
 	SinceLost *durationpb.Duration `protobuf:"bytes,19,opt,name=since_lost,json=sinceLost,proto3" json:"since_lost,omitempty"`
-	// The number in lost is an upper limit, because some of these records may not match the filters.
-	LostAtMost bool `protobuf:"varint,20,opt,name=lost_at_most,json=lostAtMost,proto3" json:"lost_at_most,omitempty"`
+	// How many of the lost records are known to match the filters.
+	LostAtLeast uint64 `protobuf:"varint,20,opt,name=lost_at_least,json=lostAtLeast,proto3" json:"lost_at_least,omitempty"`
 	// The partition has just got another leader, and the members may not have joined it yet.
 	Rejoining     bool `protobuf:"varint,21,opt,name=rejoining,proto3" json:"rejoining,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -556,11 +556,11 @@ func (x *ConsumerPartition) GetSinceLost() *durationpb.Duration {
 	return nil
 }
 
-func (x *ConsumerPartition) GetLostAtMost() bool {
+func (x *ConsumerPartition) GetLostAtLeast() uint64 {
 	if x != nil {
-		return x.LostAtMost
+		return x.LostAtLeast
 	}
-	return false
+	return 0
 }
 
 func (x *ConsumerPartition) GetRejoining() bool {
@@ -1719,7 +1719,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\x89\x06\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\x8b\x06\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1741,9 +1741,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\rposition_idle\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\fpositionIdle\x12\x1a\n" +
 	"\bcrowding\x18\x12 \x01(\x01R\bcrowding\x128\n" +
 	"\n" +
-	"since_lost\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\tsinceLost\x12 \n" +
-	"\flost_at_most\x18\x14 \x01(\bR\n" +
-	"lostAtMost\x12\x1c\n" +
+	"since_lost\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\tsinceLost\x12\"\n" +
+	"\rlost_at_least\x18\x14 \x01(\x04R\vlostAtLeast\x12\x1c\n" +
 	"\trejoining\x18\x15 \x01(\bR\trejoining\"\xad\x01\n" +
 	"\x10UnfinishedRecord\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +

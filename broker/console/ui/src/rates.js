@@ -28,13 +28,6 @@ export function mean(all, name) {
 // steps returns the changes from each sample to the next.
 export const steps = (samples) => samples.slice(1).map((sample, i) => ({ time: sample.time, all: changes(samples[i], sample) }))
 
-// lately returns the changes in the last half minute, or since the sample before the last if that is older.
-export function lately(samples) {
-  if (samples.length < 2) return []
-  const last = samples.at(-1)
-  return changes(samples.find((s, i) => s.time >= last.time - 30_000 || i === samples.length - 2), last)
-}
-
 // totals sums the partitions of a stream. end is null if a partition has no leader, as its offsets may then be unknown.
 export function totals(stream) {
   const parts = stream.partitionStates

@@ -22,6 +22,9 @@ export function command(server, verb, args = [], flags = []) {
   return ['tidewire', verb, ...(dashed ? [...options, '--', ...words] : [...words, ...options])].join(' ')
 }
 
+// withServer adds the address of the node to a command line that the node has written.
+export const withServer = (server, line) => (server === defaultServer || line.includes(' --server ') ? line : `${line} --server ${quote(server)}`)
+
 // publishCommand passes a value that is not one line of text through printf, as an argument cannot hold every byte.
 export function publishCommand(server, { subject, key, headers, value }) {
   const flags = [['key', key], ...headers.map((h) => ['header', `${h.name}=${h.value}`])]

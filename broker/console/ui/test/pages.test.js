@@ -35,7 +35,7 @@ test('a cluster', async (t) => {
     await records.getByText('in 0/s').waitFor()
     node.sh('for i in 1 2 3 4 5 6; do seq 1 1000 | tidewire pub orders.eu.new - --key customer-$i; done')
     await records.getByText(/in [1-9]/).waitFor()
-    await page.getByText('The stream orders gets records, but nobody reads them').waitFor()
+    await page.getByText('Nobody reads stream orders').waitFor()
   })
 
   await t.test('tells of a lost node', async (t) => {
@@ -43,7 +43,9 @@ test('a cluster', async (t) => {
     await page.getByText('3 of 3').waitFor()
     process.kill(Number(/node 3 .* process (\d+)/.exec(node.welcome)[1]), 'SIGKILL')
     await page.getByText('2 of 3', { exact: true }).waitFor()
-    await page.getByRole('listitem').filter({ hasText: /node 3/i }).first().waitFor()
+    const found = JSON.parse(node.sh('tidewire why -o json')).findings.find((f) => f.kind === 'node-down')
+    const shown = page.getByRole('listitem').filter({ hasText: found.why })
+    for (const { text } of found.do) await shown.getByText(text).waitFor()
     await inspect(page, 'lost-node-overview')
     await page.getByRole('link', { name: 'Nodes' }).click()
     assert.deepEqual((await column(page, 'Nodes', 'State', 3)).map((state) => state.split(' ')[0]), ['up', 'up', 'down'])
@@ -57,7 +59,7 @@ test('the overview shows forecasts', async (t) => {
   const node = await dev(t)
   const page = await open(t, node)
   await page.getByText(/No forecast for node 1/).waitFor()
-  await page.getByText('The console finds nothing wrong').waitFor()
+  await page.getByText('Nothing is wrong').waitFor()
 
   // A node needs a day before it foretells anything, so the test adds a forecast to its answers.
   const inHours = (hours) => new Date(Date.now() + hours * 3600_000).toISOString()
@@ -69,7 +71,7 @@ test('the overview shows forecasts', async (t) => {
     consumers: [{ stream: 'orders', consumer: 'mail', leftRecords: '1234567', speed: 0, losesTime: inHours(72) }],
   }
   await page.route('**/api/Pulses', async (route) => route.fulfill({ json: (await (await route.fetch()).json()).map((pulse) => ({ ...pulse, forecast })) }))
-  await page.getByText('The disk of node 1 will be full in 18 h').waitFor()
+  await page.getByRole('cell', { name: 'in 18 h' }).waitFor()
   assert.deepEqual(await column(page, 'Forecasts of consumers', 'Loses records', 1), ['in 3 days'])
   await page.getByText('peak of 10.5 MiB/s').waitFor()
   await inspect(page, 'forecasts')
