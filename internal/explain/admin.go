@@ -15,6 +15,8 @@ const (
 	UnknownConsumer ID = 4111
 	NoNodeCA        ID = 4112
 	UnsafeChange    ID = 4113
+	UnknownClient   ID = 4114
+	ClientsUnlisted ID = 4115
 )
 
 var adminEntries = []Entry{
@@ -65,4 +67,10 @@ var adminEntries = []Entry{
 	{UnknownConsumer, "no such consumer",
 		"The cluster remembers no consumer or queue with this name. A consumer begins to exist when a program uses it for the first time.",
 		"List the consumers with `tidewire consumer ls`."},
+	{UnknownClient, "no such client",
+		"No client with this id is connected. An id belongs to one connection: a client that connects again gets a new one.",
+		"List the clients with `tidewire client ls`."},
+	{ClientsUnlisted, "a node cannot be asked about its clients",
+		"Only the node to which a client is connected knows it. That node does not answer, or runs a version that cannot list its clients.",
+		"`tidewire cluster status -o wide` shows the nodes and their versions. Start or update the node, and repeat the command."},
 }

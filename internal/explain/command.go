@@ -57,6 +57,7 @@ const (
 	KVRequest        ID = 6090
 	UnknownKey       ID = 6091
 	KeyChanged       ID = 6092
+	ClientRequest    ID = 6095
 )
 
 var commandEntries = []Entry{
@@ -234,4 +235,7 @@ var commandEntries = []Entry{
 	{KeyChanged, "the key has changed",
 		"`tidewire kv put` with --create or --revision stores a value only if nobody else has changed the key. Somebody has, so nothing was stored.",
 		"Read the present value with `tidewire kv get NAME KEY --json`, and decide again."},
+	{ClientRequest, "request about clients failed",
+		"The node did not carry out a request of `tidewire client`, for the reason that the message gives.",
+		"Correct that and try again."},
 }

@@ -43,6 +43,9 @@ var wireEntries = []Entry{
 		"Check the address: --server, TIDEWIRE_SERVER or the context may name a node of another cluster. " +
 			"If the address is right, the node may have started on an empty directory because its disk was not mounted. " +
 			"Then stop the node, mount the disk, and start the node again."},
+	{Wire(12), "disconnected by an operator",
+		"An operator has ended the connection with `tidewire client disconnect` or in the console.",
+		"Connect again. Clients do this by themselves. If it happens again, ask the operator of the cluster why."},
 	{Wire(20), "unknown stream",
 		"No stream has this name or captures this subject. It may have been deleted.",
 		"List the streams with `tidewire stream ls`, or create one with `tidewire stream create NAME`. " +

@@ -23,6 +23,7 @@ const (
 	CodeShutdown        Code = 9  // the node is stopping
 	CodeOverloaded      Code = 10 // a queue or memory limit was reached; try again after the delay
 	CodeWrongCluster    Code = 11
+	CodeDisconnected    Code = 12 // an operator has ended the connection
 	CodeUnknownStream   Code = 20
 	CodeStreamExists    Code = 21
 	CodeSubjectOverlap  Code = 22 // two streams would capture the same subject
@@ -64,7 +65,7 @@ var codeNames = map[Code]string{
 	CodeProducerFenced: "PRODUCER_FENCED", CodeInFlight: "IN_FLIGHT", CodeUnknownOutcome: "UNKNOWN_OUTCOME",
 	CodeUndecided: "UNDECIDED", CodeWrongOffset: "UNEXPECTED_OFFSET", CodeDuplicate: "DUPLICATE", CodeKeyChanged: "KEY_CHANGED",
 	CodeOffsetRange: "OFFSET_RANGE", CodeDataLoss: "DATA_LOSS", CodeCredit: "CREDIT", CodeNotHeld: "NOT_HELD", CodeFenced: "FENCED", CodeConsumerExists: "CONSUMER_EXISTS",
-	CodeNoDeadLetters: "NO_DEAD_LETTERS",
+	CodeNoDeadLetters: "NO_DEAD_LETTERS", CodeDisconnected: "DISCONNECTED",
 }
 
 // String returns the name that docs/protocol.md uses.
