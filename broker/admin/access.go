@@ -57,6 +57,10 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
 
+	"/tidewire.admin.v1.ClientService/ListClients":       auth.DescribeNode,
+	"/tidewire.admin.v1.ClientService/GetClient":         auth.DescribeNode, // without the streams and subjects that the caller may not see
+	"/tidewire.admin.v1.ClientService/DisconnectClients": auth.DisconnectClients,
+
 	"/tidewire.admin.v1.ConfigService/GetConfig":    auth.DescribeConfig,
 	"/tidewire.admin.v1.ConfigService/ReloadConfig": auth.ReloadConfig,
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -131,8 +132,10 @@ type Server struct {
 	adminv1.UnsafeConsumerServiceServer
 	adminv1.UnsafeQueueServiceServer
 	adminv1.UnsafeFindingServiceServer
+	adminv1.UnsafeClientServiceServer
 
 	cfg      Config
+	roster   *roster.Roster
 	grpc     *grpc.Server
 	health   *health.Server
 	draining atomic.Bool
@@ -153,7 +156,7 @@ func New(cfg Config) *Server {
 	if cfg.Callers == nil {
 		cfg.Callers = byNode{cfg.Node}
 	}
-	s := &Server{cfg: cfg, health: health.NewServer(), calls: rate.NewLimiter(callRate, callBurst), checks: rate.NewLimiter(callRate, callBurst),
+	s := &Server{cfg: cfg, roster: roster.Of(cfg.Node), health: health.NewServer(), calls: rate.NewLimiter(callRate, callBurst), checks: rate.NewLimiter(callRate, callBurst),
 		records: rate.NewLimiter(recordRate, recordRate/10)}
 	s.ending, s.end = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
@@ -173,7 +176,7 @@ func New(cfg Config) *Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionIdle: 15 * time.Minute}),
 	)
 	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
-		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc} {
+		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc} {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
 	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)

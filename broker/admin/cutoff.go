@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"time"
 
@@ -71,7 +70,7 @@ func (s *Server) setHealth(status healthpb.HealthCheckResponse_ServingStatus) {
 // untilCutOff returns the context for a call. If the call publishes or reads, the context ends when the node is cut off, but not before
 // cutOffPatience. The caller calls stop when the call has ended.
 func (s *Server) untilCutOff(ctx context.Context, method string) (_ context.Context, stop func()) {
-	if !strings.HasPrefix(method, "/"+logv1.LogService_ServiceDesc.ServiceName+"/") || method == logv1.LogService_WatchNode_FullMethodName {
+	if !isLogService(method) || method == logv1.LogService_WatchNode_FullMethodName {
 		return ctx, func() {}
 	}
 	ctx, end := context.WithCancelCause(ctx)

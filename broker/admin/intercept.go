@@ -94,7 +94,7 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 			err = s.authorize(id, info.FullMethod, request)
 		}
 		if err == nil {
-			answer, err = handler(ctx, request)
+			answer, err = s.serveUnary(ctx, info.FullMethod, id, request, handler)
 			s.acted(id, info.FullMethod, request, err)
 		}
 		if c := callOf(ctx); c != nil && err == nil {
@@ -123,7 +123,7 @@ func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		ctx, stop := s.untilCutOff(ctx, info.FullMethod)
 		defer stop()
 		go s.recheck(ctx, info.FullMethod, end)
-		err = handler(srv, &watching{ss, ctx})
+		err = s.serveStream(srv, info.FullMethod, id, &watching{ss, ctx}, handler)
 		if why := context.Cause(ctx); why != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {
 			err = why
 		}

@@ -21,6 +21,7 @@ import (
 type meter struct {
 	net.Conn
 	state, transit *quota.Account
+	clients        logClients
 
 	in      *bufio.Reader
 	inLeft  int    // bytes of the present frame that gRPC has not read
@@ -119,6 +120,7 @@ func (m *meter) Write(b []byte) (int, error) {
 
 // Close also gives back what the calls have.
 func (m *meter) Close() error {
+	m.clients.close()
 	m.state.Close()
 	m.transit.Close()
 	return m.Conn.Close()

@@ -21,7 +21,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/internal/explain"
-	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -73,7 +72,7 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 		return nil, errOverloaded
 	}
 	calls, refusal := s.calls, errOverloaded
-	if strings.HasPrefix(info.FullMethodName, "/"+logv1.LogService_ServiceDesc.ServiceName+"/") {
+	if isLogService(info.FullMethodName) {
 		calls, refusal = s.records, errRecordsOverloaded
 	} else if at := from.adminElsewhere(); at != "" {
 		calls, refusal = nil, build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at))

@@ -35,6 +35,9 @@ func (c *Console) allCalls() map[string]call {
 		"ListConsumers": callOf(adminv1.ConsumerService_ListConsumers_FullMethodName, c.admin.ListConsumers),
 		"GetConsumer":   callOf(adminv1.ConsumerService_GetConsumer_FullMethodName, c.admin.GetConsumer),
 		"SeekConsumer":  callOf(adminv1.ConsumerService_SeekConsumer_FullMethodName, c.seek),
+		"ListClients":   callOf(adminv1.ClientService_ListClients_FullMethodName, c.admin.ListClients),
+		"GetClient":     callOf(adminv1.ClientService_GetClient_FullMethodName, c.admin.GetClient),
+		"Disconnect":    callOf(adminv1.ClientService_DisconnectClients_FullMethodName, c.disconnect),
 		"Search":        callOf(logv1.LogService_Consume_FullMethodName, c.search),
 		"Produce":       callOf(logv1.LogService_Produce_FullMethodName, c.produce),
 	}
@@ -75,6 +78,14 @@ func (c *Console) seek(ctx context.Context, r *adminv1.SeekConsumerRequest) (*ad
 		return nil, err
 	}
 	return c.admin.SeekConsumer(ctx, r)
+}
+
+func (c *Console) disconnect(ctx context.Context, r *adminv1.DisconnectClientsRequest) (*adminv1.DisconnectClientsResponse, error) {
+	if err := c.mayWrite(ctx, auth.DisconnectClients, ""); err != nil {
+		c.node.Refused(admin.Caller(ctx), auth.DisconnectClients, err)
+		return nil, err
+	}
+	return c.admin.DisconnectClients(ctx, r)
 }
 
 func (c *Console) produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.ProduceResponse, error) {

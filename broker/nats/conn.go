@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
@@ -27,9 +28,10 @@ type conn struct {
 	log      *zap.Logger
 	identity auth.Identity
 	since    time.Time
-	inside   bool   // it comes from another node, see link
-	route    *route // nil: it is a client's
-	open     bool   // the client may do everything
+	inside   bool           // it comes from another node, see link
+	route    *route         // nil: it is a client's
+	client   *roster.Client // nil before CONNECT, and for other nodes
+	open     bool           // the client may do everything
 
 	state   *quota.Account // subscriptions and links
 	transit *quota.Account // messages to streams, and requests
@@ -187,6 +189,7 @@ func (c *conn) do(o *protocol.Operation) error {
 			return errAuthorization
 		}
 		c.connected.Store(true) // an open node does not have to know who the client is
+		c.enroll()
 	}
 	switch o.Verb {
 	case protocol.VerbConnect:
@@ -242,6 +245,7 @@ func (c *conn) publish(o *protocol.Operation) {
 		c.jetstream(o)
 		return
 	}
+	c.client.Published(1, len(o.Subject)+len(o.Head)+len(o.Data))
 	if err := c.mayPublish(o.Subject); err != nil {
 		c.violates("Publish", string(o.Subject), err)
 		return
@@ -281,6 +285,7 @@ func (c *conn) may(action auth.Action, resource string, subjects ...string) erro
 
 // end releases everything after the connection has ended.
 func (c *conn) end() {
+	c.client.Remove()
 	if c.server.stopping() { // a client that has gone needs no answers
 		c.awaitStored(lastWrites)
 	}

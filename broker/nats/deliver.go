@@ -14,6 +14,7 @@ type message struct {
 	subject, reply []byte
 	head, data     []byte
 	shown          []byte // for a record that a consumer delivers: its own subject, which clients see
+	answer         bool   // JetStream answers the client, on this node or over a link
 
 	// These fields limit who gets the message.
 	only    *conn  // nobody else does
@@ -135,6 +136,7 @@ func (s *subscription) deliver(m *message) bool {
 		defer c.unsubscribe(s)
 	}
 	m.taker = c
+	s.count(m)
 	return c.message(s.sid, m)
 }
 
@@ -151,7 +153,7 @@ func (c *conn) audience(reply []byte) *conn {
 func (c *conn) send(reply string, head, data []byte) {
 	if reply != "" {
 		to := []byte(reply)
-		c.server.router.deliver(&message{subject: to, head: head, data: data, only: c.audience(to)})
+		c.server.router.deliver(&message{subject: to, head: head, data: data, answer: true, only: c.audience(to)})
 	}
 }
 

@@ -251,6 +251,7 @@ func (c *conn) relay(l *link) error {
 			to := l.bySID[string(sid)]
 			l.mu.Unlock()
 			if to != nil {
+				m.answer = true
 				to.deliver(&m)
 			}
 		}

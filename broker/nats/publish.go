@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
@@ -50,6 +51,9 @@ func (c *conn) target(subject []byte) *target {
 	}
 	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
 		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Served(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
+		c.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
+	} else {
+		c.noteSubject(roster.Publish, string(subject))
 	}
 	size := int64(capturedBytes + len(subject))
 	if !c.spare.TakeSpare(size) { // the connection remembers at least the last subject

@@ -22,6 +22,7 @@ type subscription struct {
 	max    atomic.Int64
 	got    atomic.Int64            // messages that were delivered
 	begins atomic.Pointer[[]begin] // for records of streams; replaced as a whole
+	noted  atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
 }
 
 // find appends the subscriptions that want a message to found.

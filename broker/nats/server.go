@@ -18,6 +18,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/nats/internal/publishers"
 )
@@ -36,6 +37,7 @@ type Server struct {
 	ids    atomic.Uint64
 	cutOff atomic.Bool // see SetCutOff
 	router router
+	roster *roster.Roster
 	done   sync.WaitGroup
 
 	memory    *quota.Memory
@@ -57,7 +59,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
-	s.memory = quota.Of(node)
+	s.memory, s.roster = quota.Of(node), roster.Of(node)
 	s.consumers = s.memory.State.Open()
 	s.publishers.Connect, s.publishers.Memory = node.Connect, s.memory
 	s.mesh.init(s)
@@ -158,6 +160,7 @@ func (c *conn) connect(given []byte) error {
 		c.rights = c.server.node.Rights(c.identity)
 	}
 	if !c.connected.Swap(true) {
+		c.enroll()
 		c.log.Debug("client connected", zap.String("name", o.Name), zap.String("software", o.Lang+" "+o.Version))
 	}
 	return nil

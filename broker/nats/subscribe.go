@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -46,6 +47,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	c.mu.Lock()
 	c.subs[s.sid] = s
 	c.mu.Unlock()
+	c.noteSubject(roster.Subscribe, s.filter)
 	if !c.inside && !protocol.Private(s.filter) {
 		c.server.tails.add(s)
 		c.unheard = true

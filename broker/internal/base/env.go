@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -52,6 +53,7 @@ type Env struct {
 	failureCh chan struct{}
 
 	// What the clients of all protocols take.
+	Clients     roster.Roster
 	Connections atomic.Int64
 	Closures    Closures
 	Outbound    atomic.Int64 // bytes that clients have not taken, and that reads for them may take

@@ -3,6 +3,7 @@
 //	table_test.go     the behaviours, and what each operation has to do in them
 //	door_test.go      the operations, and the check that no door and no operation is left out
 //	native_test.go    how a client does each operation; likewise grpc_test.go, nats_test.go and console_test.go
+//	clients_test.go   the checks of the list of clients
 //	cell_test.go      the stream and the user of one cell
 //	site_test.go      the clusters and their faults
 //

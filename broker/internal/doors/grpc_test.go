@@ -40,6 +40,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern nodes": "GetNode GetForecast GetCluster GetActivity TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
 				"Rebalance ListMoves GetConfig ReloadConfig",
 			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken",
+			"they concern clients":          "ListClients GetClient DisconnectClients",
 			"no other door has them":        "UndeleteStream RedriveConsumer RejectRecord",
 		},
 	},
@@ -138,6 +139,7 @@ type rpc struct {
 	logv1.LogServiceClient
 	adminv1.StreamServiceClient
 	adminv1.ConsumerServiceClient
+	adminv1.ClientServiceClient
 }
 
 func dialGRPC(u *user) *rpc {
@@ -150,7 +152,7 @@ func dialGRPC(u *user) *rpc {
 		u.t.Fatal(err)
 	}
 	u.t.Cleanup(func() { _ = conn.Close() })
-	return &rpc{logv1.NewLogServiceClient(conn), adminv1.NewStreamServiceClient(conn), adminv1.NewConsumerServiceClient(conn)}
+	return &rpc{logv1.NewLogServiceClient(conn), adminv1.NewStreamServiceClient(conn), adminv1.NewConsumerServiceClient(conn), adminv1.NewClientServiceClient(conn)}
 }
 
 func messageOf(m client.Message) *logv1.Message {

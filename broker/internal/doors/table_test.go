@@ -49,6 +49,14 @@ var table = []behaviour{
 		on(leavesOneLine, changes, removals),
 		on(leavesNoLine, reads, writes), // the line of a restore is that which creates its stream
 	}},
+	{"listed client", "secure", []row{
+		on(countsOnce, reads, writes),
+		not("it moves no record", removals, changes),
+	}},
+	{"disconnected client", "secure", []row{
+		on(goesOnAfterDisconnect, only(publish, read)),
+		not("a disconnect ends the connection, whatever the client does on it", only(put, restore, get, newest, consume), removals, changes),
+	}},
 	{"denied subject", "secure", []row{
 		on(isDenied, operations),
 	}},

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/native"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/nats"
 	client "github.com/tidewire/tidewire/client/go"
@@ -154,6 +155,9 @@ func (a natsNode) Unserved(more int64) (fits bool) {
 
 // Memory implements quota.Node.
 func (a natsNode) Memory() *quota.Memory { return a.gateways.Memory }
+
+// Roster is for roster.Of.
+func (a natsNode) Roster() *roster.Roster { return &a.gateways.Clients }
 
 // Closed implements nats.Node.
 func (a natsNode) Closed(why nats.Cause) {

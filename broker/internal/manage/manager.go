@@ -54,6 +54,7 @@ func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *rep
 		return mg.status(r), nil
 	})
 	peer.Handle(mg.peers, peer.AskPulse, mg.answerPulse)
+	peer.Handle(mg.peers, peer.AskClients, mg.answerClients)
 	return mg
 }
 

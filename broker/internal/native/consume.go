@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -115,6 +116,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		s.finish(corr)
 		return err
 	}
+	s.client.Note(roster.Use{Kind: roster.Consume, Stream: p.Stream().Name, Consumer: q.Consumer})
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
 	if lost {
 		s.out = wire.Ownership{Change: wire.OwnershipLost}.AppendTo(s.output(), corr)
@@ -156,6 +158,7 @@ func (m *consumption) Deliver(frame []byte, records uint64) {
 		m.spend(len(frame))
 		s.account()
 		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
+		s.client.Read(int(records), len(frame))
 		m.part.Count.Delivered.Add(1, records, uint64(len(frame)))
 		if !m.parked && !s.mayRead() {
 			m.park()

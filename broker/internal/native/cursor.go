@@ -254,6 +254,7 @@ func (c *cursor) count(size int) {
 		f.span = nil
 	}
 	flow.Add(c.batches, c.records, uint64(size))
+	c.session.client.Read(int(c.records), size)
 	c.part.Count.Delivered.Add(c.batches, c.records, uint64(size))
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -44,6 +45,7 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 		return err
 	}
 	p.Traffic.Read()
+	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
 	switch {
 	case q.Latest > 0:
 		return s.fetchLatest(corr, q, p)

@@ -72,7 +72,7 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint6
 	}
 	out, at := wire.BeginRecords(s.output(), corr, &h)
 	for _, run := range runs {
-		out = run.AppendTo(out)
+		out = s.appendRun(out, run)
 	}
 	s.out = wire.EndRecords(out, at)
 }
@@ -115,10 +115,23 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			First: min(from, next), Next: next}
 		out, at := wire.BeginRecords(s.output(), corr, &h)
 		for i := range runs {
-			out = runs[i].AppendTo(out)
+			out = s.appendRun(out, &runs[i])
 		}
 		s.out = wire.EndRecords(out, at)
 	})
+}
+
+// appendRun appends a run to a RECORDS frame, and counts it for the client.
+func (s *session) appendRun(out []byte, run *wire.Run) []byte {
+	for rest := run.Batches; len(rest) > 0; {
+		b, err := wire.ParseBatch(rest)
+		if err != nil { // the client reports it
+			break
+		}
+		s.client.Read(int(b.Count), len(b.Bytes))
+		rest = rest[len(b.Bytes):]
+	}
+	return run.AppendTo(out)
 }
 
 // frameHead is more than a RECORDS frame has besides its runs.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -152,6 +153,7 @@ func (s *session) publish(f wire.Frame) error {
 	if err != nil {
 		return err
 	}
+	s.client.Published(int(b.Count), len(f.Body))
 	pub := s.server.publications.Get().(*publication)
 	if err := p.admit(&b, conditions, int64(len(f.Body)), &pub.Batch); err != nil {
 		*pub = publication{}
@@ -240,6 +242,7 @@ func (s *session) opened(p *producer) error {
 		return err
 	}
 	s.loop.count.Producers.Add(1)
+	s.client.Note(roster.Use{Kind: roster.Publish, Stream: p.Partition().Stream().Name})
 	a := p.Opened()
 	s.out = a.AppendTo(s.output(), p.corr)
 	return nil

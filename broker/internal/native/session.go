@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sniff"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -57,6 +58,7 @@ type session struct {
 	forNATS    bool           // it is the gateway for clients of NATS
 	proving    bool           // the node asks the others whether they know the client's token
 	caller     *engine.Caller // the engine as this client; nil before WELCOME
+	client     *roster.Client // nil before WELCOME, and for a gateway, which counts for its own clients
 	checked    *access.Rules  // the rules by which open conversations were last checked
 	frameLimit int            // the largest Length that the client takes
 	features   wire.Features  // those that both sides have
@@ -219,6 +221,11 @@ func (s *session) welcome(h *wire.Hello) {
 	s.state = stateReady
 	s.welcomed = true
 	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" ")
+	if !s.gateway {
+		s.client = srv.Clients.Add(roster.Native, s.identity, h.Client, func() {
+			s.loop.post(func() { s.contained(func(s *session) { s.fatal(roster.Disconnected) }) })
+		})
+	}
 	s.loop.count.Sessions.Add(1)
 	s.log.Debug("client connected", zap.String("software", h.Client))
 	switch {
@@ -351,6 +358,7 @@ func (s *session) closed(err error) {
 	s.out = nil
 	delete(s.loop.sessions, s)
 	s.uncount()
+	s.client.Remove()
 	s.charge(0)
 	s.server.Inbound.Add(-s.partial)
 	s.endConversations()

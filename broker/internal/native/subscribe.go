@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -104,6 +105,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe) error {
 		return err
 	}
 	s.loop.count.Subscriptions.Add(1)
+	s.client.Note(roster.Use{Kind: roster.Subscribe, Subject: q.Filter})
 	type place struct {
 		start  wire.Start
 		filter string

@@ -34,6 +34,7 @@ const (
 	AskRestore   Question = 25 // admin.Restore; where the partition ends
 	AskPulse     Question = 30 // nothing; the node's figures for the console
 	AskReached   Question = 35 // nothing; the servers that the node reaches
+	AskClients   Question = 45 // roster.Query; roster.Answer
 )
 
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.

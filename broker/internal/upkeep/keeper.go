@@ -171,6 +171,7 @@ func (kp *Keeper) clocksAgree() bool {
 // WatchTraffic samples the counters of all partitions until the node stops.
 func (kp *Keeper) WatchTraffic() {
 	for range kp.Every(replica.TrafficEvery) {
+		kp.Clients.Sample(time.Now())
 		for _, p := range kp.replicas.Partitions.All() {
 			p.Traffic.Sample(time.Now(), p.Written.Load(), p.High())
 			consume.Of(p).SamplePace(time.Now())

@@ -1,0 +1,47 @@
+package manage
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// answerClients answers AskClients.
+func (mg *Manager) answerClients(_ context.Context, q roster.Query) (roster.Answer, error) {
+	return mg.Clients.Answer(mg.Identity.Node, &q, time.Now()), nil
+}
+
+// Roster is for roster.Of.
+func (a *adminNode) Roster() *roster.Roster { return &a.manager.Clients }
+
+// AskClients asks the nodes that a query concerns, and joins their answers. It serves ClientService.
+func (a *adminNode) AskClients(ctx context.Context, q *roster.Query) roster.Answer {
+	mg := a.manager
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	servers := slices.DeleteFunc(mg.peers.Everyone(mg.Catalog.State()), func(s raft.ServerID) bool { return !q.Concerns(mg.NodeOf(s)) })
+	return joinClients(peer.AskAll[roster.Answer](ctx, mg.peers, servers, peer.AskClients, q), q.Limit)
+}
+
+func joinClients(responses iter.Seq[peer.Response[roster.Answer]], limit int) (all roster.Answer) {
+	for r := range responses {
+		switch {
+		case errors.Is(r.Err, raft.ErrRefused):
+			all.Outdated = append(all.Outdated, r.Node)
+		case r.Err != nil:
+			all.Silent = append(all.Silent, r.Node)
+		default:
+			all.Clients, all.Count = append(all.Clients, r.Reply.Clients...), all.Count+r.Reply.Count
+		}
+	}
+	slices.SortFunc(all.Clients, func(a, b roster.Info) int { return strings.Compare(a.ID, b.ID) })
+	all.Clients = all.Clients[:min(len(all.Clients), limit)]
+	return all
+}

@@ -1,0 +1,309 @@
+package manage_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// clientAPI is ClientService at one node.
+type clientAPI struct {
+	*Api
+	adminv1.ClientServiceClient
+}
+
+func clientsAt(t *testing.T, n *node.Node) clientAPI {
+	a := Administer(t, n)
+	return clientAPI{a, adminv1.NewClientServiceClient(a.Conn)}
+}
+
+// await waits until all nodes answer and have so many clients together, and returns them.
+func (a clientAPI) await(count int) (all []*adminv1.Client) {
+	a.T.Helper()
+	Eventually(a.T, fmt.Sprint(count, " clients are listed"), func() bool {
+		got, err := a.ListClients(a.Ctx, new(adminv1.ListClientsRequest))
+		all = got.GetClients()
+		return err == nil && len(got.Unlisted) == 0 && len(all) == count
+	})
+	return all
+}
+
+func (a clientAPI) disconnect(ids ...string) *adminv1.DisconnectClientsResponse {
+	a.T.Helper()
+	got, err := a.DisconnectClients(a.Ctx, &adminv1.DisconnectClientsRequest{ClientIds: ids})
+	if err != nil {
+		a.T.Fatal(err)
+	}
+	return got
+}
+
+func TestClientsOfThreeNodes(t *testing.T) {
+	nodes := StartCluster(t, 3, ServeNATS)
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders"})
+	frames, nats := Connect(t, nodes[0]), ConnectNATS(t, nodes[1], `,"name":"shop","lang":"go","version":"1.2"`, nil)
+	nats.Expect("PONG")
+	Eventually(t, "the node knows the stream", func() bool { return nodes[2].Catalog.State().Stream("orders") != nil })
+	call := ConsumeStream(t, LogClient(t, nodes[2], grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUserAgent("mail")),
+		&logv1.ConsumeStreamRequest{Filter: "orders.>"})
+	a := clientsAt(t, nodes[0])
+	all := a.await(3)
+	for i, want := range []string{"1 native " + Hello().Client, "2 nats shop go 1.2", "3 grpc mail grpc-go/"} {
+		if c := all[i]; !strings.HasPrefix(fmt.Sprint(c.Node, " ", c.Door, " ", c.Name), want) || c.Method != "none" || c.User != "" {
+			t.Errorf("%v, want %s", c, want)
+		}
+	}
+	if all[0].Address != frames.Conn.LocalAddr().String() || all[1].Address != nats.LocalAddr().String() {
+		t.Errorf("the addresses are wrong: %v", all)
+	}
+
+	for want, r := range map[int]*adminv1.ListClientsRequest{0: {Door: "native"}, 1: {Node: 2}, 2: {Stream: "orders"}} {
+		if got, err := a.ListClients(a.Ctx, r); err != nil || len(got.Clients) != 1 || got.Clients[0].Id != all[want].Id {
+			t.Errorf("%v: %v, %v", r, got, err)
+		}
+	}
+	for i, token := 0, ""; i < len(all); i++ { // each page from another node
+		got, err := clientsAt(t, nodes[i]).ListClients(a.Ctx, &adminv1.ListClientsRequest{PageSize: 1, PageToken: token})
+		if token = got.GetNextPageToken(); err != nil || len(got.Clients) != 1 || got.Clients[0].Id != all[i].Id || (token == "") != (i == 2) {
+			t.Fatalf("page %d: %v, %v", i, got, err)
+		}
+	}
+
+	if got := a.disconnect(all[0].Id, all[1].Id, all[2].Id, "9-aaaaaaaaaa"); got.Count != 3 || len(got.Clients) != 3 || len(got.Unlisted) != 0 {
+		t.Error(got)
+	}
+	if e := frames.RecvError(wire.CodeDisconnected); e.Bits != wire.ErrorRetriable|wire.ErrorEndsConnection {
+		t.Errorf("%+v", e)
+	}
+	frames.RecvEnd()
+	if rest, err := io.ReadAll(nats.In); err != nil || len(rest) > 0 {
+		t.Errorf("the client of NATS gets %q, %v", rest, err)
+	}
+	_, err := call.Recv()
+	a.Refused(err, codes.Unavailable, "DISCONNECTED")
+	a.await(0)
+	_, err = a.GetClient(a.Ctx, &adminv1.GetClientRequest{ClientId: all[1].Id})
+	a.Refused(err, codes.NotFound, "UNKNOWN_CLIENT")
+	Eventually(t, "the node closes the connection of gRPC", func() bool { return nodes[2].Port.HTTP2.Open.Load() == 1 }) // that of the last page stays
+}
+
+func TestClientsOfMissingNodes(t *testing.T) {
+	nodes := StartCluster(t, 3)
+	a := clientsAt(t, nodes[0])
+	Connect(t, nodes[0])
+	a.await(1)
+	StopNode(t, nodes[2])
+	const want = "3 false, "
+	named := func(all []*adminv1.UnlistedNode) (s string) {
+		for _, u := range all {
+			s += fmt.Sprint(u.Node, u.Outdated, ", ")
+		}
+		return s
+	}
+	if got, err := a.ListClients(a.Ctx, new(adminv1.ListClientsRequest)); err != nil || len(got.Clients) != 1 || named(got.Unlisted) != want {
+		t.Error(got, err)
+	}
+	if got, err := a.ListClients(a.Ctx, &adminv1.ListClientsRequest{Node: 1}); err != nil || len(got.Unlisted) != 0 {
+		t.Error(got, err)
+	}
+	ids := []string{"2-aaaaaaaaaa", "3-aaaaaaaaaa"}
+	if got := a.disconnect(ids...); got.Count != 0 || named(got.Unlisted) != want {
+		t.Error(got)
+	}
+	_, err := a.GetClient(a.Ctx, &adminv1.GetClientRequest{ClientId: ids[1]})
+	a.Refused(err, codes.Unavailable, "CLIENTS_UNLISTED")
+}
+
+func TestWrongRequestsAboutClients(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	a := clientsAt(t, n)
+	Connect(t, n)
+	id := a.await(1)[0].Id
+	for _, r := range []*adminv1.ListClientsRequest{{PageSize: -1}, {PageToken: "x"}, {Door: "http"}, {Node: 2}} {
+		_, err := a.ListClients(a.Ctx, r)
+		a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
+	}
+	_, err := a.ListClients(a.Ctx, &adminv1.ListClientsRequest{Stream: "none"})
+	a.Refused(err, codes.NotFound, "UNKNOWN_STREAM")
+	_, err = a.GetClient(a.Ctx, new(adminv1.GetClientRequest))
+	a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
+	for _, r := range []*adminv1.DisconnectClientsRequest{{}, {ClientIds: []string{""}}, {ClientIds: []string{id, "1"}}, {ClientIds: []string{id}, User: "a"},
+		{ClientIds: slices.Repeat([]string{id}, 1001)}} {
+		_, err := a.DisconnectClients(a.Ctx, r)
+		a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
+	}
+	a.await(1)
+}
+
+// Each door takes a client off the roster when it goes.
+func TestClientsThatLeave(t *testing.T) {
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	a, calls := clientsAt(t, n), Administer(t, n).Conn
+	ProduceTo(t, logv1.NewLogServiceClient(calls), "orders.new", "a")
+	nats := ConnectNATS(t, n, "", nil)
+	all := []io.Closer{calls, Connect(t, n).Conn, nats}
+	a.await(3)
+	for _, c := range all {
+		_ = c.Close()
+	}
+	a.await(0)
+}
+
+// Messages between clients of NATS count. The statuses of the node do not, and inboxes stay secret.
+func TestMessagesOfNATSClients(t *testing.T) {
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	a, c := clientsAt(t, n), ConnectNATS(t, n, "", nil)
+	c.Expect("PONG")
+	c.Say(fmt.Sprintf("SUB chat.* 2\r\nPUB chat.a 2\r\nhi\r\nPUB nobody %s 0\r\n\r\n", c.Inbox))
+	c.Message()
+	c.Message()
+	got, err := a.GetClient(a.Ctx, &adminv1.GetClientRequest{ClientId: a.await(1)[0].Id})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if one := got.Client; one.Published.Records != 2 || one.Read.Records != 1 || one.Read.Bytes != uint64(len("chat.ahi")) ||
+		usesOf(one) != "subscribe chat.*, publish chat.a, publish nobody, " {
+		t.Error(one)
+	}
+}
+
+func usesOf(c *adminv1.Client) (s string) {
+	for _, u := range c.GetUses() {
+		s += u.Kind + " " + u.Stream + u.Subject + ", "
+	}
+	return s
+}
+
+// A Go client that is disconnected again and again stores each record once, and reads each once.
+func TestDisconnectedGoClientGoesOn(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	a := clientsAt(t, n)
+	c, err := client.Connect(a.Ctx, n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	sub, err := c.Subscribe(a.Ctx, "orders.>", client.FromFirst())
+	if err != nil {
+		t.Fatal(err)
+	}
+	const rounds, each = 3, 500
+	for i := range rounds * each {
+		if i%each == each/2 {
+			a.disconnect(a.await(1)[0].Id)
+		}
+		err := c.PublishAsync(a.Ctx, client.Message{Subject: "orders.new", Value: fmt.Append(nil, i)}, func(_ client.Ack, err error) {
+			if err != nil {
+				t.Error(err)
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	next := 0
+	for r, err := range sub.All(a.Ctx) {
+		if err != nil || string(r.Value) != fmt.Sprint(next) {
+			t.Fatalf("record %d is %q, %v", next, r.Value, err)
+		}
+		if next++; next == rounds*each {
+			return
+		}
+	}
+	t.Errorf("the subscription has ended after %d records", next)
+}
+
+func TestRightsToClients(t *testing.T) {
+	path, ca := filepath.Join(t.TempDir(), "audit.log"), NewCA(t)
+	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *base.Config) { c.AuditLog, c.Dev = path, false }))
+	dial := func(r Role) *grpc.ClientConn {
+		conn, err := grpc.NewClient(m.Node.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(m.Certs[r].ClientConfig("127.0.0.1", "h2"))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+		return conn
+	}
+	conn, ctx := dial(Administrator), Short(t)
+	records, admin, guest := logv1.NewLogServiceClient(conn), adminv1.NewClientServiceClient(dial(Administrator)), adminv1.NewClientServiceClient(dial(NobodyKnown))
+	ProduceTo(t, records, "secret.plan", "a")
+	ConsumeStream(t, records, &logv1.ConsumeStreamRequest{Filter: "secret.*"})
+	ConsumeStream(t, records, &logv1.ConsumeStreamRequest{Filter: "orders.*"})
+	AddRules(t, m.Node, auth.Rule{Effect: auth.Allow, Who: "guest", Rights: []auth.Right{auth.RightRead}, Subject: "orders.*"})
+
+	// A token on the same connection is another client. What the node refuses is no use.
+	_, err := records.Consume(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+m.Token.String()), &logv1.ConsumeRequest{Stream: "secret"})
+	if err == nil {
+		t.Fatal("the token may read the secret stream")
+	}
+	show := func(as adminv1.ClientServiceClient, user string) *adminv1.Client {
+		all, err := as.ListClients(ctx, &adminv1.ListClientsRequest{User: user, Door: "grpc"})
+		if err != nil || len(all.Clients) != 1 || len(all.Clients[0].Uses) > 0 {
+			t.Fatal(all, err)
+		}
+		got, err := as.GetClient(ctx, &adminv1.GetClientRequest{ClientId: all.Clients[0].Id})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return got.Client
+	}
+	if got := show(admin, "report"); got.Method != "token" || got.TokenId != m.Token.ID || len(got.Uses) > 0 {
+		t.Error(got)
+	}
+	one := show(admin, "admin")
+	if got := usesOf(one); got != "publish secret, subscribe secret.*, subscribe orders.*, " {
+		t.Errorf("the administrator sees %q", got)
+	}
+	Eventually(t, "the guest sees only its subjects", func() bool { return usesOf(show(guest, "admin")) == "subscribe orders.*, " })
+	if _, err := guest.ListClients(ctx, &adminv1.ListClientsRequest{Stream: "secret"}); err == nil {
+		t.Error("the guest learns who uses the secret stream")
+	}
+
+	request := fmt.Sprintf(`{"clientIds": [%q]}`, one.Id)
+	if got := m.Browse(Administrator).Call("Disconnect", request, http.StatusForbidden); !strings.Contains(got, "read-only") {
+		t.Error(got)
+	}
+	setConsole(t, m.Node, base.ConsoleWrite, "")
+	m.Browse(NobodyKnown).Call("Disconnect", request, http.StatusForbidden)
+	if got := m.Browse(Administrator).Call("Disconnect", request, http.StatusOK); !strings.Contains(got, `"count":"1"`) {
+		t.Error(got)
+	}
+	StopNode(t, m.Node)
+	lines, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for line := range strings.Lines(string(lines)) {
+		if e := new(access.AuditEntry); json.Unmarshal([]byte(line), e) == nil && strings.Contains(e.Action, "isconnect") {
+			got = append(got, fmt.Sprint(e.Who, " ", e.Outcome, " ", strings.Contains(line, one.Id)))
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, []string{"admin ok true", "admin refused false", "guest refused false"}) {
+		t.Errorf("the audit log has %q", got)
+	}
+}
