@@ -1,0 +1,105 @@
+package main
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+func TestClientCommands(t *testing.T) {
+	n := startNode(t, t.TempDir(), false)
+	c := newCLI(t, n)
+	c.ok("stream", "create", "orders")
+	const hostile = "shop\x1b[2J\u009b\nsecond line"
+	for name, records := range map[string]int{hostile: 3, "billing": 0} {
+		cl, err := client.Connect(t.Context(), n.Addr().String(), client.WithName(name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer cl.Close()
+		for range records {
+			if _, err := cl.Publish(t.Context(), client.Message{Subject: "orders.new"}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	list := func(args ...string) (out clientsJSON) {
+		if err := json.Unmarshal([]byte(c.ok(append([]string{"client", "ls", "--json"}, args...)...)), &out); err != nil {
+			t.Fatal(err)
+		}
+		return out
+	}
+	shop := list("--sort", "publishes").Clients[0]
+	if !strings.HasPrefix(shop.Name, hostile) || shop.Published.Records != 3 || shop.Published.RecordsPerSecond == 0 || shop.Door != "native" {
+		t.Fatalf("%+v", shop)
+	}
+	if got := list("--stream", "orders", "--node", "1", "--door", "native").Clients; len(got) != 1 || got[0].ID != shop.ID {
+		t.Errorf("%+v", got)
+	}
+	if r := c.run("client", "ls", "--door", "nats"); r.code != 0 || r.out != "" || r.err != "no client was found\n" {
+		t.Errorf("%+v", r)
+	}
+	for _, args := range []string{"ls", "ls -o wide", "ls -o yaml", "show " + shop.ID} {
+		if out := c.ok(strings.Fields("client " + args)...); strings.ContainsAny(out, "\x1b\u009b") || strings.Contains(out, "\nsecond") || !strings.Contains(out, "shop") {
+			t.Errorf("%s prints %q", args, out)
+		}
+	}
+	if out := c.ok("client", "show", shop.ID); !strings.Contains(out, "publish: stream orders") || !strings.Contains(out, "3 records") {
+		t.Error(out)
+	}
+	for args, want := range map[string]string{"show": shop.ID, "disconnect": shop.ID, "ls --stream": "orders", "ls --node": "1", "ls --sort": "idle"} {
+		if out := c.ok(append(strings.Fields("__complete client "+args), "")...); !strings.Contains(out, want) {
+			t.Errorf("%s is completed with %q", args, out)
+		}
+	}
+
+	for args, words := range map[string]string{"ls --door http": "none of native", "ls --sort size": "none of age", "show": "ID",
+		"disconnect": "either", "disconnect --user a " + shop.ID: "either"} {
+		c.fails(problem.ExitUsage, strings.Fields("client "+args), words)
+	}
+	for args, words := range map[string]string{"ls --node 7": "no node 7", "ls --stream none": "no stream", "show billing": "not the id of a client",
+		"show 1-aaaaaaaaaa": "TW-4114", "disconnect billing " + shop.ID: "not the id of a client"} {
+		c.fails(problem.ExitError, strings.Fields("client "+args), words)
+	}
+	if r := c.run("client", "disconnect", "--user", "nobody"); r.code != 0 || r.err != "no client is connected as nobody\n" {
+		t.Errorf("%+v", r)
+	}
+	if r := c.run("client", "disconnect", shop.ID, "1-aaaaaaaaaa"); r.code != problem.ExitError || !strings.HasPrefix(r.out, "client "+shop.ID) ||
+		!strings.Contains(r.err, "not connected: 1-aaaaaaaaaa") {
+		t.Errorf("%+v", r)
+	}
+	waitFor(t, "the client connects again", func() bool {
+		return slices.ContainsFunc(list().Clients, func(one clientJSON) bool { return one.Name == shop.Name && one.ID != shop.ID })
+	})
+}
+
+func TestShowClients(t *testing.T) {
+	now := time.Date(2030, 1, 2, 3, 0, 0, 0, time.UTC)
+	all := []clientJSON{
+		{ID: "1-k7m3xq4abd", Node: 1, Door: "native", Address: "10.0.0.7:51234", User: "shop", Method: "token", TokenID: "GRZ5W2QK", Name: "checkout tidewire-go",
+			Connected: now.Add(-90 * time.Minute), Published: clientTrafficJSON{1234567, 3 << 30, 12500, 12 << 20}},
+		{ID: "2-p2wz6hn5ce", Node: 2, Door: "nats", Address: "10.0.0.9:40112", Method: "none", Connected: now.Add(-50 * time.Hour), IdleSeconds: 200,
+			Read: clientTrafficJSON{Records: 1, Bytes: 20}},
+	}
+	golden(t, "clients.txt", printed(func(a *app) {
+		a.headed(clientRows(all, false, false, now))
+		a.headed(clientRows(all, true, true, now))
+		a.showClient(&shownClientJSON{all[0], []clientUseJSON{{"publish", "orders", "", ""}, {"subscribe", "", "prices.>", ""}, {"consume", "returns", "", "refunds"}}, true})
+	}))
+}
+
+// A node that several pages name is named once, and a disconnect does not claim to be complete.
+func TestUnlistedNodes(t *testing.T) {
+	out := disconnectedJSON{0, newClientsJSON()}
+	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}})
+	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}, {Node: 3, Outdated: true}})
+	if err := out.missed(nil); err == nil || !strings.HasSuffix(err.Error(), ": node 2 does not answer, node 3 runs an older version") {
+		t.Error(err)
+	}
+}
