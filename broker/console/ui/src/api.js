@@ -47,3 +47,9 @@ export async function listConsumers(request, signal) {
   const all = await pages('ListConsumers', request, signal)
   return { consumers: all.flatMap((page) => page.consumers), unanswered: all[0].unanswered }
 }
+
+export async function listClients(signal) {
+  const all = await pages('ListClients', {}, signal)
+  const unlisted = new Map(all.flatMap((page) => page.unlisted).map((u) => [u.node, u]))
+  return { clients: all.flatMap((page) => page.clients), unlisted: [...unlisted.values()] }
+}

@@ -1,6 +1,7 @@
 // The frame around all pages: who the user is, the navigation, and the data that several pages show.
 import { useEffect, useState } from 'preact/hooks'
 import { call, hasToken, setToken } from './api.js'
+import { Client, Clients } from './pages/clients.jsx'
 import { Consumer } from './pages/consumer.jsx'
 import { Consumers } from './pages/consumers.jsx'
 import { Nodes } from './pages/nodes.jsx'
@@ -25,8 +26,10 @@ const sections = [
   { page: 'records', label: 'Records', View: Records },
   { page: 'consumers', label: 'Consumers', View: Consumers },
   { page: 'publish', label: 'Publish', View: Publish },
+  { page: 'clients', label: 'Clients', View: Clients },
 ]
-const pages = [...sections, { page: 'stream', section: 'streams', View: Stream }, { page: 'consumer', section: 'consumers', View: Consumer }]
+const pages = [...sections, { page: 'stream', section: 'streams', View: Stream }, { page: 'consumer', section: 'consumers', View: Consumer },
+  { page: 'client', section: 'clients', View: Client }]
 
 export function App() {
   const [attempt, setAttempt] = useState(0) // counts sign-ins and sign-outs
