@@ -56,6 +56,7 @@ const (
 	TransferLeadership Action = "transfer-leadership" // a stream; empty for everything that a node leads
 	ChangeNodes        Action = "change-nodes"        // empty; to drain and remove nodes, and to spread replicas
 
+	DescribeClients   Action = "describe-clients"   // empty
 	DisconnectClients Action = "disconnect-clients" // empty
 
 	Peer Action = "peer" // empty; to speak Raft as a node of the cluster
@@ -76,6 +77,7 @@ var words = map[Action]string{
 	ChangeAccess:       "change rules and tokens",
 	TransferLeadership: "move leaderships",
 	ChangeNodes:        "drain or remove nodes, or move replicas",
+	DescribeClients:    "see who is connected",
 	DisconnectClients:  "disconnect clients",
 	Peer:               "connect as a node",
 }

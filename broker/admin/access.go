@@ -57,8 +57,8 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
 
-	"/tidewire.admin.v1.ClientService/ListClients":       auth.DescribeNode,
-	"/tidewire.admin.v1.ClientService/GetClient":         auth.DescribeNode, // without the streams and subjects that the caller may not see
+	"/tidewire.admin.v1.ClientService/ListClients":       auth.DescribeClients,
+	"/tidewire.admin.v1.ClientService/GetClient":         auth.DescribeClients,
 	"/tidewire.admin.v1.ClientService/DisconnectClients": auth.DisconnectClients,
 
 	"/tidewire.admin.v1.ConfigService/GetConfig":    auth.DescribeConfig,
@@ -94,7 +94,7 @@ var access = map[string]auth.Action{
 
 // onlyLooks reports whether an action changes nothing, so that the audit log leaves it out.
 func onlyLooks(action auth.Action) bool {
-	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig || action == auth.DescribeAccess
+	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig || action == auth.DescribeAccess || action == auth.DescribeClients
 }
 
 // Access decides about callers. Its methods are safe for concurrent use.

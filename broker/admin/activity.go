@@ -14,7 +14,7 @@ func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest)
 		hideActivity(out, s.hides(ctx))
 		return out, nil
 	}
-	look, err := s.look(ctx, s.viewerOf(ctx), false)
+	look, err := s.look(ctx, s.viewerOf(ctx), nil)
 	if err != nil {
 		return nil, err
 	}

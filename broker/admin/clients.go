@@ -12,7 +12,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/roster"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -46,8 +45,8 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 	q := &roster.Query{Node: r.Node, User: r.User, Door: r.Door, Stream: r.Stream, After: r.PageToken, Limit: min(cmp.Or(int(r.PageSize), defaultPage), maxPage)}
 	if r.Stream != "" {
 		st := state.Stream(r.Stream)
-		if st == nil || !s.sees(ctx)(st) {
-			return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("there is no stream %.255q that you may see", r.Stream)}
+		if st == nil {
+			return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("there is no stream %.255q", r.Stream)}
 		}
 		q.Subjects = st.Subjects
 	}
@@ -79,12 +78,9 @@ func (s *Server) GetClient(ctx context.Context, r *adminv1.GetClientRequest) (*a
 	case len(found.Clients) == 0:
 		return nil, &failure{explain.UnknownClient, "UNKNOWN_CLIENT", codes.NotFound, "", fmt.Sprintf("client %s is not connected", r.ClientId)}
 	}
-	info, out, hidden, sees := &found.Clients[0], clientsOf(found)[0], s.hides(ctx), s.sees(ctx)
+	info, out := &found.Clients[0], clientsOf(found)[0]
 	for _, u := range info.Uses {
-		// The caller may know of a subject if it might know of a stream that captures only this subject.
-		if u.Stream != "" && !hidden(u.Stream) || u.Stream == "" && sees(&cluster.Stream{Name: u.Subject, Subjects: []string{u.Subject}}) {
-			out.Uses = append(out.Uses, &adminv1.ClientUse{Kind: u.Kind, Stream: u.Stream, Subject: u.Subject, Consumer: u.Consumer})
-		}
+		out.Uses = append(out.Uses, &adminv1.ClientUse{Kind: u.Kind, Stream: u.Stream, Subject: u.Subject, Consumer: u.Consumer})
 	}
 	out.MoreUses = info.MoreUses
 	return &adminv1.GetClientResponse{Client: out}, nil

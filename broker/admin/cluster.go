@@ -86,7 +86,11 @@ func (s *Server) cluster() (Cluster, error) {
 
 // GetCluster implements adminv1.ClusterServiceServer.
 func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (*adminv1.GetClusterResponse, error) {
-	look, err := s.look(ctx, s.viewerOf(ctx), r.WithFindings)
+	var list lister
+	if r.WithFindings {
+		list = s.allConsumers
+	}
+	look, err := s.look(ctx, s.viewerOf(ctx), list)
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 	case r.Kind != "" && r.Target == "":
 		return nil, badField("target", "is missing: a kind needs one")
 	}
-	l, err := s.look(ctx, s.viewerOf(ctx), true)
+	l, err := s.look(ctx, s.viewerOf(ctx), s.allConsumers)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func unresolved(err error) error {
 
 // CanStop implements adminv1.FindingServiceServer.
 func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*adminv1.CanStopResponse, error) {
-	l, err := s.look(ctx, s.viewerOf(ctx), false)
+	l, err := s.look(ctx, s.viewerOf(ctx), nil)
 	if err != nil {
 		return nil, err
 	}

@@ -29,24 +29,34 @@ func (s *Server) viewerOf(ctx context.Context) viewer {
 	return viewer{s.sees(ctx), func(filters []string) bool { return s.cfg.MayRead != nil && s.cfg.MayRead(Caller(ctx), filters) }}
 }
 
-// Snapshot returns the state of the cluster with all streams and consumers, for the node itself.
-func (s *Server) Snapshot(ctx context.Context) (*diagnose.Snapshot, error) {
-	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }}, true)
+// Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
+func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot, error) {
+	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }}, list)
 	if err != nil {
 		return nil, err
 	}
 	return l.Snapshot, nil
 }
 
-// look asks all nodes. With all, it includes what needs the disks: the consumers, and the size of deleted streams.
-func (s *Server) look(ctx context.Context, v viewer, all bool) (*look, error) {
+// lister lists all consumers.
+type lister = func(context.Context) ([]ConsumerState, []SilentPartition)
+
+func (s *Server) allConsumers(ctx context.Context) ([]ConsumerState, []SilentPartition) {
+	if s.cfg.Consumers == nil {
+		return nil, nil
+	}
+	return s.cfg.Consumers.Consumers(ctx, "")
+}
+
+// look asks all nodes. If list is nil, it leaves out what needs the disks: the consumers, and the size of deleted streams.
+func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error) {
 	from, err := s.cluster()
 	if err != nil {
 		return nil, err
 	}
-	catalog, await := s.cfg.Node.State(), func() (stored, bool) { return stored{}, true }
-	if all {
-		await = s.readStored(ctx, catalog)
+	catalog, await := s.cfg.Node.State(), func() (stored, bool) { return stored{}, false }
+	if list != nil {
+		await = s.readStored(ctx, catalog, list)
 	}
 	l := new(look)
 	if l.info, err = from.Cluster(ctx); err != nil {
@@ -69,7 +79,7 @@ func (s *Server) look(ctx context.Context, v viewer, all bool) (*look, error) {
 
 	l.Snapshot = diagnose.NewSnapshot(l.state)
 	l.Add(&l.info.Survey)
-	l.Others, l.Unanswered = l.info.Problems, !all || !inTime || len(read.silent) > 0
+	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
 	hidden := func(name string) bool { st := catalog.Stream(name); return st == nil || !seen[st.ID] }
 	l.Hide(hidden)
 	hideActivity(l.state.Activity, hidden)
@@ -111,7 +121,7 @@ const (
 )
 
 // readStored begins to read, and returns a function that waits for the result.
-func (s *Server) readStored(ctx context.Context, catalog *cluster.State) (await func() (read stored, inTime bool)) {
+func (s *Server) readStored(ctx context.Context, catalog *cluster.State, list lister) (await func() (read stored, inTime bool)) {
 	if s.reading.Add(1) > mostReading {
 		s.reading.Add(-1)
 		return func() (stored, bool) { return stored{}, false }
@@ -125,9 +135,7 @@ func (s *Server) readStored(ctx context.Context, catalog *cluster.State) (await 
 				read.deletedBytes[st.ID] = s.cfg.Node.DeletedBytes(st)
 			}
 		}
-		if s.cfg.Consumers != nil {
-			read.consumers, read.silent = s.cfg.Consumers.Consumers(ctx, "")
-		}
+		read.consumers, read.silent = list(ctx)
 		done <- read
 	}()
 	return func() (stored, bool) {

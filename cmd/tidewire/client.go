@@ -156,7 +156,7 @@ func (a *app) clientShowCommand() *cobra.Command {
 		Use:   "show ID",
 		Short: "Show a client, and what it publishes and reads",
 		Long: `Show who a client is, how much it publishes and reads, and which streams, subjects and consumers
-it has used since it connected. Streams and subjects to which you have no right are left out.`,
+it has used since it connected.`,
 		Example: "  tidewire client ls\n  tidewire client show 2-k7m3xq4abd",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

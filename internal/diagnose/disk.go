@@ -127,7 +127,7 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	case a.PublishMemory >= busyMemory && !s.outage():
 		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.", n.Id).after(burstPatience).
 			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
-			do("See which streams get most:", "top", "streams")
+			do("See which streams get most:", "top", "streams").do("See which clients publish most:", "client", "ls", "--node", n.Id, "--sort", "publish-bytes")
 	}
 }
 

@@ -41,7 +41,7 @@ func (cs *Consumers) countBacklogs() {
 			continue
 		}
 		states := Of(p).States("")
-		Of(p).countLeft(states, true, &budget)
+		Of(p).countLeft(states, true, &budget, &budget)
 		for i := range states {
 			s := &states[i]
 			k := key{p.Stream().Name, s.Name}

@@ -12,6 +12,9 @@ import (
 // countBytes is how many bytes of records a node reads for one list of consumers, to count what they have left.
 const countBytes = 64 << 20
 
+// oldestBytes is how many it reads besides, to find the oldest records that they have left. So one long count does not hide those of all others.
+const oldestBytes = 16 << 20
+
 // fewLeft is up to how many records the node reads to learn their size. For more, it estimates the size.
 const fewLeft = 1 << 10
 
@@ -36,8 +39,9 @@ type leftCounter struct {
 	frameBuilder
 }
 
-// countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an upper limit.
-func (a *Partition) countLeft(all []State, everyone bool, budget *int64) {
+// countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an upper limit. The search
+// for the oldest record has a budget of its own.
+func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int64) {
 	p := a.part
 	a.counts.mu.Lock()
 	defer a.counts.mu.Unlock()
@@ -76,6 +80,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget *int64) {
 			s.Bytes = uint64(float64(s.Bytes) * float64(s.Left) / float64(before))
 		}
 		if s.Left > 0 && len(all) <= mostAged {
+			c.budget = forOldest
 			s.Oldest = c.oldest(s.left)
 		}
 	}

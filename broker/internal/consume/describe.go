@@ -19,6 +19,9 @@ type consumersRequest struct {
 	Name   string                `json:"name,omitempty"` // empty: all
 	Change *admin.ConsumerChange `json:"change,omitempty"`
 
+	// Routine asks for less exact counts, as every node asks all the time.
+	Routine bool `json:"routine,omitempty"`
+
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
 }
@@ -37,6 +40,9 @@ type State struct {
 	failure *consumers.Failure // of the oldest record of a queue that has failed
 }
 
+// routineBytes is countBytes for a routine request.
+const routineBytes = 1 << 20
+
 // consumersHere answers for the partitions that this node leads.
 func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) {
 	if r.First != 0 {
@@ -46,9 +52,11 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		}
 		return Of(p).States(""), nil
 	}
-	budget := int64(countBytes)
+	budget, forOldest := int64(countBytes), int64(oldestBytes)
 	if r.Change != nil {
 		budget = previewBytes
+	} else if r.Routine {
+		budget = routineBytes
 	}
 	for _, p := range cs.replicas.Partitions.All() {
 		if p.Gone.Load() || !p.Raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
@@ -56,9 +64,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		}
 		states := Of(p).States(r.Name)
 		if r.Change == nil {
-			Of(p).countLeft(states, r.Name == "", &budget)
+			Of(p).countLeft(states, r.Name == "", &budget, &forOldest)
 			Of(p).pace.addProgress(states, time.Now())
-			Of(p).lookAtLeft(states, &budget)
+			Of(p).lookAtLeft(states, &forOldest)
 		}
 		for i := range states {
 			if r.Change != nil {
@@ -181,9 +189,18 @@ func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest) (
 
 // Consumers implements admin.Consumers.
 func (cs *Consumers) Consumers(ctx context.Context, name string) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+	return cs.describe(ctx, consumersRequest{Name: name})
+}
+
+// Routine is Consumers for all of them, and reads less. More of its numbers of records are upper limits.
+func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, silent []admin.SilentPartition) {
+	return cs.describe(ctx, consumersRequest{Routine: true})
+}
+
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest) (found []admin.ConsumerState, silent []admin.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, answered, _ := cs.everywhere(ctx, consumersRequest{Name: name}) // answered says more than the error
+	found, answered, _ := cs.everywhere(ctx, r) // answered says more than the error
 	for _, st := range cs.Catalog.State().Living() {
 		for i, p := range st.Partitions {
 			if !answered[p.Group] {

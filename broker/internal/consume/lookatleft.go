@@ -16,7 +16,7 @@ const (
 	lookAfter = 10 * time.Second
 	// The node looks at the keys of so many unfinished records, and reads at most about so many bytes for that.
 	lookRecords = 1000
-	lookBytes   = 4 << 20
+	lookBytes   = 256 << 10
 	// fewestRecords is how many it must have seen to say how they spread.
 	fewestRecords = 10
 )
@@ -74,7 +74,7 @@ func (s *State) addFailure(mayBeErased bool) {
 func (c *leftCounter) each(ranges []consumers.Range, visit func(offset uint64, subject string, key []byte) bool) {
 	more := true
 	for _, r := range ranges {
-		until := c.runs(r, replica.ChunkBytes, func(run replica.Run, within consumers.Range) bool {
+		until := c.runs(r, 1, func(run replica.Run, within consumers.Range) bool {
 			more = c.eachInRun(run, within, visit)
 			return more
 		})

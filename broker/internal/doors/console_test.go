@@ -25,7 +25,7 @@ var consoleDoor = &adapter[*browser]{
 			deleteStream: notInConsole, purge: notInConsole, erase: notInConsole, removeConsumer: notInConsole,
 			newest: "a search does not promise the newest record", consume: "the console is no member of a consumer"},
 		beside: map[string]string{
-			"they describe, and return no record": "Session Pulses GetCluster ListMoves ListStreams GetStream ListConsumers GetConsumer",
+			"they describe, and return no record": "Session Pulses Examine GetCluster ListMoves ListStreams GetStream ListConsumers GetConsumer",
 			"they concern clients":                "ListClients GetClient Disconnect",
 		},
 	},

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -253,7 +253,6 @@ func TestRightsToClients(t *testing.T) {
 	ProduceTo(t, records, "secret.plan", "a")
 	ConsumeStream(t, records, &logv1.ConsumeStreamRequest{Filter: "secret.*"})
 	ConsumeStream(t, records, &logv1.ConsumeStreamRequest{Filter: "orders.*"})
-	AddRules(t, m.Node, auth.Rule{Effect: auth.Allow, Who: "guest", Rights: []auth.Right{auth.RightRead}, Subject: "orders.*"})
 
 	// A token on the same connection is another client. What the node refuses is no use.
 	_, err := records.Consume(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+m.Token.String()), &logv1.ConsumeRequest{Stream: "secret"})
@@ -278,9 +277,8 @@ func TestRightsToClients(t *testing.T) {
 	if got := usesOf(one); got != "publish secret, subscribe secret.*, subscribe orders.*, " {
 		t.Errorf("the administrator sees %q", got)
 	}
-	Eventually(t, "the guest sees only its subjects", func() bool { return usesOf(show(guest, "admin")) == "subscribe orders.*, " })
-	if _, err := guest.ListClients(ctx, &adminv1.ListClientsRequest{Stream: "secret"}); err == nil {
-		t.Error("the guest learns who uses the secret stream")
+	if _, err := guest.ListClients(ctx, new(adminv1.ListClientsRequest)); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("the guest asks who is connected: %v", err)
 	}
 
 	request := fmt.Sprintf(`{"clientIds": [%q]}`, one.Id)

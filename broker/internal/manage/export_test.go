@@ -42,3 +42,5 @@ var StreamSeries = streamSeries
 
 func (mg *Manager) AccessService() *accessService { return &accessService{manager: mg} }
 func (mg *Manager) AdminNode() *adminNode         { return &adminNode{manager: mg} }
+
+func (mg *Manager) JudgeNow() { mg.judge() }

@@ -21,7 +21,7 @@ func (mg *Manager) Judge() {
 }
 
 func (mg *Manager) judge() {
-	s, err := mg.Admin.Snapshot(mg.Ctx)
+	s, err := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Routine)
 	if err != nil {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 // Examined returns the state of the cluster, as a node sees it now.
 func Examined(t testing.TB, n *node.Node) *diagnose.Snapshot {
 	t.Helper()
-	s, err := n.Manager.Admin.Snapshot(t.Context())
+	s, err := n.Manager.Admin.Snapshot(t.Context(), n.Consumers.Routine)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -52,8 +52,7 @@ type Client struct {
 	Published *ClientTraffic `protobuf:"bytes,11,opt,name=published,proto3" json:"published,omitempty"`
 	// The records that the node has sent to the client.
 	Read *ClientTraffic `protobuf:"bytes,12,opt,name=read,proto3" json:"read,omitempty"`
-	// The first 32 different things that the client has done on this connection, even if they have ended. Streams and subjects to which the
-	// caller has no right are left out. Only GetClient sets it.
+	// The first 32 different things that the client has done on this connection, even if they have ended. Only GetClient sets it.
 	Uses []*ClientUse `protobuf:"bytes,13,rep,name=uses,proto3" json:"uses,omitempty"`
 	// The client has done more than the node remembers.
 	MoreUses      bool `protobuf:"varint,14,opt,name=more_uses,json=moreUses,proto3" json:"more_uses,omitempty"`

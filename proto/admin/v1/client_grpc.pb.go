@@ -31,14 +31,14 @@ const (
 // ClientService shows and disconnects the clients of Tidewire's own protocol, of NATS and of LogService. Every node answers for the whole
 // cluster. Callers of the admin API, the console and other nodes are not listed.
 //
-// Every call is safe to repeat.
+// Every call needs the right admin on all subjects, and is safe to repeat.
 type ClientServiceClient interface {
 	// ListClients returns the clients, ordered by id. A client that stays connected is on exactly one page.
 	ListClients(ctx context.Context, in *ListClientsRequest, opts ...grpc.CallOption) (*ListClientsResponse, error)
 	// GetClient returns one client with its uses. It fails with UNKNOWN_CLIENT if the client is not connected, and with CLIENTS_UNLISTED if
 	// its node cannot be asked.
 	GetClient(ctx context.Context, in *GetClientRequest, opts ...grpc.CallOption) (*GetClientResponse, error)
-	// DisconnectClients ends connections. Most clients connect again by themselves. It needs the right admin on all subjects.
+	// DisconnectClients ends connections. Most clients connect again by themselves.
 	DisconnectClients(ctx context.Context, in *DisconnectClientsRequest, opts ...grpc.CallOption) (*DisconnectClientsResponse, error)
 }
 
@@ -87,14 +87,14 @@ func (c *clientServiceClient) DisconnectClients(ctx context.Context, in *Disconn
 // ClientService shows and disconnects the clients of Tidewire's own protocol, of NATS and of LogService. Every node answers for the whole
 // cluster. Callers of the admin API, the console and other nodes are not listed.
 //
-// Every call is safe to repeat.
+// Every call needs the right admin on all subjects, and is safe to repeat.
 type ClientServiceServer interface {
 	// ListClients returns the clients, ordered by id. A client that stays connected is on exactly one page.
 	ListClients(context.Context, *ListClientsRequest) (*ListClientsResponse, error)
 	// GetClient returns one client with its uses. It fails with UNKNOWN_CLIENT if the client is not connected, and with CLIENTS_UNLISTED if
 	// its node cannot be asked.
 	GetClient(context.Context, *GetClientRequest) (*GetClientResponse, error)
-	// DisconnectClients ends connections. Most clients connect again by themselves. It needs the right admin on all subjects.
+	// DisconnectClients ends connections. Most clients connect again by themselves.
 	DisconnectClients(context.Context, *DisconnectClientsRequest) (*DisconnectClientsResponse, error)
 	mustEmbedUnimplementedClientServiceServer()
 }

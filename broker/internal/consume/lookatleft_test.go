@@ -1,0 +1,110 @@
+package consume_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// described returns what the leader says about a consumer with one partition.
+func described(t *testing.T, n *node.Node, name string) admin.ConsumerState {
+	t.Helper()
+	found, _ := n.Consumers.Consumers(t.Context(), name)
+	if len(found) != 1 {
+		return admin.ConsumerState{}
+	}
+	return found[0]
+}
+
+func oldestOf(t *testing.T, n *node.Node, name string) string {
+	t.Helper()
+	r := described(t, n, name).OldestRecord
+	if r == nil {
+		return ""
+	}
+	return fmt.Sprintf("%d %s %s %d %s", r.Offset, r.Subject, r.Key, r.Failures, r.LastError)
+}
+
+// The next leader knows why the oldest record of a queue fails, also without workers. An erased record takes its error with it.
+func TestOldestFailure(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	leader := LeaderOf(t, nodes, st)
+	Publish(t, leader, st, Message{Subject: "jobs.other"}, Message{Subject: "jobs.mail", Key: "customer-7"}, Message{Subject: "jobs.mail", Key: "customer-8"})
+	p := ConnectConsumer(t, leader)
+	corr := p.Consume(wire.StreamInfo{ID: st.ID}, 0, "mailers", "a", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs.mail"}})
+	p.Delivered(corr, 2)
+	p.Send((&wire.Consumed{Stream: st.ID, Offset: 1, Count: 1, Outcome: wire.OutcomeRetry, Delay: Patience, Reason: "no template for customer-7"}).AppendTo(nil, corr))
+	p.Settled(1)
+	const want = "1 jobs.mail customer-7 1 no template for customer-7"
+	if got := oldestOf(t, leader, "mailers"); got != want {
+		t.Errorf("the oldest record is %q", got)
+	}
+
+	StopNode(t, leader)
+	nodes = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
+	Eventually(t, "the next leader knows the failure", func() bool { return oldestOf(t, nodes[0], "mailers") == want })
+
+	if _, err := Operator(nodes[0]).Erase(t.Context(), admin.Erase{Stream: st.ID, Key: []byte("customer-7")}); err != nil {
+		t.Fatal(err)
+	}
+	if r := described(t, nodes[0], "mailers").OldestRecord; r == nil || r.Offset != 2 || r.LastError == "no template for customer-7" {
+		t.Errorf("after the erasure, the oldest record is %+v", r)
+	}
+}
+
+// A NATS client is a member of its consumer, and what it refuses has failed.
+func TestNATSConsumerFails(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	c, _ := natsBilling(t, n)
+	for range 2 {
+		c.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.billing %s 0\r\n\r\n", c.Inbox))
+		ack, _ := c.Message()
+		c.Say(fmt.Sprintf("PUB %s %s 4\r\n-NAK\r\n", ack, c.Inbox))
+		c.Message()
+	}
+	if got, members := oldestOf(t, n, "orders.billing"), described(t, n, "orders.billing").Members; got != "0 orders  2 NAK" || !slices.Equal(members, []string{"(NATS)"}) {
+		t.Errorf("the oldest record is %q, and the members are %q", got, members)
+	}
+}
+
+// Only the deleted records that match its filters count as lost while a consumer has no members, if the leader has counted all deletions.
+func TestLossIsCounted(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "events"})
+	part := consume.Of(ReplicaOn(t, n, st))
+	for _, name := range []string{"a", "b"} {
+		if err := part.Command(func(c *consumers.Commands) { c.Configure(name, 0, new(Positions("events."+name))) }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	Publish(t, n, st, slices.Concat(Values("events.a", 3, "%d"), Values("events.c", 7, "%d"))...)
+	losses := func() (all string) {
+		for _, name := range []string{"a", "b"} {
+			s := described(t, n, name)
+			all += fmt.Sprintf("%s: %d to %d, untold %v; ", name, s.LostAtLeast, s.Lost, s.SinceLost != nil)
+		}
+		return all
+	}
+	part.CountLost(0, 5)
+	part.CountLost(0, 5) // the deletion has failed, and retention tries again
+	DeleteBelow(t, n, st.ID, 5)
+	if got := losses(); got != "a: 3 to 3, untold true; b: 0 to 0, untold false; " {
+		t.Error(got)
+	}
+	DeleteBelow(t, n, st.ID, 8) // as if by another leader
+	if got := losses(); got != "a: 3 to 8, untold true; b: 0 to 8, untold true; " {
+		t.Error(got)
+	}
+}
