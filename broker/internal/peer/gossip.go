@@ -4,12 +4,19 @@ import (
 	"context"
 	"net"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
+)
+
+// If gossip cannot start, the node tries again after gossipAfter, then after twice as long each time, up to gossipLimit.
+const (
+	gossipAfter = 100 * time.Millisecond
+	gossipLimit = 10 * time.Second
 )
 
 // gossip lets the nodes tell each other where all of them run. It starts with the first connection to another node, so a lone node has
@@ -21,10 +28,10 @@ type gossip struct {
 	mu      sync.Mutex // guards the fields below
 	begun   bool
 	stopped bool
-	serf    *cluster.Gossip // nil: not started, or it could not start
+	serf    *cluster.Gossip // nil: not started yet
 }
 
-// begin starts gossip if it has not been started. It returns nil if there is none.
+// begin makes the first attempt to start gossip, unless that has been made. It returns nil while there is no gossip.
 func (g *gossip) begin() *cluster.Gossip {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -32,10 +39,40 @@ func (g *gossip) begin() *cluster.Gossip {
 		return g.serf
 	}
 	g.begun = true
+	if err := g.startLocked(); err != nil && g.peers.Ctx.Err() == nil {
+		g.peers.Log.Warn("this node cannot take part in gossip yet, and keeps trying: its own address must resolve, and its UDP port must be free",
+			zap.String("address", g.peers.Advertised()), zap.Error(err))
+		g.joins.Go(g.beginLater)
+	}
+	return g.serf
+}
+
+// beginLater tries to start gossip until that succeeds or the node stops. The name of a new pod, for example, resolves only after some seconds.
+func (g *gossip) beginLater() {
+	ps := g.peers
+	for pause := gossipAfter; ps.Pause(pause); pause = min(2*pause, gossipLimit) {
+		g.mu.Lock()
+		if g.stopped {
+			g.mu.Unlock()
+			return
+		}
+		err := g.startLocked()
+		g.mu.Unlock()
+		if err == nil {
+			ps.Log.Info("this node now takes part in gossip")
+			for _, l := range ps.Mux.Links() {
+				g.linked(l)
+			}
+			return
+		}
+		ps.Log.Debug("gossip still does not start", zap.Error(err))
+	}
+}
+
+func (g *gossip) startLocked() (err error) {
 	ps := g.peers
 	ctx, cancel := context.WithTimeout(ps.Ctx, handshakeTime)
 	defer cancel()
-	var err error
 	g.serf, err = cluster.StartGossip(ctx, cluster.GossipConfig{
 		Node:    ps.Member(),
 		Cluster: ps.Identity.ClusterHex, Secret: ps.Secret, Listen: ps.Bound, Logger: ps.Log.Named("gossip"),
@@ -46,11 +83,7 @@ func (g *gossip) begin() *cluster.Gossip {
 		Runs:   ps.reported,
 		Failed: func(m cluster.Node) { ps.detector.failed(m.Server()) },
 	})
-	if err != nil && ps.Ctx.Err() == nil {
-		ps.Log.Warn("this node cannot take part in gossip and goes on without it: if several nodes move at the same time, name them all with --join",
-			zap.Error(err))
-	}
-	return g.serf
+	return err
 }
 
 // linked is called for each change of a link. It does not block. When a link comes up, both sides tell each other what they know.
