@@ -98,7 +98,7 @@ func Open(address string) (Store, error) {
 		}
 		return openDirectory(u.Path)
 	case scheme == "s3":
-		return openS3(address)
+		return openS3(address, "")
 	}
 	return nil, fmt.Errorf("there are no stores of kind %q: give a directory, or s3://BUCKET/PREFIX", scheme)
 }

@@ -219,6 +219,13 @@ func TestOpenRefuses(t *testing.T) {
 		"gs://bucket":                        `no stores of kind "gs"`,
 		"file://host/dir":                    "file:///PATH",
 		"s3://":                              "not the name of a bucket",
+		"s3://my..bucket":                    "not the name of a bucket",
+		"s3://-bucket":                       "not the name of a bucket",
+		"s3://bucket_/x":                     "not the name of a bucket",
+		"s3://bücket":                        "not the name of a bucket",
+		"s3://$BUCKET/x":                     "not the name of a bucket",
+		"s3://10.0.0.1/bucket":               "endpoint=https://HOST:PORT",
+		"s3://" + strings.Repeat("b", 64):    "longer than 63",
 		"s3://key:secret@bucket/x":           "must not have credentials",
 		"s3://localhost:9000/bucket":         "endpoint=https://HOST:PORT",
 		"s3://bucket?endpont=x":              `no option "endpont"`,
@@ -233,6 +240,18 @@ func TestOpenRefuses(t *testing.T) {
 		}
 		if err != nil && strings.Contains(err.Error(), "secret@") {
 			t.Errorf("the secret is in the message: %v", err)
+		}
+	}
+}
+
+// TestBucketNames: names that AWS refuses for new buckets still work, because old buckets and other services have them.
+func TestBucketNames(t *testing.T) {
+	server := s3test.New(t)
+	server.SetFault(func(w http.ResponseWriter, _ *http.Request) bool { return s3test.Answer(w, 404, "NoSuchBucket") })
+	for _, name := range []string{"abc", "Old_Bucket", "backups.example.org", "1.2.3", "xn--bucket", "b--usw2-az1--x-s3", strings.Repeat("b", 63)} {
+		err := Check(t.Context(), open(t, "s3://"+name+"?endpoint="+server.Endpoint))
+		if err == nil || !strings.Contains(err.Error(), "there is no bucket "+name) {
+			t.Errorf("the server was not asked for %s: %v", name, err)
 		}
 	}
 }

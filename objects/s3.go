@@ -21,6 +21,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
 const (
@@ -56,7 +57,9 @@ func Release(store Store) {
 	}
 }
 
-func openS3(address string) (Store, error) {
+// openS3 opens the store at address. With role=instance, credentials come from the service at the URL roleService. If that is empty, the
+// environment decides between the services of AWS.
+func openS3(address, roleService string) (Store, error) {
 	u, err := url.Parse(address)
 	if err != nil {
 		return nil, fmt.Errorf("the address of the store is not a URL: %w", errors.Unwrap(err)) // without the URL: it may have a secret
@@ -67,6 +70,9 @@ func openS3(address string) (Store, error) {
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
 		return nil, fmt.Errorf("the options after the ? in the address of the store: %w", err)
+	}
+	if err := checkBucket(u.Host); err != nil {
+		return nil, err
 	}
 	s := &s3{bucket: u.Host, patience: patience}
 	s.prefix = strings.Trim(u.Path, "/")
@@ -114,7 +120,7 @@ func openS3(address string) (Store, error) {
 	transport := newTransport()
 	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}
 	if role != "" {
-		providers = []credentials.Provider{&credentials.IAM{Client: &http.Client{Transport: transport, Timeout: 10 * time.Second}}}
+		providers = []credentials.Provider{roleProvider(roleService, transport)}
 	}
 	client, err := minio.NewCore(s.endpoint, &minio.Options{Creds: credentials.New(&chain{providers: providers, role: role != ""}), Secure: secure, Region: region,
 		Transport: transport, MaxRetries: 1}) // call retries
@@ -126,44 +132,22 @@ func openS3(address string) (Store, error) {
 	if s.prefix == "" {
 		s.url = strings.Replace(s.url, s.bucket+"/", s.bucket, 1)
 	}
-	if len(s.bucket) < 3 || strings.Contains(s.bucket, ":") {
-		return nil, fmt.Errorf("%q is not the name of a bucket: write s3://BUCKET/PREFIX, and the server as ?endpoint=https://HOST:PORT", s.bucket)
-	}
 	return s, nil
 }
 
-// errNoCredentials means that no provider has credentials.
-var errNoCredentials = errors.New("there are no credentials")
-
-// chain returns the credentials of the first provider that has some. Without any, it returns an error, so that no anonymous request is sent.
-type chain struct {
-	providers []credentials.Provider
-	role      bool
-	current   credentials.Provider
-}
-
-func (c *chain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
-
-func (c *chain) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	var first error
-	for _, p := range c.providers {
-		v, err := p.RetrieveWithCredContext(cc)
-		if err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "" {
-			c.current = p
-			return v, nil
-		}
-		if first == nil {
-			first = err
-		}
+// checkBucket returns an error for a name with which no call can succeed. The library applies the same rule before each request. The rule is
+// wider than that of AWS for new buckets: old buckets and other services also have capitals and underscores.
+func checkBucket(name string) error {
+	err := s3utils.CheckValidBucketName(name)
+	if strings.Contains(name, ":") {
+		err = errors.New("it has a port")
 	}
-	c.current = nil
-	if c.role && first != nil {
-		return credentials.Value{}, fmt.Errorf("%w: %w", errNoCredentials, first)
+	if err != nil {
+		return fmt.Errorf("%q is not the name of a bucket (%s): write s3://BUCKET/PREFIX, and the server as ?endpoint=https://HOST:PORT",
+			name, strings.Replace(err.Error(), "Bucket name", "it", 1))
 	}
-	return credentials.Value{}, errNoCredentials
+	return nil
 }
-
-func (c *chain) IsExpired() bool { return c.current == nil || c.current.IsExpired() }
 
 // newTransport returns a transport whose connections fail when they stand still.
 func newTransport() *http.Transport {
@@ -428,7 +412,11 @@ func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 		return "it took too long, or was interrupted", ErrUnavailable
 	}
 	if errors.Is(err, errNoCredentials) {
-		if detail := strings.TrimPrefix(err.Error(), errNoCredentials.Error()); detail != "" {
+		detail := strings.TrimPrefix(err.Error(), errNoCredentials.Error())
+		if roleMayRecover(err) {
+			return "the service for the credentials of this machine or pod fails: try again, or remove role=instance if there is no such service" + detail, ErrUnavailable
+		}
+		if detail != "" {
 			return "this machine or pod has no credentials: give it a role (role=instance asks for it)" + detail, ErrRefused
 		}
 		return "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write them to ~/.aws/credentials, or add role=instance to the address", ErrRefused
