@@ -106,6 +106,12 @@ await 20 inside tidewire health --quiet
 [ "$(state NRestarts)" = 1 ] || fail "the service did not start again"
 kept
 
+step "the node crashes"
+inside systemctl kill --kill-whom main --signal SEGV tidewire # Go ends as it does after a panic
+restarted() { [ "$(state NRestarts) $(state ActiveState)" = "2 active" ]; }
+await 30 restarted
+kept
+
 step "reload the settings"
 inside sh -c 'printf "limits:\n  max-requests: 600\n" >>/etc/tidewire/tidewire.yaml'
 inside systemctl reload tidewire
@@ -142,6 +148,15 @@ inside sh -c 'echo "wrong-setting: 5" >>/etc/tidewire/tidewire.yaml'
 ! inside systemctl start tidewire 2>/dev/null || fail "it runs with a wrong setting"
 [ "$(state ActiveState) $(state ExecMainStatus)" = "failed 78" ] || fail "$(state ActiveState) $(state ExecMainStatus)"
 inside sed -i '/wrong-setting/d' /etc/tidewire/tidewire.yaml
+
+step "start with a wrong flag: the service does not try again"
+mkdir -p "$root/etc/systemd/system/tidewire.service.d"
+printf '[Service]\nExecStart=\nExecStart=/usr/bin/tidewire server --wrong-flag\n' >"$root/etc/systemd/system/tidewire.service.d/flag.conf"
+inside systemctl daemon-reload
+! inside systemctl start tidewire 2>/dev/null || fail "it runs with a wrong flag"
+[ "$(state ActiveState) $(state ExecMainStatus)" = "failed 2" ] || fail "$(state ActiveState) $(state ExecMainStatus)"
+rm -r "$root/etc/systemd/system/tidewire.service.d"
+inside systemctl daemon-reload
 
 step "start while the port is in use: the service tries until it is free"
 inside tidewire server --data /tmp/other >/dev/null 2>&1 &
