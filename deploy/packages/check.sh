@@ -9,7 +9,7 @@ fail() { echo "$*" >&2; exit 1; }
 
 arch=$(go env GOARCH)
 [ -x ../../build/tidewire ] || make -s -C ../.. build
-go run . -quick -only deb -program ../../build/tidewire -platforms "linux/$arch" -out "$dir/release" >"$dir/log" || { cat "$dir/log"; exit 1; }
+go run . -quick -only archive,deb -program ../../build/tidewire -platforms "linux/$arch" -out "$dir/release" >"$dir/log" || { cat "$dir/log"; exit 1; }
 (cd "$dir/release" && sha256sum --quiet --check SHA256SUMS)
 
 dpkg-deb -x "$dir"/release/*.deb "$dir/root"
@@ -17,6 +17,17 @@ for file in usr/bin/tidewire usr/share/bash-completion/completions/tidewire usr/
 	usr/share/fish/vendor_completions.d/tidewire.fish usr/share/man/man1/tidewire-server.1.gz usr/share/doc/tidewire/copyright; do
 	[ -s "$dir/root/$file" ] || fail "the package has no /$file"
 done
+mkdir "$dir/archive"
+tar -C "$dir/archive" --strip-components 1 -xf "$dir"/release/*.tar.gz
+protos=$(git -C ../.. ls-files 'proto/*.proto')
+for file in $protos; do
+	cmp "../../$file" "$dir/root/usr/share/tidewire/$file" || fail "the package lacks $file"
+	cmp "../../$file" "$dir/archive/$file" || fail "the archive lacks $file"
+done
+[ "$(find "$dir/root" -type f -printf '%T@\n' | sort -u | wc -l)" = 1 ] || fail "not every file has the time of the commit, so two builds differ"
+# The SBOM has exactly those libraries of npm whose licences the console shows.
+diff <(sed -n 's|^Source: .*/package/\(.*\)/v/\(.*\)|\1@\2|p' ../../broker/console/dist/licences.txt | sort) \
+	<(sed -n 's|.*"purl": "pkg:npm/\(.*\)".*|\1|p' "$dir"/release/*_sbom.cdx.json | sed 's/%40/@/' | sort) || fail "the SBOM and the console differ"
 dpkg-deb -I "$dir"/release/*.deb conffiles | grep -qx /etc/tidewire/tidewire.yaml || fail "the settings are not a conffile"
 "$dir/root/usr/bin/tidewire" config check "$dir/root/etc/tidewire/tidewire.yaml"
 for script in ./*.sh ../image/*.sh; do bash -n "$script"; done

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
@@ -89,6 +90,24 @@ func (r *release) describe() error {
 		return err
 	}
 	return r.bom(libraries)
+}
+
+// copyProtos copies the descriptions of the gRPC services. They keep their paths, because they import each other by these.
+func (r *release) copyProtos() (err error) {
+	source := os.DirFS(r.root)
+	if r.protos, err = fs.Glob(source, "proto/*/*/*.proto"); err != nil {
+		return err
+	}
+	for _, path := range r.protos {
+		text, err := fs.ReadFile(source, path)
+		if err == nil {
+			err = write(r.shared(path), text)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func write(name string, text []byte) error {
@@ -210,10 +229,30 @@ func (r *release) licences(libraries []*library) error {
 	return write(r.shared("copyright"), append([]byte(b.String()), console...))
 }
 
+// consolePackage is an npm package inside the console, as package-lock.json describes it.
+type consolePackage struct {
+	Version, License string
+	Dev              bool // only builds or tests the console
+}
+
+// consolePackages returns the npm packages inside the console, by their directories in node_modules.
+func (r *release) consolePackages() (map[string]consolePackage, error) {
+	text, err := os.ReadFile(filepath.Join(r.root, "broker/console/ui/package-lock.json"))
+	if err != nil {
+		return nil, err
+	}
+	var lock struct{ Packages map[string]consolePackage }
+	if err := json.Unmarshal(text, &lock); err != nil {
+		return nil, fmt.Errorf("package-lock.json of the console: %w", err)
+	}
+	maps.DeleteFunc(lock.Packages, func(dir string, p consolePackage) bool { return dir == "" || p.Dev }) // "" is the console itself
+	return lock.Packages, nil
+}
+
 // bom writes the list of the libraries in the format CycloneDX, which scanners for known vulnerabilities read.
 func (r *release) bom(libraries []*library) error {
-	component := func(kind cdx.ComponentType, path, version string, ids []string) cdx.Component {
-		purl := "pkg:golang/" + path + "@" + strings.ReplaceAll(version, "+", "%2B")
+	component := func(kind cdx.ComponentType, ecosystem, path, version string, ids []string) cdx.Component {
+		purl := "pkg:" + ecosystem + "/" + strings.ReplaceAll(path, "@", "%40") + "@" + strings.ReplaceAll(version, "+", "%2B")
 		c := cdx.Component{BOMRef: purl, Type: kind, Name: path, Version: version, PackageURL: purl}
 		if len(ids) > 0 {
 			list := cdx.Licenses{}
@@ -224,12 +263,25 @@ func (r *release) bom(libraries []*library) error {
 		}
 		return c
 	}
-	self := component(cdx.ComponentTypeApplication, "github.com/tidewire/tidewire", "v"+r.version, []string{"Apache-2.0"})
+	self := component(cdx.ComponentTypeApplication, "golang", "github.com/tidewire/tidewire", "v"+r.version, []string{"Apache-2.0"})
 	var inside []cdx.Component
-	var refs []string
 	for _, l := range libraries {
-		c := component(cdx.ComponentTypeLibrary, l.Path, l.Version, l.ids)
-		inside, refs = append(inside, c), append(refs, c.BOMRef)
+		inside = append(inside, component(cdx.ComponentTypeLibrary, "golang", l.Path, l.Version, l.ids))
+	}
+	console, err := r.consolePackages()
+	if err != nil {
+		return err
+	}
+	for _, dir := range slices.Sorted(maps.Keys(console)) {
+		p, names := console[dir], strings.Split(dir, "node_modules/")
+		if p.License == "" {
+			return fmt.Errorf("%s of the console has no licence", dir)
+		}
+		inside = append(inside, component(cdx.ComponentTypeLibrary, "npm", names[len(names)-1], p.Version, []string{p.License}))
+	}
+	var refs []string
+	for _, c := range inside {
+		refs = append(refs, c.BOMRef)
 	}
 	b := cdx.NewBOM()
 	b.Metadata = &cdx.Metadata{Timestamp: r.time.Format("2006-01-02T15:04:05Z"), Component: &self}

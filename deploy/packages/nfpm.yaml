@@ -37,6 +37,8 @@ contents:
   - src: ${STAGE}/shared/changelog.Debian.gz
     dst: /usr/share/doc/tidewire/changelog.Debian.gz
     packager: deb
+  - src: ${STAGE}/shared/proto
+    dst: /usr/share/tidewire/proto
   - src: ${STAGE}/shared/man/*.1.gz
     dst: /usr/share/man/man1/
   - src: ${STAGE}/shared/completions/tidewire.bash

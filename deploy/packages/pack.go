@@ -26,10 +26,11 @@ func (r *release) archive(p platform) error {
 	z, _ := gzip.NewWriterLevel(f, gzip.BestCompression)
 	t := tar.NewWriter(z)
 	err = t.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: name + "/", Mode: 0o755, ModTime: r.time})
-	for _, file := range []struct {
+	type file struct {
 		from, to string
 		mode     int64
-	}{
+	}
+	files := []file{
 		{r.binary(p), "tidewire", 0o755},
 		{filepath.Join(r.root, "README.md"), "README.md", 0o644},
 		{filepath.Join(r.root, "LICENSE"), "LICENSE", 0o644},
@@ -37,7 +38,11 @@ func (r *release) archive(p platform) error {
 		{r.shared("completions/tidewire.bash"), "completions/tidewire.bash", 0o644},
 		{r.shared("completions/_tidewire"), "completions/_tidewire", 0o644},
 		{r.shared("completions/tidewire.fish"), "completions/tidewire.fish", 0o644},
-	} {
+	}
+	for _, path := range r.protos {
+		files = append(files, file{r.shared(path), path, 0o644})
+	}
+	for _, file := range files {
 		if err == nil {
 			err = r.add(t, file.from, name+"/"+file.to, file.mode)
 		}

@@ -188,6 +188,7 @@ step "install, upgrade and remove the rpm"
 inside rpm --install --nodeps /packages/old.rpm >"$dir/log" 2>&1 || { cat "$dir/log"; fail "rpm failed"; }
 inside systemctl --quiet enable --now tidewire
 inside tidewire stream create orders --subject 'orders.>' >/dev/null
+[ -s "$root/usr/share/tidewire/proto/log/v1/log.proto" ] || fail "the rpm has no .proto files"
 records=0
 publish
 inside rpm --upgrade --nodeps /packages/new.rpm >"$dir/log" 2>&1 || { cat "$dir/log"; fail "rpm failed"; }
