@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/localname"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -67,21 +68,18 @@ type config struct {
 }
 
 func defaults() config {
-	var d net.Dialer
 	return config{
 		idempotent:      true,
 		maxInFlight:     64 << 20,
 		inFlightBatches: wire.MaxInFlightBatches,
 		maxBatchBytes:   256 << 10,
 		maxBatchRecords: 1<<16 - 1,
-		dial: func(ctx context.Context, address string) (net.Conn, error) {
-			return d.DialContext(ctx, "tcp", address)
-		},
-		dialTimeout:  5 * time.Second,
-		backoffMin:   20 * time.Millisecond,
-		backoffMax:   2 * time.Second,
-		closeTimeout: 5 * time.Second,
-		logger:       slog.New(slog.DiscardHandler),
+		dial:            localname.Dial,
+		dialTimeout:     5 * time.Second,
+		backoffMin:      20 * time.Millisecond,
+		backoffMax:      2 * time.Second,
+		closeTimeout:    5 * time.Second,
+		logger:          slog.New(slog.DiscardHandler),
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/localname"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/proto/creds"
 )
@@ -203,12 +204,16 @@ func (p *proof) dialAdmin(address string) (*grpc.ClientConn, error) {
 			options = append(options, grpc.WithPerRPCCredentials(bearer(p.token)))
 		}
 	}
+	if localname.Is(address) { // other addresses keep the dialer of gRPC, which can use a proxy
+		options = append(options, grpc.WithContextDialer(localname.Dial))
+	}
 	return grpc.NewClient("passthrough:///"+address, options...)
 }
 
 // get returns the text at a path of a node, and the answer, whose body is closed.
 func (p *proof) get(ctx context.Context, address, path string) (string, *http.Response, error) {
 	transport := &http.Transport{DisableKeepAlives: true} // and no proxy: a node is asked as a client reaches it
+	transport.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return localname.Dial(ctx, address) }
 	scheme := "http://"
 	if p != nil {
 		scheme, transport.TLSClientConfig = "https://", p.tls(address, "http/1.1")
