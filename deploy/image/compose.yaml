@@ -1,20 +1,26 @@
-# A cluster of three nodes on one machine, to try it out: everybody who reaches these containers may do everything.
+# A cluster of three nodes on one machine, to try it out: every program on this machine may do everything.
 #
 #	VERSION=0.1.0 docker compose up -d        or podman-compose
-#	docker compose exec a tidewire cluster status
+#	tidewire cluster status                   or docker compose exec a tidewire cluster status
+#
+# The nodes are at 127.0.0.1 of the host, at the ports 7420, 7421 and 7422. PORT_A, PORT_B and PORT_C choose others.
+#
+# Clients connect to the address that a leader advertises, so each address must work both on the host and in the containers. A name below
+# .localhost does: on the host it means 127.0.0.1, and in the network of Compose it is the name of a container.
 name: tidewire
+
+x-environment: &environment
+  TIDEWIRE_INSECURE: "true"
+  TIDEWIRE_CLUSTER_NODES: tidewire-a.localhost:${PORT_A:-7420},tidewire-b.localhost:${PORT_B:-7421},tidewire-c.localhost:${PORT_C:-7422}
+  TIDEWIRE_CLUSTER_SECRET: ${SECRET:-only-to-try-it-out}
 
 x-node: &node
   image: ${IMAGE:-ghcr.io/tidewire/tidewire}:${VERSION:-latest}
-  environment:
-    TIDEWIRE_LISTEN: 0.0.0.0:7420
-    TIDEWIRE_INSECURE: "true"
-    TIDEWIRE_CLUSTER_NODES: a:7420,b:7420,c:7420
-    TIDEWIRE_CLUSTER_SECRET: ${SECRET:-only-to-try-it-out}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  restart: on-failure
+  # Compose cannot tell a crash from a wrong setting, so the number of restarts has a limit.
+  restart: on-failure:20
   stop_grace_period: 30s
   healthcheck:
     test: [CMD, /usr/local/bin/tidewire, health, --quiet]
@@ -24,18 +30,36 @@ x-node: &node
 services:
   a:
     <<: *node
+    container_name: tidewire-a.localhost
     hostname: a
-    command: [server, --advertise, "a:7420"]
+    environment:
+      <<: *environment
+      TIDEWIRE_LISTEN: 0.0.0.0:${PORT_A:-7420}
+      TIDEWIRE_ADVERTISE: tidewire-a.localhost:${PORT_A:-7420}
+      TIDEWIRE_SERVER: 127.0.0.1:${PORT_A:-7420}
+    ports: ["127.0.0.1:${PORT_A:-7420}:${PORT_A:-7420}"]
     volumes: ["a:/var/lib/tidewire"]
   b:
     <<: *node
+    container_name: tidewire-b.localhost
     hostname: b
-    command: [server, --advertise, "b:7420"]
+    environment:
+      <<: *environment
+      TIDEWIRE_LISTEN: 0.0.0.0:${PORT_B:-7421}
+      TIDEWIRE_ADVERTISE: tidewire-b.localhost:${PORT_B:-7421}
+      TIDEWIRE_SERVER: 127.0.0.1:${PORT_B:-7421}
+    ports: ["127.0.0.1:${PORT_B:-7421}:${PORT_B:-7421}"]
     volumes: ["b:/var/lib/tidewire"]
   c:
     <<: *node
+    container_name: tidewire-c.localhost
     hostname: c
-    command: [server, --advertise, "c:7420"]
+    environment:
+      <<: *environment
+      TIDEWIRE_LISTEN: 0.0.0.0:${PORT_C:-7422}
+      TIDEWIRE_ADVERTISE: tidewire-c.localhost:${PORT_C:-7422}
+      TIDEWIRE_SERVER: 127.0.0.1:${PORT_C:-7422}
+    ports: ["127.0.0.1:${PORT_C:-7422}:${PORT_C:-7422}"]
     volumes: ["c:/var/lib/tidewire"]
 
 volumes:

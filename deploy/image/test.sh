@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Build the container image and run it: read-only, not as root, alone and as a cluster. Needs root, buildah, podman, runc, netavark,
-# aardvark-dns and podman-compose. 1 minute.
+# aardvark-dns, podman-compose and ss. 2 minutes.
 set -euo pipefail
 cd "$(dirname "$0")"
 [ "$(id -u)" = 0 ] || { echo "run this as root" >&2; exit 69; }
-for tool in buildah podman runc podman-compose; do
-	command -v $tool >/dev/null || { echo "$tool is missing: install Debian's packages buildah podman runc netavark aardvark-dns conmon podman-compose" >&2; exit 69; }
+for tool in buildah podman runc podman-compose ss; do
+	command -v $tool >/dev/null || { echo "$tool is missing: install Debian's packages buildah podman runc netavark aardvark-dns conmon podman-compose iproute2" >&2; exit 69; }
 done
 dir=$(mktemp -d /tmp/tw-image.XXXX)
 mkdir "$dir/nets"
@@ -54,8 +54,7 @@ for run in 1 2; do
 	(cd ../packages && go run . -commit v0.9.0 -platforms "linux/$arch" -only image -out "$dir/release$run") >"$dir/log" 2>&1 || { cat "$dir/log"; exit 1; }
 done
 cmp "$dir"/release1/*_image.tar "$dir"/release2/*_image.tar || fail "the same source gave two images"
-podman load --quiet --input "$dir"/release1/tidewire_0.9.0_image.tar >"$dir/log"
-image=$(podman images --format '{{.ID}}' | head -n 1)
+image=$(podman pull --quiet "oci-archive:$dir/release1/tidewire_0.9.0_image.tar") # as docs/guides/packages.md does
 podman tag "$image" localhost/tidewire:test
 [ "$(podman image inspect --format '{{.Architecture}} {{.User}}' "$image")" = "$arch 65532:65532" ] || fail "wrong architecture or user"
 
@@ -88,12 +87,35 @@ grep -c BEGIN "$at/etc/ssl/certs/ca-certificates.crt"
 [ -s "$at/usr/share/zoneinfo/Europe/Berlin" ] || fail "no time zones"
 podman image unmount "$image" >/dev/null
 
-step "three nodes with compose.yaml"
-IMAGE=localhost/tidewire VERSION=test podman-compose --file compose.yaml up --detach >"$dir/log" 2>&1 || { cat "$dir/log"; fail "compose failed"; }
-node() { podman exec "$(podman ps --quiet --filter "name=[_-]$1[_-]1")" tidewire "${@:2}"; }
-await 60 node a cluster status --wait 1s
-node a stream create orders --subject 'orders.>' >/dev/null
-node b pub orders.new 'for three' | grep 'fsynced on [23] of 3'
-podman kill "$(podman ps --quiet --filter 'name=[_-]a[_-]1')" >/dev/null
-[ "$(node c sub 'orders.>' --from first --count 1)" = "for three" ] || fail "the record is lost"
+step "three nodes with compose.yaml, used from the host"
+export IMAGE=localhost/tidewire VERSION=test PORT_A=22110 PORT_B=22111 PORT_C=22112
+compose() { podman-compose --file compose.yaml "$@" >"$dir/log" 2>&1 || { cat "$dir/log"; fail "compose failed"; }; }
+container() { echo "tidewire-$1.localhost"; }
+tidewire() { "$dir/tidewire" "${@:2}" --server "127.0.0.1:$1"; } # tidewire PORT ARGUMENT...
+compose up --detach
+podman cp "$(container a):/usr/local/bin/tidewire" "$dir/tidewire"
+await 60 tidewire $PORT_A cluster status --wait 1s
+for node in a b c; do await 20 podman exec "$(container $node)" tidewire health --quiet; done
+"$dir/tidewire" health --quiet --server "tidewire-b.localhost:$PORT_B"
+tidewire $PORT_A why >"$dir/log" || { cat "$dir/log"; fail "why, which asks every node, finds a problem"; }
+tidewire $PORT_A stream create orders --subject 'orders.>' >/dev/null
+for port in $PORT_A $PORT_B $PORT_C; do # two of them do not lead, so the client must reach the address of the leader
+	tidewire "$port" pub orders.new 'for three' | grep 'fsynced on [23] of 3'
+	listens=$(ss -Hlntu "sport = :$port" | awk '{ print $5 }' | sort -u)
+	[ "$listens" = "127.0.0.1:$port" ] || fail "a node listens on $listens"
+done
+
+step "a node that crashes starts again, and the cluster works without one that is stopped"
+restarts() { [ "$(podman inspect --format '{{.RestartCount}} {{.State.Status}}' "$(container "$1")")" = "$2" ]; }
+kill -SEGV "$(podman inspect --format '{{.State.Pid}}' "$(container b)")"
+await 30 restarts b "1 running"
+await 60 tidewire $PORT_B cluster status --wait 1s
+podman stop "$(container a)" >/dev/null
+tidewire $PORT_B pub orders.new 'for two' >/dev/null
+[ "$(podman exec "$(container c)" tidewire sub 'orders.>' --from first --count 4 | uniq | paste -sd ,)" = "for three,for two" ] || fail "a record is lost"
+
+step "a node with a wrong setting does not start again for ever"
+compose down
+SECRET=short compose up --detach a
+await 120 restarts a "20 exited"
 echo ok
