@@ -31,6 +31,8 @@ new_disk() { # new_disk NODE GIB: an empty disk
 	disk[$1]=$(losetup --show -f "$SCRATCH/disk$1")
 }
 
+scramble() { head -c "$2" /dev/urandom | dd of="$1" bs=1M conv=notrunc status=none; } # scramble FILE BYTES: as a new encrypted disk may read
+
 # container NODE ARGUMENT...: runs systemd-nspawn with the disk of a node, on a fresh copy of the image. Its link in /dev has the disk's ID,
 # as on an instance.
 container() {
@@ -105,7 +107,11 @@ aws s3 mb s3://elsewhere >/dev/null
 mkdir "$SCRATCH/build"
 ln -s "$SCRATCH/deb/usr/bin/tidewire" "$SCRATCH/build/"
 (cd "$SCRATCH" && eval "$(guide put-parameter)") >/dev/null 2>&1
-for n in 1 2 3; do new_disk $n 10; start $n; done
+new_disk 1 10
+new_disk 2 10
+new_disk 3 2
+scramble "${disk[3]}" 2G
+for n in 1 2 3; do start $n; done
 tidewire cluster status --wait 5m >/dev/null
 eval "$(guide "stream create")"
 ids=$(output "[o['nodes'][n]['instance'] for n in '13']")
@@ -155,7 +161,7 @@ refuses() { # refuses WHAT COMMAND...: fills a disk by COMMAND, and expects that
 	disk[1]=$(losetup --show -f "$file")
 	before=$(sha256sum "$file")
 	answer=$(container 1 --bind-ro="$SCRATCH/module/setup.sh:/run/setup.sh" bash -c \
-		"mkdir -p /dev/disk/by-id; ln -s ${disk[1]} /dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol1; VOLUME=vol-1 bash /run/setup.sh" 2>&1) && fail "$what: accepted"
+		"mkdir -p /dev/disk/by-id; ln -s ${disk[1]} /dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol1; VOLUME=vol-1 SNAPSHOT=${snapshot:-} bash /run/setup.sh" 2>&1) && fail "$what: accepted"
 	[[ $answer == *"so it stays as it is"* ]] || fail "$what: $answer"
 	[ "$(sha256sum "$file")" = "$before" ] || fail "$what: changed"
 }
@@ -168,6 +174,16 @@ refuses "another file system" mkfs.ext4 -q -L data "$file"
 refuses "a partition table" partitions
 refuses "unknown data near the begin" put 20000000 <<<'precious'
 refuses "unknown data near the end" put 1073741000 <<<'precious'
+damaged() { # damaged BYTES: our file system on an encrypted disk, whose begin reads as random bytes
+	scramble "$file" 1G
+	mkfs.ext4 -q -E nodiscard -L tidewire "$file"
+	scramble "$file" "$1"
+}
+partly_random() { scramble "$file" 100M; }
+refuses "a damaged superblock" damaged 4K
+refuses "a file system of which only later copies of the superblock are left" damaged 200M
+refuses "compressed data on an empty disk" partly_random
+snapshot=snap-1 refuses "a snapshot of encrypted data" scramble "$file" 1G
 
 step "destroy"
 aws s3 rb --force s3://elsewhere >/dev/null

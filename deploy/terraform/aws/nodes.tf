@@ -66,6 +66,8 @@ resource "aws_instance" "node" {
           CLUSTER        = var.name
           AWS_REGION     = data.aws_region.this.name
           VOLUME         = aws_ebs_volume.data[each.key].id
+          SNAPSHOT       = aws_ebs_volume.data[each.key].snapshot_id == null ? "" : aws_ebs_volume.data[each.key].snapshot_id
+          BALANCER       = aws_lb.this.dns_name
           NODE           = each.key
           ADDRESS        = local.addresses[each.key]
           ADDRESSES      = join(",", values(local.addresses))

@@ -19,7 +19,8 @@ install_tools() {
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends awscli e2fsprogs
 }
 
-# prepare_disk mounts the disk. It formats only a disk that is empty: no signature of anything, and only zeros at its begin and end.
+# prepare_disk mounts the disk. It formats only a disk that is new: not made from a snapshot, with no signature of anything, and with no trace
+# of data.
 prepare_disk() {
 	[ -b "$link" ] || fail "waiting for the disk $VOLUME"
 	local disk found=0 size
@@ -31,10 +32,22 @@ prepare_disk() {
 			fail "the disk $VOLUME has data that are not Tidewire's, so it stays as it is: $(blkid -p "$disk")"
 		;;
 	2)
+		[ -z "${SNAPSHOT:-}" ] || fail "the disk $VOLUME is made from the snapshot $SNAPSHOT and has no known file system, so it stays as it is"
 		size=$(blockdev --getsize64 "$disk")
-		if ! cmp -s -n $((64 << 20)) "$disk" /dev/zero || ! tail -c $((1 << 20)) "$disk" | cmp -s -n $((1 << 20)) - /dev/zero; then
-			fail "the disk $VOLUME has data of an unknown kind, so it stays as it is"
-		fi
+		# A new EBS volume reads as zeros or, if it is encrypted, possibly as random bytes. So all blocks must be zero, or all must be
+		# incompressible: the tables of a file system are neither. The samples are the begin, the end, and the places where ext4 keeps
+		# copies of its superblock. cloud-init needs Python, so every image has it.
+		python3 - "$disk" "$size" <<-'EOF' || fail "the disk $VOLUME has data of an unknown kind, or cannot be read, so it stays as it is"
+			import sys, zlib
+			disk, size, block, MiB = open(sys.argv[1], "rb", 0), int(sys.argv[2]), 4096, 1 << 20
+			def kind(position):
+			    disk.seek(position)
+			    b = disk.read(block)
+			    return "zero" if b == bytes(block) else "random" if len(zlib.compress(b, 1)) > block else "data"
+			samples = [*range(0, 64 * MiB, block), *range(size - MiB, size, block), *range(0, size, 128 * MiB)]
+			first = kind(0)
+			sys.exit(first == "data" or any(kind(position) != first for position in samples))
+		EOF
 		say "formatting the empty disk $VOLUME of $((size >> 30)) GiB"
 		mkfs.ext4 -q -m 0 -L tidewire "$disk"
 		;;
