@@ -116,10 +116,45 @@ tidewire cluster status --wait 5m >/dev/null
 eval "$(guide "stream create")"
 ids=$(output "[o['nodes'][n]['instance'] for n in '13']")
 
-step "a backup"
+step "programs that check the name of a server accept each node under the name of the load balancer"
+balancer=$(output 'o["address"].split(":")[0]')
+for n in 1 2 3; do
+	openssl s_client -connect "$(address $n)" -CAfile "$SCRATCH/certs/ca.crt" -verify_return_error -verify_hostname "$balancer" </dev/null >/dev/null 2>&1 ||
+		fail "the certificate of node $n is not for $balancer"
+done
+
+step "the certificate of the admin is renewed on every node"
+expire() { # expire NODE: replaces the certificate of its admin by one that has expired
+	local client=/etc/tidewire/certs/clients/admin/client
+	inside "$1" cat $client.key $client.crt >"$SCRATCH/admin.pem"
+	openssl x509 -x509toreq -copy_extensions copyall -in "$SCRATCH/admin.pem" -key "$SCRATCH/admin.pem" |
+		openssl x509 -req -copy_extensions copyall -CA "$SCRATCH/certs/ca.crt" -CAkey "$SCRATCH/certs/ca.key" -days 0 2>/dev/null |
+		inside "$1" tee $client.crt >/dev/null
+	! on "$1" tidewire stream ls >/dev/null 2>&1 || fail "an expired certificate works"
+}
+expire 2
+inside 2 systemctl is-active -q tidewire-renew.timer || fail "no renewal is planned"
+inside 2 systemctl start tidewire-renew
+on 2 tidewire stream ls >/dev/null
+
+step "only a complete backup is reported to the alarm"
+reports() { # prints how many values the metric of the alarm has
+	local metric
+	metric=$(aws cloudwatch describe-alarms --alarm-names tidewire-backup --query 'MetricAlarms[0].{Namespace: Namespace, MetricName: MetricName, Dimensions: Dimensions}')
+	aws cloudwatch get-metric-statistics --cli-input-json "$metric" --statistics Sum --period 7200 --query 'length(Datapoints)' \
+		--start-time "$(date -u -d '-1 hour' +%FT%TZ)" --end-time "$(date -u -d '+1 hour' +%FT%TZ)"
+}
+aws s3 rb s3://elsewhere >/dev/null
+! inside 1 systemctl start tidewire-backup 2>/dev/null || fail "a backup without a bucket succeeds"
+[ "$(reports)" = 0 ] || fail "a backup that failed was reported"
+aws s3 mb s3://elsewhere >/dev/null
+
+step "a backup, after the certificate of the admin has expired"
+expire 1
 inside 1 systemctl start tidewire-backup || fail "$(inside 1 journalctl -u tidewire-backup | tail)"
 inside 1 systemctl is-active -q tidewire-backup.timer || fail "no backup is planned"
 [ -n "$(aws s3 ls --recursive s3://elsewhere/)" ] || fail "the backup is empty"
+[ "$(reports)" = 1 ] || fail "the backup was not reported"
 
 step "a replaced instance keeps its disk and its identity, and uses all of a disk that has grown"
 apply -var disk_gib=12 -replace='module.tidewire.aws_instance.node["2"]'

@@ -50,7 +50,7 @@ resource "aws_subnet" "nodes" {
   }
 }
 
-# The nodes reach Debian's mirrors and SSM through one NAT gateway. They need it only while they are set up, so one is enough.
+# The nodes reach Debian's mirrors, SSM and CloudWatch through one NAT gateway. They serve clients without it, so one is enough.
 resource "aws_subnet" "public" {
   count             = local.new_network ? 1 : 0
   vpc_id            = aws_vpc.this[0].id

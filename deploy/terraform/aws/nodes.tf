@@ -21,8 +21,10 @@ locals {
 
   backups = "s3://${aws_s3_bucket.this.id}/backups?region=${data.aws_region.this.name}&role=instance"
 
+  units = { for name in fileset(path.module, "tidewire-*.{service,timer}") : name => file("${path.module}/${name}") }
+
   # Changes when a node must be replaced to follow a change of the variables.
-  setup = substr(sha256(jsonencode([var.instance_type, local.image, local.package_sha256, var.settings, var.ssh_key, var.backup_to, file("${path.module}/setup.sh")])), 0, 12)
+  setup = substr(sha256(jsonencode([var.instance_type, local.image, local.package_sha256, var.settings, var.ssh_key, var.backup_to, local.units, file("${path.module}/setup.sh")])), 0, 12)
 }
 
 resource "aws_network_interface" "node" {
@@ -58,7 +60,7 @@ resource "aws_instance" "node" {
   iam_instance_profile = aws_iam_instance_profile.nodes.name
   key_name             = var.ssh_key
   user_data = join("\n", ["#cloud-config", yamlencode({
-    write_files = [
+    write_files = concat([
       {
         path        = "/etc/tidewire/setup.env"
         permissions = "0644"
@@ -88,22 +90,11 @@ resource "aws_instance" "node" {
         permissions = "0755"
         content     = file("${path.module}/setup.sh")
       },
-      {
-        path        = "/etc/systemd/system/tidewire-setup.service"
+      ], [for name, text in local.units : {
+        path        = "/etc/systemd/system/${name}"
         permissions = "0644"
-        content     = file("${path.module}/tidewire-setup.service")
-      },
-      {
-        path        = "/etc/systemd/system/tidewire-backup.service"
-        permissions = "0644"
-        content     = file("${path.module}/tidewire-backup.service")
-      },
-      {
-        path        = "/etc/systemd/system/tidewire-backup.timer"
-        permissions = "0644"
-        content     = file("${path.module}/tidewire-backup.timer")
-      },
-    ]
+        content     = text
+    }])
     runcmd = [["systemctl", "enable", "--now", "--no-block", "tidewire-setup.service"]]
   })])
 

@@ -1,4 +1,4 @@
-# What an instance may do: read its package and certificates, and use the bucket for backups.
+# What an instance may do: read its package and certificates, use the bucket for backups, and report them.
 
 data "aws_iam_policy_document" "assume" {
   statement {
@@ -40,6 +40,16 @@ data "aws_iam_policy_document" "nodes" {
     sid       = "Backups"
     actions   = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:ListMultipartUploadParts"]
     resources = ["${aws_s3_bucket.this.arn}/backups/*", "${aws_s3_bucket.this.arn}/tiered/*"]
+  }
+  statement {
+    sid       = "Reports"
+    actions   = ["cloudwatch:PutMetricData"]
+    resources = ["*"] # metrics have no ARN
+    condition {
+      test     = "StringEquals"
+      variable = "cloudwatch:namespace"
+      values   = ["Tidewire"]
+    }
   }
   dynamic "statement" {
     for_each = var.kms_key_arn == null ? [] : [var.kms_key_arn]

@@ -88,6 +88,14 @@ get_certificates() {
 			mv $etc/certs/$name.new $etc/certs/$name
 		done
 		[ -d $etc/certs/clients/admin ] || tidewire cert client admin --certs $etc/certs >/dev/null 2>&1
+		# The node adds its own address to this certificate, and keeps all names when it renews it.
+		if [ ! -e $etc/certs/node.crt ]; then
+			rm -rf $etc/certs/nodes
+			tidewire cert node "$CLUSTER-$NODE" --host "$BALANCER" --certs $etc/certs >/dev/null 2>&1 ||
+				fail "cannot make a certificate for $BALANCER"
+			mv $etc/certs/nodes/*/node.key $etc/certs/nodes/*/node.crt $etc/certs
+			rm -r $etc/certs/nodes
+		fi
 	)
 	chown -R tidewire:tidewire $etc/certs
 }
@@ -104,7 +112,7 @@ write_settings() {
 
 	mkdir -p /etc/systemd/system/tidewire.service.d
 	cat >/etc/systemd/system/tidewire.service.d/aws.conf <<-EOF
-		# Without its disk, the node must not start. If the disk has grown, its file system grows too. The node makes its certificate itself.
+		# Without its disk, the node must not start. If the disk has grown, its file system grows too. The node renews its certificate itself.
 		[Unit]
 		RequiresMountsFor=$mount
 		AssertPathIsMountPoint=$mount
@@ -131,6 +139,7 @@ install_package
 get_certificates
 write_settings
 start_node
+systemctl enable -q --now tidewire-renew.timer
 [ -z "$BACKUP" ] || systemctl enable -q --now tidewire-backup.timer
 systemctl disable -q tidewire-setup
 say "node $NODE is ready at $ADDRESS"

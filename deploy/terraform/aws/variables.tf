@@ -84,7 +84,7 @@ variable "final_snapshots" {
 }
 
 variable "subnet_ids" {
-  description = "Existing subnets for the nodes and the load balancer, one in each zone. They must reach S3, SSM and Debian's mirrors. Default: a new network over three zones, with one NAT gateway."
+  description = "Existing subnets for the nodes and the load balancer, one in each zone. They must reach S3, SSM, CloudWatch and Debian's mirrors. Default: a new network over three zones, with one NAT gateway."
   type        = list(string)
   default     = []
   validation {
@@ -149,6 +149,16 @@ variable "backup_to" {
   description = "Where node 1 stores a backup of all streams every night, as for `tidewire backup create`. `none` means no backups. Default: backups/ in the bucket of the module."
   type        = string
   default     = null
+}
+
+variable "alarm_actions" {
+  description = "ARNs, for example of SNS topics, that CloudWatch notifies if there has been no backup for 36 hours, and when there is one again. Default: the alarm shows only in CloudWatch."
+  type        = list(string)
+  default     = []
+  validation {
+    condition     = alltrue([for a in var.alarm_actions : startswith(a, "arn:")])
+    error_message = "Each entry must be an ARN, such as that of an SNS topic."
+  }
 }
 
 variable "keep_deleted_days" {

@@ -8,12 +8,13 @@ provider "aws" {
   skip_credentials_validation = true
   s3_use_path_style           = true
   endpoints {
-    ec2   = "http://127.0.0.1:5000"
-    elbv2 = "http://127.0.0.1:5000"
-    iam   = "http://127.0.0.1:5000"
-    s3    = "http://127.0.0.1:5000"
-    ssm   = "http://127.0.0.1:5000"
-    sts   = "http://127.0.0.1:5000"
+    cloudwatch = "http://127.0.0.1:5000"
+    ec2        = "http://127.0.0.1:5000"
+    elbv2      = "http://127.0.0.1:5000"
+    iam        = "http://127.0.0.1:5000"
+    s3         = "http://127.0.0.1:5000"
+    ssm        = "http://127.0.0.1:5000"
+    sts        = "http://127.0.0.1:5000"
   }
 }
 

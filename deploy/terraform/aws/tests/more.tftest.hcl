@@ -75,6 +75,17 @@ run "existing_network" {
   }
 }
 
+run "no_backups" {
+  command = plan
+  variables {
+    backup_to = "none"
+  }
+  assert {
+    condition     = length(aws_cloudwatch_metric_alarm.backup) == 0
+    error_message = "There is an alarm for backups that nobody wants."
+  }
+}
+
 run "wrong_architecture" {
   command   = plan
   state_key = "new"

@@ -25,6 +25,9 @@ mock_provider "aws" {
   mock_resource "aws_network_interface" {
     defaults = { private_ip = "10.74.0.5" }
   }
+  mock_resource "aws_ebs_volume" {
+    defaults = { snapshot_id = "snap-1" }
+  }
   mock_resource "aws_lb" {
     defaults = { arn = "arn:aws:elasticloadbalancing:eu-central-1:123456789012:loadbalancer/net/tidewire/1", dns_name = "tidewire.example.org" }
   }
@@ -38,6 +41,17 @@ variables {
 }
 
 run "three_nodes" {
+  variables {
+    alarm_actions = ["arn:aws:sns:eu-central-1:123456789012:operators"]
+  }
+  assert {
+    condition     = aws_cloudwatch_metric_alarm.backup[0].treat_missing_data == "breaching" && length(aws_cloudwatch_metric_alarm.backup[0].alarm_actions) == 1
+    error_message = "Nobody is told if the backups end."
+  }
+  assert {
+    condition     = alltrue([for i in aws_instance.node : strcontains(i.user_data, "BALANCER=tidewire.example.org") && strcontains(i.user_data, "SNAPSHOT=snap-1")])
+    error_message = "An instance does not learn the name of the load balancer, or the snapshot of its disk."
+  }
   assert {
     condition     = length(aws_instance.node) == 3 && length(aws_ebs_volume.data) == 3
     error_message = "There are not three nodes with a disk each."
@@ -73,7 +87,8 @@ run "wrong_values" {
     disk_gib      = 5
     vpc_cidr      = "10.0.0.0/28"
     client_cidrs  = ["everybody"]
+    alarm_actions = ["me@example.org"]
     settings      = { listen = "0.0.0.0:1" }
   }
-  expect_failures = [var.name, var.nodes, var.instance_type, var.disk_gib, var.vpc_cidr, var.client_cidrs, var.settings]
+  expect_failures = [var.name, var.nodes, var.instance_type, var.disk_gib, var.vpc_cidr, var.client_cidrs, var.settings, var.alarm_actions]
 }
