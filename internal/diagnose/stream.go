@@ -77,7 +77,7 @@ func (s *Snapshot) examineStream(found *Findings, st *Stream, asked bool) {
 	if st.Activity.Ack.AsDuration() >= slowAck && len(s.stopped(st)) == 0 {
 		s.explainSlow(found, st, asked)
 	}
-	s.examineReaders(found, st)
+	s.examineReaders(found, st, asked)
 }
 
 // explainSlow adds a stream with slow acknowledgements, unless a finding about one of its nodes is the cause. Those must be in found already.
@@ -110,15 +110,15 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 }
 
 // examineReaders finds a stream that no client reads. A stream that keeps the newest records of each key is there to be read at any time.
-func (s *Snapshot) examineReaders(found *Findings, st *Stream) {
+func (s *Snapshot) examineReaders(found *Findings, st *Stream, asked bool) {
 	a := st.Activity
 	read := a.Subscriptions > 0 || len(st.Consumers) > 0 || a.SinceRead != nil && a.SinceRead.AsDuration() < lately
 	unknown := !st.led() || s.Unanswered || slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Activity == nil })
 	if read || unknown || a.Records == 0 || st.KeepLatest > 0 {
 		return
 	}
-	level := levelNote
-	if a.SincePublished != nil && a.SincePublished.AsDuration() < 10*lately {
+	level := levelNote // many streams are only there to be read later
+	if asked && a.SincePublished != nil && a.SincePublished.AsDuration() < 10*lately {
 		level = levelWarning
 	}
 	f := found.add(level, "stream-unread", st.About(), "Nobody reads stream %s: it has no subscribers and no consumers.", st.Name).
