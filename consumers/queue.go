@@ -23,9 +23,6 @@ const (
 	skipEvery = 1 << 16
 	// restWaits is for how many ack waits a worker rests that has let records wait for too long.
 	restWaits = 4
-	// mostReasons is for how many of the oldest failures the state keeps what the worker said, so that an operator can see it. A dead letter
-	// always has its reason.
-	mostReasons = 16
 )
 
 // Queue decides which worker gets which records of one partition. It begins at the floor of its consumer, and learns of records by Offer.
@@ -51,6 +48,8 @@ type Queue struct {
 	workers  []*Worker
 	turn     int // of workers, is asked first
 	held     int // records that workers have
+
+	lastError lastError
 }
 
 // Worker is a member of a queue. The caller sets Max and Paused.

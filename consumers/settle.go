@@ -121,10 +121,25 @@ func (q *Queue) fail(i int, due, now int64, reason string) {
 		return
 	}
 	q.free(i, due, now)
-	if len(q.failures) >= mostReasons || !q.consumer.failsEarly(q.live[i].offset) {
-		reason = ""
+	q.noteFailure(&q.live[i], false, "") // only a dead letter needs the reason
+	if _, unfinished := q.find(q.lastError.offset); !unfinished || q.live[i].offset <= q.lastError.offset || q.lastError.reason == "" {
+		q.lastError = lastError{q.live[i].offset, reason}
 	}
-	q.noteFailure(&q.live[i], false, reason)
+}
+
+// lastError is what a worker last said about the oldest record that fails. It may quote the record, and an erasure does not reach the state. So
+// only the leader has it, in memory.
+type lastError struct {
+	offset uint64
+	reason string
+}
+
+// LastError returns what a worker last said about a record, if that is the oldest one that has failed since the queue was made.
+func (q *Queue) LastError(offset uint64) string {
+	if q.lastError.offset != offset {
+		return ""
+	}
+	return q.lastError.reason
 }
 
 // unanswered notes that a worker has not answered for live[i]. A worker that gets a record again says when it begins with it. If it has not, the

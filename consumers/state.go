@@ -127,11 +127,6 @@ func (c *Consumer) OldestFailure(from uint64) (f Failure, ok bool) {
 	return f, true
 }
 
-// failsEarly reports whether a failure of a record would be among the mostReasons oldest.
-func (c *Consumer) failsEarly(offset uint64) bool {
-	return len(c.failed) < mostReasons || offset < c.failed[mostReasons-1].end()
-}
-
 // Holder returns the member that last got the partition of a consumer with positions; "" if it is not known.
 func (c *Consumer) Holder() string {
 	if f := c.failure(math.MaxUint64 - 1); f != nil {

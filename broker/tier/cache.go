@@ -25,6 +25,8 @@ const (
 	readTime = 20 * time.Second
 	// aheadAtOnce is how many blocks are read ahead at the same time.
 	aheadAtOnce = 4
+	// getsAtOnce is how many reads may run, with those that hang and for which no reader waits any more. Each may hold a thread.
+	getsAtOnce = 64
 )
 
 // Cache reads archives from an object store. It keeps the parts that were read last, and reads ahead. It is safe for concurrent use.
@@ -38,6 +40,7 @@ type Cache struct {
 	archives map[string]*archive.Archive
 
 	ahead   chan struct{}
+	getting chan struct{}
 	reading sync.WaitGroup
 	closed  bool
 
@@ -59,7 +62,8 @@ type block struct {
 
 // NewCache returns a cache for the objects of a store. Reads end with ctx.
 func NewCache(ctx context.Context, store objects.Store) *Cache {
-	return &Cache{store: store, ctx: ctx, blocks: make(map[blockKey]*list.Element), archives: make(map[string]*archive.Archive), ahead: make(chan struct{}, aheadAtOnce)}
+	return &Cache{store: store, ctx: ctx, blocks: make(map[blockKey]*list.Element), archives: make(map[string]*archive.Archive), ahead: make(chan struct{}, aheadAtOnce),
+		getting: make(chan struct{}, getsAtOnce)}
 }
 
 // Reads returns how many requests for parts of objects were made, how many bytes they returned, and how many failed.
@@ -174,6 +178,36 @@ func (c *Cache) claim(key blockKey) (b *block, mine bool, err error) {
 	return b, true, nil
 }
 
+// get reads a block from the store. It returns when ctx ends, also if the store does not, like a directory on a file system that hangs.
+func (c *Cache) get(ctx context.Context, key blockKey) ([]byte, error) {
+	type result struct {
+		data []byte
+		err  error
+	}
+	done := make(chan result, 1)
+	select {
+	case c.getting <- struct{}{}:
+		go func() {
+			defer func() { <-c.getting }()
+			r, err := c.store.Get(ctx, key.object, key.number*blockBytes, blockBytes)
+			if err != nil {
+				done <- result{err: err}
+				return
+			}
+			defer r.Close()
+			data, err := io.ReadAll(io.LimitReader(r, blockBytes))
+			done <- result{data, err}
+		}()
+	case <-ctx.Done():
+	}
+	select {
+	case r := <-done:
+		return r.data, r.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("the store has not answered for %s: %w", key.object, ctx.Err())
+	}
+}
+
 // fetch reads a block that claim has given to the caller.
 func (c *Cache) fetch(b *block) {
 	defer c.reading.Done()
@@ -181,11 +215,8 @@ func (c *Cache) fetch(b *block) {
 	ctx, cancel := context.WithTimeout(c.ctx, readTime)
 	defer cancel()
 	c.reads.Add(1)
-	r, err := c.store.Get(ctx, b.key.object, b.key.number*blockBytes, blockBytes)
-	if err == nil {
-		b.data, err = io.ReadAll(io.LimitReader(r, blockBytes))
-		r.Close()
-	}
+	var err error
+	b.data, err = c.get(ctx, b.key)
 	c.bytes.Add(uint64(len(b.data)))
 	if err == nil {
 		return

@@ -34,7 +34,10 @@ func (cn *connection) node(c *cobra.Command, s string) (uint64, error) {
 			found = append(found, n.ID)
 		}
 	}
-	if len(found) != 1 {
+	if len(found) > 1 {
+		return 0, usage(c, fmt.Errorf("%d nodes have the address %q: give the number of one, or add its port", len(found), s))
+	}
+	if len(found) == 0 {
 		return 0, unknown
 	}
 	return found[0], nil

@@ -124,12 +124,14 @@ func (s *Snapshot) explainNeeded(found *Findings, n *Node, streams []*Stream, gr
 	} else {
 		f = found.add(LevelProblem, "node-needed", n.About(), "Without node %d, streams could not be created, changed or deleted.", n.Id)
 	}
+	advice := "Wait until they have:"
 	if causes := s.causes(n.Id, groups...); causes != "" {
 		f.because("A majority of the replicas is needed, but %s.", causes)
+		advice = "Mend the other nodes if they need it, and wait:"
 	} else {
 		f.because("New replicas have not caught up yet.")
 	}
-	f.do("Mend the other nodes if they need it, and wait:", "cluster", "can-stop", n.Id, "--wait", "10m")
+	f.do(advice, "cluster", "can-stop", n.Id, "--wait", "10m")
 	for _, other := range s.examine(Target{}).Findings.Unsettling() {
 		if other.About != "cluster" && (other.About != n.About() || other.Kind == "no-quorum" || other.Kind == "node-cut-off") && other.Kind != "certificate-expires" {
 			*found = append(*found, other)

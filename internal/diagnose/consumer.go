@@ -95,7 +95,7 @@ func (s *Snapshot) adviseSkip(f *Finding, text string, args ...any) {
 	if !s.outage() {
 		f.do(text, args...)
 	} else {
-		f.do("End the outage of the cluster first, as it may be the cause:", "why")
+		f.do("Give up no records yet: a stream of the cluster takes no publishes, which may be the cause.")
 	}
 }
 
@@ -239,7 +239,7 @@ func examineMembers(found *Findings, c *adminv1.Consumer) {
 		found.add(levelNote, "consumer-spare", AboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
 			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", c.Name)
 	}
-	if c.Lag.GetRecords() == 0 {
+	if c.Lag.GetRecords() == 0 && c.Lost == 0 {
 		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
 			because("Its programs get only new records.").do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
 	}

@@ -88,7 +88,7 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		case near && part >= 1:
 			when = "at any moment"
 		case near && l == ageLimit:
-			when = prose.When(prose.TimeOf(p.Lag.Oldest.AsTime().Add(st.Retention.MaxAge.AsDuration())), s.Now)
+			when = "in " + prose.Roughly(p.Lag.Oldest.AsTime().Add(st.Retention.MaxAge.AsDuration()).Sub(s.Now))
 		case near:
 			when = "soon"
 		case at != nil:
@@ -115,7 +115,7 @@ func sinceLost(c *adminv1.Consumer) (since time.Duration, known bool) {
 	return since, known
 }
 
-// examineLost reports the records that retention has deleted before a consumer had finished them.
+// examineLost reports the records that were deleted before a consumer had finished them.
 func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	var most *adminv1.ConsumerPartition
 	atLeast := uint64(0)
@@ -135,21 +135,26 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	case atLeast < c.Lost:
 		what = "has lost between " + prose.Count(atLeast) + " and "
 	}
-	if !known || since >= freshLoss {
+	st, cause := s.Named[most.Stream], "Retention or a purge"
+	limited := st != nil && len(st.limits()) > 0
+	if !limited {
+		cause = "A purge, or a limit that the stream no longer has,"
+	}
+	if !known || since >= freshLoss || !limited {
 		level = levelNote
 	}
 	f := found.add(level, "consumer-lost", AboutConsumer(c), "Consumer %s %s%s.", c.Name, what, prose.Plural(c.Lost, "record")).
-		because("Retention deleted them before the consumer had finished them.")
+		because("%s deleted them before the consumer had finished them.", cause)
 	if atLeast < c.Lost {
 		f.because("Some may not have matched its filters.")
 	}
 	if since >= freshLoss {
 		f.because("That was %s ago.", prose.Roughly(since))
 	}
-	if st := s.Named[most.Stream]; st != nil && len(st.limits()) > 0 {
+	if limited {
 		f.because("Stream %s %s.", st.Name, st.keeps())
 		if l, _, _ := s.nearestOf(st, c); l != (limit{}) {
-			f.do("Keep more, so that it loses no others:", "stream", "edit", st.Name, l.flag, l.value)
+			f.do("If it was retention, keep more, so that it loses no others:", "stream", "edit", st.Name, l.flag, l.value)
 		}
 	}
 	if known && since == 0 && len(c.Members) == 0 {

@@ -118,13 +118,16 @@ func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
 // examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at its higher number.
 func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 	var names []string
+	patience := linkPatience
 	for _, other := range s.Nodes {
 		if other.Id < n.Id && other.Reachable && !linked(n, other) {
-			names = append(names, other.About())
+			if names = append(names, other.About()); !n.Starting && !other.Starting && !n.Stopping && !other.Stopping {
+				patience = 0
+			}
 		}
 	}
 	if len(names) > 0 {
-		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is cut off from %s.", n.Id, prose.SomeNames(names)).unsettling().after(linkPatience).
+		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is cut off from %s.", n.Id, prose.SomeNames(names)).unsettling().after(patience).
 			because("All of them run, but a replica gets no records from a leader that it does not reach.").
 			do("Check routes and firewalls between their machines, in both directions.")
 	}
@@ -201,7 +204,7 @@ func (s *Snapshot) examineDrain(found *Findings, n *Node) {
 
 // examineLeads finds a node that leads nothing, or much more than its share.
 func (s *Snapshot) examineLeads(found *Findings, n *Node) {
-	if n.Drained && !n.Removing {
+	if n.Drained && !n.Removing && len(n.MustLead) == 0 {
 		found.add(levelNote, "node-drained", n.About(), "Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
 			do("When its maintenance is over:", "cluster", "undrain", n.Id)
 	}

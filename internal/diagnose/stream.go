@@ -146,7 +146,7 @@ func examineArrivals(found *Findings, st *Stream) {
 	case a.Records == 0:
 		f = found.add(levelNote, "stream-quiet", st.About(), "Stream %s is empty, and nothing is published to it.", st.Name)
 	default:
-		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s since its nodes have started.", st.Name)
+		f = found.add(levelNote, "stream-quiet", st.About(), "Nothing was published to stream %s since the nodes that have led it were started.", st.Name)
 	}
 	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
 }

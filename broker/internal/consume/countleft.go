@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
 )
 
 // countBytes is how many bytes of records a node reads for one list of consumers, to count what they have left.
@@ -143,8 +144,13 @@ func (c *leftCounter) count(r consumers.Range) (n, until uint64) {
 }
 
 // oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one within the budget, it
-// returns the time of an earlier record; 0 if there is none.
+// returns the time of an earlier record; 0 if there is none. For a record in the object store, it returns the time of the last one in its object.
 func (c *leftCounter) oldest(ranges []consumers.Range) (ms int64) {
+	if len(ranges) > 0 && ranges[0].Start < uint64(c.part.Raft.LocalStart()) { // a count does not read the object store
+		if chunk := c.part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
+			return chunk.Time
+		}
+	}
 	found := false
 	for _, r := range ranges {
 		c.read(r, 1, func(received int64, n uint64) bool {

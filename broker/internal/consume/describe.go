@@ -147,6 +147,9 @@ func (a *Partition) States(name string) (all []State) {
 				held, waiting := g.queue.InFlight()
 				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
 				s.Full = g.queue.Full()
+				if f := s.failure; f != nil && !f.Rejected {
+					f.Reason = g.queue.LastError(f.Offset)
+				}
 			}
 		}
 		if use := a.uses[c.Name]; use != nil {

@@ -33,7 +33,7 @@ func oldestOf(t *testing.T, n *node.Node, name string) string {
 	return fmt.Sprintf("%d %s %s %d %s", r.Offset, r.Subject, r.Key, r.Failures, r.LastError)
 }
 
-// The next leader knows why the oldest record of a queue fails, also without workers. An erased record takes its error with it.
+// The leader knows why the oldest record of a queue fails. The error may quote the record, so no node stores it: the next leader knows only the failure.
 func TestOldestFailure(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 3)
@@ -45,20 +45,34 @@ func TestOldestFailure(t *testing.T) {
 	p.Delivered(corr, 2)
 	p.Send((&wire.Consumed{Stream: st.ID, Offset: 1, Count: 1, Outcome: wire.OutcomeRetry, Delay: Patience, Reason: "no template for customer-7"}).AppendTo(nil, corr))
 	p.Settled(1)
-	const want = "1 jobs.mail customer-7 1 no template for customer-7"
-	if got := oldestOf(t, leader, "mailers"); got != want {
+	if got := oldestOf(t, leader, "mailers"); got != "1 jobs.mail customer-7 1 no template for customer-7" {
 		t.Errorf("the oldest record is %q", got)
 	}
 
 	StopNode(t, leader)
 	nodes = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
-	Eventually(t, "the next leader knows the failure", func() bool { return oldestOf(t, nodes[0], "mailers") == want })
+	Eventually(t, "the next leader knows the failure", func() bool { return oldestOf(t, nodes[0], "mailers") == "1 jobs.mail customer-7 1 " })
 
 	if _, err := Operator(nodes[0]).Erase(t.Context(), admin.Erase{Stream: st.ID, Key: []byte("customer-7")}); err != nil {
 		t.Fatal(err)
 	}
-	if r := described(t, nodes[0], "mailers").OldestRecord; r == nil || r.Offset != 2 || r.LastError == "no template for customer-7" {
+	if r := described(t, nodes[0], "mailers").OldestRecord; r != nil && r.Offset != 2 {
 		t.Errorf("after the erasure, the oldest record is %+v", r)
+	}
+}
+
+// The age of a record in the object store is that of the last record of its object, by which retention deletes it.
+func TestAgeInObjectStore(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), Tiers(t.TempDir()))
+	st := TieredStream(t, n)
+	if err := consume.Of(ReplicaOn(t, n, st)).Command(func(c *consumers.Commands) { c.Configure("late", 0, new(Positions("orders.>"))) }); err != nil {
+		t.Fatal(err)
+	}
+	PublishMany(t, n, 0, 20_000)
+	AwaitMoved(t, []*node.Node{n}, st)
+	if got, want := described(t, n, "late").Oldest, TierOf(t, n, st).Tier.State().Chunks[0].Time; got != want {
+		t.Errorf("the oldest record is of %d, want %d", got, want)
 	}
 }
 

@@ -581,7 +581,7 @@ type UnfinishedRecord struct {
 	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// Number of its deliveries that have failed. Only a queue has them.
 	Failures uint32 `protobuf:"varint,4,opt,name=failures,proto3" json:"failures,omitempty"`
-	// What the worker said after the last of them.
+	// What the worker said after the last of them. Empty until the record has failed at the present leader.
 	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// The queue has given the record up, and has not stored its dead letter yet.
 	Rejected      bool `protobuf:"varint,6,opt,name=rejected,proto3" json:"rejected,omitempty"`

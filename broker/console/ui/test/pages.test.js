@@ -24,7 +24,7 @@ test('a cluster', async (t) => {
         await page.getByRole('heading', { name: title, exact: true, level: 1 }).waitFor()
         await page.locator('.command').first().waitFor()
         await inspect(page, `${device}-${place.replace(/\?.*=/, '-')}`)
-        if (device === 'desk') assert.notEqual(node.sh(await page.locator('.command code').first().textContent(), { shown: true }), '')
+        if (device === 'desk') assert.notEqual(node.sh(await page.locator('.command code').filter({ hasNotText: 'consumer rm' }).first().textContent(), { shown: true }), '')
       }
     })
   }
@@ -35,7 +35,8 @@ test('a cluster', async (t) => {
     await records.getByText('in 0/s').waitFor()
     node.sh('for i in 1 2 3 4 5 6; do seq 1 1000 | tidewire pub orders.eu.new - --key customer-$i; done')
     await records.getByText(/in [1-9]/).waitFor()
-    await page.getByText('Nobody reads stream orders').waitFor()
+    await page.getByText('Consumer billing is stuck: no program takes its records.').waitFor()
+    assert.equal(await page.getByText('Nobody reads stream orders').count(), 0)
   })
 
   await t.test('tells of a lost node', async (t) => {
