@@ -38,6 +38,18 @@ for values in values/*.yaml; do
 	check "$(basename "$values" .yaml)" --values "$values"
 done
 
+# job_of RELEASE prints the job as the Prometheus operator names it: after the service that it scrapes, unless a relabeling replaces that.
+job_of() {
+	helm template "$1" tidewire --set serviceMonitor.enabled=true |
+		awk '/^  name: / { name = $2 } /^    tidewire\/scrape:/ { job = name } /replacement: / { replaced = $NF } END { print replaced ? replaced : job }'
+}
+pattern=$(tidewire generate alerts - | sed -n 's/.*absent(up{job=~"\([^"]*\)".*/\1/p')
+for release in tidewire secure tidewire-eu a-name-so-long-that-the-chart-has-to-shorten-it; do job_of $release; done >"$work/jobs"
+if [ "$(sort -u "$work/jobs" | grep -c -x -E "$pattern")" != 4 ]; then
+	echo "each release needs a job of its own that matches $pattern of the alert rules:" $(cat "$work/jobs") >&2
+	exit 1
+fi
+
 for ((i = 0; i < 300; i++)); do ! kube get --raw /readyz >/dev/null 2>&1 || break; sleep 0.2; done
 kube create -f - >/dev/null <<END
 apiVersion: apiextensions.k8s.io/v1

@@ -14,11 +14,14 @@ var alerts string
 // Runbooks is the page with a chapter for each alert.
 const Runbooks = "https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md"
 
+// DefaultJob matches the job tidewire, and the jobs of the Helm chart. The Prometheus operator names these after a service, such as tidewire-nodes.
+const DefaultJob = "tidewire|.*tidewire.*-nodes"
+
 // Options adapt the alert rules and dashboards to a Prometheus server.
 type Options struct {
-	// Job is a regular expression for the names of the Prometheus jobs that scrape nodes. Default "tidewire".
+	// Job is a regular expression for the names of the Prometheus jobs that scrape nodes. Default DefaultJob.
 	Job string
-	// ClusterLabel is the label of the metrics that tells clusters apart. Default "job".
+	// ClusterLabel is the label of the metrics that tells clusters apart. Default "job", with which the rules also tell namespaces apart.
 	ClusterLabel string
 	// Runbooks is the address of the page with the runbooks. Default Runbooks.
 	Runbooks string
@@ -32,7 +35,7 @@ func (o Options) withDefaults() (Options, error) {
 			*s = to
 		}
 	}
-	set(&o.Job, "tidewire")
+	set(&o.Job, DefaultJob)
 	set(&o.ClusterLabel, "job")
 	set(&o.Runbooks, Runbooks)
 	if _, err := regexp.Compile(o.Job); err != nil || strings.ContainsAny(o.Job, "\r\n") {
@@ -53,9 +56,14 @@ func Alerts(o Options) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	cluster := o.ClusterLabel
+	if cluster == "job" {
+		cluster = "job, namespace" // releases with the same name have the same job
+	}
 	return strings.NewReplacer(
-		`job=~"tidewire"`, "job=~"+strconv.Quote(o.Job),
-		"by (job", "by ("+o.ClusterLabel,
+		"job=~"+strconv.Quote(DefaultJob), "job=~"+strconv.Quote(o.Job),
+		"(job, namespace", "("+cluster,
+		"(job, cluster", "("+o.ClusterLabel+", cluster",
 		"$labels.job", "$labels."+o.ClusterLabel,
 		Runbooks, o.Runbooks,
 	).Replace(alerts), nil

@@ -5,7 +5,7 @@ groups:
     rules:
       - alert: TidewireDown
         expr: |-
-          up{job=~"tidewire"} == 0 or absent(up{job=~"tidewire"})
+          up{job=~"tidewire|.*tidewire.*-nodes"} == 0 or absent(up{job=~"tidewire|.*tidewire.*-nodes"})
         for: 3m
         labels: {severity: critical}
         annotations:
@@ -21,7 +21,7 @@ groups:
           description: "`tidewire health` lists the checks that fail."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenotready
       - alert: TidewireNoLeader
-        expr: max by (job) (tidewire_catalog_has_leader) == 0
+        expr: max by (job, namespace) (tidewire_catalog_has_leader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -37,7 +37,7 @@ groups:
           description: "They have no leader. `tidewire health` names some of them, and the node's log says why."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepartitionsnotserving
       - alert: TidewireNodeLost
-        expr: max by (job) (tidewire_peers{state="down"}) > 0
+        expr: max by (job, namespace) (tidewire_peers{state="down"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -45,7 +45,7 @@ groups:
           description: "`tidewire cluster status` names them. Start them, or replace them."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenodelost
       - alert: TidewireMajorityAtRisk
-        expr: sum by (job) (tidewire_partitions_at_risk) > 0
+        expr: sum by (job, namespace) (tidewire_partitions_at_risk) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -61,7 +61,7 @@ groups:
           description: "`tidewire cluster status` shows the node that lags. Its disk is full or slow, or the node has just started."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirefollowerbehind
       - alert: TidewireVersionsDiffer
-        expr: count by (job) (count by (job, version) (tidewire_build_info)) > 1
+        expr: count by (job, namespace) (count by (job, namespace, version) (tidewire_build_info)) > 1
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -150,7 +150,7 @@ groups:
           description: "Until the write ends, the node acknowledges nothing in that partition. Check the disk (dmesg, iostat)."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskhangs
       - alert: TidewireSlowFsync
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(tidewire_fsync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(tidewire_fsync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -168,7 +168,7 @@ groups:
   - name: tidewire-clients
     rules:
       - alert: TidewirePublishesRefused
-        expr: sum by (job, instance, code) (rate(tidewire_publish_batches_total{code!="OK"}[5m])) > 1
+        expr: sum by (job, namespace, instance, code) (rate(tidewire_publish_batches_total{code!="OK"}[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -176,7 +176,7 @@ groups:
           description: "`tidewire explain {{ $labels.code }}` says why, and what to do."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepublishesrefused
       - alert: TidewireSlowAcks
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(tidewire_publish_ack_seconds_bucket{stage="total"}[5m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(tidewire_publish_ack_seconds_bucket{stage="total"}[5m]))) > 0.25
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -192,14 +192,14 @@ groups:
           description: "publish: the node will soon refuse publishes. outbound: readers are slow. inbound: clients send incomplete frames."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirememorybudgetfull
       - alert: TidewireConsumerLosesRecords
-        expr: sum by (job, stream) (increase(tidewire_stream_lost_records_total[15m])) > 0
+        expr: sum by (job, namespace, stream) (increase(tidewire_stream_lost_records_total[15m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "retention has deleted {{ $value | humanize }} records of {{ $labels.stream }} before a consumer had finished them"
           description: "`tidewire consumer ls` shows which consumer is behind. Make it faster, keep records longer, or remove the consumer if nobody needs it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerlosesrecords
       - alert: TidewireConsumerWillLoseRecords
-        expr: min by (job, stream, consumer) (tidewire_forecast_consumer_loss_seconds) < 24 * 3600
+        expr: min by (job, namespace, stream, consumer) (tidewire_forecast_consumer_loss_seconds) < 24 * 3600
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -208,9 +208,9 @@ groups:
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerwillloserecords
       - alert: TidewireConsumerFallsBehind
         expr: |-
-          sum by (job, stream, consumer) (min_over_time(tidewire_consumer_left_records[15m])) > 10000
-          and sum by (job, stream, consumer) (min_over_time(tidewire_consumer_left_records[15m]))
-            > sum by (job, stream, consumer) (max_over_time(tidewire_consumer_left_records[15m] offset 30m))
+          sum by (job, namespace, stream, consumer) (min_over_time(tidewire_consumer_left_records[15m])) > 10000
+          and sum by (job, namespace, stream, consumer) (min_over_time(tidewire_consumer_left_records[15m]))
+            > sum by (job, namespace, stream, consumer) (max_over_time(tidewire_consumer_left_records[15m] offset 30m))
         for: 1h
         labels: {severity: warning}
         annotations:

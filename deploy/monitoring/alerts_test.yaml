@@ -151,3 +151,21 @@ tests:
         eval_time: 25h
         exp_samples:
           - {labels: '{alertname="TidewireVersionsDiffer"}', value: 1}
+
+  # The Prometheus operator names a job after a service of the release. Releases in two namespaces may have the same name.
+  - name: three releases of the Helm chart
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidewire-nodes", namespace="shop", instance="a"}', values: '1x320'}
+      - {series: 'up{job="tidewire-nodes", namespace="test", instance="b"}', values: '1x320'}
+      - {series: 'up{job="secure-tidewire-nodes", namespace="shop", instance="c"}', values: '1x320'}
+      - {series: 'up{job="secure-tidewire-nodes", namespace="shop", instance="d"}', values: '0x320'}
+      - {series: 'up{job="tidewire-reader", namespace="shop", instance="e"}', values: '0x320'} # a program, and no node
+      - {series: 'tidewire_build_info{job="tidewire-nodes", namespace="shop", instance="a", version="1.0.0"}', values: '1x320'}
+      - {series: 'tidewire_build_info{job="tidewire-nodes", namespace="test", instance="b", version="1.1.0"}', values: '1x320'}
+      - {series: 'tidewire_build_info{job="secure-tidewire-nodes", namespace="shop", instance="c", version="1.2.0"}', values: '1x320'}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples:
+          - {labels: '{alertname="TidewireDown", instance="d"}', value: 1}

@@ -59,7 +59,7 @@ func TestAlertOptions(t *testing.T) {
 	}
 	for text, want := range map[string]bool{
 		`up{job=~"a \"b\".*\\d"}`: true, "by (namespace, instance, le)": true, "$labels.namespace": true, "http://wiki/tidewire#tidewiredown": true,
-		"by (job": false, "$labels.job": false, "github.com": false, `"tidewire"`: false,
+		"(job": false, "$labels.job": false, "github.com": false, DefaultJob: false,
 	} {
 		if strings.Contains(got, text) != want {
 			t.Errorf("%s: found %v", text, !want)
