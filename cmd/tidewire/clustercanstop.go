@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
 	"slices"
 	"time"
 
@@ -20,12 +22,14 @@ stopped now. A replica does not count if its node is down, cut off, stopping or 
 or if its disk is full or hangs. A node that is broken itself may stop, so that you can mend it.
 
 With --wait, the command asks again until the answer is yes, for at most DURATION or without
-end. It changes and reserves nothing, so stop one node at a time.
+end. It also waits while no node answers, but not if the only name in --server does not resolve.
+It changes and reserves nothing, so stop one node at a time.
 
 A stream with one or two replicas stops with one of its nodes, and so does a cluster with one
 or two nodes. The answer is then no at once, unless you give --allow-few-replicas.
 
 NODE is the number or the address of a node. Of an address, the name of the host is enough.
+The word self stands for the name of the host on which the command runs.
 
 Exit codes: 0 the node can stop, 1 it cannot or no node answers, 2 wrong usage.`
 
@@ -35,6 +39,8 @@ const canStopExample = `  tidewire cluster can-stop 2
 const (
 	// waitForEver is the value of --wait without a duration.
 	waitForEver = "forever"
+	// thisHost is the NODE for callers that have no shell to find the name of their host, such as a hook of Kubernetes.
+	thisHost = "self"
 	// canStopAgain is how soon --wait asks again. Each time, all nodes list their replicas.
 	canStopAgain = 500 * time.Millisecond
 )
@@ -51,10 +57,15 @@ func (a *app) clusterCanStopCommand() *cobra.Command {
 			if err != nil {
 				return usage(c, err)
 			}
+			if name == thisHost {
+				if name, err = os.Hostname(); err != nil {
+					return err
+				}
+			}
 			ctx, stop := interruptible(c.Context())
 			defer stop()
 			var id uint64
-			verdict, err := a.awaitYes(ctx, wait, func() (_ *diagnose.Verdict, err error) {
+			verdict, err := cn.awaitYes(ctx, wait, func() (_ *diagnose.Verdict, err error) {
 				if id == 0 {
 					if id, err = cn.node(c, name); err != nil {
 						return nil, err
@@ -115,13 +126,20 @@ func (cn *connection) canStop(ctx context.Context, node uint64, allowFew bool) (
 // passingTroubles are the errors of a node that is just restarting.
 var passingTroubles = []explain.ID{explain.NotConnected, explain.Disconnected, explain.Timeout, explain.NodeRequest}
 
+// unresolved reports whether err says that the only address is a name that does not resolve. The Helm chart relies on this: its pods ask at a name
+// that resolves only while another pod stays, so that they do not wait for each other when all stop.
+func (cn *connection) unresolved(err error) bool {
+	_, failed := errors.AsType[*net.DNSError](err)
+	return failed && len(hostPorts(cn.address())) == 1
+}
+
 // awaitYes asks at least once, and again until the answer is yes, waiting cannot help, or the time is over. It tells the user what it waits for.
-func (a *app) awaitYes(ctx context.Context, wait time.Duration, ask func() (*diagnose.Verdict, error)) (*diagnose.Verdict, error) {
+func (cn *connection) awaitYes(ctx context.Context, wait time.Duration, ask func() (*diagnose.Verdict, error)) (*diagnose.Verdict, error) {
 	deadline, told := time.Now().Add(wait), ""
 	for {
 		v, err := ask()
 		reason := ""
-		if p, ok := errors.AsType[*problem.Error](err); ok && slices.Contains(passingTroubles, p.ID) {
+		if p, ok := errors.AsType[*problem.Error](err); ok && slices.Contains(passingTroubles, p.ID) && !cn.unresolved(err) {
 			reason = p.What
 		} else if err == nil && !v.OK && !v.Lasting && len(v.Findings) > 0 {
 			reason = v.Findings[0].Why
@@ -131,7 +149,7 @@ func (a *app) awaitYes(ctx context.Context, wait time.Duration, ask func() (*dia
 		}
 		if reason != told {
 			told = reason
-			fmt.Fprintln(a.err, "waiting:", reason)
+			fmt.Fprintln(cn.app.err, "waiting:", reason)
 		}
 		select {
 		case <-time.After(min(time.Until(deadline), canStopAgain)):
