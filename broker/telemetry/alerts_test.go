@@ -72,8 +72,8 @@ func TestAlerts(t *testing.T) {
 		Groups []struct {
 			Name  string
 			Rules []struct {
-				Alert, Expr, For    string
-				Labels, Annotations map[string]string
+				Alert, Record, Expr, For string
+				Labels, Annotations      map[string]string
 			}
 		}
 	}
@@ -83,6 +83,9 @@ func TestAlerts(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, g := range file.Groups {
 		for _, r := range g.Rules {
+			if r.Record != "" {
+				continue // other rules use its result
+			}
 			if r.Alert == "" || seen[r.Alert] || r.Annotations["summary"] == "" || r.Annotations["description"] == "" || r.Labels["severity"] == "" {
 				t.Errorf("rule %q lacks a part, or is there twice", r.Alert)
 			}

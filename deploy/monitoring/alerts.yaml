@@ -1,8 +1,19 @@
 # Alert rules for Tidewire nodes. `tidewire generate alerts` prints them, and can adapt them to your Prometheus.
 # The page at runbook_url says for each alert what it means and what to do.
+#
+# The nodes judge their cluster, and export what `tidewire why` finds as tidewire_findings. An alert about a finding only says how long it must last.
+# The other alerts are about what the nodes have no finding for.
 groups:
   - name: tidewire-cluster
     rules:
+      # Each finding once, however many nodes report it. A node that is cut off takes the others for lost, so a node without a leader counts only if
+      # no node has one.
+      - record: cluster:tidewire_findings:max
+        expr: |-
+          max by (job, namespace, level, kind, about) (
+            tidewire_findings unless on (job, namespace, instance)
+              (tidewire_catalog_has_leader == 0 and on (job, namespace) tidewire_catalog_has_leader == 1)
+          )
       - alert: TidewireDown
         expr: |-
           up{job=~"tidewire|.*tidewire.*-nodes"} == 0 or absent(up{job=~"tidewire|.*tidewire.*-nodes"})
@@ -21,28 +32,28 @@ groups:
           description: "`tidewire health` lists the checks that fail."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenotready
       - alert: TidewireNoLeader
-        expr: max by (job, namespace) (tidewire_catalog_has_leader) == 0
+        expr: max by (job, namespace) (cluster:tidewire_findings:max{kind="no-quorum"})
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "no majority of the nodes of {{ $labels.job }} is up"
-          description: "The cluster has no leader. Start the nodes that are down."
+          summary: "no majority of the nodes of {{ $labels.job }} works"
+          description: "`tidewire why` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenoleader
       - alert: TidewirePartitionsNotServing
-        expr: tidewire_partitions_not_serving > 0
+        expr: max by (job, namespace) (cluster:tidewire_findings:max{kind=~"streams-stopped|streams-electing"})
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "partitions on {{ $labels.instance }} that accept no publishes: {{ $value }}"
-          description: "They have no leader. `tidewire health` names some of them, and the node's log says why."
+          summary: "some partitions of {{ $labels.job }} accept no publishes"
+          description: "`tidewire why` names the streams, the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepartitionsnotserving
       - alert: TidewireNodeLost
-        expr: max by (job, namespace) (tidewire_peers{state="down"}) > 0
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"node-down|node-cut-off"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "nodes of {{ $labels.job }} that do not answer the others: {{ $value }}"
-          description: "`tidewire cluster status` names them. Start them, or replace them."
+          summary: "{{ $labels.about }} of {{ $labels.job }} does not answer the other nodes"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenodelost
       - alert: TidewireMajorityAtRisk
         expr: sum by (job, namespace) (tidewire_partitions_at_risk) > 0
@@ -50,15 +61,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "partitions of {{ $labels.job }} that stop if one more node fails: {{ $value }}"
-          description: "A replica of each is down or far behind. `tidewire cluster status` says which node is the cause."
+          description: "A replica of each is down or far behind. `tidewire why` says which node is the cause."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiremajorityatrisk
       - alert: TidewireFollowerBehind
-        expr: tidewire_raft_follower_lag_entries > 10000
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="node-behind"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a replica is {{ $value }} entries behind {{ $labels.instance }}"
-          description: "`tidewire cluster status` shows the node that lags. Its disk is full or slow, or the node has just started."
+          summary: "the replicas on {{ $labels.about }} of {{ $labels.job }} are behind their leaders"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirefollowerbehind
       - alert: TidewireVersionsDiffer
         expr: count by (job, namespace) (count by (job, namespace, version) (tidewire_build_info)) > 1
@@ -69,20 +80,20 @@ groups:
           description: "Finish the upgrade. The cluster uses new features only after all nodes have the new version."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireversionsdiffer
       - alert: TidewireClockDistrusted
-        expr: tidewire_clock_distrusted == 1
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"clock-distrusted|clocks-differ"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} distrusts its clock, and deletes nothing for its age"
-          description: "If the clock is wrong, correct it within the hour. The node's log says what it has noticed."
+          summary: "{{ $labels.job }} distrusts a clock ({{ $labels.about }}), and deletes nothing for its age"
+          description: "`tidewire why` names the nodes. If a clock is wrong, correct it within the hour."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireclockdistrusted
       - alert: TidewireCertificateExpires
-        expr: tidewire_certificate_expiry_timestamp_seconds - time() < 30 * 24 * 3600
-        for: 1h
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="certificate-expires"})
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the certificate `{{ $labels.certificate }}` of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "After that, neither clients nor other nodes can connect. Renew it with `tidewire cert renew`."
+          summary: "a certificate of {{ $labels.job }} ({{ $labels.about }}) expires soon"
+          description: "After that, neither clients nor other nodes can connect. `tidewire why` says which one, and when."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirecertificateexpires
       - alert: TidewireBackupOld
         expr: time() - max by (job, cluster) (tidewire_backup_last_success_timestamp_seconds) > 36 * 3600
@@ -99,35 +110,71 @@ groups:
           summary: "{{ $labels.instance }} has a bug, and failed a request because of it"
           description: "The stack trace is in the node's log. Please report it."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepanics
+      # The findings of all kinds that have no alert of their own, also those of later versions.
+      - record: cluster:tidewire_findings:other
+        expr: |-
+          cluster:tidewire_findings:max{
+            kind!~"no-quorum|streams-stopped|streams-electing|node-down|node-cut-off|node-behind|clock-distrusted|clocks-differ|certificate-expires",
+            kind!~"disk-full|disk-filling|disk-hangs|disk-slow|records-damaged",
+            kind!~"stream-slow|node-overloaded|consumer-lost|consumer-losing|consumer-behind|consumer-absent|consumer-stuck|consumer-full",
+          }
+      - alert: TidewireProblem
+        expr: cluster:tidewire_findings:other{level="problem"}
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }} ({{ $labels.about }})"
+          description: "`tidewire why` names the cause, and what helps."
+          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireproblem
+      - alert: TidewireWarning
+        expr: cluster:tidewire_findings:other{level="warning"}
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has the warning {{ $labels.kind }} ({{ $labels.about }})"
+          description: "`tidewire why` names the cause, and what helps."
+          runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirewarning
 
   - name: tidewire-disk
     rules:
+      # The name by which findings refer to each instance.
+      - record: instance:tidewire_node_info:max
+        expr: max by (job, namespace, instance, about) (label_replace(tidewire_node_info, "about", "node $1", "node", "(.+)"))
       - alert: TidewireDiskFull
-        expr: tidewire_disk_full == 1
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-full"})
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses publishes, because its disk is almost full"
-          description: "Free space, delete streams, or shorten their retention. Then the node accepts publishes again."
+          summary: "{{ $labels.about }} of {{ $labels.job }} stores no records, because its disk is almost full"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfull
+      # The next two alerts share a kind. The second one fires if the forecast of the node also sees the disk fill.
       - alert: TidewireDiskFillsUp
-        expr: (tidewire_disk_free_bytes - tidewire_disk_floor_bytes) / (-deriv(tidewire_disk_free_bytes[1h]) > 0) < 4 * 3600
-        for: 30m
+        expr: |-
+          max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-filling"})
+          unless on (job, namespace, about) (tidewire_forecast_disk_full_seconds < +Inf) * on (job, namespace, instance) group_left (about) instance:tidewire_node_info:max
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
-          description: "Free space, or shorten the retention of large streams before the node refuses publishes."
+          summary: "the disk of {{ $labels.about }} of {{ $labels.job }} will soon be full if the present rate goes on"
+          description: "`tidewire why {{ $labels.about }}` says when, and which stream grows most."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfillsup
       - alert: TidewireDiskFullTomorrow
-        expr: tidewire_forecast_disk_full_seconds < 24 * 3600
-        for: 30m
+        expr: |-
+          max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-filling"})
+          and on (job, namespace, about) (tidewire_forecast_disk_full_seconds < +Inf) * on (job, namespace, instance) group_left (about) instance:tidewire_node_info:max
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} may be full in {{ $value | humanizeDuration }}"
-          description: "The node forecasts this from its traffic and from what retention will delete. `tidewire forecast` names the stream that grows most."
+          summary: "the disk of {{ $labels.about }} of {{ $labels.job }} will be full, as its forecast says"
+          description: "`tidewire why {{ $labels.about }}` says when, and which stream grows most."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskfulltomorrow
+      # The nodes have no finding for a disk that has little room and does not fill. If they have one for this disk, its alert is enough.
       - alert: TidewireDiskLow
-        expr: tidewire_disk_free_bytes / tidewire_disk_size_bytes < 0.1
+        expr: |-
+          tidewire_disk_free_bytes / tidewire_disk_size_bytes < 0.1
+          unless on (job, namespace, instance)
+            (instance:tidewire_node_info:max and on (job, namespace, about) cluster:tidewire_findings:max{kind=~"disk-full|disk-filling"})
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -142,27 +189,31 @@ groups:
           description: "The process ends. All acknowledged records are on disk. Check the disk before you start the node again."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirewritefailed
       - alert: TidewireDiskHangs
-        expr: tidewire_storage_write_age_seconds > 5
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-hangs"})
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "a write has been running for {{ $value | humanizeDuration }} on {{ $labels.instance }}"
-          description: "Until the write ends, the node acknowledges nothing in that partition. Check the disk (dmesg, iostat)."
+          summary: "the disk of {{ $labels.about }} of {{ $labels.job }} hangs"
+          description: "The node stores nothing until a write returns. Check the disk (dmesg, iostat). `tidewire why` says which streams suffer."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirediskhangs
       - alert: TidewireSlowFsync
-        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(tidewire_fsync_seconds_bucket[5m]))) > 0.1
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="disk-slow"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the fsyncs of {{ $labels.instance }} take longer than {{ $value | humanizeDuration }}"
-          description: "The disk is slow or busy, so publishers wait for their acks. `tidewire bench pub --disk DIR` measures the disk alone."
+          summary: "the disk of {{ $labels.about }} of {{ $labels.job }} is slow"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireslowfsync
+      # A repair may end the finding between two scrapes. Then only the counter tells of the damage.
       - alert: TidewireDamage
-        expr: increase(tidewire_damaged_ranges_total[15m]) > 0
+        expr: |-
+          max by (job, namespace, about) (max_over_time(tidewire_findings{kind="records-damaged"}[15m]))
+          or on (job, namespace) sum by (job, namespace, instance) (increase(tidewire_damaged_ranges_total[15m])) > 0
+        for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has found damaged records"
-          description: "A cluster repairs them from another node. Check the disk in any case. The node's log names the stream and the offsets."
+          summary: "{{ $labels.job }} has found damaged records ({{ or $labels.about $labels.instance }})"
+          description: "`tidewire why` lists those that are not repaired yet, and the log of the node all of them. Check the disk in any case."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiredamage
 
   - name: tidewire-clients
@@ -176,51 +227,56 @@ groups:
           description: "`tidewire explain {{ $labels.code }}` says why, and what to do."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirepublishesrefused
       - alert: TidewireSlowAcks
-        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(tidewire_publish_ack_seconds_bucket{stage="total"}[5m]))) > 0.25
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="stream-slow"})
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the acknowledgements of {{ $labels.instance }} take longer than {{ $value | humanizeDuration }}"
-          description: "The metric has a label for the stage that takes long: fsync means the disk, queue means load, commit means the processor."
+          summary: "publishers to {{ $labels.about }} of {{ $labels.job }} wait long for their acknowledgements"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireslowacks
+      # The nodes have a finding only for the memory for publishes.
       - alert: TidewireMemoryBudgetFull
-        expr: tidewire_memory_used_bytes{budget=~"publish|outbound|inbound"} / tidewire_memory_limit_bytes > 0.9
+        expr: |-
+          label_replace(max by (job, namespace, about) (cluster:tidewire_findings:max{kind="node-overloaded"}), "budget", "publish", "", "")
+          or tidewire_memory_used_bytes{budget=~"outbound|inbound"} / tidewire_memory_limit_bytes > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has almost used up its memory for {{ $labels.budget }}"
-          description: "publish: the node will soon refuse publishes. outbound: readers are slow. inbound: clients send incomplete frames."
+          summary: "{{ or $labels.about $labels.instance }} of {{ $labels.job }} has almost used up its memory for {{ $labels.budget }}"
+          description: "publish: see `tidewire why`. outbound: readers are slow. inbound: clients send incomplete frames."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirememorybudgetfull
+      # The finding ends soon after a program has learned of the loss. If no scrape has seen it, the counter tells of the loss.
       - alert: TidewireConsumerLosesRecords
-        expr: sum by (job, namespace, stream) (increase(tidewire_stream_lost_records_total[15m])) > 0
+        expr: |-
+          max by (job, namespace, about) (max_over_time(tidewire_findings{kind="consumer-lost"}[15m]))
+          or on (job, namespace) sum by (job, namespace, stream) (increase(tidewire_stream_lost_records_total[15m])) > 0
+        for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "retention has deleted {{ $value | humanize }} records of {{ $labels.stream }} before a consumer had finished them"
-          description: "`tidewire consumer ls` shows which consumer is behind. Make it faster, keep records longer, or remove the consumer if nobody needs it."
+          summary: "retention has deleted records before {{ or $labels.about (print `a consumer of ` $labels.stream) }} of {{ $labels.job }} had finished them"
+          description: "`tidewire why consumer NAME` says how many, and what helps. `tidewire consumer ls` lists the consumers."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerlosesrecords
       - alert: TidewireConsumerWillLoseRecords
-        expr: min by (job, namespace, stream, consumer) (tidewire_forecast_consumer_loss_seconds) < 24 * 3600
-        for: 30m
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-losing"})
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.consumer }} loses records of {{ $labels.stream }} in {{ $value | humanizeDuration }}"
-          description: "At its present speed, retention deletes records before the consumer has finished them. Make it faster, or keep records longer."
+          summary: "retention may soon delete records that {{ $labels.about }} of {{ $labels.job }} has not finished"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerwillloserecords
       - alert: TidewireConsumerFallsBehind
-        expr: |-
-          sum by (job, namespace, stream, consumer) (min_over_time(tidewire_consumer_left_records[15m])) > 10000
-          and sum by (job, namespace, stream, consumer) (min_over_time(tidewire_consumer_left_records[15m]))
-            > sum by (job, namespace, stream, consumer) (max_over_time(tidewire_consumer_left_records[15m] offset 30m))
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="consumer-behind"})
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.consumer }} has {{ $value | humanize }} records of {{ $labels.stream }} left, and they become more"
-          description: "The consumer reads more slowly than records arrive. Run more instances of the program, or make it faster."
+          summary: "{{ $labels.about }} of {{ $labels.job }} is behind"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerfallsbehind
       - alert: TidewireConsumerStalled
-        expr: tidewire_consumer_stalled_seconds > 600
+        expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind=~"consumer-absent|consumer-stuck|consumer-full"})
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "a program that reads from {{ $labels.instance }} has finished nothing for {{ $value | humanizeDuration }}"
-          description: "Perhaps the program hangs, and nobody else reads its partition. `tidewire consumer show` names it. Restart it."
+          summary: "{{ $labels.about }} of {{ $labels.job }} does not get on with its records"
+          description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewireconsumerstalled

@@ -18,6 +18,8 @@ var clusterDashboard = dashboard{
 			{kind: "stat", title: "Lost by consumers", unit: "short", steps: bad,
 				help:    "Records that retention deleted in this time before a consumer had finished them. The dashboard of the streams shows where.",
 				queries: []query{{"", `sum(increase(tidewire_stream_lost_records_total{NODES}[$__range]))`}}},
+			{kind: "table", title: "Findings", help: "What the nodes find wrong, and how many of them report it. `tidewire why` names the causes, and what helps. Empty if nothing is wrong.",
+				queries: []query{{"Reported by", `count by (level, kind, about) (tidewire_findings{NODES})`}}},
 			{kind: "table", title: "Nodes", help: "All nodes of the cluster.", queries: []query{
 				{"Ready", `max by (instance) (tidewire_ready{NODES})`},
 				{"Leads", `max by (instance) (tidewire_raft_leaders{NODES})`},

@@ -30,7 +30,7 @@ type row struct {
 // panel shows the results of queries.
 type panel struct {
 	title, help string
-	kind        string // "": lines over time; stat: one number; table: a row for each node
+	kind        string // "": lines over time; stat: one number; table: a row for each series
 	unit        string // as Grafana names it
 	steps       []step // colours by value; none: no colours
 	queries     []query
@@ -176,7 +176,11 @@ func (p *panel) model(nodes string) object {
 		names, units := object{}, []object{}
 		for i, q := range p.queries {
 			title, unit, _ := strings.Cut(q.name, "|")
-			names[fmt.Sprintf("Value #%c", 'A'+i)] = title
+			column := fmt.Sprintf("Value #%c", 'A'+i)
+			if len(p.queries) == 1 { // Grafana adds the letter only to tell queries apart
+				column = "Value"
+			}
+			names[column] = title
 			if unit != "" {
 				units = append(units, object{"matcher": object{"id": "byName", "options": title}, "properties": []object{{"id": "unit", "value": unit}}})
 			}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -48,6 +49,30 @@ func TestRunbooks(t *testing.T) {
 	}
 }
 
+// The rule for all other findings leaves out exactly the kinds that have an alert. Otherwise a finding would raise two alerts, or none.
+func TestEveryKindHasAnAlert(t *testing.T) {
+	kinds := func(matcher string) (all []string) {
+		for _, found := range regexp.MustCompile(matcher+`"([^"]+)"`).FindAllStringSubmatch(alerts, -1) {
+			all = append(all, strings.Split(found[1], "|")...)
+		}
+		slices.Sort(all)
+		return slices.Compact(all)
+	}
+	named, leftOut := kinds(`kind=~?`), kinds(`kind!~`)
+	if len(named) == 0 || !slices.Equal(named, leftOut) {
+		t.Errorf("these kinds have alerts:\n%v\nbut the rule for the others leaves out:\n%v", named, leftOut)
+	}
+	guide, err := os.ReadFile("../../docs/guides/when-something-is-wrong.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, kind := range named {
+		if !strings.Contains(string(guide), "`"+kind+"`") {
+			t.Errorf("an alert waits for the kind %s, which the guide does not list", kind)
+		}
+	}
+}
+
 func TestAlertOptions(t *testing.T) {
 	plain, err := Alerts(Options{})
 	if err != nil || plain != alerts {
@@ -58,7 +83,7 @@ func TestAlertOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for text, want := range map[string]bool{
-		`up{job=~"a \"b\".*\\d"}`: true, "by (namespace, instance, le)": true, "$labels.namespace": true, "http://wiki/tidewire#tidewiredown": true,
+		`up{job=~"a \"b\".*\\d"}`: true, "by (namespace, about)": true, "on (namespace, instance)": true, "$labels.namespace": true, "http://wiki/tidewire#tidewiredown": true,
 		"(job": false, "$labels.job": false, "github.com": false, DefaultJob: false,
 	} {
 		if strings.Contains(got, text) != want {

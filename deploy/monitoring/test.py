@@ -22,9 +22,9 @@ TIDEWIRE = os.path.abspath("../../build/tidewire")
 PATIENCE = 120  # seconds
 
 # Queries with one of these words have no result while all is well, or need certificates, backups or a day of traffic.
-ABSENT = ("tidewire_certificate_", "tidewire_backup_", "tidewire_forecast_", 'code!="OK"', "> 0")
+ABSENT = ("tidewire_findings:other", "tidewire_certificate_", "tidewire_backup_", "tidewire_forecast_", 'code!="OK"', "> 0")
 # These alerts are about the machine. They may be right if it is busy.
-MACHINE = ("TidewireSlowFsync", "TidewireSlowAcks")
+MACHINE = ("TidewireSlowFsync", "TidewireSlowAcks", "TidewireDiskFillsUp")
 
 work = tempfile.mkdtemp(prefix="tidewire-monitoring-")
 processes = []
@@ -120,7 +120,7 @@ def queries():
     for group in ask("rules")["groups"]:
         for rule in group["rules"]:
             yield rule["name"], rule["query"] + " or vector(0)"
-            for metric in re.findall(r"tidewire_\w+", rule["query"]):
+            for metric in re.findall(r"[\w:]*tidewire_[\w:]+", rule["query"]):
                 yield rule["name"], metric
     values = {"$cluster": "tidewire", "$node": NODES[0], "$stream": ".*", "$consumer": ".*", "$__rate_interval": "15s", "$__range": "1h"}
     for path in sorted(glob.glob(f"{work}/tidewire-*.json")):
@@ -168,11 +168,20 @@ def main():
     nodes = run_nodes()
     use_nodes()
     run_prometheus()
+    # No program reads the records that the consumers have left, so there are findings. Otherwise the cluster is healthy.
+    wait("TidewireConsumerStalled arrives", lambda: Hook.alerts.get(("TidewireConsumerStalled", "firing")))
     check_queries()
-    if wrong := [alert for (name, _), alert in list(Hook.alerts.items()) if name not in MACHINE]:
+    if wrong := [alert for (name, _), alert in list(Hook.alerts.items()) if name not in (*MACHINE, "TidewireConsumerStalled")]:
         raise SystemExit(f"alerts of a healthy cluster: {wrong}")
     nodes[2].kill()
     for name in ("TidewireDown", "TidewireNodeLost", "TidewireMajorityAtRisk"):
+        alert = wait(f"{name} arrives", lambda: Hook.alerts.get((name, "firing")))
+        print(f"{name}: {alert['annotations']['summary']}")
+    lost = ask("query", query='ALERTS{alertname="TidewireNodeLost"}')["result"]
+    if [alert["metric"].get("about") for alert in lost] != ["node 3"]:
+        raise SystemExit(f"two nodes report the lost one, which must be one alert: {lost}")
+    nodes[1].kill()
+    for name in ("TidewireNoLeader", "TidewirePartitionsNotServing"):
         alert = wait(f"{name} arrives", lambda: Hook.alerts.get((name, "firing")))
         print(f"{name}: {alert['annotations']['summary']}")
     for alert in Hook.alerts.values():

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs three nodes with Prometheus and Alertmanager on loopback: every query of the rules and dashboards works, and a killed node becomes an alert.
+# Runs three nodes with Prometheus and Alertmanager on loopback: every query of the rules and dashboards works, and killed nodes become alerts.
 # Needs Prometheus, Alertmanager and Python 3. PORT is the first of ten ports, by default 26000.
 set -euo pipefail
 cd "$(dirname "$0")"
