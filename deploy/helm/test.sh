@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the chart on a real Kubernetes cluster of three machines (deploy/tools/kubernetes). Runs every command of docs/guides/kubernetes.md while a program
-# publishes, and compares all records at the end. Then machines are drained, updates fail, and disks are lost. Takes about 8 minutes.
+# publishes, and compares all records at the end. Then machines are drained, updates fail, and disks are lost. Takes about 10 minutes.
 set -euo pipefail
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
@@ -40,6 +40,11 @@ within() { # within SECONDS COMMAND...: wait until it succeeds
 		sleep 0.3
 	done
 }
+throughout() { # throughout SECONDS COMMAND...: it must succeed again and again for so long
+	local end=$((SECONDS + $1))
+	shift
+	while ((SECONDS < end)); do "$@" >said 2>&1 || fail "not all the time: $*: $(cat said)"; done
+}
 refused() { # refused WORDS COMMAND...: it must fail and say WORDS
 	local words=$1 said
 	shift
@@ -63,6 +68,19 @@ guide() {
 }
 cluster_of() { kubectl exec "$1" -- tidewire cluster status -o json | jq -r .id; }
 incarnation() { kubectl exec "$1" -- tidewire cluster status -o json | jq -r '.nodes[] | select(.address | startswith("'"$2"'.")) | .incarnation'; }
+field() { kubectl get pod "$1" -o "jsonpath={$2}"; }
+deleted() { [ -n "$(field "$1" .metadata.deletionTimestamp)" ]; }
+# take_down POD: stop the pod until bring_up. Its volume is on one machine, which takes no new pods meanwhile.
+take_down() {
+	kubectl cordon "$(field "$1" .spec.nodeName)" >/dev/null
+	kubectl delete pod "$1" --timeout 1m >/dev/null
+}
+bring_up() { kubectl uncordon machine-1 machine-2 machine-3 >/dev/null; }
+# commits NAME FLAG...: the pods 1 and 2 of NAME both work. While pod 0 is down, the stream orders needs both.
+commits() { tidewire pub orders.new 'one more' --server "$1-1.$1-nodes.default.svc" --timeout 5s "${@:2}"; }
+endpoints() { # endpoints NUMBER: the service for clients leads to so many pods
+	kubectl get endpointslices -l kubernetes.io/service-name=tidewire -o json | jq -e "[.items[].endpoints[]? | select(.conditions.ready)] | length == $1"
+}
 
 say "a bucket at s3.default.svc"
 export AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY=tester-secret BUCKET='s3://backups/tidewire?endpoint=http://s3.default.svc:9000'
@@ -106,7 +124,8 @@ load | tidewire pub load --server tidewire.default.svc >load.log 2>&1 &
 publisher=$!
 while sleep 0.2; do kubectl get statefulset tidewire -o jsonpath='{.status.readyReplicas}{"\n"}' 2>/dev/null; done >ready &
 watcher=$!
-guide "Settings" "Certificates"
+guide "Settings" "If the upgrade is the repair"
+guide "More or fewer nodes" "Certificates"
 [ "$(incarnation tidewire-0 tidewire-1)" = 2 ] || fail "tidewire-1 has not taken its old place after its volume was lost"
 
 say "fewer nodes without cluster remove, and back"
@@ -133,15 +152,46 @@ kubectl rollout status statefulset/tidewire --timeout 2m
 kill $watcher
 sort -n ready | head -n 1 | grep -q 2 || fail "fewer than 2 nodes were ready: $(sort ready | uniq -c)"
 
+say "one pod is down, and a stream has two replicas: the service keeps the other pods"
+kubectl exec tidewire-0 -- tidewire stream create pairs --replicas 2 --partitions 3
+take_down tidewire-0
+within 30 endpoints 2
+throughout 20 endpoints 2 # the readiness probe gives up after 10 s
+
+say "an upgrade stops no second pod"
+refused "would stop tidewire-1 while tidewire-0 is not ready" helm upgrade tidewire $chart --reset-then-reuse-values --set config.limits.max-requests=700
+helm upgrade tidewire $chart --reset-then-reuse-values --set backup.keep=7 >/dev/null # this one restarts nothing
+throughout 5 commits tidewire
+if deleted tidewire-1 || deleted tidewire-2; then fail "a second pod is being deleted"; fi
+
+say "without the check of the chart, the pod waits until the other one is back"
+kubectl rollout restart statefulset/tidewire
+within 30 deleted tidewire-2
+throughout 30 commits tidewire
+bring_up
+kubectl rollout status statefulset/tidewire --timeout 4m # less than stopWaitSeconds, as are all limits here
+kubectl exec tidewire-0 -- tidewire stream rm pairs --yes # it would not survive the disk that is lost below
+
+say "an upgrade repairs the pod that is down"
+take_down tidewire-0
+echo 'tolerations: [{key: node.kubernetes.io/unschedulable, operator: Exists}]' >repair.yaml
+guide "If the upgrade is the repair" "More or fewer nodes"
+bring_up
+helm upgrade tidewire $chart --reset-then-reuse-values --set-json 'tolerations=[]' --wait --timeout 4m >/dev/null
+
 touch stop
 wait $publisher || fail "the publisher: $(cat load.log)"
 say "$(cat load.log)"
 tidewire sub load --server tidewire.default.svc --from first --count "$(cat published)" >got
 seq "$(cat published)" | cmp - got || fail "records are lost or come twice"
 
-say "the first pod loses its disk, and is alone for longer than Kubernetes bears with a pod that hangs"
+say "all pods stop, although one is down and the cluster needs the others"
+take_down tidewire-0
 kubectl scale statefulset tidewire --replicas=0
 kubectl wait --for=delete pod/tidewire-0 pod/tidewire-1 pod/tidewire-2 --timeout=2m
+bring_up
+
+say "the first pod loses its disk, and is alone for longer than Kubernetes bears with a pod that hangs"
 kubectl delete pvc data-tidewire-0
 kubectl scale statefulset tidewire --replicas=1
 within 60 bash -c 'kubectl logs tidewire-0 | grep "waiting for a cluster"'
@@ -157,11 +207,26 @@ say "a second release in the same namespace, and certificates"
 guide "Certificates" "Uninstall"
 [ "$(tidewire cluster status --certs certs -o json | jq -r .id)" != "$began" ] || fail "two releases are one cluster"
 
+say "with certificates a pod waits too, but not for an uninstall"
+take_down secure-tidewire-0
+within 30 commits secure-tidewire --certs certs
+kubectl delete pod secure-tidewire-2 --wait=false
+throughout 30 commits secure-tidewire --certs certs
+helm uninstall secure >/dev/null
+kubectl wait --for=delete pod -l app.kubernetes.io/instance=secure --timeout=2m
+bring_up
+
+say "a release with one node does not wait"
+helm install single $chart --values deploy/helm/values/one-machine.yaml --wait >/dev/null
+kubectl exec single-tidewire-0 -- tidewire stream create orders
+helm upgrade single $chart --reset-then-reuse-values --set config.limits.max-requests=600 --wait --timeout 2m >/dev/null
+helm uninstall single >/dev/null
+
 say "uninstalled and installed again, the cluster continues"
 helm uninstall tidewire --wait >/dev/null
 within 60 bash -c '! kubectl get pod tidewire-0'
 helm install tidewire $chart --set tls.secret=tidewire-certs --wait >/dev/null
-kill %?port-forward
+kill %?port-forward 2>/dev/null || true # it may have ended with its pod
 kubectl port-forward tidewire-0 7420 7421 >forward.log 2>&1 &
 within 20 tidewire cluster status --certs certs
 [ "$(tidewire cluster status --certs certs -o json | jq -r .id)" = "$began" ] || fail "it is another cluster now"

@@ -28,6 +28,9 @@ clusterSecret: ""
 tls:
   # Secret with ca.crt, and node.crt and node.key (or tls.crt and tls.key). Without it, everybody who reaches the nodes may do everything.
   secret: ""
+  # Secret with ca.crt, and client.crt and client.key (or tls.crt and tls.key) of any client, which needs no rights. Pods ask `tidewire cluster can-stop`
+  # with it. If the nodes have certificates and this is empty, a pod stops without asking.
+  clientSecret: ""
 
 nats:
   enabled: false         # also serve NATS clients, at port 4222
@@ -43,8 +46,13 @@ spread:
 
 # How long a node may take to recover its data after a start, before Kubernetes restarts it.
 startupSeconds: 3600
+# How long a pod that is being deleted keeps working while the cluster cannot do without it. Then it stops anyway. 0: it does not wait.
+stopWaitSeconds: 300
 # How long a node may take to hand its work over when it stops.
 terminationSeconds: 60
+
+# RollingUpdate: an upgrade restarts one pod after the other. OnDelete: a pod gets the changes when you delete it, so you choose the order.
+updateStrategy: RollingUpdate
 
 podDisruptionBudget:
   enabled: true          # `kubectl drain` takes one node at a time, and only while the others have all records

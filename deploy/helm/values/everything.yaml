@@ -5,12 +5,14 @@ config: {limits: {max-requests: 512}, log.level: debug, cluster: {move-rate: 10M
 persistence: {size: 1Ti, storageClass: fast}
 resources: {requests: {cpu: 2, memory: 4Gi}, limits: {memory: 4Gi}}
 clusterSecret: own
-tls: {secret: certs}
+tls: {secret: certs, clientSecret: client}
 nats: {enabled: true}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 spread: {hosts: required, zones: required}
 startupSeconds: 600
+stopWaitSeconds: 3600
 terminationSeconds: 120
+updateStrategy: OnDelete
 podDisruptionBudget: {enabled: false}
 serviceMonitor:
   enabled: true

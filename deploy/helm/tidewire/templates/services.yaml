@@ -32,3 +32,16 @@ spec:
     - {name: tidewire, port: 7420, targetPort: tidewire}
     - {name: gossip, port: 7420, targetPort: gossip, protocol: UDP}
     - {name: admin, port: 7421, targetPort: admin}
+---
+# The name of this service resolves to the pods that are ready and are not being deleted. A pod that is being deleted asks them whether it can stop.
+# The service for clients does not suit: it leads to pods that are being deleted if there are no others.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "tidewire.name" . }}-ready
+  labels: {{- include "tidewire.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  selector: {{- include "tidewire.selector" . | nindent 4 }}
+  ports:
+    - {name: admin, port: 7421, targetPort: admin}
