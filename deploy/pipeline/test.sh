@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the stages Package, Image and Deploy of the Jenkinsfile, with a registry on this machine and a real Kubernetes cluster (deploy/tools/kubernetes).
-# Then a version that does not start is rolled back. The stage Test, which is `.ci/run`, does not run. Takes about 5 minutes, and needs root.
+# Then versions that do not start are rolled back, and an update waits while a pod is down. The stage Test, which is `.ci/run`, does not run.
+# Takes about 8 minutes, and needs root.
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -47,5 +48,29 @@ before=$(images)
 if PATIENCE=60s deploy/pipeline/deploy.sh "$IMAGE:missing"; then fail "a version that does not start was accepted"; fi
 [ "$(images)" = "$before" ] || fail "not rolled back: $(images)"
 kubectl exec tidewire-0 -- tidewire cluster status --wait 1m || fail "the cluster is not well after the rollback"
+
+echo "a version starts only on the machine of the last pod: the rollback repairs the second pod first"
+machine() { kubectl get pod "$1" --output 'jsonpath={.spec.nodeName}'; }
+reference=$(deploy/pipeline/reference.sh)
+tag() { ctr --address "/run/containerd/${1#machine-}.sock" --namespace k8s.io images tag "$reference" "$IMAGE:$2" >/dev/null; } # tag MACHINE TAG
+tag "$(machine tidewire-2)" partly
+if PATIENCE=90s deploy/pipeline/deploy.sh "$IMAGE:partly"; then fail "a version that starts only once was accepted"; fi
+[ "$(images)" = "$before" ] || fail "not rolled back: $(images)"
+
+echo "while a pod is down, an update changes nothing"
+for i in 1 2 3; do tag machine-$i next; done
+kubectl cordon "$(machine tidewire-0)"
+kubectl delete pod tidewire-0
+history=$(helm history tidewire)
+if said=$(PATIENCE=10s deploy/pipeline/deploy.sh "$IMAGE:next" 2>&1); then fail "the update did not wait"; fi
+[[ $said == *"cannot stop"* ]] || fail "the update did not ask can-stop: $said"
+[ "$(helm history tidewire)" = "$history" ] || fail "the release has changed: $(helm history tidewire)"
+
+echo "an update that waits goes on when the pod is back"
+PATIENCE=4m deploy/pipeline/deploy.sh "$IMAGE:next" &
+update=$!
+kubectl uncordon machine-1 machine-2 machine-3
+wait $update || fail "the update has failed"
+[ "$(images)" = "$IMAGE:next $IMAGE:next $IMAGE:next" ] || fail "not updated: $(images)"
 [ "$(kubectl exec tidewire-0 -- tidewire sub 'orders.>' --from first --count 1)" = "one espresso" ] || fail "the record is lost"
 echo "all passed"
