@@ -45,12 +45,13 @@ func TestCanStopWaits(t *testing.T) {
 		return v, err
 	}
 	said := new(buffer)
-	v, err := (&app{err: said}).awaitYes(context.Background(), time.Hour, ask)
+	cn := &connection{app: &app{err: said}}
+	v, err := cn.awaitYes(context.Background(), time.Hour, ask)
 	if err != nil || !v.OK || said.String() != "waiting: no connection\nwaiting: node 3 lags.\n" {
 		t.Errorf("%+v, %v, after %q", v, err, said.String())
 	}
 	answers = []*diagnose.Verdict{no}
-	if v, err := (&app{err: said}).awaitYes(context.Background(), 0, ask); err != nil || v.OK {
+	if v, err := cn.awaitYes(context.Background(), 0, ask); err != nil || v.OK {
 		t.Errorf("without --wait: %+v, %v", v, err)
 	}
 }
