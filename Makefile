@@ -4,7 +4,7 @@ SHELL      := bash
 GO         ?= go
 BIN        := build/tidewire
 VERSION    := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
-SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum $(wildcard broker/console/dist/*)
+SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum deploy/monitoring/alerts.yaml $(wildcard broker/console/dist/*)
 GOTEST     := $(GO) tool gotestsum --format pkgname --
 FUZZTIME   ?= 30s
 

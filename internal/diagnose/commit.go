@@ -16,6 +16,7 @@ const (
 	troubleUnseen           // its node does not answer the node that was asked, but another one reaches it
 	troubleHangs            // its disk hangs
 	troubleFull             // its disk is full
+	troubleBlank            // it is new, and there is no leader from which it could copy
 	troubleCopies           // it is new, or not open yet
 	troubleLags             // it lacks records that were committed some seconds ago
 	troubleStarting         // its node has not caught up since its start
@@ -24,7 +25,7 @@ const (
 
 // troubleTexts complete a sentence that begins with a node.
 var troubleTexts = map[trouble]string{troubleDown: "is down", troubleUnseen: "does not answer", troubleHangs: "has a disk that hangs", troubleFull: "has a full disk",
-	troubleCopies: "still copies records", troubleLags: "lags", troubleStarting: "catches up after its start", troubleStopping: "is stopping"}
+	troubleBlank: "has lost its copy", troubleCopies: "still copies records", troubleLags: "lags", troubleStarting: "catches up after its start", troubleStopping: "is stopping"}
 
 // passing reports whether the replica may well count at present. CanStop does not rely on it.
 func (t trouble) passing() bool {
@@ -62,6 +63,8 @@ func (s *Snapshot) troubleOf(g *Group, r *Replica) trouble {
 		return troubleHangs
 	case n.Activity.GetDiskFull() && r.End != catalogEnd:
 		return troubleFull
+	case r.Blank && g.Leader == 0:
+		return troubleBlank
 	case !r.Votes:
 		return troubleCopies
 	case r.End < g.Earlier:
@@ -126,7 +129,7 @@ func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, 0, troubl
 
 // answers reports whether a group can have a leader without a node. It then serves readers and consumers, also if it has no room for records.
 func (s *Snapshot) answers(g *Group, without uint64) bool {
-	return s.commitsWithout(g, without, func(t trouble) bool { return t != troubleDown && t != troubleHangs })
+	return s.commitsWithout(g, without, func(t trouble) bool { return t != troubleDown && t != troubleHangs && t != troubleBlank })
 }
 
 // stopped returns the partitions of a stream that cannot commit. It leaves out those whose replicas are only being opened.

@@ -80,10 +80,23 @@ func (st *Stream) groups(numbers []uint32) (all []*Group) {
 	return all
 }
 
-const (
-	mendNodes   = "Bring back or mend these nodes, as their own findings say. Publishing then goes on by itself."
-	electsAlone = "Enough replicas answer, and usually elect one within seconds. If they do not, their logs say why."
-)
+// adviseMending says what helps groups that cannot commit.
+func (s *Snapshot) adviseMending(f *Finding, groups []*Group) *Finding {
+	lost := func(g *Group) bool {
+		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool { return s.troubleOf(g, &r) != troubleBlank })
+		return 2*len(blank) >= len(g.voters())
+	}
+	if slices.ContainsFunc(groups, func(g *Group) bool { return !lost(g) }) {
+		f.do("Bring back or mend these nodes, as their own findings say. Publishing then goes on by itself.")
+	}
+	if slices.ContainsFunc(groups, lost) {
+		f.do("A partition that has lost half of its copies elects no leader again. Save what `tidewire sub --from first` still reads, " +
+			"or use a backup. Then delete the stream, and create it with three replicas.")
+	}
+	return f
+}
+
+const electsAlone = "Enough replicas answer, and usually elect one within seconds. If they do not, their logs say why."
 
 // examineOutages adds one finding for all streams with partitions that cannot commit, and one for all that wait for an election.
 func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
@@ -101,8 +114,9 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 		}
 	}
 	if len(stopped) > 0 {
-		found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.", prose.SomeNames(stopped)).unsettling().
-			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...)).do(mendNodes).Streams = stopped
+		f := found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.", prose.SomeNames(stopped)).unsettling().
+			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...))
+		s.adviseMending(f, groups).Streams = stopped
 	}
 	if len(electing) > 0 {
 		found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling().
@@ -119,7 +133,7 @@ func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
 		} else {
 			f.because("A record needs %d of the %d replicas, but %s.", st.Replicas/2+1, st.Replicas, causes)
 		}
-		f.do(mendNodes).do("See where the replicas are:", "stream", "show", st.Name)
+		s.adviseMending(f, st.groups(stopped)).do("See where the replicas are:", "stream", "show", st.Name)
 	}
 	if electing := s.electing(st); len(electing) > 0 {
 		found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing)).

@@ -122,6 +122,7 @@ type Replica struct {
 	Node    uint64
 	Joining bool // a move has added it
 	Votes   bool
+	Blank   bool   // it is open and does not vote, in a group that has had a leader. Only a leader can make it a voter
 	End     uint64 // the first offset that it lacks
 }
 

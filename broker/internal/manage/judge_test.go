@@ -68,6 +68,21 @@ func TestReadyBesideStoppedStream(t *testing.T) {
 	AwaitHTTP(t, again, "/readyz?replicas&verbose", http.StatusOK, "take no publishes")
 }
 
+// A stream with two replicas elects no leader after one is lost. The finding says so, and the new node becomes ready.
+func TestReadyBesideLostStream(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "pairs", Replicas: 2, Partitions: 3})
+	Eventually(t, "all partitions have leaders", func() bool { return len(Problems(t, nodes[0])) == 0 })
+	address := nodes[2].Addr().String()
+	StopNode(t, nodes[2])
+	again := StartNode(t, t.TempDir(), InCluster(nodes[0]), func(c *base.Config) { c.Address, c.Replace = address, 3 })
+	Eventually(t, "the finding names the lost copy", func() bool {
+		return strings.Contains(strings.Join(Problems(t, nodes[0]), " "), "but node 3 has lost its copy. A partition that has lost half")
+	})
+	AwaitHTTP(t, again, "/readyz?replicas", http.StatusOK, "ok")
+}
+
 // Findings leave out the streams that a client may not see, and the keys and errors of records that it may not read.
 func TestFindingsFollowRights(t *testing.T) {
 	t.Parallel()

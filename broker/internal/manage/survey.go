@@ -68,11 +68,12 @@ const muchLag = 100_000
 func (mg *Manager) groupOf(state *cluster.State, p *cluster.Partition, on placement.GroupReplicas) diagnose.Group {
 	furthest := furthestOf(on)
 	g := diagnose.Group{Bytes: furthest.Bytes + furthest.Moved}
-	measured, term := false, uint64(0)
+	measured, term, elected := false, uint64(0), false
 	for id, r := range on {
 		if mg.NodeOf(r.Leader) == id && r.Term >= term { // what others say may be out of date
 			g.Leader, term = id, r.Term
 		}
+		elected = elected || r.Term > 1 // a group begins in term 1
 		if r.Earlier != nil {
 			g.Earlier, measured = max(g.Earlier, *r.Earlier), true
 		}
@@ -81,8 +82,8 @@ func (mg *Manager) groupOf(state *cluster.State, p *cluster.Partition, on placem
 		g.Earlier = furthest.High - min(furthest.High, muchLag)
 	}
 	for _, id := range p.Nodes {
-		if !state.GivenUp(id) {
-			g.Replicas = append(g.Replicas, diagnose.Replica{Node: id, Joining: slices.Contains(p.Joining, id), Votes: on[id].Votes, End: on[id].End})
+		if r, open := on[id]; !state.GivenUp(id) {
+			g.Replicas = append(g.Replicas, diagnose.Replica{Node: id, Joining: slices.Contains(p.Joining, id), Votes: r.Votes, Blank: open && !r.Votes && elected, End: r.End})
 		}
 	}
 	return g

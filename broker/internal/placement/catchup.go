@@ -43,7 +43,7 @@ func (pl *Placer) AwaitReplicas() {
 }
 
 // compareReplicas counts the replicas here that lack records which their leader had at the last look. It returns what the leaders have now. A replica
-// without a leader that answers counts as well, unless so many nodes are down that there can be none.
+// without a leader that answers counts as well, unless so many replicas are down or lost that there can be none.
 func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
 	state, own := pl.Catalog.State(), pl.Identity.Node
 	statuses := pl.Statuses(pl.Ctx, state)
@@ -60,7 +60,11 @@ func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uin
 			if led {
 				high[p.Group] = leader.High
 			}
-			up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { _, answers := statuses[id]; return !answers })
+			up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool {
+				_, answers := statuses[id]
+				r, open := on[id]
+				return !answers || open && !r.Votes
+			})
 			if !led && len(up) <= len(p.Nodes)/2 && len(statuses) > len(state.Nodes)/2 {
 				continue // a node that has just started may not have reached the others yet, so most of the cluster must answer
 			}
