@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// After a start, a node has to fetch the records that it has missed. Until then the cluster has one good copy less, so the next node should not be
-// stopped yet. /readyz?replicas says when it may be. Later the check always passes: replicas lag a little whenever clients publish, and a node must not
+// After a start, a node has to fetch the records that it has missed. Until then the cluster has one good copy less, so cluster can-stop does not
+// count the node, and /readyz?replicas fails. Later the check always passes: replicas lag a little whenever clients publish, and a node must not
 // become unready because another one has failed.
 
 // The node compares its replicas with those of the leaders every catchUpAgain. If they take long, it does so less often, but at least every
