@@ -41,7 +41,7 @@ func TestHealthyBursts(t *testing.T) {
 	w.program(func(ctx context.Context) { bursts(ctx, t, w.client, "clicks.page", 2000) })
 	w.program(func(ctx context.Context) { bursts(ctx, t, w.client, "jobs.mail", 16) })
 
-	end, looks := time.Now().Add(time.Duration(harness.Count(t, "TIDEWIRE_HEALTHY_MINUTES", 3))*time.Minute), 0
+	end, looks := time.Now().Add(time.Duration(harness.Count(t, "TIDEWIRE_MINUTES", 3))*time.Minute), 0
 	for tick := time.Tick(2 * time.Second); time.Now().Before(end); <-tick {
 		looks++
 		node := looks % len(w.Nodes)
