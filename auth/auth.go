@@ -77,7 +77,7 @@ var words = map[Action]string{
 	ChangeAccess:       "change rules and tokens",
 	TransferLeadership: "move leaderships",
 	ChangeNodes:        "drain or remove nodes, or move replicas",
-	DescribeClients:    "see who is connected",
+	DescribeClients:    "see the connected clients",
 	DisconnectClients:  "disconnect clients",
 	Peer:               "connect as a node",
 }

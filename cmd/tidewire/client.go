@@ -109,7 +109,7 @@ func (c *clientJSON) idle() string {
 	return prose.Roughly(time.Duration(c.IdleSeconds * float64(time.Second)))
 }
 
-// who is the user, or the address of an anonymous client.
+// who returns the user, or the address of an anonymous client.
 func (c *clientJSON) who() string {
 	if c.User == "" {
 		return c.Address

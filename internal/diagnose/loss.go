@@ -138,7 +138,7 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	st, cause := s.Named[most.Stream], "Retention or a purge"
 	limited := st != nil && len(st.limits()) > 0
 	if !limited {
-		cause = "A purge, or a limit that the stream no longer has,"
+		cause = "A purge or an earlier limit of the stream"
 	}
 	if !known || since >= freshLoss || !limited {
 		level = levelNote

@@ -90,7 +90,7 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		case RepairWaits:
 			f.because("They will be fetched again when a node with a good copy answers.")
 		case RepairNever:
-			f.because("The stream keeps only the newest records of each key, and the node no longer knows which it had there.").
+			f.because("The stream keeps only the newest records of each key, and the node cannot tell which it had there.").
 				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %s.", nodes[d][0]))
 		default:
 			f.because("They are being fetched again from another node.")

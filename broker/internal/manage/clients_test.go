@@ -278,7 +278,7 @@ func TestRightsToClients(t *testing.T) {
 		t.Errorf("the administrator sees %q", got)
 	}
 	if _, err := guest.ListClients(ctx, new(adminv1.ListClientsRequest)); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("the guest asks who is connected: %v", err)
+		t.Errorf("the guest lists the clients: %v", err)
 	}
 
 	request := fmt.Sprintf(`{"clientIds": [%q]}`, one.Id)

@@ -910,9 +910,9 @@ type StreamActivity struct {
 	SinceRead *durationpb.Duration `protobuf:"bytes,9,opt,name=since_read,json=sinceRead,proto3" json:"since_read,omitempty"`
 	// The nodes that have replicas, ordered by id.
 	Nodes []uint64 `protobuf:"varint,10,rep,packed,name=nodes,proto3" json:"nodes,omitempty"`
-	// Partitions that no node leads, although most of their replicas answer.
+	// Partitions that no node leads, although most of their replicas can store records.
 	Electing []uint32 `protobuf:"varint,11,rep,packed,name=electing,proto3" json:"electing,omitempty"`
-	// Partitions that take no publishes, because too few of their replicas answer.
+	// Partitions that take no publishes, because most of their replicas are down, full, hung, cut off or lagging.
 	Stopped       []uint32 `protobuf:"varint,12,rep,packed,name=stopped,proto3" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
