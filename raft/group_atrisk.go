@@ -4,7 +4,7 @@ package raft
 const farBehind = 10_000
 
 // AtRisk reports whether the group stops if one more voter fails, because another is already missing. Only the leader knows: AtRisk is false on
-// other replicas.
+// other replicas. It sees only what Raft sees, so a voter with a full disk counts until it is far behind.
 func (g *Group) AtRisk() bool {
 	if !g.IsLeader() || g.ledFor() < g.cfg.HeartbeatTimeout { // a new leader has not heard all others yet
 		return false

@@ -102,7 +102,7 @@ var (
 	raftSnapshots = define("tidewire_raft_snapshots_total", counter, "snapshots", "Snapshots of partitions, by result.", "result")
 
 	catalogLed = define("tidewire_catalog_has_leader", gauge, "0 or 1", "Whether the catalog of streams has a leader. Without one, streams can neither be created nor changed.")
-	atRisk     = define("tidewire_partitions_at_risk", gauge, "partitions", "Partitions that this node leads and that take no more publishes if one more replica fails, because another is down or far behind.")
+	atRisk     = define("tidewire_partitions_at_risk", gauge, "partitions", "Partitions that this node leads and that take no more publishes if one more replica fails, because another is down, full, hung, cut off or lagging.")
 	clockDoubt = define("tidewire_clock_distrusted", gauge, "0 or 1", "1 while the node deletes nothing for its age, because its clock has jumped or the clocks of the nodes differ.")
 
 	tierMoved    = define("tidewire_tiering_moved_bytes_total", counter, "bytes", "Bytes that this node moved to the object store.")

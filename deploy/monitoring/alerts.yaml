@@ -55,13 +55,14 @@ groups:
           summary: "{{ $labels.about }} of {{ $labels.job }} does not answer the other nodes"
           description: "`tidewire why {{ $labels.about }}` names the cause, and what helps."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewirenodelost
+      # The nodes count these partitions by the rule from which their findings about outages follow.
       - alert: TidewireMajorityAtRisk
         expr: sum by (job, namespace) (tidewire_partitions_at_risk) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "partitions of {{ $labels.job }} that stop if one more node fails: {{ $value }}"
-          description: "A replica of each is down or far behind. `tidewire why` says which node is the cause."
+          description: "A replica of each is down, full, hung, cut off or lagging. `tidewire why` says which node is the cause."
           runbook_url: https://github.com/tidewire/tidewire/blob/main/docs/runbooks.md#tidewiremajorityatrisk
       - alert: TidewireFollowerBehind
         expr: max by (job, namespace, about) (cluster:tidewire_findings:max{kind="node-behind"})

@@ -157,6 +157,21 @@ func (s *Snapshot) electing(st *Stream) (numbers []uint32) {
 	return numbers
 }
 
+// AtRisk counts the partitions that the node that was asked leads, and that commit only until one more replica fails. It leaves out those
+// with too few replicas to bear the loss of any.
+func (s *Snapshot) AtRisk() (partitions int) {
+	for _, st := range s.Streams {
+		for i := range st.Groups {
+			g := &st.Groups[i]
+			needed := func(r Replica) bool { return !s.commitsWithout(g, r.Node, trouble.passing) }
+			if g.Leader == s.Asked && len(g.voters()) >= enoughReplicas && s.commits(g) && slices.ContainsFunc(g.Replicas, needed) {
+				partitions++
+			}
+		}
+	}
+	return partitions
+}
+
 // outage reports whether the catalog or any partition takes no changes.
 func (s *Snapshot) outage() bool {
 	if s.hasOutage == nil {

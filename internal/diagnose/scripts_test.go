@@ -22,6 +22,7 @@ var update = flag.Bool("update", false, "write the texts of the findings into th
 //	? why [KIND NAME] => the kinds of the findings
 //	? can-stop NODE [few] => yes, no or never
 //	? wait => the kinds for whose end cluster status --wait waits
+//	? at-risk => how many partitions stop if one more replica fails
 //
 // After why, and after any can-stop but a plain yes, follow the texts of the findings, indented.
 func TestScripts(t *testing.T) {
@@ -92,6 +93,8 @@ func ask(s *diagnose.Snapshot, words []string) (answer string, shown diagnose.Fi
 	switch words[0] {
 	case "wait":
 		return kinds(s.Why(diagnose.Target{}).Findings.Unsettling()), nil
+	case "at-risk":
+		return strconv.Itoa(s.AtRisk()), nil
 	case "can-stop":
 		id, _ := strconv.ParseUint(words[1], 10, 64)
 		v := s.CanStop(s.Node(id), len(words) > 2)

@@ -151,6 +151,20 @@ func examineArrivals(found *Findings, st *Stream) {
 	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a program publishes, see where its records go:", "why", "subject", "SUBJECT")
 }
 
+// examineMoves adds one note for all streams that get new replicas.
+func examineMoves(found *Findings, streams []*Stream) {
+	var names []string
+	for _, st := range streams {
+		if slices.ContainsFunc(st.Groups, func(g Group) bool { return slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Joining }) }) {
+			names = append(names, st.Name)
+		}
+	}
+	if len(names) > 0 {
+		found.add(levelNote, "replicas-moving", "cluster", "Some partitions get new replicas. Streams: %s.", prose.SomeNames(names)).
+			because("Copying their records takes a share of the disks and the network.").do("See how much is left:", "cluster", "status")
+	}
+}
+
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
 func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 	a, r, partitions := st.Activity, st.Retention, uint64(st.Partitions)

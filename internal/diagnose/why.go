@@ -59,6 +59,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 	for _, st := range s.Streams {
 		s.examineStream(&r.Findings, st, false)
 	}
+	examineMoves(&r.Findings, s.Streams)
 	for _, c := range s.Consumers {
 		s.examineConsumer(&r.Findings, c)
 	}
@@ -161,4 +162,5 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 		s.examineStream(found, st, true)
 		examineArrivals(found, st)
 	}
+	examineMoves(found, streams)
 }

@@ -2,15 +2,12 @@ package consume_test
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -41,28 +38,4 @@ func TestBacklogMetrics(t *testing.T) {
 	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 	consume.Of(part).CountLost(3, 8)
 	Expect(t, n, Figures{"tidewire_stream_lost_records_total{stream=orders}": 4 + 1}) // 4 to 7 of c0, and 7 of c1
-	if part.Raft.Group().AtRisk() {
-		t.Error("a partition with one replica is at risk")
-	}
-}
-
-// While a replica is missing, the leader says that one more failure would stop the partition.
-func TestAtRiskMetric(t *testing.T) {
-	t.Parallel()
-	nodes := StartCluster(t, 3)
-	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 3})
-	atRisk := func() (sum int) {
-		for _, n := range nodes {
-			if s := n.Manager.Measure(); s.CatalogLed {
-				sum += s.AtRisk
-			}
-		}
-		return sum
-	}
-	Eventually(t, "nothing is at risk", func() bool { return atRisk() == 0 })
-	leader := LeaderOf(t, nodes, st)
-	i := slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })
-	StopNode(t, nodes[i])
-	nodes = slices.Delete(nodes, i, i+1)
-	Eventually(t, "the partition is at risk", func() bool { return atRisk() == 1 })
 }

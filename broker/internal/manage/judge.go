@@ -10,6 +10,7 @@ import (
 // judged is the result of the node's last examination of the cluster.
 type judged struct {
 	findings map[telemetry.Finding]int
+	atRisk   int // partitions that this node leads
 	seen     diagnose.Seen
 }
 
@@ -26,7 +27,7 @@ func (mg *Manager) judge() {
 		return
 	}
 	found, seen := s.Watch()
-	j, named := &judged{make(map[telemetry.Finding]int), seen}, make(map[string]bool)
+	j, named := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}, make(map[string]bool)
 	for _, f := range found.Serious() {
 		if kind, _, _ := strings.Cut(f.About, " "); kind == diagnose.KindStream || kind == diagnose.KindConsumer {
 			if named[f.About] || len(named) < mg.Config().MetricStreams {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -47,6 +48,31 @@ func TestFullDiskIsFound(t *testing.T) {
 	Eventually(t, "the full node can stop", func() bool { return canStop(3) })
 	nodes[0].Manager.JudgeNow()
 	Expect(t, nodes[0], Figures{series: 1})
+}
+
+// While a replica is missing or cannot store records, the leader says that one more failure would stop the partition.
+func TestAtRiskMetric(t *testing.T) {
+	t.Parallel()
+	for name, plant := range map[string]func(*testing.T, *node.Node){"full": FillDisk, "down": func(t *testing.T, n *node.Node) { StopNode(t, n) }} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodes := StartCluster(t, 3)
+			st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Replicas: 3})
+			atRisk := func() (sum int) {
+				for _, n := range nodes {
+					n.Manager.JudgeNow()
+					sum += n.Manager.Measure().AtRisk
+				}
+				return sum
+			}
+			Eventually(t, "nothing is at risk", func() bool { return len(Problems(t, nodes[0])) == 0 && atRisk() == 0 })
+			leader := LeaderOf(t, nodes, st)
+			i := slices.IndexFunc(nodes, func(n *node.Node) bool { return n != leader })
+			plant(t, nodes[i])
+			nodes = slices.Delete(nodes, i, i+1)
+			Eventually(t, "the partition is at risk", func() bool { return atRisk() == 1 })
+		})
+	}
 }
 
 // A stream with two replicas stops with one of its nodes. The other nodes stay ready, and become ready again after a restart.

@@ -95,9 +95,6 @@ func (mg *Manager) Measure() telemetry.State {
 			s.Leaders++
 			s.Tiering.Stored += uint64(p.Tier.State().Bytes())
 			s.FollowerLag = max(s.FollowerLag, p.FollowerLag(uint64(b.Last)))
-			if p.Raft.Group().AtRisk() {
-				s.AtRisk++
-			}
 		}
 		h := s.Held[p.Count.Label]
 		h.Bytes += b.Bytes
@@ -127,7 +124,7 @@ func (mg *Manager) Measure() telemetry.State {
 	}
 	mg.measureForecast(&s)
 	if j := mg.judged.Load(); j != nil {
-		s.Findings = j.findings
+		s.Findings, s.AtRisk = j.findings, j.atRisk
 	}
 	s.Ready = true
 	for _, c := range mg.readyChecks() {
