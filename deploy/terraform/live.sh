@@ -169,6 +169,14 @@ tidewire cluster status --wait 5m
 # Where the machine does not let root grow a file system, it has at least tried.
 [[ $(inside 2 journalctl -u tidewire) == *"resize"*" to $((12 << 30)) bytes"* ]] || fail "the file system has not grown"
 
+step "the guide restarts one node after the other"
+started() { for n in 1 2 3; do inside $n systemctl show -p InvocationID --value tidewire; done; }
+before=$(started)
+eval "$(guide "can_stop()")"
+eval "$(guide "systemctl restart")"
+! started | grep -xF "$before" || fail "a node was not restarted"
+tidewire cluster status --wait 5m
+
 step "a lost disk: the new one takes the place of the old"
 apply -var disk_gib=12 -replace='module.tidewire.aws_ebs_volume.data["3"]' -replace='module.tidewire.aws_instance.node["3"]'
 stop 3

@@ -4,10 +4,10 @@
 #
 # Everything runs in a network namespace that has only loopback, so nothing can reach AWS. The addresses of the nodes are from 127.74.0.0/16.
 #
-# Needs root, Terraform, moto (moto_server), the AWS CLI, OpenSSL, systemd-nspawn, mmdebstrap and a Debian mirror. Takes about ten minutes.
+# Needs root, Terraform, moto (moto_server), the AWS CLI, jq, OpenSSL, systemd-nspawn, mmdebstrap and a Debian mirror. Takes about ten minutes.
 set -euo pipefail
 cd "$(dirname "$0")"
-PATH=$(../tools/path moto_server aws systemd-nspawn mmdebstrap)
+PATH=$(../tools/path moto_server aws jq systemd-nspawn mmdebstrap)
 . ./env.sh
 
 export SCRATCH=$scratch
