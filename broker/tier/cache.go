@@ -29,6 +29,9 @@ const (
 	getsAtOnce = 64
 )
 
+// ErrRead is in the error of every read that the store has failed or has not answered in time.
+var ErrRead = errors.New("archived records cannot be read")
+
 // Cache reads archives from an object store. It keeps the parts that were read last, and reads ahead. It is safe for concurrent use.
 type Cache struct {
 	store objects.Store
@@ -54,10 +57,11 @@ type blockKey struct {
 
 // block is a part of an object. Data and err are set when done is closed.
 type block struct {
-	key  blockKey
-	done chan struct{}
-	data []byte
-	err  error
+	key   blockKey
+	began time.Time
+	done  chan struct{}
+	data  []byte
+	err   error
 }
 
 // NewCache returns a cache for the objects of a store. Reads end with ctx.
@@ -69,6 +73,20 @@ func NewCache(ctx context.Context, store objects.Store) *Cache {
 // Reads returns how many requests for parts of objects were made, how many bytes they returned, and how many failed.
 func (c *Cache) Reads() (requests, bytes, failures uint64) {
 	return c.reads.Load(), c.bytes.Load(), c.failures.Load()
+}
+
+// Waited returns how long the oldest read has been waiting for the store; 0 if none does.
+func (c *Cache) Waited(now time.Time) (longest time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range c.blocks {
+		select {
+		case <-e.Value.(*block).done:
+		default:
+			longest = max(longest, now.Sub(e.Value.(*block).began))
+		}
+	}
+	return longest
 }
 
 // Close waits until all reads have ended. The context must have ended before.
@@ -167,7 +185,7 @@ func (c *Cache) claim(key blockKey) (b *block, mine bool, err error) {
 	if c.closed {
 		return nil, false, context.Canceled
 	}
-	b = &block{key: key, done: make(chan struct{})}
+	b = &block{key: key, began: time.Now(), done: make(chan struct{})}
 	c.blocks[key] = c.recent.PushFront(b)
 	if c.recent.Len() > cacheBlocks {
 		last := c.recent.Back()
@@ -221,7 +239,7 @@ func (c *Cache) fetch(b *block) {
 	if err == nil {
 		return
 	}
-	b.err = fmt.Errorf("archived records cannot be read: %w", err)
+	b.err = fmt.Errorf("%w: %w", ErrRead, err)
 	if !errors.Is(err, context.Canceled) {
 		c.failures.Add(1)
 	}

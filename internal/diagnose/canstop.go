@@ -107,8 +107,10 @@ func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes,
 	}
 	if len(s.Nodes) < enoughReplicas {
 		f.because("The cluster has only %s.", prose.Plural(len(s.Nodes), "node")).do("To stop any one node without harm, run three.")
+	} else if i := slices.IndexFunc(f.Streams, func(name string) bool { return len(s.stopped(s.Named[name])) == 0 }); i >= 0 { // others cannot grow
+		f.do("Give each of them more replicas:", "stream", "edit", f.Streams[i], "--replicas", enoughReplicas)
 	} else if len(f.Streams) > 0 {
-		f.do("Give each of them more replicas:", "stream", "edit", f.Streams[0], "--replicas", enoughReplicas)
+		f.do("They have stopped already. See why:", "why")
 	}
 	if !allowed {
 		f.do("If they may wait meanwhile:", "cluster", "can-stop", n.Id, "--allow-few-replicas")

@@ -90,8 +90,8 @@ func (s *Snapshot) adviseMending(f *Finding, groups []*Group) *Finding {
 		f.do("Bring back or mend these nodes, as their own findings say. Publishing then goes on by itself.")
 	}
 	if slices.ContainsFunc(groups, lost) {
-		f.do("A partition that has lost half of its copies elects no leader again. Save what `tidewire sub --from first` still reads, " +
-			"or use a backup. Then delete the stream, and create it with three replicas.")
+		f.do("A partition that has lost half of its copies elects no leader again. Save its records, delete the stream, and create it with three replicas. "+
+			"Without a backup, this prints the records that are left; stop it when no more come:", "sub", "FILTER", "--from", "first", "--json")
 	}
 	return f
 }

@@ -33,10 +33,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	}
 	s.Starting, s.Stopping, s.DiskFloor = mg.placer.CheckReplicas() != nil, mg.Draining.Load(), uint64(disk.Floor)
 	s.Damaged, s.MoreDamaged = mg.replicas.Damaged()
-	if why := mg.replicas.Tiering.Problem.Load(); why != nil {
-		s.Tiering = *why
-	}
-	s.Unread = mg.replicas.Tiering.WhyUnread(time.Now())
+	s.Tiering, s.Unread = mg.replicas.Tiering.WhyUnmoved(), mg.replicas.Tiering.WhyUnread(time.Now())
 	for _, p := range mg.replicas.Partitions.All() {
 		r := p.State()
 		r.Votes = slices.ContainsFunc(p.Raft.Group().Members(), func(m raft.Member) bool { return m.Server == mg.Self && m.Voter })

@@ -18,5 +18,5 @@ func (mg *Manager) NoteDamage() string {
 	if more > 0 {
 		notes = append(notes, fmt.Sprintf("%d more", more))
 	}
-	return "damaged on disk and not served, the rest is: " + strings.Join(notes, "; ")
+	return "damaged on disk and not served, the rest is: " + mg.openly(strings.Join(notes, "; "))
 }

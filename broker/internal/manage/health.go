@@ -25,10 +25,25 @@ func (mg *Manager) readyChecks() []web.Check {
 		{Name: "not-draining", Func: mg.checkDraining},
 		{Name: "catalog", Func: mg.CheckCatalog, Note: mg.disk.NoteOlderCatalog},
 		{Name: "partitions", Func: mg.CheckPartitions, Note: mg.notePartitions},
-		{Name: "disk", Func: mg.checkDisk, Note: mg.replicas.NoteTiering},
+		{Name: "disk", Func: mg.checkDisk, Note: mg.noteTiering},
 		{Name: "writes", Func: mg.checkWrites},
 		{Name: "replicas", Func: mg.placer.CheckReplicas, With: "replicas"},
 	}
+}
+
+// openly returns details that name streams or the object store. Everybody may ask for the checks, so a node with certificates keeps them back.
+func (mg *Manager) openly(details string) string {
+	if mg.Certs != nil {
+		return "ask `tidewire why` for the details"
+	}
+	return details
+}
+
+func (mg *Manager) noteTiering() string {
+	if why := mg.replicas.Tiering.WhyUnmoved(); why != "" {
+		return "old records stay on the disks, because they cannot be moved to the object store: " + mg.openly(why)
+	}
+	return ""
 }
 
 func (mg *Manager) checkDraining() error {
@@ -92,7 +107,7 @@ func (mg *Manager) namePartitions(such func(*replica.Partition) bool) string {
 	if bad > named {
 		first += " …"
 	}
-	return fmt.Sprintf("%d of %d take no publishes:%s", bad, total, first)
+	return fmt.Sprintf("%d of %d take no publishes: %s", bad, total, mg.openly(first[1:]))
 }
 
 // checkDisk uses the last look at the disk, so that a file system that hangs does not make the check hang.

@@ -142,3 +142,20 @@ func TestFindingsFollowRights(t *testing.T) {
 		t.Error("a single node stops only with few replicas allowed, and its consumers have no programs")
 	}
 }
+
+// Everybody may ask for the checks. With certificates, they say that something is wrong, but name no stream.
+func TestChecksNameNoStreamWithCertificates(t *testing.T) {
+	t.Parallel()
+	open, m := StartNode(t, t.TempDir()), NewMatrix(t)
+	for n, b := range map[*node.Node]*Browser{open: Browse(t, open), m.Node: m.Browse(NobodyKnown)} {
+		Eventually(t, "the checks have a note", func() bool {
+			n.Replicas.Tiering.Problem.Store(new("stream secret partition 0: no answer")) // until the node looks at its store again
+			_, answer, _ := b.Do(http.MethodGet, "/readyz?verbose", "")
+			noted := strings.Contains(answer, "old records stay on the disks")
+			if noted && strings.Contains(answer, "secret") != (n == open) {
+				t.Errorf("certificates: %v, and the answer is %s", n != open, answer)
+			}
+			return noted
+		})
+	}
+}

@@ -20,7 +20,7 @@ const ExpiryInterval = expiryInterval
 
 func (f *failedRead) At() time.Time { return f.at }
 
-const FailedReadLasts = failedReadLasts
+const FailedReadLasts, SlowRead = failedReadLasts, slowRead
 
 func (ps *Set) Locks() map[uint64]*streamLock            { return ps.locks }
 func (ps *Set) Mu() *sync.Mutex                          { return &ps.mu }

@@ -76,7 +76,7 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		we := told(wire.CodeDataLoss, end, "offsets %d to %d are damaged on this node: read them from another replica", start, end-1)
 		we.Bits = wire.ErrorRetriable
 		return &ReadError{Damaged, start, end, we}
-	case errors.Is(err, tier.ErrNoStore), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
+	case errors.Is(err, tier.ErrNoStore), errors.Is(err, tier.ErrRead), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
 		we := told(wire.CodeOverloaded, 0, "%v", err)
 		we.Bits, we.RetryAfter = wire.ErrorRetriable, time.Second
 		if !errors.Is(err, context.Canceled) {

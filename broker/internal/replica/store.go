@@ -34,13 +34,28 @@ type failedRead struct {
 	at  time.Time
 }
 
-// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one sooner.
-const failedReadLasts = 30 * time.Second
+const (
+	// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one sooner.
+	failedReadLasts = 30 * time.Second
+	// slowRead is how long a read may wait before it counts too. It fails much later, and until then its reader would seem to be stuck.
+	slowRead = 5 * time.Second
+)
+
+// WhyUnmoved returns why old records stay on the disks; "" if nothing is wrong.
+func (t *Tiering) WhyUnmoved() string {
+	if why := t.Problem.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
 
 // WhyUnread returns why readers wait for the store; "" if none does.
 func (t *Tiering) WhyUnread(now time.Time) string {
 	if last := t.unread.Load(); last != nil && now.Sub(last.at) < failedReadLasts {
 		return last.why
+	}
+	if t.cache != nil && t.cache.Waited(now) >= slowRead {
+		return fmt.Sprintf("a read has had no answer for %s", slowRead)
 	}
 	return ""
 }
@@ -88,14 +103,6 @@ func (rs *Replicas) MayTier(stream string, t *cluster.Tiering) error {
 // restored from a backup.
 func (rs *Replicas) tierPrefix(stream, group uint64) string {
 	return fmt.Sprintf("%s/%d/%d/", rs.Identity.ClusterHex, stream, group)
-}
-
-// NoteTiering says for an operator why old records stay on the disks; "" if nothing is wrong.
-func (rs *Replicas) NoteTiering() string {
-	if why := rs.Tiering.Problem.Load(); why != nil {
-		return "old records stay on the disks, because they cannot be moved to the object store: " + *why
-	}
-	return ""
 }
 
 // removeTiers removes all objects of a stream that is purged.

@@ -3,8 +3,10 @@ package replica_test
 import (
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -25,7 +27,7 @@ func TestTieringStoreFails(t *testing.T) {
 
 	server.SetFault(func(w http.ResponseWriter, _ *http.Request) bool { return s3test.Answer(w, 403, "AccessDenied") })
 	count = PublishMany(t, n, count, 1500)
-	Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(n.Replicas.NoteTiering(), "denies access") })
+	Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(n.Replicas.Tiering.WhyUnmoved(), "denies access") })
 	start, failures := p.Raft.LocalStart(), n.Replicas.Tiering.Failures.Load()
 	count = PublishMany(t, n, count, 500)
 	Eventually(t, "the node has tried again", func() bool { return n.Replicas.Tiering.Failures.Load() > failures+2 })
@@ -56,5 +58,35 @@ func TestTieringStoreFails(t *testing.T) {
 	})
 	AwaitMoved(t, []*node.Node{n}, st)
 	CheckAll(t, n, st, count)
-	Eventually(t, "the problem is over", func() bool { return n.Replicas.NoteTiering() == "" })
+	Eventually(t, "the problem is over", func() bool { return n.Replicas.Tiering.WhyUnmoved() == "" })
+}
+
+// A store that does not answer is the cause for which readers wait, before their reads fail and afterwards.
+func TestTieringStoreHangs(t *testing.T) {
+	t.Parallel()
+	server := s3test.New(t)
+	n := StartNode(t, t.TempDir(), Tiers(server.URL))
+	st := TieredStream(t, n)
+	PublishMany(t, n, 0, 1500)
+	AwaitMoved(t, []*node.Node{n}, st)
+	asked, tiering := make(chan struct{}), &n.Replicas.Tiering
+	tell := sync.OnceFunc(func() { close(asked) })
+	server.SetFault(func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.Method == http.MethodGet && r.Header.Get("Range") != "" {
+			tell()
+			<-r.Context().Done()
+			panic(http.ErrAbortHandler)
+		}
+		return false
+	})
+	c := Connect(t, n)
+	before := time.Now()
+	c.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromFirst}, MaxBytes: 1 << 20}).AppendTo(nil, c.Next()))
+	<-asked
+	if early, late := tiering.WhyUnread(before), tiering.WhyUnread(time.Now().Add(replica.SlowRead)); early != "" || !strings.Contains(late, "no answer") {
+		t.Errorf("at first the node says %q, and later %q", early, late)
+	}
+	if e := c.RecvError(wire.CodeOverloaded); e.Bits&wire.ErrorRetriable == 0 || tiering.Unread().Load() == nil {
+		t.Errorf("the reader gets %+v, and the node remembers %+v", e, tiering.Unread().Load())
+	}
 }

@@ -283,7 +283,7 @@ func TestTieringStoreNotShared(t *testing.T) {
 	st := TieredStream(t, nodes[0])
 	count := PublishMany(t, LeaderOf(t, nodes, st), 0, 1000)
 	Eventually(t, "the leader says what is wrong", func() bool {
-		return strings.Contains(LeaderOf(t, nodes, st).Replicas.NoteTiering(), "all nodes share the store")
+		return strings.Contains(LeaderOf(t, nodes, st).Replicas.Tiering.WhyUnmoved(), "all nodes share the store")
 	})
 	for _, n := range nodes {
 		if p := TierOf(t, n, st); p.Raft.LocalStart() != 0 || p.Tier.State().Count != 0 {
@@ -316,7 +316,7 @@ func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
 			AwaitMoved(t, []*node.Node{leader}, st)
 
 			back := StartNode(t, away.Config().DataDir, Tiers(own), InCluster(leader))
-			Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(back.Replicas.NoteTiering(), "all nodes share the store") })
+			Eventually(t, "the node says what is wrong", func() bool { return strings.Contains(back.Replicas.Tiering.WhyUnmoved(), "all nodes share the store") })
 			if b := back.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}].Raft.Log().Bounds(); b.Start != 0 {
 				t.Fatalf("the replica has dropped the records below %d, and does not see them in the store", b.Start)
 			}
@@ -325,7 +325,7 @@ func TestReplicaKeepsCopyUntilItSeesObject(t *testing.T) {
 			}
 			AwaitMoved(t, []*node.Node{back}, st)
 			CheckAll(t, back, st, count)
-			Eventually(t, "the problem is over", func() bool { return back.Replicas.NoteTiering() == "" })
+			Eventually(t, "the problem is over", func() bool { return back.Replicas.Tiering.WhyUnmoved() == "" })
 		})
 	}
 }
