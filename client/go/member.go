@@ -284,7 +284,7 @@ func (m *member) takeLocked() delivered {
 	return d
 }
 
-// close leaves the consumer after everything is stored, or after the close timeout.
+// close leaves the consumer after everything is stored, and waits until the nodes know that it has left. The close timeout limits both.
 func (m *member) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), m.c.cfg.closeTimeout)
 	defer cancel()
@@ -300,7 +300,21 @@ func (m *member) leave(ctx context.Context, why error) error {
 	m.flushLocked()
 	m.mu.Unlock()
 	settled := m.settleAll(ctx)
-	m.end(why)
+	m.mu.Lock()
+	leaders := make(map[*conn]bool)
+	for _, p := range m.parts {
+		if p.session != nil {
+			leaders[p.session.cn] = true
+		}
+	}
+	m.endLocked(why)
+	m.mu.Unlock()
+	// If the program ended before a node has UNSUBSCRIBE, the member would count as lost, and the records that a queue has sent it as failed.
+	// A node reads frames in order, so its PONG shows that it has all before. If none comes, the member is lost indeed.
+	for cn := range leaders {
+		_, _ = cn.call(ctx, func(dst []byte, corr uint32) []byte { return wire.Ping{}.AppendTo(dst, wire.OpPing, corr) })
+	}
+	m.forget()
 	if !settled {
 		return &Error{Code: wire.CodeUnknownOutcome, Message: "consumer " + m.ask.Consumer + ": the last answers may not be stored; some records may come again"}
 	}

@@ -151,7 +151,7 @@ func WithBackoff(min, max time.Duration) Option {
 	return func(c *config) { c.backoffMin, c.backoffMax = min, max }
 }
 
-// WithCloseTimeout limits how long Close waits for unacknowledged records. Default 5 s.
+// WithCloseTimeout limits how long Close waits for unacknowledged records, and for the nodes when it leaves a consumer or queue. Default 5 s.
 func WithCloseTimeout(d time.Duration) Option { return func(c *config) { c.closeTimeout = d } }
 
 // WithLogger makes the client log the failures that it handles by itself. By default it logs nothing.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -84,6 +85,25 @@ func TestQueueAnswers(t *testing.T) {
 	}
 	go q.Close()
 	p.await(wire.OpUnsub)
+}
+
+// Close waits until the node knows that the worker has left, because the program may end after it. A lost connection ends the wait.
+func TestQueueCloseWaitsForNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, q, p, _ := queue(t)
+		q.m.c.cfg.closeTimeout = time.Minute
+		p.silent.Store(true)
+		began := time.Now() // in the bubble, time passes only while all wait
+		closed := async(func() (bool, error) { return true, q.Close() })
+		p.await(wire.OpUnsub)
+		if synctest.Wait(); len(closed) > 0 {
+			t.Fatal("Close has returned before the node answered")
+		}
+		p.hangUp()
+		if err := wait(t, closed).err; err != nil || time.Since(began) > 0 {
+			t.Errorf("Close returns %v after %v", err, time.Since(began))
+		}
+	})
 }
 
 // When a record comes again, the client says that the program begins with it, before the program has it. It does not matter if the node refuses that.
