@@ -42,12 +42,24 @@ func TestConsumers(t *testing.T) {
 	step("sub orders.> --queue workers --last 2")
 	step("consumer ls")
 	step("consumer ls --names")
-	step("consumer show billing")
 	cl, err := client.Connect(t.Context(), node.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
+	// A member begins when one partition has accepted it. So sub may have ended before the empty partition had the consumer.
+	inBoth := func(name string) {
+		waitFor(t, name+" in both partitions", func() bool { return strings.Contains(c.ok("consumer", "show", name, "--json"), `"partition": 1`) })
+	}
+	billing, err := cl.Consumer(t.Context(), "billing", "orders.>")
+	if err != nil {
+		t.Fatal(err)
+	}
+	inBoth("billing")
+	if err := billing.Close(); err != nil {
+		t.Error(err)
+	}
+	step("consumer show billing")
 	q, err := cl.Queue(t.Context(), "workers", "orders.>", client.MaxDeliveries(3))
 	if err != nil {
 		t.Fatal(err)
@@ -58,6 +70,7 @@ func TestConsumers(t *testing.T) {
 		}
 		break // the program keeps the record
 	}
+	inBoth("workers")
 	step("consumer show workers")
 	if err := q.Close(); err != nil {
 		t.Error(err)
