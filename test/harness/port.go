@@ -19,10 +19,11 @@ var givenAddresses sync.Map
 // the node is down could get the same port as its own, connect to itself (RFC 9293, 3.5: simultaneous open), and prevent the node from
 // binding.
 //
-// No address is returned twice: the node of another test could be down for a moment.
+// No address is returned twice: the node of another test could be down for a moment. Nor is one that the stored clusters of test/compat
+// remember: their nodes dial it at their start, and end if a stranger refuses them.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
-	const first = 10_000
+	const first, firstStored, lastStored = 10_000, 27_900, 27_909
 	last := 32_768
 	if b, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range"); err == nil {
 		if low, _, ok := bytes.Cut(b, []byte{'\t'}); ok {
@@ -32,8 +33,9 @@ func FreeAddress(t testing.TB) string {
 		}
 	}
 	for range 1000 {
-		address := fmt.Sprintf("127.0.0.1:%d", first+rand.IntN(last-first))
-		if _, given := givenAddresses.LoadOrStore(address, true); given {
+		port := first + rand.IntN(last-first)
+		address := fmt.Sprintf("127.0.0.1:%d", port)
+		if _, given := givenAddresses.LoadOrStore(address, true); given || firstStored <= port && port <= lastStored {
 			continue
 		}
 		l, err := net.Listen("tcp", address)
