@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -117,6 +118,12 @@ func TestConsumeStart(t *testing.T) {
 		consumer := s.consumer(c.config)
 		s.publish("a", "6")
 		count := len(strings.Fields(c.want))
+		if os.Getenv("ACCEPT_SERVER") != "" { // nats-server acknowledges a message before its consumers count it
+			soon(t, "the consumer has counted the last message", func() bool {
+				info, err := consumer.Info(t.Context())
+				return err == nil && info.NumPending == uint64(count)
+			})
+		}
 		var got []string
 		for i := range count {
 			msg := next(t, consumer)
