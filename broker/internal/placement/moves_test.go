@@ -48,7 +48,8 @@ type load struct {
 	client    *client.Client
 	published int
 	stop      context.CancelFunc
-	done      sync.WaitGroup
+	publisher sync.WaitGroup
+	reader    sync.WaitGroup
 	read      []string
 }
 
@@ -70,7 +71,7 @@ func startLoad(t *testing.T, nodes []*node.Node, subject string) *load {
 	l := &load{t: t, client: c}
 	ctx, stop := context.WithCancel(t.Context())
 	l.stop = stop
-	l.done.Go(func() {
+	l.publisher.Go(func() {
 		for ; ctx.Err() == nil; l.published++ {
 			if _, err := c.Publish(t.Context(), client.Message{Subject: subject, Value: fmt.Append(nil, l.published)}); err != nil {
 				t.Errorf("record %d: %v", l.published, err)
@@ -78,7 +79,7 @@ func startLoad(t *testing.T, nodes []*node.Node, subject string) *load {
 			}
 		}
 	})
-	l.done.Go(func() {
+	l.reader.Go(func() {
 		for rec, err := range sub.All(t.Context()) {
 			if err != nil {
 				t.Errorf("after %d records: %v", len(l.read), err)
@@ -97,10 +98,11 @@ func startLoad(t *testing.T, nodes []*node.Node, subject string) *load {
 func (l *load) finish(subject string) {
 	l.t.Helper()
 	l.stop()
+	l.publisher.Wait() // "end" must come after the last record.
 	if _, err := l.client.Publish(l.t.Context(), client.Message{Subject: subject, Value: []byte("end")}); err != nil {
 		l.t.Fatal(err)
 	}
-	l.done.Wait()
+	l.reader.Wait()
 	if len(l.read) != l.published {
 		l.t.Errorf("%d records read, %d published", len(l.read), l.published)
 	}
