@@ -21,6 +21,10 @@ const (
 	FormatHolders     = 9 // every leader notes which member has a partition
 	FormatLetterParts = 9 // dead letters in two parts
 	FormatReject      = 9 // requests that make a record of a queue a dead letter
+
+	FormatRemovals      = 10 // records that are removed by their offsets
+	FormatConsumerNotes = 10 // what a door notes with a consumer
+	FormatIDWindow      = 10 // partitions that remember ids for longer than usual
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

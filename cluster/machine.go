@@ -22,13 +22,14 @@ import (
 //   - 7: replicas that move, nodes that leave, streams that get more partitions or other numbers of replicas
 //   - 8: streams that are being restored from a backup, notes on streams
 //   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
+//   - 10: sealed streams, streams that lose subjects; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 9 // the newest
-	clusterFormat = 4 // the lowest format of a snapshot: all nodes of a cluster read it
+	commandFormat = 10 // the newest
+	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
 type op string

@@ -11,7 +11,6 @@
 //
 //	protocol    operations, headers, subjects, and the frames of routes
 //	jsapi       the settings, requests, answers and errors of JetStream
-//	index       the subjects of the records of a stream
 //	filters     the tree of the router
 //	outbox      the bytes that wait for a client
 //	publishers  the native clients that publish for NATS clients

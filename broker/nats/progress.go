@@ -6,7 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/nats/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 )
 

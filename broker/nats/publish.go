@@ -78,7 +78,7 @@ type publication struct {
 	reply     string
 	publisher *client.Client
 	stream    *stream // nil: the node does not look at the stream for this message
-	admitted  int64   // with so many bytes it counts in stream.room; 0: it does not
+	admitted  func()  // ends its count in the room of the stream; nil: it does not count
 	size      int64   // with so many bytes it counts in conn.transit
 	repeated  bool    // the native client has once taken it for one of a deleted stream
 	kept      bool    // Message has bytes of its own
@@ -118,8 +118,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		err = c.takeTransit(p.size)
 	}
 	if err == nil && t.config.RefusesNew() {
-		p.admitted = int64(len(o.Subject) + len(o.Head) + len(o.Data))
-		if err = p.stream.admit(t.config, p.Subject, p.admitted); err != nil {
+		if p.admitted, err = p.stream.admit(&p.Message); err != nil {
 			c.transit.Add(-p.size)
 		}
 	}
@@ -188,6 +187,9 @@ func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err err
 		return e, nil
 	}
 	p.Headers = protocol.ParseHead(o.Head)
+	if err := t.config.CheckTTL(p.Headers); err != nil {
+		return e, err
+	}
 	for _, h := range p.Headers {
 		if refusal := jsapi.RefusedHeaders[h.Name]; refusal != nil {
 			return e, refusal
@@ -281,8 +283,8 @@ func (p *publication) forgotten(offset uint64) (old bool) {
 // answer tells the client what has become of the message.
 func (p *publication) answer(ack client.Ack, err error) {
 	p.conn.transit.Add(-p.size)
-	if p.admitted > 0 {
-		p.stream.room.release(p.admitted)
+	if p.admitted != nil {
+		p.admitted()
 	}
 	if has, failed := jsapi.FailedCondition(err); failed {
 		err = jsapi.WrongLast(has)

@@ -190,7 +190,7 @@ func (s *Server) tend() {
 		case <-s.ctx.Done():
 			return
 		}
-		s.closeStreams(Log.Gone)
+		s.tendStreams()
 		for _, st := range s.node.Catalog().Living() {
 			s.resume(st)
 		}

@@ -19,53 +19,6 @@ func Paged[T any](all []T, offset, limit int) ([]T, Page) {
 	return part, Page{len(all), offset, limit}
 }
 
-// AccountOf returns the answer to INFO, for an account without limits.
-func AccountOf(streams, consumers int) any {
-	type limits struct {
-		MaxMemory     int64 `json:"max_memory"`
-		MaxStorage    int64 `json:"max_storage"`
-		MaxStreams    int   `json:"max_streams"`
-		MaxConsumers  int   `json:"max_consumers"`
-		MaxAckPending int   `json:"max_ack_pending"`
-		MemoryMax     int64 `json:"memory_max_stream_bytes"`
-		StorageMax    int64 `json:"storage_max_stream_bytes"`
-		BytesRequired bool  `json:"max_bytes_required"`
-	}
-	return struct {
-		Memory    uint64         `json:"memory"`
-		Storage   uint64         `json:"storage"`
-		Reserved1 uint64         `json:"reserved_memory"`
-		Reserved2 uint64         `json:"reserved_storage"`
-		Streams   int            `json:"streams"`
-		Consumers int            `json:"consumers"`
-		Limits    limits         `json:"limits"`
-		API       map[string]int `json:"api"`
-	}{Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}
-}
-
-// Place is a position, for a client.
-type Place struct {
-	Consumer uint64     `json:"consumer_seq"`
-	Stream   uint64     `json:"stream_seq"`
-	Active   *time.Time `json:"last_active,omitempty"`
-}
-
-// ConsumerInfo describes a consumer.
-type ConsumerInfo struct {
-	Stream      string          `json:"stream_name"`
-	Name        string          `json:"name"`
-	Created     time.Time       `json:"created"`
-	Config      *ConsumerConfig `json:"config"`
-	Delivered   Place           `json:"delivered"`
-	Floor       Place           `json:"ack_floor"`
-	AckPending  int             `json:"num_ack_pending"`
-	Redelivered int             `json:"num_redelivered"`
-	Waiting     int             `json:"num_waiting"`
-	Pending     uint64          `json:"num_pending"`
-	PushBound   bool            `json:"push_bound,omitempty"`
-	Time        time.Time       `json:"ts"`
-}
-
 // StreamState is how a stream stands.
 type StreamState struct {
 	Messages   uint64            `json:"messages"`
@@ -85,7 +38,24 @@ type StreamInfo struct {
 	Config  *StreamConfig `json:"config"`
 	Created time.Time     `json:"created"`
 	State   StreamState   `json:"state"`
+	Cluster *Cluster      `json:"cluster,omitempty"`
 	Time    time.Time     `json:"ts"`
+}
+
+// Cluster says which nodes have a stream and its consumers.
+type Cluster struct {
+	Name     string    `json:"name,omitempty"`
+	Leader   string    `json:"leader,omitempty"`
+	Replicas []Replica `json:"replicas,omitempty"` // without the leader
+}
+
+// Replica is a node that follows the leader.
+type Replica struct {
+	Name    string        `json:"name"`
+	Current bool          `json:"current"`
+	Offline bool          `json:"offline,omitempty"`
+	Active  time.Duration `json:"active"`
+	Lag     uint64        `json:"lag,omitempty"`
 }
 
 // Created is the answer to a request that makes a stream.

@@ -41,7 +41,6 @@ const FastSuffix = ".$FI"
 
 // RefusedHeaders ask for what Tidewire does not have. A message with one of them is not stored, as its publisher counts on it.
 var RefusedHeaders = map[string]*Error{
-	"Nats-TTL":                     {400, 10166, "per-message TTL is disabled: Tidewire has none for NATS clients"},
 	"Nats-Incr":                    {400, 10168, "message counters is disabled: Tidewire has none"},
 	"Nats-Schedule":                {400, 10188, "message schedules is disabled: Tidewire has none"},
 	"Nats-Batch-Id":                {400, 10174, "atomic publish is disabled: Tidewire has none"},

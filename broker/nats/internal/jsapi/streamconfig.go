@@ -37,8 +37,16 @@ type StreamConfig struct {
 	DenyDelete   bool              `json:"deny_delete"`
 	DenyPurge    bool              `json:"deny_purge"`
 	AllowRollup  bool              `json:"allow_rollup_hdrs"`
-	Limits       struct{}          `json:"consumer_limits"`
+	NoAck        bool              `json:"no_ack,omitempty"`
+	AllowAtomic  bool              `json:"allow_atomic,omitempty"`
+	Limits       ConsumerLimits    `json:"consumer_limits"`
 	Metadata     map[string]string `json:"metadata,omitempty"`
+}
+
+// ConsumerLimits are the defaults and the highest values for the consumers of a stream. 0: there is none.
+type ConsumerLimits struct {
+	Inactive      time.Duration `json:"inactive_threshold,omitempty"`
+	MaxAckPending int           `json:"max_ack_pending,omitempty"`
 }
 
 // lacking says why a setting is refused, and what a user can do instead.
@@ -46,7 +54,6 @@ var lacking = map[string]string{
 	"mirror":                    "Tidewire has no mirrors: read the stream itself, through any node of its cluster",
 	"mirror_direct":             "Tidewire has no mirrors: leave out mirror_direct",
 	"sources":                   "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
-	"no_ack":                    "Tidewire acknowledges every message that has a reply subject: publish without one instead",
 	"sealed":                    "Tidewire cannot seal a stream: take away the right to publish to it instead",
 	"republish":                 "Tidewire does not republish: subscribe to the subjects of the stream instead",
 	"first_seq":                 "Tidewire counts the messages of a stream from 1: leave out first_seq",
@@ -55,12 +62,10 @@ var lacking = map[string]string{
 	"subject_delete_marker_ttl": "Tidewire has no markers that expire: leave out subject_delete_marker_ttl",
 	"allow_msg_counter":         "Tidewire has no counters: store the sum yourself, under the condition that nobody has changed it",
 	"allow_msg_schedules":       "Tidewire does not schedule messages: publish them when it is time",
-	"allow_atomic":              "Tidewire has no atomic batches: publish the messages one after the other",
 	"allow_batched":             "Tidewire has no batches for NATS clients: publish asynchronously instead, which is as fast",
 	"persist_mode":              "Tidewire syncs each message to disk before it acknowledges it: leave out persist_mode",
 	"discard_new_per_subject":   "Tidewire cannot refuse new messages of a full subject: it drops the oldest ones",
 	"placement":                 "Tidewire chooses the nodes of a stream itself: leave out placement",
-	"consumer_limits":           "Tidewire has no limits for all consumers of a stream: set them for each consumer",
 }
 
 // ParseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that would have no effect.
@@ -70,13 +75,12 @@ func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	if err := json.Unmarshal(data, &given); err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
-	// `nats bench` allows both kinds of batches in each stream that it creates, whether it sends any or not. It gets a stream that says it has neither,
-	// and that refuses their messages.
+	// `nats bench` allows both kinds of batches in each stream that it creates, whether it sends any or not. It gets a stream that says it has no
+	// fast batches, and that refuses their messages.
 	if !unset(given["allow_atomic"]) && !unset(given["allow_batched"]) {
-		delete(given, "allow_atomic")
 		delete(given, "allow_batched")
 	}
-	known := fieldsOf(StreamConfig{})
+	known := fieldsOf(StreamConfig{NoAck: true, AllowAtomic: true})
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := lacking[name]
 		switch {
@@ -154,14 +158,14 @@ func (c *StreamConfig) Complete() error {
 	}
 	for _, s := range []struct {
 		value *string
-		def   string
-		other string // means the same here
-	}{{&c.Retention, "limits", ""}, {&c.Discard, "old", "new"}, {&c.Storage, "file", "memory"}, {&c.Compression, "none", ""}} {
+		known []string // the first is the default
+	}{{&c.Retention, []string{"limits", "workqueue", "interest"}}, {&c.Discard, []string{"old", "new"}}, {&c.Storage, []string{"file", "memory"}},
+		{&c.Compression, []string{"none", "s2"}}} {
 		if *s.value == "" {
-			*s.value = s.def
+			*s.value = s.known[0]
 		}
-		if *s.value != s.def && *s.value != s.other {
-			return c.lacks(*s.value)
+		if !slices.Contains(s.known, *s.value) {
+			return Refuse(400, 10052, "Tidewire does not know %q", *s.value)
 		}
 	}
 	c.Storage = "file"
@@ -170,8 +174,6 @@ func (c *StreamConfig) Complete() error {
 		return Refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
 	case c.MaxPer > wire.MaxKeepLatest:
 		return Refuse(400, 10052, "Tidewire keeps at most %d messages of each subject, or all: max_msgs_per_subject is %d", wire.MaxKeepLatest, c.MaxPer)
-	case c.Duplicates > LongestWindow:
-		return Refuse(400, 10052, "Tidewire remembers the ids of messages for %s: duplicate_window is %s", LongestWindow, c.Duplicates)
 	case c.MaxAge > 0 && c.MaxAge < time.Millisecond:
 		return Refuse(400, 10052, "max_age is %s, and must be at least 1ms: its unit is nanoseconds", c.MaxAge)
 	case c.MaxAge < 0 || c.Duplicates < 0 || c.Replicas < 0:
@@ -181,24 +183,11 @@ func (c *StreamConfig) Complete() error {
 		if err := wire.ValidFilter(s); err != nil {
 			return err
 		}
-		for _, own := range protocol.OwnSubjects {
-			if wire.Overlap(s, own) {
-				return Refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
-			}
+		if own := protocol.Reserved(s); own != "" {
+			return Refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
 		}
 	}
 	return nil
-}
-
-// lacks says why a value is refused.
-func (c *StreamConfig) lacks(value string) error {
-	switch value {
-	case "workqueue", "interest":
-		return Refuse(400, 10052, "Tidewire has no retention by %s: use limits. A durable consumer gives each message to one worker, and max_age removes old ones", value)
-	case "s2":
-		return Refuse(400, 10052, "Tidewire does not compress what NATS clients publish: leave out compression")
-	}
-	return Refuse(400, 10052, "Tidewire does not know %q", value)
 }
 
 // ConfigNote is the name of the note with the settings that only NATS clients need.

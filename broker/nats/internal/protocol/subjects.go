@@ -3,10 +3,22 @@ package protocol
 import (
 	"bytes"
 	"strings"
+
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // OwnSubjects are never stored.
 var OwnSubjects = []string{"$JS.>", "$SYS.>", "_INBOX.>", "_R_.>"}
+
+// Reserved returns the subjects among OwnSubjects because of which no stream may capture a filter; empty if there are none.
+func Reserved(filter string) string {
+	for _, own := range OwnSubjects {
+		if wire.Overlap(filter, own) {
+			return own
+		}
+	}
+	return ""
+}
 
 // Stored reports whether a stream may store a message with this subject.
 func Stored(subject []byte) bool {
