@@ -76,6 +76,9 @@ func (k *consumer) acknowledge(offset uint64) {
 		k.acknowledgeEarlier(offset)
 	}
 	if k.config.Ack != "all" {
+		if k.pending[offset] != nil {
+			k.progress.acknowledged(k, offset)
+		}
 		k.finish(offset)
 		return
 	}
@@ -87,6 +90,7 @@ func (k *consumer) acknowledge(offset uint64) {
 	}
 	slices.Sort(all)
 	for _, o := range all {
+		k.progress.acknowledged(k, o)
 		k.finish(o)
 	}
 }
@@ -113,6 +117,7 @@ func (k *consumer) acknowledgeEarlier(offset uint64) {
 		from = 0
 	}
 	for _, done := range c.Only[from:to] {
+		k.progress.acknowledged(k, done)
 		k.progress.done(done)
 	}
 	c.Only = slices.Delete(c.Only, from, to)

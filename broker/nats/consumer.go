@@ -204,7 +204,7 @@ func (k *consumer) serve() (next time.Time) {
 		return now
 	}
 	if k.expired(now) {
-		if k.config.Durable == "" {
+		if !k.config.Kept(k.stream.config()) {
 			k.over = true
 			k.removed.Store(true)
 			return now
@@ -520,6 +520,7 @@ func (k *consumer) hand(r *record, now time.Time) {
 		k.pending[r.offset] = d
 		k.extend(d, now.Add(k.config.Wait(d.count)))
 	} else {
+		k.progress.acknowledged(k, r.offset)
 		k.progress.done(r.offset)
 	}
 	k.used = now

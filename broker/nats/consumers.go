@@ -40,7 +40,8 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 		k.forget()
 		k.dropDeleted()
 		info = &jsapi.ConsumerInfo{Stream: k.stream.log.Stream().Name, Name: k.name, Created: k.created, Config: k.config, Delivered: jsapi.Place{Consumer: k.sent, Stream: k.last},
-			Floor: k.floor(), AckPending: len(k.pending), Waiting: len(k.waiting), Pending: k.left(), PushBound: k.config.DeliverTo != "" && k.listens(), Time: time.Now().UTC()}
+			Floor: k.floor(), AckPending: len(k.pending), Waiting: len(k.waiting), Pending: k.left(), PushBound: k.config.DeliverTo != "" && k.listens(), Time: time.Now().UTC(),
+			Cluster: k.stream.replicas()}
 		for _, d := range k.pending {
 			if d.count > 1 {
 				info.Redelivered++
@@ -251,7 +252,7 @@ func (q *call) createConsumer() (any, error) {
 	if len(r.Config) == 0 {
 		return nil, jsapi.Refuse(400, 10078, "consumer config required")
 	}
-	c, err := jsapi.ParseConsumerConfig(r.Config, name)
+	c, err := jsapi.ParseConsumerConfig(r.Config, name, jsapi.ConfigOf(st))
 	if err != nil {
 		return nil, err
 	}
@@ -285,6 +286,9 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil && err != jsapi.ErrNoConsumer {
 		return nil, err
 	}
+	if err := s.fits(c, k == nil); err != nil {
+		return nil, err
+	}
 	switch {
 	case k == nil && r.Action == "update":
 		return nil, jsapi.Refuse(400, 10149, "consumer does not exist")
@@ -303,6 +307,20 @@ func (q *call) createConsumer() (any, error) {
 		return nil, err
 	}
 	return k.describe()
+}
+
+// fits returns an error if a work queue cannot have the consumer beside its others.
+func (s *stream) fits(c *jsapi.ConsumerConfig, isNew bool) error {
+	if s.config().Retention != "workqueue" {
+		return nil
+	}
+	var others []*jsapi.ConsumerConfig
+	for _, name := range jsapi.KeptConsumers(s.log.Stream()) {
+		if other := jsapi.KeptConsumer(s.log.Stream(), name); other != nil && name != c.Name {
+			others = append(others, other.Config)
+		}
+	}
+	return c.FitsWorkQueue(others, isNew)
 }
 
 // mostConsumers is how many consumers a stream has at most.
@@ -324,7 +342,10 @@ func (s *stream) make(c *jsapi.ConsumerConfig) (*consumer, error) {
 		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
 	created := time.Now().UTC()
-	if c.Durable == "" {
+	if err := s.settle(); err != nil {
+		return nil, err
+	}
+	if !c.Kept(s.config()) {
 		return s.start(c, created, nil)
 	}
 	k, err := s.start(c, created, nil) // finds out where it begins
@@ -378,7 +399,12 @@ func (k *consumer) reconfigure(c *jsapi.ConsumerConfig) error {
 	if err := k.state.Take(configSize(c) - configSize(has)); err != nil {
 		return err
 	}
-	if c.Durable != "" {
+	if !slices.Equal(has.AllFilters(), c.AllFilters()) {
+		if err := k.stream.settle(); err != nil {
+			return err
+		}
+	}
+	if c.Kept(k.stream.config()) {
 		if _, err := k.stream.log.KeepConsumer(jsapi.KeptName(k.stream.log.Stream().Name, c.Name), 0, c.Native()); err != nil {
 			return err
 		}
@@ -439,7 +465,7 @@ func (q *call) deleteConsumer() (any, error) {
 
 // remove ends a consumer for good.
 func (k *consumer) remove() error {
-	if k.shown.Load().Durable != "" {
+	if k.shown.Load().Kept(k.stream.config()) {
 		if err := k.stream.change(cluster.Notes{jsapi.ConsumerNote + k.name: ""}); err != nil {
 			return err
 		}
@@ -449,7 +475,7 @@ func (k *consumer) remove() error {
 	}
 	k.ask(func() { k.removed.Store(true); k.over = true })
 	<-k.stopped // a request after this one finds no consumer
-	return nil
+	return k.stream.settle()
 }
 
 // names returns the consumers of a stream, in order. The caller holds mu.

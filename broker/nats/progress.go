@@ -40,19 +40,21 @@ type progress struct {
 type update struct {
 	floor    uint64 // all records below it are finished or lost; it stays when the rest was stored
 	finished []uint64
+	acked    []uint64 // those of finished that a client has acknowledged
 	lost     index.Loss
 	told     uint64 // a client knows of the losses below this offset; 0: nothing new
 }
 
 // store has the cluster remember u.
-func (u *update) store(log Log, name string, id uint64) error {
+func (u *update) store(s *stream, name string, id uint64) error {
+	log := s.log
 	if losses, ok := log.(LossLog); ok && (u.lost.Count > 0 || u.told > 0) {
 		if err := losses.Lose(name, id, Loss(u.lost), u.told); err != nil {
 			return err
 		}
 		u.lost, u.told = index.Loss{}, 0
 	}
-	return log.Finish(name, id, u.floor, u.finished)
+	return s.acknowledged(name, u.acked, func() error { return log.Finish(name, id, u.floor, u.finished) })
 }
 
 // changed has the progress be kept soon.
@@ -79,6 +81,13 @@ func (p *progress) done(offset uint64) {
 	p.changed(time.Now())
 }
 
+// acknowledged notes that a client has finished with a record.
+func (p *progress) acknowledged(k *consumer, offset uint64) {
+	if p.id != 0 && k.stream.config().Retention != "limits" {
+		p.acked, p.due = append(p.acked, offset), time.Now()
+	}
+}
+
 // whenKept calls f when everything that was done before is kept. f keeps so many bytes.
 func (p *progress) whenKept(bytes int64, f func()) {
 	if p.id == 0 || len(p.finished) == 0 && !p.keeping {
@@ -96,7 +105,7 @@ func (p *progress) keepRest(k *consumer) {
 		return
 	}
 	u := p.take(k)
-	if err := u.store(k.stream.log, jsapi.KeptName(k.stream.log.Stream().Name, k.name), p.id); err != nil {
+	if err := u.store(k.stream, jsapi.KeptName(k.stream.log.Stream().Name, k.name), p.id); err != nil {
 		k.log.Debug("the last acks of a consumer could not be kept", zap.Error(err))
 		return
 	}
@@ -114,7 +123,7 @@ func (p *progress) flush(k *consumer, now time.Time) {
 	p.answers, p.answerBytes, p.due, p.keeping = nil, 0, time.Time{}, true
 	name := jsapi.KeptName(k.stream.log.Stream().Name, k.name)
 	k.stream.server.done.Go(func() {
-		err := u.store(k.stream.log, name, id)
+		err := u.store(k.stream, name, id)
 		k.do(func() {
 			p.keeping = false
 			if errors.Is(err, ErrMoved) { // the next request finds it at its new place
@@ -124,6 +133,7 @@ func (p *progress) flush(k *consumer, now time.Time) {
 			if err != nil { // it is tried again, so a later answer does not claim too much
 				k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
 				p.finished, p.due = append(u.finished, p.finished...), time.Now().Add(keepInterval)
+				p.acked = append(u.acked, p.acked...)
 				p.lost.Add(u.lost)
 				p.told = max(p.told, u.told)
 				return

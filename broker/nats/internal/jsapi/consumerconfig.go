@@ -1,6 +1,7 @@
 package jsapi
 
 import (
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -75,7 +76,7 @@ var consumerFields = func() map[string]bool {
 }()
 
 // ParseConsumerConfig reads what a client asks for, and fills in what it left out.
-func ParseConsumerConfig(data json.RawMessage, name string) (*ConsumerConfig, error) {
+func ParseConsumerConfig(data json.RawMessage, name string, stream *StreamConfig) (*ConsumerConfig, error) {
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(data, &given); err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
@@ -112,7 +113,44 @@ func ParseConsumerConfig(data json.RawMessage, name string) (*ConsumerConfig, er
 	if c.Name == "" {
 		c.Name = name
 	}
-	return c, c.complete()
+	limits := stream.Limits
+	c.MaxAckPending, c.Inactive = cmp.Or(c.MaxAckPending, limits.MaxAckPending), cmp.Or(c.Inactive, limits.Inactive)
+	switch err := c.complete(); {
+	case err != nil:
+		return nil, err
+	case c.DeliverTo == "" && c.Ack == "none" && stream.Retention == "workqueue":
+		return nil, Refuse(400, 10084, "consumer in pull mode requires explicit ack policy on workqueue stream")
+	case limits.MaxAckPending > 0 && c.MaxAckPending > limits.MaxAckPending:
+		return nil, Refuse(400, 10121, "consumer max ack pending exceeds system limit of %d", limits.MaxAckPending)
+	case limits.Inactive > 0 && c.Inactive > limits.Inactive:
+		return nil, Refuse(400, 10153, "consumer inactive threshold exceeds system limit of %v", limits.Inactive)
+	}
+	return c, nil
+}
+
+// Kept reports whether the cluster remembers the consumer.
+func (c *ConsumerConfig) Kept(stream *StreamConfig) bool {
+	return c.Durable != "" || stream.Retention != "limits"
+}
+
+// FitsWorkQueue returns an error if a work queue with these other consumers cannot have this one.
+func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) error {
+	switch {
+	case isNew && c.Ack != "explicit":
+		return Refuse(400, 10098, "workqueue stream requires explicit ack")
+	case isNew && c.Deliver != "all":
+		return Refuse(400, 10101, "consumer must be deliver all on workqueue stream")
+	case len(others) > 0 && len(c.AllFilters()) == 0:
+		return Refuse(400, 10099, "multiple non-filtered consumers not allowed on workqueue stream")
+	}
+	for _, other := range others {
+		for _, f := range c.AllFilters() {
+			if len(other.AllFilters()) == 0 || slices.ContainsFunc(other.AllFilters(), func(o string) bool { return wire.Overlap(f, o) }) {
+				return Refuse(400, 10100, "filtered consumer not unique on workqueue stream")
+			}
+		}
+	}
+	return nil
 }
 
 // complete fills in defaults, and refuses values that Tidewire does not have.
