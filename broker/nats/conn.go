@@ -1,7 +1,6 @@
 package nats
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -240,7 +239,7 @@ func (c *conn) violates(what, subject string, err error) {
 
 // publish serves PUB and HPUB.
 func (c *conn) publish(o *protocol.Operation) {
-	if bytes.HasPrefix(o.Subject, []byte("$JS.")) {
+	if protocol.ForJetStream(o.Subject) {
 		c.usedStreams.Store(true)
 		c.jetstream(o)
 		return

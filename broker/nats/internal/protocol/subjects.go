@@ -7,11 +7,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// OwnSubjects are never stored.
+// EventPrefix begins the subjects of advisories. They are ordinary subjects: clients subscribe and publish to them, and streams capture them.
+const EventPrefix = "$JS.EVENT."
+
+// OwnSubjects are never stored, except for advisories.
 var OwnSubjects = []string{"$JS.>", "$SYS.>", "_INBOX.>", "_R_.>"}
 
 // Reserved returns the subjects among OwnSubjects because of which no stream may capture a filter; empty if there are none.
 func Reserved(filter string) string {
+	if strings.HasPrefix(filter, EventPrefix) {
+		return ""
+	}
 	for _, own := range OwnSubjects {
 		if wire.Overlap(filter, own) {
 			return own
@@ -23,8 +29,13 @@ func Reserved(filter string) string {
 // Stored reports whether a stream may store a message with this subject.
 func Stored(subject []byte) bool {
 	return len(subject) > 0 && (subject[0] != '$' && subject[0] != '_' ||
-		!bytes.HasPrefix(subject, []byte("$JS.")) && !bytes.HasPrefix(subject, []byte("$SYS.")) &&
+		!ForJetStream(subject) && !bytes.HasPrefix(subject, []byte("$SYS.")) &&
 			!bytes.HasPrefix(subject, []byte("_INBOX.")) && !bytes.HasPrefix(subject, []byte("_R_.")))
+}
+
+// ForJetStream reports whether a message with this subject asks something of JetStream, as requests and acks do.
+func ForJetStream(subject []byte) bool {
+	return bytes.HasPrefix(subject, []byte("$JS.")) && !bytes.HasPrefix(subject, []byte(EventPrefix))
 }
 
 // StreamOf returns the stream that the subject of a request names, after so many tokens.
