@@ -35,15 +35,16 @@ type function struct {
 	anywhere bool
 }
 
-var functions = func() map[string]*function {
-	all := make(map[string]*function)
+// functions has all functions by their names. init fills it, as the functions deliver messages, and streamOf looks here for those.
+var functions = make(map[string]*function)
+
+func init() {
 	for _, family := range [][]function{accountFunctions, streamFunctions, getFunctions, consumerFunctions} {
 		for i := range family {
-			all[family[i].name] = &family[i]
+			functions[family[i].name] = &family[i]
 		}
 	}
-	return all
-}()
+}
 
 // mostWords is how many tokens the name of a function has at most.
 const mostWords = 3
@@ -61,18 +62,54 @@ type call struct {
 	reply    string
 }
 
-// jetstream serves what clients send to JetStream: requests, acks, and answers to flow control.
+// jetstream serves what clients send to JetStream: requests, acks, and answers to flow control. Subscribers see them too.
 func (c *conn) jetstream(o *protocol.Operation) {
 	switch {
 	case bytes.HasPrefix(o.Subject, []byte(apiPrefix)):
+		c.show(o)
 		c.api(o)
 	case bytes.HasPrefix(o.Subject, []byte(ackPrefix)):
+		c.show(o)
 		c.atLeader(o, c.ack)
 	case bytes.HasPrefix(o.Subject, []byte(flowPrefix)):
+		c.show(o)
 		c.atLeader(o, c.flow)
 	default:
 		c.noResponders(o)
 	}
+}
+
+// show gives subscribers a message to JetStream, on the client's own node. With rules it has no reply subject: whoever knows the name of an inbox
+// can use it.
+func (c *conn) show(o *protocol.Operation) {
+	switch {
+	case c.inside:
+	case c.open && c.mayNameReply(o.Reply) == nil:
+		c.pass(o, o.Reply)
+	default:
+		c.pass(o, nil)
+	}
+}
+
+// functionOf returns the function that a subject names after apiPrefix, and the tokens that follow. It returns nil if there is none.
+func functionOf(name string) (*function, []string) {
+	words := strings.Split(name, ".")
+	for n := min(len(words), mostWords); n > 0; n-- {
+		if f := functions[strings.Join(words[:n], ".")]; f != nil {
+			return f, words[n:]
+		}
+	}
+	return nil, nil
+}
+
+// streamOf returns the stream that a message to JetStream names; empty if it names none.
+func streamOf(subject []byte) string {
+	if name, request := bytes.CutPrefix(subject, []byte(apiPrefix)); !request {
+		return protocol.StreamOf(subject, 2)
+	} else if _, args := functionOf(string(name)); len(args) > 0 {
+		return args[0]
+	}
+	return ""
 }
 
 // atLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
@@ -88,14 +125,8 @@ func (c *conn) atLeader(o *protocol.Operation, serve func(*protocol.Operation) e
 
 // api serves a request to JetStream. Clients wait for seconds if there is no answer, so each request gets one.
 func (c *conn) api(o *protocol.Operation) {
-	name, args := string(o.Subject[len(apiPrefix):]), []string(nil)
-	words := strings.Split(name, ".")
-	var f *function
-	for n := min(len(words), mostWords); n > 0 && f == nil; n-- {
-		if f = functions[strings.Join(words[:n], ".")]; f != nil {
-			args = words[n:]
-		}
-	}
+	name := string(o.Subject[len(apiPrefix):])
+	f, args := functionOf(name)
 	q := &call{conn: c, function: f, reply: string(o.Reply)}
 	switch {
 	case f == nil:

@@ -3,8 +3,8 @@ package nats
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -223,18 +223,11 @@ func (c *conn) do(o *protocol.Operation) error {
 	return nil
 }
 
-// violates tells the client that it may not use a subject. Clients go on after these texts, and close after others.
+// violates tells the client that it may not use a subject.
 func (c *conn) violates(what, subject string, err error) {
-	if c.route != nil {
-		return
+	if c.route == nil {
+		c.say(protocol.Violation(what+` to "`+subject+`"`, err.Error()))
 	}
-	reason := strings.Map(func(r rune) rune {
-		if r < ' ' || r == '\'' {
-			return -1
-		}
-		return r
-	}, err.Error())
-	c.say("-ERR 'Permissions Violation for " + what + " to \"" + subject + "\": " + reason + "'\r\n")
 }
 
 // publish serves PUB and HPUB.
@@ -249,19 +242,31 @@ func (c *conn) publish(o *protocol.Operation) {
 		c.violates("Publish", string(o.Subject), err)
 		return
 	}
-	if t := c.target(o.Subject); t != nil {
+	t := c.target(o.Subject)
+	if t == nil || t.passesFirst(o) && !c.inside {
+		if err := c.mayNameReply(o.Reply); err != nil {
+			c.violates("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
+			return
+		}
+		if !c.pass(o, o.Reply) && t == nil {
+			c.noResponders(o)
+		}
+	}
+	if t != nil {
 		c.usedStreams.Store(true)
 		c.store(t, o)
-		return
 	}
-	m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data}
+}
+
+// pass gives a message of the client to the subscribers. It returns whether anybody got it.
+func (c *conn) pass(o *protocol.Operation, reply []byte) bool {
+	m := message{subject: o.Subject, reply: reply, head: o.Head, data: o.Data}
 	if !c.options.Echo {
 		m.without = c
 	}
-	if !c.server.router.deliver(&m) {
-		c.noResponders(o)
-	}
+	heard := c.server.router.deliver(&m)
 	c.ahead = c.ahead || m.ahead
+	return heard
 }
 
 // mayPublish returns an error if the client may not publish to the subject.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -90,8 +89,9 @@ func (r *router) deliver(m *message) bool {
 		case s.conn.route == nil:
 			heard = s.deliver(m) || heard
 		case !slices.Contains(routes, s.conn):
-			routes = append(routes, s.conn)
-			heard = s.deliver(m) || heard
+			if s.deliver(m) {
+				routes, heard = append(routes, s.conn), true
+			}
 		}
 	}
 	for groups := found[:grouped]; len(groups) > 0; {
@@ -114,19 +114,18 @@ func (r *router) deliver(m *message) bool {
 	return heard
 }
 
-// deliver gives the message to the client, unless the subscription has ended.
+// deliver gives the message to the client, unless the subscription has ended or the client may not read the message.
 func (s *subscription) deliver(m *message) bool {
 	c := s.conn
+	if !s.mayGet(m) {
+		if m.shown != nil {
+			s.withheld()
+		}
+		return false
+	}
 	if c.route != nil {
 		m.taker = c
 		return c.forward(m, s.queue)
-	}
-	if m.shown != nil && !c.open { // inboxes need no right, and the client may have lost the one with which it made the consumer
-		if err := c.may(auth.Read, "", string(m.shown)); err != nil {
-			c.violates("Subscription", s.filter, err)
-			c.unsubscribe(s)
-			return false
-		}
 	}
 	got, most := s.got.Add(1), s.max.Load()
 	if most > 0 && got > most {
@@ -149,12 +148,16 @@ func (c *conn) audience(reply []byte) *conn {
 	return nil
 }
 
-// send sends an answer to a request of this client.
+// send sends an answer to a request of this client. With rules nobody else gets it, as it has what only this client is known to be allowed to see.
 func (c *conn) send(reply string, head, data []byte) {
-	if reply != "" {
-		to := []byte(reply)
-		c.server.router.deliver(&message{subject: to, head: head, data: data, answer: true, only: c.audience(to)})
+	if reply == "" {
+		return
 	}
+	m := message{subject: []byte(reply), head: head, data: data, answer: true, only: c}
+	if c.open {
+		m.only = c.audience(m.subject)
+	}
+	c.server.router.deliver(&m)
 }
 
 // noResponders tells the client that nobody has got its request.

@@ -241,6 +241,10 @@ func (c *conn) relay(l *link) error {
 			l.unsent = append(l.unsent, "PONG\r\n"...)
 			l.mu.Unlock()
 			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
+		case "-ERR":
+			if bytes.HasPrefix(line, []byte(protocol.ViolationPrefix)) {
+				c.say(string(line))
+			}
 		case "MSG", "HMSG":
 			c.out.AwaitRoom()
 			sid, m, err := readMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))

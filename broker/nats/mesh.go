@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"encoding/json"
 	"io"
 	"maps"
 	"net"
@@ -150,7 +151,22 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 }
 
 func (s *subscription) announcement(sid []byte) *protocol.Operation {
-	return &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
+	o := &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
+	if !s.conn.open { // a consumer on the other node has to know whether the client gets its record
+		o.Head, _ = json.Marshal(s.conn.identity)
+	}
+	return o
+}
+
+// withheld tells a subscriber that another node has not sent it a record.
+func (m *mesh) withheld(sid []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for s, has := range m.subs {
+		if string(has) == string(sid) {
+			s.withheld()
+		}
+	}
 }
 
 // announce tells the other nodes of a new subscription.

@@ -33,6 +33,9 @@ type target struct {
 	ack    []byte // the beginning of each answer
 }
 
+// passesFirst reports whether subscribers get a message before it is stored. They do if its reply subject is for them, and not for the stream.
+func (t *target) passesFirst(o *protocol.Operation) bool { return t.config.NoAck && len(o.Reply) > 0 }
+
 // mostCaptured is how many subjects a connection remembers.
 const mostCaptured = 1024
 
@@ -76,6 +79,8 @@ type publication struct {
 	conn      *conn
 	target    *target
 	reply     string
+	head      []byte // as the client has sent it
+	passed    bool   // plain subscribers have got it, or shall not get it unless it is stored
 	publisher *client.Client
 	stream    *stream // nil: the node does not look at the stream for this message
 	admitted  func()  // ends its count in the room of the stream; nil: it does not count
@@ -89,8 +94,11 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	if c.unheard { // the client gets its own message, and the leader may be another node
 		c.settle()
 	}
-	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data}, conn: c, target: t, reply: string(o.Reply)}
+	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data}, conn: c, target: t, reply: string(o.Reply), head: o.Head}
 	e, err := p.read(o)
+	if t.passesFirst(o) {
+		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: protocol.PassedHeader})
+	}
 	if err == nil && c.server.cutOff.Load() {
 		if _, here := c.server.node.Leader(t.stream.ID); !here {
 			err = jsapi.ErrCutOff
@@ -228,7 +236,7 @@ func (p *publication) keep() {
 	if p.kept {
 		return
 	}
-	p.kept, p.Value = true, bytes.Clone(p.Value)
+	p.kept, p.Value, p.head = true, bytes.Clone(p.Value), bytes.Clone(p.head)
 	for i := range p.Headers {
 		p.Headers[i].Value = bytes.Clone(p.Headers[i].Value)
 	}
@@ -242,6 +250,9 @@ func (p *publication) shortWindow() bool {
 // publishIf publishes the message and calls done once. The zero condition always holds.
 func (p *publication) publishIf(condition client.Condition, done func(client.Ack, error)) {
 	answered := done
+	if p.ID != "" && p.conn.server.router.listens(&message{subject: []byte(p.Subject)}) { // they get a duplicate too
+		p.keep()
+	}
 	if p.shortWindow() || condition != (client.Condition{}) {
 		p.keep()
 		answered = func(ack client.Ack, err error) {
@@ -289,6 +300,9 @@ func (p *publication) answer(ack client.Ack, err error) {
 	if has, failed := jsapi.FailedCondition(err); failed {
 		err = jsapi.WrongLast(has)
 	}
+	if ack.Duplicate && p.kept {
+		p.pass()
+	}
 	switch {
 	case err != nil:
 		p.refuse(err)
@@ -305,12 +319,23 @@ func (p *publication) answer(ack client.Ack, err error) {
 	}
 }
 
+// pass gives plain subscribers a message that the stream does not store. Its bytes must still be valid.
+func (p *publication) pass() {
+	if !p.passed {
+		p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value})
+	}
+}
+
 // refuse tells the client that the message is not stored. A client that waits for no answer learns nothing, as with NATS, unless NATS would have
 // stored the message.
 func (p *publication) refuse(err error) {
 	e := p.conn.server.apiErrorOf(err, 10077)
+	_, usual := errors.AsType[*jsapi.Error](err)
+	if usual { // it comes while store runs, or after keep
+		p.pass()
+	}
 	if p.reply == "" {
-		if _, usual := errors.AsType[*jsapi.Error](err); !usual || err == p.target.refuse {
+		if !usual || err == p.target.refuse {
 			p.conn.violates("Publish", p.Subject, e)
 		}
 		return

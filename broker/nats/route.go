@@ -49,6 +49,10 @@ func (c *conn) routed(o *protocol.Operation) {
 	case protocol.VerbPong:
 		c.route.pong()
 	case protocol.VerbPub, protocol.VerbPassed:
+		if len(o.SID) > 0 {
+			c.server.mesh.withheld(o.SID)
+			return
+		}
 		m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, group: string(o.Queue), routed: true}
 		if len(o.Shown) > 0 {
 			m.shown = o.Shown

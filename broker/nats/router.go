@@ -23,6 +23,8 @@ type subscription struct {
 	got    atomic.Int64            // messages that were delivered
 	begins atomic.Pointer[[]begin] // for records of streams; replaced as a whole
 	noted  atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
+	rights Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
+	told   atomic.Bool             // see withheld
 }
 
 // find appends the subscriptions that want a message to found.

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -19,6 +20,9 @@ var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", m
 // subscribe serves SUB. It returns false if the client may not do that.
 func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
+	if id := new(auth.Identity); c.route != nil && len(o.Head) > 0 && json.Unmarshal(o.Head, id) == nil {
+		s.rights = c.server.node.Rights(*id)
+	}
 	c.mu.Lock()
 	repeated, count := c.subs[s.sid] != nil, len(c.subs)
 	c.mu.Unlock()

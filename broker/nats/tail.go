@@ -187,7 +187,7 @@ func (t *tail) run(s *Server) {
 		ahead := false
 		next, err := t.reader.Next(func(r *Record) {
 			m := message{subject: r.Subject, from: t, offset: r.Offset}
-			if r.Own && s.router.listens(&m) {
+			if r.Own && s.router.listens(&m) && !protocol.Passed(r.Record) {
 				m.head, m.data = protocol.RecordHead(r.Record), r.Value
 				s.router.deliver(&m)
 				ahead = ahead || m.ahead

@@ -13,8 +13,10 @@ import (
 //	| verb | seven lengths, u32     | subject | shown | reply | queue | sid | head | data |
 //	+------+------------------------+---------+-------+-------+-------+-----+------+------+
 //
-//	2  a message: for one member of the group queue, or without queue for all plain subscribers of the receiving node
-//	3  a client of the sending node subscribes to the filter subject; sid names the subscription
+//	2  a message: for one member of the group queue, or without queue for all plain subscribers of the receiving node. With only a sid:
+//	   the sending node has a record for that subscription which its client may not read
+//	3  a client of the sending node subscribes to the filter subject; sid names the subscription. With rules, head has the
+//	   identity of the client as JSON
 //	4  the subscription sid has ended
 //	5  ping
 //	6  pong: the node has served all frames before a ping

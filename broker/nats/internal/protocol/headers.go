@@ -12,13 +12,13 @@ import (
 // HeadLine begins the headers of a message. A message from the server may have a status after it.
 const HeadLine = "NATS/1.0"
 
-// ParseHead returns the headers of a message. It leaves out lines that are no headers.
+// ParseHead returns the headers of a message. It leaves out lines that are no headers, and PassedHeader.
 func ParseHead(head []byte) (all []client.Header) {
 	_, rest, _ := bytes.Cut(head, []byte("\r\n"))
 	for len(rest) > 0 {
 		var line []byte
 		line, rest, _ = bytes.Cut(rest, []byte("\r\n"))
-		if name, value, ok := bytes.Cut(line, []byte(":")); ok && len(name) > 0 {
+		if name, value, ok := bytes.Cut(line, []byte(":")); ok && len(name) > 0 && string(name) != PassedHeader {
 			all = append(all, client.Header{Name: string(name), Value: bytes.TrimSpace(value)})
 		}
 	}
@@ -35,6 +35,19 @@ func HeaderOf(all []client.Header, name string) (value string, ok bool) {
 	return "", false
 }
 
+// PassedHeader marks a record that plain subscribers have got before it was stored. NATS clients neither see nor set it.
+const PassedHeader = "Tidewire-Passed"
+
+// Passed reports whether a record has PassedHeader.
+func Passed(r *wire.Record) bool {
+	for h := range r.Headers {
+		if string(h.Name) == PassedHeader {
+			return true
+		}
+	}
+	return false
+}
+
 // keyHeader is the header with the key of a record that a Tidewire client has published.
 const keyHeader = "Tidewire-Key"
 
@@ -42,7 +55,7 @@ const keyHeader = "Tidewire-Key"
 // like other headers.
 func RecordHead(r *wire.Record) (head []byte) {
 	add := func(name, value []byte) {
-		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") {
+		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") || string(name) == PassedHeader {
 			return
 		}
 		if head == nil {

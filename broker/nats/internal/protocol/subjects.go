@@ -88,3 +88,6 @@ func Private[S ~string | ~[]byte](filter S) bool {
 	}
 	return true
 }
+
+// Inbox reports whether a subject is meant for answers. Clients that do not use "_INBOX." by itself add their name, as in "_INBOX_shop.".
+func Inbox(subject []byte) bool { return bytes.HasPrefix(subject, []byte("_INBOX")) }

@@ -1,0 +1,58 @@
+package nats
+
+import (
+	"errors"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
+)
+
+var errReply = errors.New("a reply subject cannot ask anything of JetStream")
+
+// mayNameReply returns an error if subscribers may not get a message of this client with this reply subject. A service answers with its own
+// rights. So the subject is that of an inbox, or one to which the client may publish itself.
+func (c *conn) mayNameReply(reply []byte) error {
+	switch {
+	case protocol.ForJetStream(reply):
+		return errReply
+	case c.open || len(reply) == 0, protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.node.Catalog().StreamOf(string(reply)) == nil):
+		return nil
+	}
+	return c.may(auth.Publish, "", string(reply))
+}
+
+// mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request
+// to JetStream or an ack tells of the records of its stream.
+func (s *subscription) mayGet(m *message) bool {
+	c, subjects := s.conn, []string(nil)
+	switch {
+	case c.open && s.rights == nil:
+	case m.shown != nil:
+		subjects = []string{string(m.shown)}
+	case protocol.ForJetStream(m.subject):
+		if st := c.server.node.Catalog().Stream(streamOf(m.subject)); st != nil {
+			subjects = st.Subjects
+		}
+	}
+	if subjects == nil {
+		return true
+	}
+	if s.rights == nil {
+		return c.may(auth.Read, "", subjects...) == nil
+	}
+	c.deciding.Lock()
+	defer c.deciding.Unlock()
+	return s.rights(auth.Read, "", subjects...) == nil
+}
+
+// withheld tells the subscriber, once, that it does not get a record. The text does not quote the filter, as some clients would end the
+// subscription.
+func (s *subscription) withheld() {
+	switch {
+	case s.told.Swap(true):
+	case s.conn.route != nil:
+		s.conn.frame(&protocol.Operation{Verb: protocol.VerbPub, SID: []byte(s.sid)})
+	default:
+		s.conn.say(protocol.Violation("Subscription", "a consumer has records for "+s.filter+" that this client may not read"))
+	}
+}
