@@ -73,6 +73,7 @@ type Stream struct {
 	ID         uint64      `json:"id"`
 	Name       string      `json:"name"`
 	Subjects   []string    `json:"subjects"`
+	Former     []string    `json:"former_subjects,omitempty"` // filters that the stream has captured before; it may have such records
 	KeepLatest uint32      `json:"keep_latest,omitempty"`
 	Partitions []Partition `json:"partitions"`
 }

@@ -198,7 +198,7 @@ func (c *Catalog) CreateStream(ctx context.Context, spec StreamSpec, options ...
 
 // StreamUpdate describes a change of a stream. Nil fields stay unchanged.
 type StreamUpdate struct {
-	Subjects  []string        `json:"subjects,omitempty"` // all current subjects and the new ones
+	Subjects  []string        `json:"subjects,omitempty"` // all that the stream is to capture; leaving one out needs format 10
 	Retention *wire.Retention `json:"retention,omitempty"`
 
 	// Since format 7.
@@ -210,6 +210,9 @@ type StreamUpdate struct {
 	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring
 	Notes    Notes    `json:"notes,omitempty"`    // to add or replace; empty ones are removed
 	Tiering  *Tiering `json:"tiering,omitempty"`
+
+	// Since format 10.
+	Seal bool `json:"seal,omitempty"` // sets Stream.Sealed, after the other changes
 }
 
 // validate refuses values that are invalid in every catalog.
@@ -230,15 +233,19 @@ func (u *StreamUpdate) validate(name string) error {
 	return u.Notes.validate(name)
 }
 
-// UpdateStream changes a stream. It can add subjects, but not remove any: the stream would keep records whose subject it does not
-// capture. It can add partitions, but not remove any. Another number of replicas takes effect after UpdateStream has returned, see Plan.
+// UpdateStream changes a stream. If it removes a subject, the records of that subject stay, and another stream may capture it.
+// It can add partitions, but not remove any. Another number of replicas takes effect after UpdateStream has returned, see Plan.
 //
-// Errors: those of CreateStream; ErrChanged, ErrUnknownStream; *StreamError with ErrUnsafe if there are too few nodes for the replicas.
+// Errors: those of CreateStream; ErrChanged, ErrUnknownStream, ErrSealed; *StreamError with ErrUnsafe if there are too few nodes for the replicas.
 func (c *Catalog) UpdateStream(ctx context.Context, name string, update StreamUpdate, options ...Option) (*Stream, error) {
 	if err := update.validate(name); err != nil {
 		return nil, err
 	}
-	r, err := c.propose(ctx, command{Op: opUpdate, Name: name, Node: c.cfg.Node, Update: &update}, options...)
+	cmd := command{Op: opUpdate, Name: name, Node: c.cfg.Node, Update: &update}
+	if old := c.State().Stream(name); old != nil && update.Subjects != nil && len(old.lost(update.Subjects)) > 0 {
+		cmd.uses = FormatSeal
+	}
+	r, err := c.propose(ctx, cmd, options...)
 	return r.stream, err
 }
 

@@ -135,6 +135,9 @@ func (c *command) format() int {
 	if c.Create != nil && c.Create.Tiering != nil || c.Update != nil && c.Update.Tiering != nil {
 		format = max(format, FormatTiering)
 	}
+	if c.Create != nil && len(c.Create.Former) > 0 || c.Update != nil && c.Update.Seal {
+		format = max(format, FormatSeal)
+	}
 	if len(c.Down) > 0 {
 		format = max(format, formatDown)
 	}

@@ -33,7 +33,7 @@ func (e *reusedError) Unwrap() error { return ErrRequestReused }
 // bytes estimates the size of the request in memory and in a snapshot.
 func (r *request) bytes() (n int) {
 	n = 300 + len(r.ID) + 40*len(r.Stream.Partitions)
-	for _, f := range r.Stream.Subjects {
+	for _, f := range r.Stream.AllSubjects() {
 		n += len(f) + 16
 	}
 	return n

@@ -20,6 +20,7 @@ var (
 	ErrLiving        = errors.New("cluster: the stream is not deleted")
 	ErrRequestReused = errors.New("cluster: request id belongs to another request")
 	ErrUnsafe        = errors.New("cluster: too few nodes or replicas")
+	ErrSealed        = fmt.Errorf("%w: the stream is sealed", ErrUnsupported)
 )
 
 // StreamError says which stream was refused and why.
@@ -57,6 +58,11 @@ type Stream struct {
 	// nothing.
 	Restoring bool  `json:"restoring,omitempty"`
 	Notes     Notes `json:"notes,omitempty"` // since format 8
+
+	// Since format 10.
+	Former []string `json:"former,omitempty"` // filters that the stream has captured before; see AllSubjects
+	// Sealed means that the stream takes no more records, and that its subjects and limits stay as they are. It cannot be undone.
+	Sealed bool `json:"sealed,omitempty"`
 }
 
 // ETag returns a value that differs between streams and changes with every change of the stream.
@@ -70,6 +76,47 @@ func (s *Stream) Captures(subject string) bool {
 		}
 	}
 	return false
+}
+
+// AllSubjects returns filters for all subjects that records of the stream can have: those that it captures, and those that it has captured
+// before. Every decision about stored records uses them, such as who may read or erase. Subjects only says where new records go.
+// The caller must not change the result.
+func (s *Stream) AllSubjects() []string {
+	if len(s.Former) == 0 {
+		return s.Subjects
+	}
+	return slices.Concat(s.Subjects, s.Former)
+}
+
+// MayHave reports whether a record of the stream can have this subject.
+func (s *Stream) MayHave(subject string) bool {
+	return s.Captures(subject) || slices.ContainsFunc(s.Former, func(f string) bool { return wire.Match(f, subject) })
+}
+
+// SealedError returns the error for a sealed stream. what says what it refuses, such as "takes no more records".
+func (s *Stream) SealedError(what string) error {
+	return &StreamError{s.Name, 0, "is sealed, and " + what + ": a seal cannot be undone, so use another stream", ErrSealed}
+}
+
+// lost returns the filters of the stream that are not among subjects.
+func (s *Stream) lost(subjects []string) []string {
+	return slices.DeleteFunc(slices.Clone(s.Subjects), func(f string) bool { return slices.Contains(subjects, f) })
+}
+
+// capture gives the stream other subjects, and remembers those that it loses.
+func (s *Stream) capture(subjects []string) error {
+	var former []string
+	for _, f := range slices.Concat(s.Former, s.lost(subjects)) {
+		covers := func(g string) bool { return wire.Covers(g, f) }
+		if !slices.ContainsFunc(subjects, covers) && !slices.ContainsFunc(former, covers) {
+			former = append(former, f)
+		}
+	}
+	if len(former) > MaxFilters {
+		return &StreamError{s.Name, MaxFilters, fmt.Sprintf("would have lost %d subjects, and the limit is %d: copy the records to a new stream", len(former), MaxFilters), ErrLimit}
+	}
+	s.Subjects, s.Former = subjects, former
+	return nil
 }
 
 // StreamSpec describes a stream to create. A zero field means its default.
@@ -86,6 +133,7 @@ type StreamSpec struct {
 	// free. Otherwise, or if it is 0, it gets a new one.
 	ID      uint64   `json:",omitempty"`
 	Tiering *Tiering `json:",omitempty"` // default: all records stay on the nodes
+	Former  []string `json:",omitempty"` // of a restored stream; see Stream
 }
 
 // validate fills in defaults and refuses values that are invalid in every catalog.
@@ -98,6 +146,11 @@ func (s *StreamSpec) validate() error {
 	}
 	if err := validSubjects(s.Name, s.Subjects); err != nil {
 		return err
+	}
+	if len(s.Former) > 0 {
+		if err := validSubjects(s.Name, s.Former); err != nil {
+			return err
+		}
 	}
 	if s.Partitions == 0 {
 		s.Partitions = 1
@@ -146,7 +199,7 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	if old, err := s.checkFree(spec.Name, spec.Subjects, 0); err != nil {
 		return nil, old, err
 	}
-	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Replicas: spec.Replicas,
+	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Replicas: spec.Replicas,
 		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering}
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
@@ -204,15 +257,16 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		st.Retention = *cmd.Update.Retention
 	}
 	if cmd.Update.Subjects != nil {
-		for _, f := range old.Subjects {
-			if !slices.Contains(cmd.Update.Subjects, f) {
-				return nil, nil, &StreamError{old.Name, 0, fmt.Sprintf("subject %q cannot be removed: list all current subjects and the new ones", f), ErrUnsupported}
-			}
+		// Older versions refuse such a command, and all nodes must decide alike, also when they apply an old log again.
+		if lost := old.lost(cmd.Update.Subjects); len(lost) > 0 && cmd.Format < FormatSeal {
+			return nil, nil, &StreamError{old.Name, 0, fmt.Sprintf("got subject %q a moment ago: read the stream again and repeat the change", lost[0]), ErrChanged}
 		}
 		if _, err := s.checkFree(old.Name, cmd.Update.Subjects, old.ID); err != nil {
 			return nil, nil, err
 		}
-		st.Subjects = cmd.Update.Subjects
+		if err := st.capture(cmd.Update.Subjects); err != nil {
+			return nil, nil, err
+		}
 	}
 	if cmd.Update.KeepLatest != nil {
 		if old.KeepLatest == 0 {
@@ -221,6 +275,11 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		}
 		st.KeepLatest = *cmd.Update.KeepLatest
 	}
+	sameSubjects := len(st.Subjects) == len(old.Subjects) && len(old.lost(st.Subjects)) == 0
+	if old.Sealed && (!sameSubjects || st.Retention != old.Retention || st.KeepLatest != old.KeepLatest) {
+		return nil, nil, old.SealedError("keeps its subjects and limits")
+	}
+	st.Sealed = old.Sealed || cmd.Update.Seal
 	st.Restoring = st.Restoring && !cmd.Update.Restored
 	if cmd.Update.Notes != nil {
 		if st.Notes = old.Notes.with(cmd.Update.Notes); len(st.Notes) > MaxNotes {

@@ -174,7 +174,7 @@ func (s *Server) authorize(id *auth.Identity, method string, request any) error 
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
 		// The caller learns nothing of a stream that it may not know, not even the name.
 		if st := s.cfg.Node.State().Streams[r.GetId()]; st != nil && !s.cfg.Callers.Sees(id)(st) {
-			return s.cfg.Callers.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.Subjects...)
+			return s.cfg.Callers.Authorize(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.AllSubjects()...)
 		}
 	}
 	return s.cfg.Callers.Authorize(id, action, s.resource(request), s.subjects(request)...)
@@ -197,16 +197,16 @@ func (s *Server) subjects(request any) (all []string) {
 	var streams []*cluster.Stream
 	switch r := request.(type) {
 	case *adminv1.CreateStreamRequest:
-		if all = r.GetStream().GetSubjects(); len(all) > 0 {
-			return all
+		if all = r.GetStream().GetSubjects(); len(all) == 0 {
+			all = newSubjects(name)
 		}
-		return newSubjects(name)
+		return slices.Concat(all, r.GetStream().GetFormerSubjects())
 	case *adminv1.UpdateStreamRequest:
 		all = slices.Clone(r.GetStream().GetSubjects())
 	case interface{ GetId() uint64 }:
 		if r.GetId() != 0 {
 			if st := state.Streams[r.GetId()]; st != nil {
-				return st.Subjects
+				return st.AllSubjects()
 			}
 			return nil
 		}
@@ -221,7 +221,7 @@ func (s *Server) subjects(request any) (all []string) {
 		streams = append(streams, st)
 	}
 	for _, st := range streams {
-		all = append(all, st.Subjects...)
+		all = append(all, st.AllSubjects()...)
 	}
 	if len(streams) == 0 { // only those who could create it learn that it does not exist
 		all = append(all, newSubjects(name)...)

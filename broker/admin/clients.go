@@ -48,7 +48,7 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 		if st == nil {
 			return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("there is no stream %.255q", r.Stream)}
 		}
-		q.Subjects = st.Subjects
+		q.Subjects = st.AllSubjects()
 	}
 	found, err := s.askClients(ctx, q)
 	if err != nil {

@@ -211,7 +211,7 @@ const defaultAckWait = 30 * time.Second
 
 func reads(filters []string, st *cluster.Stream) bool {
 	return slices.ContainsFunc(filters, func(f string) bool {
-		return slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(f, s) })
+		return slices.ContainsFunc(st.AllSubjects(), func(s string) bool { return wire.Overlap(f, s) })
 	})
 }
 

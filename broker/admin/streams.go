@@ -37,6 +37,7 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	p := &adminv1.Stream{Name: st.Name, Id: st.ID, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: uint32(st.Replicas),
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
+	p.Sealed, p.FormerSubjects = st.Sealed, st.Former
 	p.KeepsWhenFull, p.NatsSettings = nats.KeepsWhenFull(st), nats.SavedSettings(st)
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
@@ -158,13 +159,16 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if in.Replicas > 255 {
 		return nil, badField("stream.replicas", "%d, limit 255", in.Replicas)
 	}
+	if in.Sealed {
+		return nil, badField("stream.sealed", "is true: create the stream, fill it, and then seal it with an update")
+	}
 	tiers, err := tiering(in.Tiering)
 	if err != nil {
 		return nil, err
 	}
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
 	if in.Restoring {
-		spec.ID = in.Id
+		spec.ID, spec.Former = in.Id, in.FormerSubjects
 		if spec.Notes, err = nats.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
 		}
@@ -258,7 +262,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		switch path {
 		case "subjects":
 			if len(in.Subjects) == 0 {
-				return nil, badField("stream.subjects", "is empty: name those it has, and those to add")
+				return nil, badField("stream.subjects", "is empty: name all that the stream is to capture")
 			}
 			update.Subjects = in.Subjects
 		case "retention":
@@ -287,9 +291,14 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 				return nil, badField("stream.restoring", "is true: only a new stream can be restored")
 			}
 			update.Restored = true
+		case "sealed":
+			if !in.Sealed {
+				return nil, badField("stream.sealed", "is false: a seal cannot be undone")
+			}
+			update.Seal = true
 		case "*":
 			return nil, badField("update_mask", "* is not served: name subjects, replicas, partitions, retention, or fields of it")
-		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes":
+		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "former_subjects":
 			return nil, badField("update_mask", "%s cannot be changed", path)
 		default:
 			return nil, badField("update_mask", "%q is no field of a stream", path)
@@ -464,7 +473,7 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	partitions, bytes := 0, 0
 	for i, st := range found {
 		bytes += len(st.Name) + len(nats.SavedSettings(st)) + 64
-		for _, f := range st.Subjects {
+		for _, f := range st.AllSubjects() {
 			bytes += len(f) + 4
 		}
 		if r.ShowPartitions {

@@ -66,7 +66,7 @@ func (t *topology) matchingPlaces(filter string) map[partitionKey]place {
 	defer t.mu.RUnlock()
 	places := make(map[partitionKey]place)
 	for _, st := range t.streams {
-		if !slices.ContainsFunc(st.filters, func(f string) bool { return wire.Overlap(f, filter) }) {
+		if !st.meets(filter) {
 			continue
 		}
 		st.mu.Lock()

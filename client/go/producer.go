@@ -510,7 +510,12 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.delay = max(p.delay, e.RetryAfter)
 	}
 	b.resend = true
-	switch e.Code {
+	code := e.Code
+	if code == wire.CodeSubjectMismatch && e.Value == wire.SubjectRemoved { // another stream may have the subject now
+		p.c.topology.forget(p.stream.id)
+		code = wire.CodeUnknownStream
+	}
+	switch code {
 	case wire.CodeSequenceGap:
 		if e.Value < p.expected {
 			p.expired = true // the node has forgotten what it acknowledged

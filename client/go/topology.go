@@ -40,11 +40,12 @@ type route struct {
 
 // stream is what the client needs to publish to a stream and to read it.
 type stream struct {
-	id      uint64
-	name    string
-	filters []string
-	deleted atomic.Bool   // deleted: the client must ask the cluster again
-	drained chan struct{} // closed when the stream was deleted and its producers have no records left
+	id       uint64
+	name     string
+	filters  []string
+	namedFor []string      // see learnNamed
+	deleted  atomic.Bool   // deleted: the client must ask the cluster again
+	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
 	mu         sync.Mutex
 	mapVersion uint64
@@ -94,9 +95,7 @@ func (t *topology) learn(top *wire.Topology) {
 			t.streams[info.ID] = st
 			t.names[info.Name] = st
 		}
-		if len(info.Subjects) > len(st.filters) { // an existing stream can only get more subjects
-			st.filters = info.Subjects
-		}
+		st.filters = withFilters(st.filters, info.Subjects)
 		st.learn(t.c, info)
 	}
 }
@@ -362,6 +361,7 @@ func (c *Client) metadata(ctx context.Context, m wire.Metadata) (*wire.Topology,
 			return nil, err
 		}
 		top, err := c.learn(frames)
+		c.topology.learnNamed(m, top)
 		if err != nil || !outOfDate(top) || slices.Contains(tried, cn.welcome.Node) || !c.leave(ctx, cn, tried...) {
 			return top, err
 		}

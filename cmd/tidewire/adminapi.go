@@ -253,7 +253,7 @@ func fromAdmin(s *adminv1.Stream) client.Stream {
 func adminJSON(s *adminv1.Stream) streamJSON {
 	st := fromAdmin(s)
 	out := toJSON(&st)
-	out.KeepLatest = s.KeepLatest
+	out.KeepLatest, out.Sealed, out.Former = s.KeepLatest, s.Sealed, s.FormerSubjects
 	out.setTiering(s)
 	if s.DeleteTime != nil {
 		out.Bytes = s.DeletedBytes

@@ -233,7 +233,7 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 			note(fmt.Sprintf("stream %s is left out: it is being restored", st.Name))
 		default:
 			marking.Go(func() (err error) {
-				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, KeepLatest: st.KeepLatest}
+				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, Former: st.FormerSubjects, KeepLatest: st.KeepLatest}
 				if out[i].Settings, err = protojson.Marshal(st); err != nil {
 					return err
 				}

@@ -176,12 +176,14 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 		return done.Done.Load(), prose.Count(done.Done.Load()) + " of " + prose.Plural(total, "record")
 	})
 	defer func() { bar.stop() }()
+	sealed := make(map[string]bool)
 	for i := range streams {
 		st := &streams[i]
 		into, err := t.create(ctx, st, f, note)
 		if err != nil {
 			return out, err
 		}
+		sealed[into.Name] = into.Sealed
 		r := backup.Restoration{Manifest: m, Stream: st, Target: t, ID: into.Id, Name: into.Name, Until: f.before, Parallel: f.parallel, Progress: &done}
 		if f.as != "" {
 			r.Rename = func(s []byte) string { return renamed(st, f.as, string(s)) }
@@ -195,7 +197,7 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 	// The streams open only when all are complete, because an open stream would keep the same command from continuing. For the same reason,
 	// Ctrl-C does not end this loop.
 	for _, st := range out.Streams {
-		if err := t.finish(context.WithoutCancel(ctx), st.Name); err != nil {
+		if err := t.finish(context.WithoutCancel(ctx), st.Name, sealed[st.Name]); err != nil {
 			return out, t.incomplete(st.Name, err, len(streams) > 1)
 		}
 	}
@@ -263,15 +265,19 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 		Todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
 }
 
-// create creates the stream, unless an interrupted command has done that.
+// create creates the stream, unless an interrupted command has done that. In the result, Sealed says whether finish is to seal the stream.
 func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, note func(string, ...any)) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
 		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
 	}
-	want.Partitions, want.Restoring = uint32(len(st.Partitions)), true
+	sealed := want.Sealed
+	want.Partitions, want.Restoring, want.Sealed = uint32(len(st.Partitions)), true, false
 	if f.as != "" {
-		want.Name, want.Subjects, want.Id = f.as, nil, 0
+		want.Name, want.Subjects, want.FormerSubjects, want.Id = f.as, nil, nil, 0
+		for _, s := range st.Former {
+			want.FormerSubjects = append(want.FormerSubjects, renamed(st, f.as, s))
+		}
 		for _, s := range st.Subjects {
 			want.Subjects = append(want.Subjects, renamed(st, f.as, s))
 		}
@@ -309,13 +315,14 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
 	}
 	t.warn(st, out, note)
+	out.Sealed = sealed
 	return out, nil
 }
 
 // renamed returns the subject, or filter, that takes the place of one of the stream st in a stream called as. The name of the stream changes if all
 // its subjects begin with it. Otherwise the new name comes before them.
 func renamed(st *backup.Stream, as, subject string) string {
-	for _, s := range st.Subjects {
+	for _, s := range slices.Concat(st.Subjects, st.Former) {
 		if s != st.Name && !strings.HasPrefix(s, st.Name+".") {
 			return as + "." + subject
 		}
@@ -342,10 +349,14 @@ func (t *restoreTarget) warn(st *backup.Stream, out *adminv1.Stream, note func(s
 	}
 }
 
-// finish ends the restoration of a stream: clients can publish to it now.
-func (t *restoreTarget) finish(ctx context.Context, name string) error {
+// finish ends the restoration of a stream: clients can publish to it now, unless finish seals it.
+func (t *restoreTarget) finish(ctx context.Context, name string, seal bool) error {
+	mask := &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}
+	if seal {
+		mask.Paths = append(mask.Paths, "sealed")
+	}
 	return t.cn.admin(ctx, "stream "+name+" is restored, but still closed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		_, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: name}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}})
+		_, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: name, Sealed: seal}, UpdateMask: mask})
 		return err
 	})
 }

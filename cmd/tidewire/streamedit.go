@@ -34,7 +34,8 @@ func (a *app) streamEditCommand() *cobra.Command {
 	var maxBytes byteCount
 	var maxRecords uint64
 	var latest uint64
-	var subjects []string
+	var subjects, removed []string
+	var seal bool
 	var spread spread
 	var tiers tierFlags
 	var yes answer
@@ -49,6 +50,12 @@ the command fails and changes nothing.
 
 A lower limit permanently deletes the records beyond it. Before that, the command
 estimates how many records would be deleted, and asks.
+
+With --remove-subject, the stream takes no more records of that filter, and another stream
+can capture it. The records that are stored stay, and so do the rights that they need.
+
+With --seal, the stream takes no more records, and its subjects and limits cannot change any
+more. This cannot be undone. Retention goes on, and the stream can still be deleted.
 
 With --replicas, the cluster copies or removes replicas while clients publish and read. The
 command waits for it. Ctrl-C ends the command, but not the change.
@@ -71,14 +78,17 @@ for both ends that.`,
 			}
 			mask := &fieldmaskpb.FieldMask{}
 			for flag, path := range map[string]string{"max-age": "retention.max_age", "max-bytes": "retention.max_bytes", "max-records": "retention.max_records",
-				"keep-latest": "keep_latest", "add-subject": "subjects", "replicas": "replicas", "partitions": "partitions",
+				"keep-latest": "keep_latest", "add-subject": "subjects", "remove-subject": "subjects", "replicas": "replicas", "partitions": "partitions",
 				"tier-after": "tiering", "tier-bytes": "tiering"} {
 				if c.Flags().Changed(flag) && !slices.Contains(mask.Paths, path) {
 					mask.Paths = append(mask.Paths, path)
 				}
 			}
+			if with.Sealed = seal; seal {
+				mask.Paths = append(mask.Paths, "sealed")
+			}
 			if len(mask.Paths) == 0 {
-				return usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --add-subject, --tier-after, --tier-bytes, --replicas or --partitions"))
+				return usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --add-subject, --remove-subject, --seal, --tier-after, --tier-bytes, --replicas or --partitions"))
 			}
 			if err := spread.check(c); err != nil {
 				return usage(c, err)
@@ -103,6 +113,14 @@ for both ends that.`,
 			}
 			with.Tiering = tiers.merge(c, now.Tiering)
 			with.Etag, with.Subjects = now.Etag, union(now.Subjects, subjects) // with the etag, the update fails if the stream has changed since
+			if with.Subjects, err = withoutSubjects(now.Name, with.Subjects, removed); err != nil {
+				return usage(c, err)
+			}
+			if seal && !now.Sealed {
+				if err := cn.confirm(c, now.Name, fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name), yes); err != nil {
+					return err
+				}
+			}
 			if c.Flags().Changed("keep-latest") && with.KeepLatest < now.KeepLatest && latest > 0 {
 				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", newestOfKey(with.KeepLatest), now.Name)
 				if err := cn.confirm(c, now.Name, question, yes); err != nil {
@@ -140,6 +158,9 @@ for both ends that.`,
 					in = " in " + spreadOver(&st)
 				}
 				fmt.Fprintf(a.out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, keepsOf(&st, now.KeepLatest), tierText(now.Tiering, "; "))
+				if now.Sealed {
+					fmt.Fprintln(a.out, "it is sealed, and takes no more records")
+				}
 			})
 		},
 	}
@@ -150,6 +171,8 @@ for both ends that.`,
 	f.Uint64Var(&maxRecords, "max-records", 0, "each partition keeps at least the newest `N` records; 0: all")
 	f.Uint64Var(&latest, "keep-latest", 0, "keep the newest `N` records of each key; only for a stream that keeps the newest already")
 	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of more subjects to capture; repeatable")
+	f.StringArrayVar(&removed, "remove-subject", nil, "stop capturing this `FILTER`; its records stay; repeatable")
+	f.BoolVar(&seal, "seal", false, "take no more records, for ever")
 	tiers.flags(c)
 	spread.flags(c)
 	a.progressFlags(c)
@@ -196,6 +219,20 @@ func lowers(mask *fieldmaskpb.FieldMask, old, next *adminv1.Retention) bool {
 		}
 	}
 	return false
+}
+
+// withoutSubjects returns the filters of a stream that stay if removed go.
+func withoutSubjects(stream string, subjects, removed []string) ([]string, error) {
+	for _, s := range removed {
+		if !slices.Contains(subjects, s) {
+			return nil, fmt.Errorf("stream %s has no filter %s to remove: it captures %s", stream, s, strings.Join(subjects, " and "))
+		}
+	}
+	left := slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(removed, s) })
+	if len(left) == 0 {
+		return nil, fmt.Errorf("stream %s would capture nothing: give it another subject with --add-subject, or use --seal", stream)
+	}
+	return left, nil
 }
 
 func union(a, b []string) []string {

@@ -73,6 +73,7 @@ func (cn *connection) addDetails(ctx context.Context, st *streamJSON) {
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
 		st.KeepLatest, st.Restoring = got.GetStream().GetKeepLatest(), got.GetStream().GetRestoring()
+		st.Sealed, st.Former = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects()
 		st.setTiering(got.GetStream())
 		for i, p := range got.GetStream().GetPartitionStates() {
 			if i >= len(st.Partitions) || st.Replicas < 2 {
@@ -148,6 +149,12 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 		{"records", recordsOf(st)},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},
+	}
+	if len(j.Former) > 0 {
+		facts = slices.Insert(facts, 2, []string{"captured before", strings.Join(j.Former, " ")})
+	}
+	if j.Sealed {
+		facts = append(facts, []string{"sealed", "it takes no more records, and its subjects and limits cannot change"})
 	}
 	if j.Restoring {
 		facts = append(facts, []string{"restoring", "from a backup; it takes no new records until that is done"})

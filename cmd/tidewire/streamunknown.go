@@ -39,14 +39,14 @@ func asKnown(st *client.Stream, sum string) string {
 
 // served is the function served, but fails if a partition that filter selects still has no leader when the time of ctx is over.
 func (cn *connection) served(ctx context.Context, cl *client.Client, filter string) ([]client.Stream, error) {
-	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) { return cl.StreamsMatching(ctx, filter) }, filter)
+	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) { return cl.StreamsMatching(ctx, filter) })
 	if err != nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return streams, err
 	}
 	for i := range streams {
 		st := &streams[i]
 		for j := range st.Partitions {
-			if p := &st.Partitions[j]; p.Leader == 0 && captures(st, filter) {
+			if p := &st.Partitions[j]; p.Leader == 0 {
 				return nil, cn.whyNotServed(context.WithoutCancel(ctx), st, p)
 			}
 		}

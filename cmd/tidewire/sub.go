@@ -226,10 +226,8 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 	var of *client.Stream
 	partitions := 0
 	for i := range streams {
-		if st := &streams[i]; captures(st, filter) {
-			of = st
-			partitions += len(st.Partitions)
-		}
+		of = &streams[i]
+		partitions += len(of.Partitions)
 	}
 	if partitions > 1 {
 		return &problem.Error{ID: explain.OffsetOfMany, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),

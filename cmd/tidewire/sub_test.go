@@ -288,7 +288,7 @@ func TestSubOfDeletedStream(t *testing.T) {
 	}
 }
 
-// What sub reads may have no leader for a moment. It waits for one, but not for streams that it does not read, and not for ever.
+// What sub reads may have no leader for a moment. It waits for one, but not for ever.
 func TestServed(t *testing.T) {
 	stream := func(name string, leader uint64) client.Stream {
 		return client.Stream{Name: name, Subjects: []string{name}, Partitions: []client.Partition{{Leader: 1}, {Leader: leader}}}
@@ -296,9 +296,9 @@ func TestServed(t *testing.T) {
 	asked := 0
 	elected := func(context.Context) ([]client.Stream, error) {
 		asked++
-		return []client.Stream{stream("orders", uint64(asked-1)), stream("other", 0)}, nil
+		return []client.Stream{stream("orders", uint64(asked-1))}, nil
 	}
-	if got, err := served(t.Context(), elected, "orders"); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
+	if got, err := served(t.Context(), elected); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
 		t.Errorf("asked %d times: %+v, %v", asked, got, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -306,7 +306,7 @@ func TestServed(t *testing.T) {
 		defer cancel()
 		return []client.Stream{stream("orders", 0)}, ctx.Err()
 	}
-	if got, err := served(ctx, never, "orders"); err != nil || len(got) != 1 {
+	if got, err := served(ctx, never); err != nil || len(got) != 1 {
 		t.Errorf("without a leader: %+v, %v", got, err)
 	}
 }

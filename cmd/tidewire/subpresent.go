@@ -39,7 +39,7 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if err != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
 	}
-	if v.noFollow && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
+	if v.noFollow && len(streams) == 0 {
 		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter, Err: fmt.Errorf("no stream captures %s", filter)}
 	}
 	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
@@ -56,9 +56,6 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	var ends []client.Position // of what is present
 	for i := range streams {
 		st := &streams[i]
-		if !captures(st, filter) {
-			continue
-		}
 		for _, p := range st.Partitions {
 			ends = append(ends, client.Position{Stream: st.Name, StreamID: st.ID, Partition: p.Number, Offset: p.HighWatermark})
 		}
@@ -77,16 +74,16 @@ func (cn *connection) mayKeepLatest(ctx context.Context, st *client.Stream) bool
 	return err != nil || keeps
 }
 
-// served lists the streams. While a partition that filter selects has no leader, for example because nodes have just restarted, it asks again
+// served lists streams. While one of their partitions has no leader, for example because nodes have just restarted, it asks again
 // until ctx ends.
-func served(ctx context.Context, list func(context.Context) ([]client.Stream, error), filter string) (streams []client.Stream, err error) {
+func served(ctx context.Context, list func(context.Context) ([]client.Stream, error)) (streams []client.Stream, err error) {
 	for {
 		next, err := list(ctx)
 		if err != nil && streams != nil && ctx.Err() != nil {
 			return streams, nil // they say which partition is missing
 		}
 		if streams = next; err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
-			return captures(&st, filter) && slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
+			return slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
 		}) {
 			return streams, err
 		}
@@ -167,9 +164,6 @@ func present(ctx context.Context, cl *client.Client, streams []client.Stream, fi
 	return func(yield func(client.Record, error) bool) {
 		for i := range streams {
 			st := &streams[i]
-			if !captures(st, filter) {
-				continue
-			}
 			replaced := sync.OnceValue(func() bool { return replaces(st) })
 			for j := range st.Partitions {
 				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), replaced, yield) {

@@ -163,3 +163,6 @@ func (e *Error) Decode(body []byte) error {
 	}
 	return d.done()
 }
+
+// SubjectRemoved is the Value of SUBJECT_MISMATCH if the stream has captured the subject before.
+const SubjectRemoved = 1

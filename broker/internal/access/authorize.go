@@ -285,14 +285,14 @@ func (gd *Guard) Sees(id *auth.Identity) func(*cluster.Stream) bool {
 		return func(*cluster.Stream) bool { return true }
 	}
 	known := new(Answers)
-	return func(st *cluster.Stream) bool { return gd.Decide(known, id, auth.Describe, st.Name, st.Subjects) == nil }
+	return func(st *cluster.Stream) bool { return gd.Decide(known, id, auth.Describe, st.Name, st.AllSubjects()) == nil }
 }
 
-// SubjectsOf returns what a living stream captures. If there is none of that name, it returns what a new one would capture: only clients
+// SubjectsOf returns all subjects of a living stream. If there is none of that name, it returns what a new one would capture: only clients
 // with a right to that learn that the stream does not exist.
 func SubjectsOf(state *cluster.State, name string) []string {
 	if st := state.Stream(name); st != nil {
-		return st.Subjects
+		return st.AllSubjects()
 	}
 	return NewSubjects(name, nil)
 }

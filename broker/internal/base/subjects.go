@@ -7,9 +7,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Overlaps reports whether the stream captures a subject that filter matches.
+// Overlaps reports whether a record of the stream can have a subject that filter matches.
 func Overlaps(st *cluster.Stream, filter string) bool {
-	for _, f := range st.Subjects {
+	for _, f := range st.AllSubjects() {
 		if wire.Overlap(f, filter) {
 			return true
 		}
@@ -17,9 +17,9 @@ func Overlaps(st *cluster.Stream, filter string) bool {
 	return false
 }
 
-// Covers reports whether filter matches every subject the stream captures.
+// Covers reports whether filter matches every subject that a record of the stream can have.
 func Covers(st *cluster.Stream, filter string) bool {
-	for _, f := range st.Subjects {
+	for _, f := range st.AllSubjects() {
 		if !wire.Covers(filter, f) {
 			return false
 		}
@@ -27,8 +27,10 @@ func Covers(st *cluster.Stream, filter string) bool {
 	return true
 }
 
-// CoversAll reports whether the filters match every subject that the stream captures.
-func CoversAll(st *cluster.Stream, filters []string) bool { return CoversFilters(filters, st.Subjects) }
+// CoversAll reports whether the filters match every subject that a record of the stream can have.
+func CoversAll(st *cluster.Stream, filters []string) bool {
+	return CoversFilters(filters, st.AllSubjects())
+}
 
 // CoversFilters reports whether each of the others matches only subjects that one of the filters matches.
 func CoversFilters(filters, others []string) bool {

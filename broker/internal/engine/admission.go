@@ -18,11 +18,13 @@ import (
 // gate is the admission that every record passes on its way into a log, whether a client publishes it, a backup restores it, or the node
 // copies it as a dead letter. This is where a publish is authorized:
 //
+//   - The stream is not sealed.
 //   - The stream captures the subject, and the client may publish it.
 //   - A header that removes all older records needs the right to erase them.
 //   - A key of a key-value store needs the right to publish the store's subject.
 type gate struct {
-	caller *Caller // nil: the node copies a record for a client that has passed Caller.MayForward
+	caller   *Caller // nil: the node copies a record for a client that has passed Caller.MayForward
+	restores bool    // the records may also have subjects that the stream has captured before
 
 	// The last subject that passed, with the stream and the rules as they were then.
 	subject []byte
@@ -43,6 +45,9 @@ type Workspace struct {
 
 // pass decides about the records of a batch whose checksum is right. It returns them; they are valid until the next use of w.
 func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte, err error) {
+	if st.Sealed {
+		return nil, st.SealedError("takes no more records")
+	}
 	if !b.Mixed() {
 		if err := g.allow(st, b.Subject); err != nil {
 			return nil, err
@@ -68,7 +73,7 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 		if g.caller == nil {
 			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + base.RollupHeader}
 		}
-		if err := g.caller.May(auth.EraseRecords, st.Name, st.Subjects...); err != nil {
+		if err := g.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +110,7 @@ func removesAll(r *wire.Record) bool {
 // mayChangeKeys returns an error if the stream is a key-value store, and the client may not publish its subject, which is its name. A record
 // replaces the older ones with its key, whatever their subjects are.
 func (c *Caller) mayChangeKeys(st *cluster.Stream) error {
-	if st.KeepLatest == 0 || !st.Captures(st.Name) {
+	if st.KeepLatest == 0 || !st.MayHave(st.Name) {
 		return nil
 	}
 	err := c.May(auth.Publish, "", st.Name)
@@ -148,9 +153,13 @@ func (g *gate) allow(st *cluster.Stream, subject []byte) error {
 	if err := wire.ValidSubject(name); err != nil {
 		return err
 	}
-	if !st.Captures(name) {
-		return &wire.Error{Code: wire.CodeSubjectMismatch,
+	if !st.Captures(name) && !(g.restores && st.MayHave(name)) {
+		e := &wire.Error{Code: wire.CodeSubjectMismatch,
 			Message: fmt.Sprintf("subject %q is not captured by stream %q (%q): ask METADATA for its stream", name, st.Name, st.Subjects)}
+		if st.MayHave(name) {
+			e.Value = wire.SubjectRemoved
+		}
+		return e
 	}
 	if g.caller != nil {
 		if err := g.caller.May(auth.Publish, "", name); err != nil {

@@ -47,5 +47,5 @@ func (c *Caller) MayKnow(stream uint64) error {
 	if st == nil || !c.engine.guard.ByRules() {
 		return nil // if there is none, the request will be told so
 	}
-	return c.May(auth.Describe, fmt.Sprintf("#%d", stream), st.Subjects...)
+	return c.May(auth.Describe, fmt.Sprintf("#%d", stream), st.AllSubjects()...)
 }

@@ -20,7 +20,7 @@ func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, err
 	if st == nil {
 		return nil, cluster.UnknownStream(fmt.Sprintf("#%d", e.Stream), "does not exist")
 	}
-	subjects := st.Subjects
+	subjects := st.AllSubjects()
 	if e.Subject != "" && en.guard.Decide(&c.known, &c.id, auth.EraseRecords, st.Name, subjects) != nil {
 		subjects = []string{e.Subject}
 	}

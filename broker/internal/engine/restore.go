@@ -38,10 +38,10 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	if st == nil {
 		return 0, cluster.UnknownStream(fmt.Sprintf("#%d", r.Stream), "does not exist")
 	}
-	if err := c.May(auth.CreateStream, st.Name, st.Subjects...); err != nil {
+	if err := c.May(auth.CreateStream, st.Name, st.AllSubjects()...); err != nil {
 		return 0, err
 	}
-	g, w := gate{caller: c}, &Workspace{patient: true}
+	g, w := gate{caller: c, restores: true}, &Workspace{patient: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		_, err := g.pass(w, st, b)
 		return err

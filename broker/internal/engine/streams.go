@@ -59,7 +59,7 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 }
 
 func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details string, check bool, options []cluster.Option) (*cluster.Stream, error) {
-	if err := c.May(auth.CreateStream, spec.Name, access.NewSubjects(spec.Name, spec.Subjects)...); err != nil {
+	if err := c.May(auth.CreateStream, spec.Name, slices.Concat(access.NewSubjects(spec.Name, spec.Subjects), spec.Former)...); err != nil {
 		return nil, err
 	}
 	st, err := c.engine.create(ctx, spec, check, options)
@@ -133,6 +133,9 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	}
 	if u.KeepLatest != nil {
 		all = append(all, fmt.Sprintf("keep latest %d", *u.KeepLatest))
+	}
+	if u.Seal {
+		all = append(all, "sealed")
 	}
 	return strings.Join(all, ", ")
 }
@@ -260,7 +263,7 @@ func named(name string) func(*cluster.State) (string, []string) {
 func numbered(id uint64) func(*cluster.State) (string, []string) {
 	return func(state *cluster.State) (string, []string) {
 		if st := state.Streams[id]; st != nil {
-			return st.Name, st.Subjects
+			return st.Name, st.AllSubjects()
 		}
 		return "", nil
 	}

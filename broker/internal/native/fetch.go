@@ -74,7 +74,7 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 	if filter != "" {
 		return []string{filter}
 	}
-	return p.Stream().Subjects
+	return p.Stream().AllSubjects()
 }
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.

@@ -49,7 +49,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		runs, next, err = p.History(key, subject, count, below, room)
 		return err
 	}, func() {
-		if err := s.authorize(auth.Read, "", p.Stream().Subjects...); err != nil { // the rules may have changed
+		if err := s.authorize(auth.Read, "", p.Stream().AllSubjects()...); err != nil { // the rules may have changed
 			s.refuseRequest(corr, err)
 			return
 		}

@@ -49,7 +49,7 @@ func (s *session) follow(parts []*replica.Partition) {
 		if !base.Overlaps(st, sub.pattern) {
 			continue
 		}
-		// One filter serves all partitions: streams only gain subjects, and all partitions take over a change together.
+		// One filter serves all partitions: AllSubjects of a stream only grows, and all partitions take over a change together.
 		filter := filterFor(sub.pattern, st, parts[0].Upcoming.Load())
 		for _, p := range parts {
 			key := replica.Key{Stream: st.ID, Number: p.Number}

@@ -54,7 +54,7 @@ func (r *readCheck) batch(b *wire.Batch) error {
 }
 
 func (r *readCheck) subject(subject []byte) error {
-	if base.Matches(r.allowed.Subjects, subject) {
+	if base.Matches(r.allowed.Subjects, subject) || base.Matches(r.allowed.Former, subject) {
 		return nil
 	}
 	return r.server.guard.Authorize(new(access.Answers), &r.who, auth.Read, "", string(subject))

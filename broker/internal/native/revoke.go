@@ -67,7 +67,7 @@ func (s *session) recheckFetches(parts []*replica.Partition, st *cluster.Stream)
 	}
 	for corr, conv := range s.conversations {
 		if f, ok := conv.(*fetch); ok && f.filter == "" && slices.Contains(parts, f.cursor.part) {
-			s.recheck(corr, st.Subjects...)
+			s.recheck(corr, st.AllSubjects()...)
 		}
 	}
 }

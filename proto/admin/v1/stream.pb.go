@@ -72,9 +72,15 @@ type Stream struct {
 	KeepsWhenFull bool `protobuf:"varint,17,opt,name=keeps_when_full,json=keepsWhenFull,proto3" json:"keeps_when_full,omitempty"`
 	// The settings that a NATS client gave the stream, as JSON; empty if none did. Set by the node. CreateStream takes them only with
 	// restoring, so that a stream from a backup behaves as it did.
-	NatsSettings  string `protobuf:"bytes,18,opt,name=nats_settings,json=natsSettings,proto3" json:"nats_settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NatsSettings string `protobuf:"bytes,18,opt,name=nats_settings,json=natsSettings,proto3" json:"nats_settings,omitempty"`
+	// Whether the stream is sealed: it takes no more records, and its subjects, retention and keep_latest stay as they are. Only
+	// UpdateStream sets it, and only if update_mask names it. It cannot be undone.
+	Sealed bool `protobuf:"varint,19,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// Filters that the stream has captured before. It may still have such records, so rights to the whole stream must cover them. Set by
+	// the node. CreateStream takes them only with restoring.
+	FormerSubjects []string `protobuf:"bytes,20,rep,name=former_subjects,json=formerSubjects,proto3" json:"former_subjects,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -231,6 +237,20 @@ func (x *Stream) GetNatsSettings() string {
 		return x.NatsSettings
 	}
 	return ""
+}
+
+func (x *Stream) GetSealed() bool {
+	if x != nil {
+		return x.Sealed
+	}
+	return false
+}
+
+func (x *Stream) GetFormerSubjects() []string {
+	if x != nil {
+		return x.FormerSubjects
+	}
+	return nil
 }
 
 // Tiering says which records of a stream move to the object store. Readers get them from there, and retention counts them. Whole segments
@@ -913,7 +933,8 @@ type UpdateStreamRequest struct {
 	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
-	// tiering, replicas, partitions, restoring (only to false). Without a mask, all fields that are set in stream. Subjects and partitions can be added, but not removed.
+	// tiering, replicas, partitions, restoring (only to false), sealed (only to true). Without a mask, all fields that are set in stream, except
+	// sealed. Partitions can be added, but not removed. If a subject is removed, its records stay.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -2030,7 +2051,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\x05\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x06\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2056,7 +2077,9 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\atiering\x18\x0f \x01(\v2\x1a.tidewire.admin.v1.TieringR\atiering\x124\n" +
 	"\x16deleted_archived_bytes\x18\x10 \x01(\x04R\x14deletedArchivedBytes\x12&\n" +
 	"\x0fkeeps_when_full\x18\x11 \x01(\bR\rkeepsWhenFull\x12#\n" +
-	"\rnats_settings\x18\x12 \x01(\tR\fnatsSettings\"[\n" +
+	"\rnats_settings\x18\x12 \x01(\tR\fnatsSettings\x12\x16\n" +
+	"\x06sealed\x18\x13 \x01(\bR\x06sealed\x12'\n" +
+	"\x0fformer_subjects\x18\x14 \x03(\tR\x0eformerSubjects\"[\n" +
 	"\aTiering\x12/\n" +
 	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
 	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +
