@@ -24,6 +24,9 @@
 //	  5 remove    | ID
 //	  6 lost      | ID | Offset | Length | Count      counts records of this range that retention has deleted
 //	  7 told      | ID | Offset                       notes that a member knows of the lost records below this offset
+//	  8 noted     | Name string | Offset | Config | Note string     configures, and sets the settings of a door
+//	  9 mark      | ID | Mark string                  sets the counters of a door
+//	 10 numbered  | ID | Number | Failure             notes a failure, with a door's number of the first delivery
 //
 //	Config   Kind u8 | Filters | AckWait ms | MaxDeliveries | Backoff ms… | DeadLetter string | Expire ms
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
@@ -37,4 +40,5 @@
 //	  ID | Name string | Config | Floor | done ranges: Gap, Count | Failures; their Offset is relative to the end of the one before
 //
 // If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
+// If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer goes on with: Note string | Mark string | the Number of each failure.
 package consumers

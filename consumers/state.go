@@ -14,6 +14,8 @@ const (
 	version = 1
 	// lossVersion is the version of a snapshot in which a consumer has lost records.
 	lossVersion = 2
+	// noteVersion is the version of a snapshot in which a door has noted something.
+	noteVersion = 3
 
 	opConfigure = 1
 	opDone      = 2
@@ -22,6 +24,9 @@ const (
 	opRemove    = 5
 	opLost      = 6
 	opTold      = 7
+	opNoted     = 8
+	opMark      = 9
+	opNumbered  = 10
 )
 
 // State is what a partition remembers of its consumers. Only Apply and Restore change it.
@@ -40,6 +45,10 @@ type Consumer struct {
 	Lost   uint64 // how many unfinished records retention has deleted
 	Untold Range  // has the lost records of which no member knows yet
 
+	// A door that delivers records by itself keeps these. The state does not look into them.
+	Note string // the door's settings
+	Mark string // the door's counters; a seek drops them
+
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
 }
@@ -51,6 +60,7 @@ type Failure struct {
 	Due           int64  // they may be delivered again at this time, Unix ms
 	Rejected      bool   // they are not delivered again, but become dead letters
 	Reason        string // what the worker said
+	Number        uint64 // a door's number of the first delivery; 0: it has none
 }
 
 func (f *Failure) end() uint64 { return f.Offset + f.Count }
@@ -127,6 +137,9 @@ func (c *Consumer) OldestFailure(from uint64) (f Failure, ok bool) {
 	return f, true
 }
 
+// Failures returns the failures, ascending.
+func (c *Consumer) Failures() []Failure { return slices.Clone(c.failed) }
+
 // Holder returns the member that last got the partition of a consumer with positions; "" if it is not known.
 func (c *Consumer) Holder() string {
 	if f := c.failure(math.MaxUint64 - 1); f != nil {
@@ -181,12 +194,29 @@ func (c *Commands) Configure(name string, offset uint64, config *wire.ConsumerCo
 	c.b = appendConfig(c.b, config)
 }
 
+// ConfigureNoted does what Configure does, and sets the consumer's Note.
+func (c *Commands) ConfigureNoted(name string, offset uint64, config *wire.ConsumerConfig, note string) {
+	c.begin(opNoted)
+	c.b = binary.AppendUvarint(appendString(c.b, name), offset)
+	c.b = appendString(appendConfig(c.b, config), note)
+}
+
+// Mark sets the consumer's Mark.
+func (c *Commands) Mark(id uint64, mark string) {
+	c.numbers(opMark, id)
+	c.b = appendString(c.b, mark)
+}
+
 // Done notes that the consumer has finished with the records of r.
 func (c *Commands) Done(id uint64, r Range) { c.numbers(opDone, id, r.Start, r.End-r.Start) }
 
 // Failed notes a failure.
 func (c *Commands) Failed(id uint64, f *Failure) {
-	c.numbers(opFailed, id)
+	if f.Number == 0 {
+		c.numbers(opFailed, id)
+	} else {
+		c.numbers(opNumbered, id, f.Number)
+	}
 	c.b = appendFailure(c.b, f, 0)
 }
 
@@ -222,6 +252,22 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil {
 				s.configure(name, offset, config)
 			}
+		case opNoted:
+			name, offset, config, note := d.string(), d.number(), d.config(), d.string()
+			if d.err == nil {
+				s.configure(name, offset, config)
+				s.byName[name].Note = note
+			}
+		case opMark:
+			c, mark := s.byID[d.number()], d.string()
+			if d.err == nil && c != nil {
+				c.Mark = mark
+			}
+		case opNumbered:
+			c, number, f := s.byID[d.number()], d.number(), d.failure(0)
+			if f.Number = number; d.err == nil && c != nil {
+				c.fail(f)
+			}
 		case opDone:
 			c, start, count := s.byID[d.number()], d.number(), d.number()
 			if d.err == nil && c != nil && start+count >= start {
@@ -236,7 +282,7 @@ func (s *State) Apply(data []byte) error {
 			c, offset := s.byID[d.number()], d.number()
 			if d.err == nil && c != nil {
 				s.drop(c)
-				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost})
+				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note})
 			}
 		case opLost:
 			c, start, length, count := s.byID[d.number()], d.number(), d.number(), d.number()
@@ -403,9 +449,15 @@ func (s *State) Snapshot() []byte {
 			b = appendFailure(b, &c.failed[i], at)
 			at = c.failed[i].end()
 		}
-		if v == lossVersion {
+		if v >= lossVersion {
 			for _, n := range []uint64{c.Lost, c.Untold.Start, c.Untold.End} {
 				b = binary.AppendUvarint(b, n)
+			}
+		}
+		if v >= noteVersion {
+			b = appendString(appendString(b, c.Note), c.Mark)
+			for i := range c.failed {
+				b = binary.AppendUvarint(b, c.failed[i].Number)
 			}
 		}
 	}
@@ -414,12 +466,16 @@ func (s *State) Snapshot() []byte {
 
 // version returns the lowest version of a snapshot that can hold the state.
 func (s *State) version() byte {
+	v := byte(version)
 	for _, c := range s.byID {
+		if c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }) {
+			return noteVersion
+		}
 		if c.Lost > 0 {
-			return lossVersion
+			v = lossVersion
 		}
 	}
-	return version
+	return v
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat. The state is then unchanged.
@@ -430,15 +486,21 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v != version && v != lossVersion {
-		d.fail("a state of version %d, this program reads up to %d", v, lossVersion)
+	if v < version || v > noteVersion {
+		d.fail("a state of version %d, this program reads up to %d", v, noteVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
 	for range d.count() {
 		c := d.consumer()
-		if v == lossVersion {
+		if v >= lossVersion {
 			c.Lost, c.Untold = d.number(), Range{d.number(), d.number()}
+		}
+		if v >= noteVersion {
+			c.Note, c.Mark = d.string(), d.string()
+			for i := range c.failed {
+				c.failed[i].Number = d.number()
+			}
 		}
 		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)
@@ -453,7 +515,7 @@ func (s *State) Restore(data []byte) error {
 		d.fail("bytes after the last consumer")
 	}
 	if d.err == nil && v != next.version() {
-		d.fail("version %d without lost records", v)
+		d.fail("version %d for a state that a lower one can hold", v)
 	}
 	if d.err == nil {
 		*s = next

@@ -83,6 +83,8 @@ type ConsumerState struct {
 	SinceLost    *time.Duration    `json:",omitempty"`
 	LostAtLeast  uint64            `json:",omitempty"`
 	Rejoining    bool              `json:",omitempty"`
+	PausedUntil  int64             `json:",omitempty"` // Unix ms
+	Halted       string            `json:",omitempty"`
 }
 
 // UnfinishedRecord is adminv1.UnfinishedRecord.
@@ -166,7 +168,10 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
 			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
 			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full,
-			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining}
+			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining, Halted: st.Halted}
+		if st.PausedUntil != 0 {
+			one.PausedUntil = timestamppb.New(time.UnixMilli(st.PausedUntil))
+		}
 		if st.SinceLost != nil {
 			one.SinceLost = durationpb.New(*st.SinceLost)
 		}

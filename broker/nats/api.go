@@ -2,6 +2,7 @@ package nats
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"strings"
 	"time"
@@ -215,11 +216,13 @@ func (q *call) decode(into any) error {
 
 // accountInfo serves INFO. nats.js and the key-value clients ask it first.
 func (q *call) accountInfo() (any, error) {
+	ctx, cancel := context.WithTimeout(q.server.ctx, time.Second) // a stream without a leader must not hold up the answer
+	defer cancel()
 	streams, consumers := 0, 0
 	for _, st := range q.server.node.Catalog().Living() {
 		if jsapi.Served(st) == nil {
 			streams++
-			consumers += len(jsapi.KeptConsumers(st))
+			consumers += q.server.countConsumers(ctx, st)
 		}
 	}
 	return jsapi.AccountOf(streams, consumers), nil

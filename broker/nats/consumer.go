@@ -2,6 +2,7 @@ package nats
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"sync"
@@ -10,9 +11,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -20,12 +23,12 @@ import (
 type consumer struct {
 	stream  *stream
 	name    string
-	created time.Time
 	log     *zap.Logger
-	shown   atomic.Pointer[jsapi.ConsumerConfig] // config, for other goroutines
-	removed atomic.Bool                          // somebody has removed it, or it has expired
-	stopped chan struct{}                        // closed when it has ended
-	use     use
+	shown   atomic.Pointer[jsapi.Kept] // with config, for other goroutines
+	id      atomic.Uint64              // in the partition; 0: it is only in memory
+	use     atomic.Pointer[external.Use]
+	removed atomic.Bool   // somebody has removed it, or it has expired
+	stopped chan struct{} // closed when it has ended
 	state   *quota.Account
 	transit *quota.Account // ahead and reader
 
@@ -36,46 +39,46 @@ type consumer struct {
 		wake  chan struct{}
 	}
 
-	// Only the goroutine uses these fields, and cursor under stream.mu.
-	config   *jsapi.ConsumerConfig
-	cursor   index.Cursor
-	reader   Reader
-	ahead    []*record  // was read and not delivered yet; ascending
-	through  uint64     // where the reader is: it has passed all records below this offset, and no others
-	erasures uint64     // ErasingLog.Erasures when ahead was read
-	lost     index.Loss // the last records that the reader found lost
-	sent     uint64     // deliveries so far
-	last     uint64     // sequence of the last record that was delivered for the first time
-	pending  map[uint64]*delivery
-	again    []uint64  // offsets of pending records to be delivered again, in order
-	due      time.Time // no record of pending is due before
-	retry    time.Time // when it tries again to read a record; zero: reading works
-	waiting  []*pull
-	push     push
-	used     time.Time // when somebody last used it
-	progress progress
-	untold   index.Loss // no client knows of it yet
-	over     bool
-	resumed  uint64 // an earlier leader may have delivered the records below this offset
+	// Only the goroutine uses these fields.
+	config     *jsapi.ConsumerConfig
+	ledger     *ledger.Ledger
+	pace       ledger.Pace
+	reader     Reader
+	ahead      []*record  // was read and not delivered yet; ascending
+	through    uint64     // where the reader is: it has passed all records below this offset, and no others
+	erasures   uint64     // ErasingLog.Erasures when ahead was read
+	lost       index.Loss // the last records that the reader found lost
+	retry      time.Time  // it delivers nothing before; zero: it does not wait
+	waiting    []*pull
+	push       push
+	used       time.Time // when somebody last used it
+	progress   progress
+	advisories []advisory
+	over       bool
 
 	baseBytes  int64 // of the consumer with its settings
 	aheadBytes int64 // of ahead when it was read
 }
 
-// delivery is a record that a client has and has not acknowledged.
-type delivery struct {
-	number uint64 // of its first delivery
-	count  int    // how often it was delivered
-	due    time.Time
-	queued bool // it stands in again
+func newConsumer(s *stream, known *jsapi.Kept) *consumer {
+	c, name := known.Config, s.log.Stream().Name
+	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(&s.mu, c), used: time.Now(), stopped: make(chan struct{}),
+		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
+	k.state, k.transit, k.inbox.wake = s.server.consumers.Part(), s.server.memory.Transit.Open(), make(chan struct{}, 1)
+	k.ledger.Exhausted = func(offset uint64, deliveries int) {
+		k.announce(jsapi.Exhausted(name, c.Name, offset, deliveries), func() { k.ledger.GiveUp(offset) })
+	}
+	k.configure(known)
+	return k
 }
 
-func newConsumer(s *stream, c *jsapi.ConsumerConfig, created time.Time) *consumer {
-	k := &consumer{stream: s, name: c.Name, config: c, created: created, pending: make(map[uint64]*delivery), used: time.Now(), stopped: make(chan struct{}),
-		log: s.server.log.With(zap.String("stream", s.log.Stream().Name), zap.String("consumer", c.Name))}
-	k.state, k.transit, k.baseBytes = s.server.consumers.Part(), s.server.memory.Transit.Open(), consumerBytes+configSize(c)
-	k.inbox.wake = make(chan struct{}, 1)
-	return k
+// configure has the consumer work with other settings.
+func (k *consumer) configure(known *jsapi.Kept) {
+	k.config, k.baseBytes, k.ahead, k.retry = known.Config, consumerBytes+configSize(known.Config), nil, time.Time{}
+	k.shown.Store(known)
+	k.ledger.Configure(k.config)
+	k.pace.Forgive()
+	k.push.rights = k.stream.server.lastingRights(known.Maker)
 }
 
 // do has the consumer's goroutine call f. It returns false if the consumer has ended. It does not wait.
@@ -115,7 +118,8 @@ func (k *consumer) run() {
 	defer close(k.stopped)
 	defer k.stop()
 	defer k.stream.log.Follow(k.wake)()
-	defer k.showUse()()
+	k.noteUse()
+	defer k.stream.kept().Watch(k.name, &k.use)()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for !k.over {
@@ -153,10 +157,10 @@ func (k *consumer) stop() {
 		f()
 	}
 	if !k.removed.Load() {
-		k.progress.keepRest(k)
+		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
 	}
 	for _, p := range k.waiting {
-		p.end(k.whyEnded())
+		k.release(p)
 	}
 	k.waiting = nil
 	k.state.Close()
@@ -164,10 +168,8 @@ func (k *consumer) stop() {
 	if k.reader != nil {
 		k.reader.Close()
 	}
+	k.ledger.Close()
 	k.stream.mu.Lock()
-	if k.stream.index != nil {
-		delete(k.stream.index.Cursors, &k.cursor)
-	}
 	if k.stream.consumers[k.name] == k {
 		delete(k.stream.consumers, k.name)
 	}
@@ -180,35 +182,40 @@ func (k *consumer) stop() {
 // leaderChanged is the status after which clients ask again, and find the consumer where it is then.
 const leaderChanged = "409 Leadership Change"
 
-// whyEnded returns the status for clients that want records of a consumer that has ended.
-func (k *consumer) whyEnded() string {
-	if k.removed.Load() || k.stream.server.node.Catalog().Stream(k.stream.log.Stream().Name) == nil {
-		return "409 Consumer Deleted"
+// deleted reports whether a consumer that has ended is gone for good.
+func (k *consumer) deleted() bool {
+	s := k.stream
+	return k.removed.Load() || s.server.node.Catalog().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().State(k.name) == nil
+}
+
+// release tells a client that wants records of a consumer that has ended.
+func (k *consumer) release(p *pull) {
+	switch {
+	case k.deleted():
+		p.end("409 Consumer Deleted")
+	case k.stream.server.stopping() && !p.conn.inside: // the client of another node stays connected, and has to ask again
+		p.endUnfinished("409 Server Shutdown")
+	default:
+		p.end(leaderChanged)
 	}
-	return leaderChanged
 }
 
 // errEnded returns the error for a request to a consumer that has ended. A client gives up a consumer that is "not found", so only a removed one is.
 func (k *consumer) errEnded() error {
-	if k.whyEnded() == leaderChanged {
-		return jsapi.ErrMoved
+	if k.deleted() {
+		return jsapi.ErrNoConsumer
 	}
-	return jsapi.ErrNoConsumer
+	return jsapi.ErrMoved
 }
 
 // serve delivers what can be delivered now, and returns when there is something to do by itself.
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()
-	if k.stream.log.Gone() || !k.stream.log.Leads() || k.stream.followed.Load() {
+	if s := k.stream; s.log.Gone() || !s.log.Leads() || s.followed.Load() || k.id.Load() == 0 && s.config().Retention != "limits" {
 		k.over = true
 		return now
 	}
 	if k.expired(now) {
-		if !k.config.Kept(k.stream.config()) {
-			k.over = true
-			k.removed.Store(true)
-			return now
-		}
 		k.used = now
 		k.stream.server.done.Go(func() {
 			if err := k.remove(); err != nil {
@@ -218,186 +225,116 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if !k.retry.After(now) {
 		k.retry = time.Time{}
+		k.backOff(k.stream.look(func(*index.Index) {}))
 	}
-	k.takeBack(now)
-	if k.retry.IsZero() {
-		k.pause(k.stream.look(func(*index.Index) {}))
+	if pause := k.config.Pause(now); pause.Paused {
+		k.retry = pause.Until
 	}
-	k.followRetention(now)
-	if k.full() {
-		k.dropDeleted()
-	}
+	k.ledger.Follow()
+	k.ledger.TakeBack(now)
 	if k.config.DeliverTo != "" {
 		k.pushAll(now)
 	} else {
 		k.pullAll(now)
 	}
-	k.progress.flush(k, now)
+	k.flush(now)
 	return k.nextTime(now)
 }
 
-// pause has the consumer deliver nothing for a while if its stream cannot be read. It still takes acks and ends requests.
-func (k *consumer) pause(err error) {
+// backOff has the consumer deliver nothing for a while if its stream cannot be read. It still takes acks and ends requests.
+func (k *consumer) backOff(err error) {
 	if err != nil {
 		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
 		k.retry = time.Now().Add(time.Second)
 	}
 }
 
-// expired reports whether a consumer that ends by itself was not used for long enough.
+// attended reports whether a client waits for records.
+func (k *consumer) attended() bool {
+	return len(k.waiting) > 0 || k.config.DeliverTo != "" && k.listens()
+}
+
+// expired reports whether a consumer that ends by itself was not used for long enough. A client that pulls may work until its ack is due.
 func (k *consumer) expired(now time.Time) bool {
 	if k.config.Inactive == 0 || now.Sub(k.used) < k.config.Inactive {
 		return false
 	}
-	k.forget()
-	if len(k.waiting) > 0 || k.config.DeliverTo != "" && k.listens() {
+	if k.forget(); k.attended() {
 		k.used = now
-		return false
+	} else if held := k.ledger.HeldUntil(); k.config.DeliverTo == "" && held.After(k.used) {
+		k.used = held
 	}
-	return true
+	return now.Sub(k.used) >= k.config.Inactive
+}
+
+// noteUse tells operators how the consumer stands.
+func (k *consumer) noteUse() {
+	now := time.Now()
+	use := &external.Use{Used: k.used, Failure: k.ledger.OldestFailure(), Paused: k.config.Pause(now).Until, Halted: k.push.halted}
+	if now.Sub(k.used) > time.Second && k.attended() {
+		use.Used = now
+	}
+	k.use.Store(use)
 }
 
 // nextTime returns when the consumer has to do something, if nothing happens before.
 func (k *consumer) nextTime(now time.Time) time.Time {
 	next := now.Add(time.Minute)
-	sooner := func(t time.Time) {
-		if !t.IsZero() && t.Before(next) {
-			next = t
+	sooner := func(times ...time.Time) {
+		for _, t := range times {
+			if !t.IsZero() && t.Before(next) {
+				next = t
+			}
 		}
 	}
-	sooner(k.due)
-	sooner(k.retry)
+	sooner(k.ledger.Due(), k.retry, k.push.beat, k.progress.due)
 	for _, p := range k.waiting {
-		sooner(p.expires)
-		sooner(p.beat)
+		sooner(p.expires, p.beat)
 	}
 	if k.config.Inactive > 0 {
-		sooner(k.used.Add(k.config.Inactive + time.Millisecond))
-	}
-	sooner(k.push.beat)
-	if !k.progress.keeping { // otherwise the end of that wakes the consumer
-		sooner(k.progress.due)
+		sooner(k.used.Add(k.config.Inactive).Add(time.Millisecond))
 	}
 	return next
 }
 
-// takeBack finds the records that were not acknowledged in time.
-func (k *consumer) takeBack(now time.Time) {
-	if k.due.IsZero() || k.due.After(now) {
-		return
-	}
-	var late []uint64
-	k.due = time.Time{}
-	for offset, d := range k.pending {
-		switch {
-		case d.queued:
-		case !d.due.After(now):
-			late = append(late, offset)
-		case k.due.IsZero() || d.due.Before(k.due):
-			k.due = d.due
+// next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if too many are not
+// acknowledged, or if the consumer has to wait.
+func (k *consumer) next(now time.Time) (r *record, m message) {
+	for k.retry.IsZero() && len(k.advisories) < mostAdvisories {
+		o, ok := k.ledger.Next(func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }) // an ack makes room
+		if !ok {
+			break
 		}
-	}
-	slices.Sort(late)
-	for _, offset := range late {
-		k.noteFailure(offset, "no answer within the ack wait")
-		k.redeliver(offset)
-	}
-}
-
-// redeliver has a record be delivered again, unless it was delivered often enough.
-func (k *consumer) redeliver(offset uint64) {
-	d := k.pending[offset]
-	if k.config.MaxDeliver > 0 && d.count >= k.config.MaxDeliver {
-		k.finish(offset)
-		return
-	}
-	d.queued = true
-	k.again = append(k.again, offset)
-}
-
-// next returns the next record to deliver, and how many are left after it. It returns none if there is none, if too many are not acknowledged, or
-// if the log cannot be read at present.
-func (k *consumer) next() (r *record, left uint64) {
-	for k.retry.IsZero() {
 		var err error
-		if len(k.again) > 0 {
-			offset := k.again[0]
-			r, err = k.single(offset)
-			if err = k.passLost(offset, err); r == nil && err == nil { // the stream has deleted it
-				k.finish(offset)
-			}
-			left = k.left()
+		if o.Deliveries > 1 {
+			r, err = k.single(o.Offset)
 		} else {
-			if k.full() || len(k.pending) > 0 && k.state.Take(deliveryBytes) != nil { // an ack makes room
-				return nil, 0
-			}
-			k.stream.mu.Lock()
-			from := k.cursor.Next
-			offset, after, ok := k.stream.index.Take(&k.cursor)
-			k.untold.Add(k.stream.index.LostIn(from, k.cursor.Next))
-			k.stream.mu.Unlock()
-			if !ok {
-				return nil, 0
-			}
-			r, err = k.read(offset)
-			if err = k.passLost(offset, err); err != nil {
-				k.untake(offset)
-			}
-			left = after
+			r, err = k.read(o.Offset)
 		}
-		if k.pause(err); r != nil {
-			return r, left
+		switch lost := errors.Is(err, ErrLost); {
+		case err != nil && !lost:
+			k.ledger.GiveBack(o.Offset)
+			k.backOff(err)
+		case r == nil:
+			k.ledger.Pass(o.Offset, lost)
+		default:
+			m = k.offer(r, o)
+			at := k.pace.Earliest(k.config, r.offset, r.time, m.size())
+			if !at.After(now) {
+				return r, m
+			}
+			k.giveBack(r)
+			k.retry = at
 		}
 	}
-	return nil, 0
-}
-
-// full reports whether clients have to acknowledge something before they get new records.
-func (k *consumer) full() bool {
-	return k.config.Ack != "none" && k.config.MaxAckPending > 0 && len(k.pending) >= k.config.MaxAckPending
-}
-
-// dropDeleted stops waiting for the acks of records that the stream no longer has.
-func (k *consumer) dropDeleted() {
-	var gone []uint64
-	k.stream.mu.Lock()
-	for offset := range k.pending {
-		if k.stream.index.At(offset) == 0 {
-			gone = append(gone, offset)
-		}
-	}
-	k.stream.mu.Unlock()
-	for _, offset := range gone {
-		k.finish(offset)
-	}
+	return nil, m
 }
 
 // giveBack undoes next.
 func (k *consumer) giveBack(r *record) {
-	if len(k.again) > 0 && k.again[0] == r.offset {
-		return
-	}
-	if k.untake(r.offset) {
+	if k.ledger.GiveBack(r.offset) {
 		k.ahead = slices.Insert(k.ahead, 0, r)
 	}
-}
-
-// untake makes a record the next one of the cursor again. It returns false if the record was deleted meanwhile.
-func (k *consumer) untake(offset uint64) bool {
-	k.stream.mu.Lock()
-	defer k.stream.mu.Unlock()
-	if k.stream.index.At(offset) == 0 {
-		return false
-	}
-	k.cursor.Only = slices.Insert(k.cursor.Only, 0, offset)
-	k.cursor.Left++
-	return true
-}
-
-func (k *consumer) left() uint64 {
-	k.stream.mu.Lock()
-	defer k.stream.mu.Unlock()
-	return k.cursor.Left
 }
 
 // single reads one record. It returns nil if the record is gone.
@@ -458,7 +395,7 @@ func (k *consumer) fill(offset uint64) error {
 	for k.through <= offset {
 		before := k.through
 		next, err := k.reader.Next(func(r *Record) {
-			if r.Offset >= offset && k.cursor.Want.Matches(string(r.Subject)) {
+			if r.Offset >= offset && k.ledger.Matches(string(r.Subject)) {
 				k.ahead = append(k.ahead, copyOf(r))
 				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
 			}
@@ -481,83 +418,16 @@ func (k *consumer) fill(offset uint64) error {
 	return nil
 }
 
-// offer returns the message with which a record would be delivered now, without its recipients.
-func (k *consumer) offer(r *record, left uint64) message {
+// offer returns the message with which a record would be delivered now.
+func (k *consumer) offer(r *record, o ledger.Offer) message {
 	m := message{shown: r.subject, head: r.head, data: r.data}
 	if k.config.HeadersOnly {
 		m.head, m.data = protocol.WithHeader(r.head, "Nats-Msg-Size", strconv.Itoa(len(r.data))), nil
 	}
-	m.head = k.withMissed(m.head)
-	count := 1
-	if d := k.pending[r.offset]; d != nil {
-		count += d.count
+	if lost, some := k.ledger.Missed(); some {
+		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", sequence(lost.Start), sequence(lost.End-1)))
 	}
-	b := append(make([]byte, 0, 120), ackPrefix...)
-	b = append(append(b, k.stream.log.Stream().Name...), '.')
-	b = append(append(b, k.name...), '.')
-	for _, n := range []uint64{uint64(count), sequence(r.offset), k.sent + 1, uint64(r.time.UnixNano())} {
-		b = append(strconv.AppendUint(b, n, 10), '.')
-	}
-	m.reply = strconv.AppendUint(b, left, 10)
+	a := jsapi.Ack{Stream: k.stream.log.Stream().Name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.offset, Number: k.ledger.Delivered.Consumer + 1}
+	m.reply = a.Subject(r.time, o.Left)
 	return m
-}
-
-// hand notes that a record is delivered.
-func (k *consumer) hand(r *record, now time.Time) {
-	k.sent++
-	k.toldMissed(now)
-	d := k.pending[r.offset]
-	if d == nil {
-		d = &delivery{number: k.sent}
-		k.last = max(k.last, sequence(r.offset))
-	}
-	d.count++
-	if d.queued {
-		d.queued = false
-		k.again = k.again[1:]
-	}
-	if k.config.Ack != "none" {
-		k.pending[r.offset] = d
-		k.extend(d, now.Add(k.config.Wait(d.count)))
-	} else {
-		k.progress.acknowledged(k, r.offset)
-		k.progress.done(r.offset)
-	}
-	k.used = now
-}
-
-// extend sets until when a client has a record.
-func (k *consumer) extend(d *delivery, until time.Time) {
-	if d.due = until; k.due.IsZero() || until.Before(k.due) {
-		k.due = until
-	}
-}
-
-// finish notes that a record is done.
-func (k *consumer) finish(offset uint64) {
-	d := k.pending[offset]
-	if d == nil {
-		return
-	}
-	delete(k.pending, offset)
-	if d.queued {
-		k.again = slices.DeleteFunc(k.again, func(o uint64) bool { return o == offset })
-	}
-	k.progress.done(offset)
-}
-
-// floor returns up to where all is done.
-func (k *consumer) floor() jsapi.Place {
-	floor := jsapi.Place{Consumer: k.sent, Stream: k.last}
-	for offset, d := range k.pending {
-		if offset < floor.Stream {
-			floor.Stream, floor.Consumer = offset, d.number-1
-		}
-	}
-	k.stream.mu.Lock()
-	defer k.stream.mu.Unlock()
-	if len(k.cursor.Only) > 0 { // they were given out by a leader before this one
-		floor.Stream = min(floor.Stream, k.cursor.Only[0])
-	}
-	return floor
 }

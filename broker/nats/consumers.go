@@ -1,8 +1,8 @@
 package nats
 
 import (
-	"crypto/rand"
-	"encoding/json"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,10 +13,12 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // consumerFunctions make, describe and remove consumers, and ask them for records.
@@ -25,6 +27,8 @@ var consumerFunctions = []function{
 	{name: "CONSUMER.DURABLE.CREATE", args: 2, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
 	{name: "CONSUMER.INFO", args: 2, answer: "consumer_info_response", serve: (*call).consumerInfo},
 	{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: (*call).deleteConsumer},
+	{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: (*call).pauseConsumer},
+	{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: (*call).resetConsumer},
 	{name: "CONSUMER.LIST", args: 1, answer: "consumer_list_response", serve: (*call).listConsumers},
 	{name: "CONSUMER.NAMES", args: 1, answer: "consumer_names_response", serve: (*call).nameConsumers},
 	{name: "CONSUMER.MSG.NEXT", args: 2, quick: true, serve: (*call).next},
@@ -36,17 +40,13 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	if err := k.stream.look(func(*index.Index) {}); err != nil {
 		return nil, err
 	}
+	nodes := k.stream.replicas()
 	ok := k.ask(func() {
 		k.forget()
-		k.dropDeleted()
-		info = &jsapi.ConsumerInfo{Stream: k.stream.log.Stream().Name, Name: k.name, Created: k.created, Config: k.config, Delivered: jsapi.Place{Consumer: k.sent, Stream: k.last},
-			Floor: k.floor(), AckPending: len(k.pending), Waiting: len(k.waiting), Pending: k.left(), PushBound: k.config.DeliverTo != "" && k.listens(), Time: time.Now().UTC(),
-			Cluster: k.stream.replicas()}
-		for _, d := range k.pending {
-			if d.count > 1 {
-				info.Redelivered++
-			}
-		}
+		info = jsapi.NewConsumerInfo(k.stream.log.Stream().Name, k.shown.Load(), *nodes, time.Now())
+		k.ledger.Describe(info)
+		k.halts()
+		info.Waiting, info.PushBound, info.Halted = len(k.waiting), k.config.DeliverTo != "" && k.listens(), k.push.halted
 	})
 	if !ok {
 		return nil, k.errEnded()
@@ -67,52 +67,49 @@ func (s *Server) consumer(stream, name string) (*consumer, error) {
 	return opened.consumer(name)
 }
 
-// consumer returns a consumer that runs. It starts a durable one that does not.
-func (s *stream) consumer(name string) (*consumer, error) {
+func (s *stream) running(name string) *consumer {
 	s.mu.Lock()
-	k := s.consumers[name]
-	s.mu.Unlock()
-	if k != nil {
+	defer s.mu.Unlock()
+	return s.consumers[name]
+}
+
+// consumer returns a consumer that runs. It starts a stored one that does not.
+func (s *stream) consumer(name string) (*consumer, error) {
+	if k := s.running(name); k != nil {
 		return k, nil
 	}
 	s.making.Lock()
 	defer s.making.Unlock()
-	s.mu.Lock()
-	k = s.consumers[name]
-	s.mu.Unlock()
-	if k != nil {
+	if k := s.running(name); k != nil {
 		return k, nil
 	}
-	state, ok := s.log.Consumer(jsapi.KeptName(s.log.Stream().Name, name))
-	if !ok {
-		return nil, jsapi.ErrNoConsumer
-	}
-	known := jsapi.KeptConsumer(s.log.Stream(), name)
-	if log, lags := s.log.(laggingLog); lags && known == nil { // an earlier leader may have made the consumer a moment ago
+	cs := s.kept()
+	state := cs.State(name)
+	known := cs.Settings(name, state)
+	if log, lags := s.log.(laggingLog); lags && state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
 		if log.CatchUp(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
 		}
-		known = jsapi.KeptConsumer(s.log.Stream(), name)
+		known = cs.Settings(name, state)
 	}
 	if known == nil {
 		return nil, jsapi.ErrNoConsumer
 	}
-	return s.start(known.Config, known.Created, &state)
+	return s.start(known, state, false)
 }
 
-// resume starts the durable consumers of a stream that nobody asks for records: those that push, and those that end by themselves. After a restart
-// or an election they would not run otherwise.
+// resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
 func (s *Server) resume(st *cluster.Stream) {
-	for name, note := range st.Notes {
-		name, ok := strings.CutPrefix(name, jsapi.ConsumerNote)
-		if !ok || !strings.Contains(note, `"deliver_subject"`) && !strings.Contains(note, `"inactive_threshold"`) {
-			continue
-		}
-		if _, here := s.node.Leader(st.ID); !here {
-			return
-		}
+	if _, here := s.node.Leader(st.ID); !here {
+		return
+	}
+	log, err := s.node.Log(st.ID, 0)
+	if err != nil {
+		return
+	}
+	for _, name := range s.keptIn(log).Unasked() {
 		if _, err := s.consumer(st.Name, name); err != nil {
-			s.log.Debug("a durable consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
+			s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
 		}
 	}
 }
@@ -126,54 +123,51 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	if opened == nil {
 		return
 	}
+	opened.making.Lock() // one that is just starting may have the state from before
 	opened.mu.Lock()
 	all := slices.Collect(maps.Values(opened.consumers))
 	opened.mu.Unlock()
+	opened.making.Unlock()
 	for _, k := range all {
-		if k.shown.Load().Durable != "" && jsapi.KeptName(opened.log.Stream().Name, k.name) == name {
+		if k.id.Load() != 0 && jsapi.KeptName(opened.log.Stream().Name, k.name) == name {
 			k.do(func() { k.over = true })
 			<-k.stopped
 		}
 	}
 }
 
-// start runs a consumer. A durable one continues where state says.
-func (s *stream) start(c *jsapi.ConsumerConfig, created time.Time, state *ConsumerState) (*consumer, error) {
-	k := newConsumer(s, c, created)
-	k.shown.Store(c)
-	begin, err := s.begin(c)
-	if err != nil {
-		return nil, err
+// startOffset returns the offset of a consumer's start time, if it has one.
+func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
+	if c.StartTime == nil {
+		return 0, nil
 	}
-	if err := k.state.Take(k.baseBytes); err != nil {
-		return nil, err
+	return s.log.OffsetAt(c.StartTime.UnixMilli())
+}
+
+// start runs a consumer. It continues where state says; without one it is new. With keep, the cluster first gets its settings.
+func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool) (_ *consumer, err error) {
+	k, timed := newConsumer(s, known), uint64(0)
+	if state == nil {
+		timed, err = s.startOffset(k.config)
 	}
-	err = s.look(func(x *index.Index) {
-		k.cursor.Want = index.NewSelection(c.AllFilters()...)
-		switch {
-		case state != nil:
-			k.progress.id, k.progress.floor = state.ID, state.From
-			k.untold, k.cursor.Missed = index.Loss(state.Untold), x.MissedSince(state.Open, state.To)
-			k.cursor.Next = max(state.To, x.First)
-			for _, offset := range state.Open {
-				k.untold.Add(x.LostIn(offset, offset+1))
-				if id := x.At(offset); id != 0 && k.cursor.Want.Wants(x, id) {
-					k.cursor.Only = append(k.cursor.Only, offset)
-				}
+	if err == nil {
+		err = k.state.Take(k.baseBytes)
+	}
+	if err == nil {
+		err = s.look(func(x *index.Index) {
+			if k.pace.Replayed = x.Next; state == nil {
+				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
+			} else {
+				k.id.Store(state.ID)
+				k.ledger.RestoreLocked(x, state)
 			}
-			k.sent = x.Count(x.First, k.cursor.Want) - x.Count(k.cursor.Next, k.cursor.Want)
-			k.sent -= min(k.sent, uint64(len(k.cursor.Only)))
-			k.last, k.resumed = state.To, x.Next
-		default:
-			begin(x, k)
-			k.last = min(max(k.cursor.Next, x.Oldest()), x.Next)
-			if len(k.cursor.Only) > 0 {
-				k.last = k.cursor.Only[0]
-			}
-		}
-		x.Open(&k.cursor)
-	})
+		})
+	}
+	if err == nil && keep {
+		err = k.keep(known)
+	}
 	if err != nil {
+		k.ledger.Close()
 		k.state.Close()
 		return nil, err
 	}
@@ -183,7 +177,7 @@ func (s *stream) start(c *jsapi.ConsumerConfig, created time.Time, state *Consum
 	}
 	s.consumers[k.name] = k
 	s.mu.Unlock()
-	if c.DeliverTo != "" {
+	if k.config.DeliverTo != "" {
 		s.server.mu.Lock()
 		s.server.pushing[k] = struct{}{}
 		s.server.mu.Unlock()
@@ -192,244 +186,145 @@ func (s *stream) start(c *jsapi.ConsumerConfig, created time.Time, state *Consum
 	return k, nil
 }
 
-// begin returns a function that sets the first records of a new consumer.
-func (s *stream) begin(c *jsapi.ConsumerConfig) (func(*index.Index, *consumer), error) {
-	at := uint64(0)
-	if c.Deliver == "by_start_time" {
-		var err error
-		if at, err = s.log.OffsetAt(c.StartTime.UnixMilli()); err != nil {
-			return nil, err
-		}
+// keep has the cluster remember the consumer with these settings. Only its goroutine calls it, unless that does not run yet.
+func (k *consumer) keep(known *jsapi.Kept) error {
+	id, err := k.stream.kept().Keep(known, k.id.Load(), k.ledger.From())
+	if err == nil && k.id.Swap(id) == 0 {
+		k.ledger.BeginSaving()
+		k.storeNow() // if this fails, it tries again
 	}
-	return func(x *index.Index, k *consumer) {
-		k.cursor.Next = x.First
-		switch c.Deliver {
-		case "new":
-			k.cursor.Next = x.Next
-		case "last":
-			if newest, found := x.Newest(k.cursor.Want); found {
-				k.cursor.Next = newest
-			} else {
-				k.cursor.Next = x.Next
-			}
-		case "by_start_sequence":
-			k.cursor.Next = max(c.StartSeq-1, x.First)
-		case "by_start_time":
-			k.cursor.Next = max(at, x.First)
-		case "last_per_subject":
-			x.Each(k.cursor.Want, func(s *index.Subject) { k.cursor.Only = append(k.cursor.Only, s.Last) })
-			slices.Sort(k.cursor.Only)
-			k.cursor.Next = x.Next
-		}
-	}, nil
+	return err
 }
 
 func (q *call) createConsumer() (any, error) {
-	var r struct {
-		Stream string          `json:"stream_name"`
-		Config json.RawMessage `json:"config"`
-		Action string          `json:"action"`
-	}
+	var r jsapi.ConsumerRequest
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	name, filter, filtered := "", "", false
-	if len(q.args) > 1 {
-		name = q.args[1]
-	} else if q.args = strings.SplitN(q.args[0], ".", 3); len(q.args) > 1 {
-		name = q.args[1]
-		if filtered = len(q.args) > 2; filtered {
-			filter = q.args[2]
-		}
-	}
+	name, rest, _ := strings.Cut(strings.Join(q.args, "."), ".")
+	q.args = []string{name}
 	st, err := q.known()
 	if err != nil {
 		return nil, err
 	}
-	if r.Stream != "" && r.Stream != st.Name {
-		return nil, jsapi.Refuse(400, 10056, "stream name in subject does not match request")
+	c, err := r.Parse(rest, q.function.args > 1, jsapi.ConfigOf(st))
+	if err == nil {
+		err = mayPush(q.may, st, c)
 	}
-	if len(r.Config) == 0 {
-		return nil, jsapi.Refuse(400, 10078, "consumer config required")
-	}
-	c, err := jsapi.ParseConsumerConfig(r.Config, name, jsapi.ConfigOf(st))
 	if err != nil {
 		return nil, err
 	}
-	if filtered && c.Filter != filter {
-		return nil, jsapi.Refuse(400, 10131, "Consumer create request did not match filtered subject from create subject")
-	}
-	if c.Name == "" {
-		c.Name = rand.Text()
-	}
-	if err := q.mayConsume(st, c); err != nil {
-		return nil, err
-	}
-	if c.Replicas > int(st.Replicas) {
-		return nil, jsapi.Refuse(400, 10126, "consumer config replica count exceeds parent stream")
-	}
 	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
 		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
-	}
-	if c.DeliverTo != "" && !protocol.Private(c.DeliverTo) { // the node publishes there for the client
-		if err := q.may(auth.Publish, "", c.DeliverTo); err != nil {
-			return nil, err
-		}
 	}
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return nil, err
 	}
+	q.deciding.Lock()
+	maker := q.identity
+	q.deciding.Unlock()
 	s.creating.Lock()
 	defer s.creating.Unlock()
 	k, err := s.consumer(c.Name)
-	if err != nil && err != jsapi.ErrNoConsumer {
-		return nil, err
-	}
-	if err := s.fits(c, k == nil); err != nil {
-		return nil, err
-	}
-	switch {
-	case k == nil && r.Action == "update":
-		return nil, jsapi.Refuse(400, 10149, "consumer does not exist")
-	case k == nil:
-		k, err = s.make(c)
-	case r.Action == "create" && !jsapi.SameJSON(c, k.shown.Load()):
-		return nil, jsapi.Refuse(400, 10148, "consumer already exists")
-	default:
-		if err = q.mayConsume(st, k.shown.Load()); err == nil && !jsapi.SameJSON(c, k.shown.Load()) {
-			if err = k.reconfigure(c); c.Durable != "" {
-				q.acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()), err)
-			}
+	if err == nil {
+		err = q.update(k, &r, k.shown.Load().MadeBy(maker, c))
+	} else if err == jsapi.ErrNoConsumer {
+		if err = r.Allows(nil, c); err == nil {
+			k, err = s.make(jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c))
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
 	return k.describe()
-}
-
-// fits returns an error if a work queue cannot have the consumer beside its others.
-func (s *stream) fits(c *jsapi.ConsumerConfig, isNew bool) error {
-	if s.config().Retention != "workqueue" {
-		return nil
-	}
-	var others []*jsapi.ConsumerConfig
-	for _, name := range jsapi.KeptConsumers(s.log.Stream()) {
-		if other := jsapi.KeptConsumer(s.log.Stream(), name); other != nil && name != c.Name {
-			others = append(others, other.Config)
-		}
-	}
-	return c.FitsWorkQueue(others, isNew)
 }
 
 // mostConsumers is how many consumers a stream has at most.
 const mostConsumers = 10_000
 
-// make makes a consumer. A durable one is kept by the cluster.
-func (s *stream) make(c *jsapi.ConsumerConfig) (*consumer, error) {
+// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over.
+func (s *stream) make(known *jsapi.Kept) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
-	st := s.log.Stream()
-	most := jsapi.ConfigOf(st).MaxConsumers
-	if most <= 0 {
-		most = mostConsumers
-	}
 	s.mu.Lock()
-	has := len(s.names(st))
+	has := len(s.names(s.log.Stream()))
 	s.mu.Unlock()
-	if has >= min(most, mostConsumers) {
+	if most := s.config().MaxConsumers; has >= mostConsumers || most > 0 && has >= most {
 		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
-	created := time.Now().UTC()
-	if err := s.settle(); err != nil {
-		return nil, err
-	}
-	if !c.Kept(s.config()) {
-		return s.start(c, created, nil)
-	}
-	k, err := s.start(c, created, nil) // finds out where it begins
-	if err != nil {
-		return nil, err
-	}
-	from := uint64(0)
-	k.ask(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		from = k.cursor.Next
-		if len(k.cursor.Only) > 0 {
-			from = k.cursor.Only[0]
-		}
-	})
-	id, err := s.log.KeepConsumer(jsapi.KeptName(st.Name, c.Name), from, c.Native())
+	keep, err := s.kept().Keeps(known.Config, s.config())
 	if err == nil {
-		err = s.note(c, created)
+		err = s.settle()
 	}
 	if err != nil {
-		k.do(func() { k.over = true })
 		return nil, err
 	}
-	k.do(func() { k.progress.id = id })
-	return k, nil
+	state := s.kept().State(known.Config.Name)
+	if !keep {
+		state = nil
+	} else if state != nil && state.Kind != wire.KindQueue {
+		return nil, jsapi.Refuse(400, 10013, "consumer name already in use")
+	}
+	return s.start(known, state, keep)
 }
 
-// note keeps the settings of a durable consumer with the stream.
-func (s *stream) note(c *jsapi.ConsumerConfig, created time.Time) error {
-	b, err := json.Marshal(jsapi.Kept{Config: c, Created: created})
-	if err != nil {
+// update gives a consumer the settings of a request.
+func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) error {
+	has, c := k.shown.Load(), next.Config
+	if err := q.mayConsume(k.stream.log.Stream(), has.Config); err != nil {
 		return err
 	}
-	return s.change(cluster.Notes{jsapi.ConsumerNote + c.Name: string(b)})
+	if err := r.Allows(has.Config, c); err != nil || jsapi.SameJSON(has, next) {
+		return err
+	}
+	if to := has.Config.DeliverTo; to != c.DeliverTo && q.server.router.listens(&message{subject: []byte(to)}) {
+		return jsapi.Refuse(400, 10013, "consumer name already in use")
+	}
+	return q.changed(k, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()), k.reconfigure(next))
 }
 
-func (s *stream) change(notes cluster.Notes) error {
-	ctx, cancel := s.server.bounded()
-	defer cancel()
-	_, err := s.server.node.UpdateStream(ctx, s.log.Stream().Name, cluster.StreamUpdate{Notes: notes})
+// changed writes the change of a stored consumer to the audit log, and returns its error.
+func (q *call) changed(k *consumer, what string, err error) error {
+	if k.id.Load() != 0 {
+		q.acted(auth.ChangeConsumer, k.stream.log.Stream().Name, what, err)
+	}
 	return err
 }
 
-// reconfigure changes the settings of a consumer.
-func (k *consumer) reconfigure(c *jsapi.ConsumerConfig) error {
-	has := k.shown.Load()
-
-	if err := has.Changes(c); err != nil {
-		return err
-	}
-	if err := k.state.Take(configSize(c) - configSize(has)); err != nil {
-		return err
-	}
-	if !slices.Equal(has.AllFilters(), c.AllFilters()) {
-		if err := k.stream.settle(); err != nil {
-			return err
+// change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
+func (k *consumer) change(f func() error) error {
+	err := k.stream.settle()
+	if err == nil && !k.ask(func() {
+		if err = ErrMoved; !k.over {
+			err = f()
 		}
-	}
-	if c.Kept(k.stream.config()) {
-		if _, err := k.stream.log.KeepConsumer(jsapi.KeptName(k.stream.log.Stream().Name, c.Name), 0, c.Native()); err != nil {
-			return err
-		}
-		if err := k.stream.note(c, k.created); err != nil {
-			return err
-		}
-	}
-	if !k.ask(func() {
-		k.config, k.baseBytes = c, consumerBytes+configSize(c)
-		k.shown.Store(c)
-		k.stream.mu.Lock()
-		defer k.stream.mu.Unlock()
-		if !slices.Equal(has.AllFilters(), c.AllFilters()) && k.stream.index != nil {
-			delete(k.stream.index.Cursors, &k.cursor)
-			k.cursor.Want = index.NewSelection(c.AllFilters()...)
-			k.stream.index.Open(&k.cursor)
-			k.ahead = nil
-		}
-	}) {
+	}) || errors.Is(err, ErrMoved) {
 		return k.errEnded()
 	}
-	return nil
+	return err
 }
 
-func (q *call) consumerInfo() (any, error) {
+// reconfigure changes the settings of a consumer. The caller holds creating.
+func (k *consumer) reconfigure(next *jsapi.Kept) error {
+	keep, err := k.stream.kept().Keeps(next.Config, k.stream.config())
+	if err != nil {
+		return err
+	}
+	return k.change(func() error {
+		err := k.state.Take(configSize(next.Config) - configSize(k.config))
+		if err == nil && (keep || k.id.Load() != 0) {
+			err = k.keep(next)
+		}
+		if err == nil {
+			k.configure(next)
+		}
+		return err
+	})
+}
+
+// named returns the consumer that a request names, if the client may use it.
+func (q *call) named() (*consumer, error) {
 	st, err := q.known()
 	if err != nil {
 		return nil, err
@@ -438,54 +333,121 @@ func (q *call) consumerInfo() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := q.mayConsume(st, k.shown.Load()); err != nil {
+	return k, q.mayConsume(st, k.shown.Load().Config)
+}
+
+func (q *call) consumerInfo() (any, error) {
+	k, err := q.named()
+	if err != nil {
 		return nil, err
 	}
 	return k.describe()
 }
 
+func (q *call) pauseConsumer() (any, error) {
+	var r jsapi.Pause
+	k, err := q.named()
+	if err = cmp.Or(err, q.decode(&r)); err != nil {
+		return nil, err
+	}
+	k.stream.creating.Lock()
+	defer k.stream.creating.Unlock()
+	next := *k.shown.Load()
+	next.Config = next.Config.PausedUntil(r.Until)
+	err = q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.reconfigure(&next))
+	return next.Config.Pause(time.Now()), err
+}
+
+func (q *call) resetConsumer() (any, error) {
+	var r struct {
+		Seq uint64 `json:"seq"`
+	}
+	k, err := q.named()
+	if err = cmp.Or(err, q.decode(&r)); err != nil {
+		return nil, err
+	}
+	c := k.shown.Load().Config
+	timed, err := k.stream.startOffset(c)
+	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
+		return nil, err
+	}
+	err = k.change(func() error {
+		r.Seq = cmp.Or(r.Seq, sequence(k.ledger.Floor()))
+		return k.reset(r.Seq - 1)
+	})
+	if err := q.changed(k, fmt.Sprintf("move consumer %q to sequence %d", k.name, r.Seq), err); err != nil {
+		return nil, err
+	}
+	info, err := k.describe()
+	return jsapi.Reset{ConsumerInfo: info, Seq: r.Seq}, err
+}
+
+// reset has the consumer forget its deliveries, and go on at an offset.
+func (k *consumer) reset(offset uint64) error {
+	if !k.storeNow() || len(k.advisories) > 0 { // the acks and the dead letters from before count
+		return ErrMoved
+	}
+	if id := k.id.Load(); id != 0 {
+		id, err := k.stream.kept().Restart(k.name, id, k.ledger.NotDeleted(offset))
+		if err != nil {
+			return err
+		}
+		k.id.Store(id)
+	}
+	k.ledger.Reset(offset)
+	k.ahead = nil
+	return nil
+}
+
 func (q *call) deleteConsumer() (any, error) {
-	st, err := q.known()
+	k, err := q.named()
 	if err != nil {
 		return nil, err
 	}
-	k, err := q.server.consumer(st.Name, q.args[1])
-	if err != nil {
-		return nil, err
-	}
-	if err := q.mayConsume(st, k.shown.Load()); err != nil {
-		return nil, err
-	}
-	err = k.remove()
-	if k.shown.Load().Durable != "" {
-		q.acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("remove consumer %q", k.name), err)
-	}
-	return jsapi.Success{Success: true}, err
+	return jsapi.Success{Success: true}, q.changed(k, fmt.Sprintf("remove consumer %q", k.name), k.remove())
 }
 
 // remove ends a consumer for good.
 func (k *consumer) remove() error {
-	if k.shown.Load().Kept(k.stream.config()) {
-		if err := k.stream.change(cluster.Notes{jsapi.ConsumerNote + k.name: ""}); err != nil {
-			return err
-		}
-		if err := k.stream.log.ForgetConsumer(jsapi.KeptName(k.stream.log.Stream().Name, k.name)); err != nil {
+	s := k.stream
+	s.creating.Lock()
+	defer s.creating.Unlock()
+	s.making.Lock()
+	defer s.making.Unlock()
+	if k.removed.Load() {
+		return nil
+	}
+	if s.running(k.name) != k { // another one may have its name by now
+		return k.errEnded()
+	}
+	if k.id.Load() != 0 {
+		k.ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
+		if err := s.kept().Forget(k.name); err != nil {
 			return err
 		}
 	}
-	k.ask(func() { k.removed.Store(true); k.over = true })
+	k.removed.Store(true)
+	k.do(func() { k.over = true })
 	<-k.stopped // a request after this one finds no consumer
-	return k.stream.settle()
+	return s.settle()
 }
 
 // names returns the consumers of a stream, in order. The caller holds mu.
-func (s *stream) names(st *cluster.Stream) []string {
-	all := jsapi.KeptConsumers(st)
-	for name := range s.consumers {
-		all = append(all, name)
+func (s *stream) names(*cluster.Stream) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().Names(), maps.Keys(s.consumers)))))
+}
+
+// countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.
+func (s *Server) countConsumers(ctx context.Context, st *cluster.Stream) int {
+	node, counts := s.node.(interface {
+		CountConsumers(context.Context, *cluster.Stream) (int, error)
+	})
+	if counts {
+		if n, err := node.CountConsumers(ctx, st); err == nil {
+			return n
+		}
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return len(jsapi.KeptConsumers(st))
 }
 
 // consumers returns the names of the consumers that a request asks for.
@@ -524,7 +486,7 @@ func (q *call) listConsumers() (any, error) {
 	for _, name := range names {
 		k, err := s.consumer(name)
 		var info *jsapi.ConsumerInfo
-		if err == nil && q.mayConsume(s.log.Stream(), k.shown.Load()) == nil { // otherwise it was just removed, or it is for others
+		if err == nil && q.mayConsume(s.log.Stream(), k.shown.Load().Config) == nil { // otherwise it was just removed, or it is for others
 			info, err = k.describe()
 		}
 		if errors.Is(err, jsapi.ErrMoved) {

@@ -60,13 +60,6 @@ type ErasingLog interface {
 	ExpiryTime() int64
 }
 
-// watchedLog is a Log whose node tells operators about its consumers.
-type watchedLog interface {
-	// WatchConsumer has the node ask use about a consumer, until stop. use must not block. It returns when a client last used the consumer, and
-	// the oldest record that has come back unfinished, with the number of its deliveries and why the last one has failed.
-	WatchConsumer(name string, use func() (used time.Time, offset uint64, failures uint32, why string)) (stop func())
-}
-
 // laggingLog is a Log whose node may learn of a change of the stream later than other nodes do.
 type laggingLog interface {
 	// CatchUp waits for a moment until Stream has all changes that were acknowledged before the call.

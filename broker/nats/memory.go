@@ -23,7 +23,7 @@ const (
 	readerBytes       = 256 << 10
 	recordBytes       = 128 // without its subject, headers and data
 	workBytes         = 256 // a request for records, or an ack
-	deliveryBytes     = 96
+	advisoryBytes     = 2 << 10
 )
 
 func (s *subscription) size() int64 {
@@ -67,15 +67,10 @@ func (c *conn) tell(k *consumer, bytes int, f func()) bool {
 
 // count brings the consumer's accounts up to date. It drops the records that it has read ahead if there is no room for them.
 func (k *consumer) count() {
-	size := k.baseBytes + int64(deliveryBytes*len(k.pending)+8*len(k.progress.finished)) + k.progress.answerBytes
+	size := k.baseBytes + k.ledger.Size() + k.progress.answerBytes + int64(advisoryBytes*len(k.advisories))
 	for _, p := range k.waiting {
 		size += p.size()
 	}
-	k.stream.mu.Lock()
-	if size += int64(8 * len(k.cursor.Only)); k.cursor.Want != nil {
-		size += int64(len(k.cursor.Want.Known))
-	}
-	k.stream.mu.Unlock()
 	k.state.Set(size)
 
 	if len(k.ahead) == 0 || !k.transit.TakeSpare(readerBytes+k.aheadBytes-k.transit.Held()) {

@@ -6,8 +6,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/index"
-	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/nats/internal/kept"
+	"github.com/tidewire/tidewire/broker/nats/internal/ledger"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 )
 
 // ConsumerState is what the cluster remembers of a durable consumer.
@@ -20,127 +23,124 @@ type ConsumerState struct {
 	Untold Loss // records that retention has deleted, and of which no client knows; without Count
 }
 
-// ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
-var ErrMoved = errors.New("nats: the consumer was moved")
+// Loss is Count records in [Start, End) that retention has deleted before a consumer came to them.
+type Loss struct{ Start, End, Count uint64 }
 
-// keepInterval is for how long acks may wait until they are stored. If the node fails before, these records come again.
+// LossLog is a Log that remembers what durable consumers have lost.
+type LossLog interface {
+	// Lose finishes all records below lost.End and counts the loss. It also notes that a client knows of the losses below told.
+	Lose(name string, id uint64, lost Loss, told uint64) error
+}
+
+// ErrMoved is the error of Log.Finish if somebody has moved or removed the consumer.
+var ErrMoved = external.ErrMoved
+
+// keptIn returns the stored consumers of a stream.
+func (s *Server) keptIn(log Log) kept.Consumers {
+	cs := kept.Consumers{Log: log}
+	if keeping, ok := log.(interface{ Keeper() external.Keeper }); ok {
+		cs.Engine = keeping.Keeper()
+	}
+	cs.Stored = func(name string) (external.Stored, bool) {
+		c, ok := log.Consumer(name)
+		return external.Stored{ID: c.ID, From: c.From, To: c.To, Open: c.Open, Untold: consumers.Range{Start: c.Untold.Start, End: c.Untold.End}}, ok
+	}
+	if losses, ok := log.(LossLog); ok {
+		cs.Lose = func(name string, id uint64, p *external.Progress) error {
+			return losses.Lose(name, id, Loss(p.Lost), p.Told)
+		}
+	}
+	cs.Change = func(notes cluster.Notes) error {
+		ctx, cancel := s.bounded()
+		defer cancel()
+		_, err := s.node.UpdateStream(ctx, log.Stream().Name, cluster.StreamUpdate{Notes: notes})
+		return err
+	}
+	return cs
+}
+
+func (s *stream) kept() kept.Consumers { return s.server.keptIn(s.log) }
+
+// keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
 const keepInterval = 200 * time.Millisecond
 
-// progress keeps how far a durable consumer is. Other consumers have one that keeps nothing.
+// progress is the state of storing a consumer's ledger.
 type progress struct {
-	id uint64 // of the consumer in the cluster; 0: it is not kept
-	update
-	answers     []func() // to be called when finished is kept
+	due         time.Time // zero: nothing waits, or a store is under way
+	failed      bool      // the last store has
+	answers     []func()  // to be called after the next store
 	answerBytes int64
-	due         time.Time
-	keeping     bool
+	storing     chan func() // gives the end of the store that is under way; nil: there is none
 }
 
-// update is what the cluster does not know yet.
-type update struct {
-	floor    uint64 // all records below it are finished or lost; it stays when the rest was stored
-	finished []uint64
-	acked    []uint64 // those of finished that a client has acknowledged
-	lost     index.Loss
-	told     uint64 // a client knows of the losses below this offset; 0: nothing new
-}
-
-// store has the cluster remember u.
-func (u *update) store(s *stream, name string, id uint64) error {
-	log := s.log
-	if losses, ok := log.(LossLog); ok && (u.lost.Count > 0 || u.told > 0) {
-		if err := losses.Lose(name, id, Loss(u.lost), u.told); err != nil {
-			return err
-		}
-		u.lost, u.told = index.Loss{}, 0
+// whenKept calls f when everything that was done before is stored. f keeps so many bytes. It returns false if there is no room for them.
+func (k *consumer) whenKept(bytes int64, f func()) bool {
+	p := &k.progress
+	if some, _ := k.ledger.Unsaved(false); !some && p.storing == nil {
+		f()
+	} else if len(p.answers) > 0 && k.state.Take(bytes) != nil {
+		return false
+	} else {
+		p.answers, p.answerBytes = append(p.answers, f), p.answerBytes+bytes
 	}
-	return s.acknowledged(name, u.acked, func() error { return log.Finish(name, id, u.floor, u.finished) })
+	return true
 }
 
-// changed has the progress be kept soon.
-func (p *progress) changed(now time.Time) {
-	if p.id != 0 && p.due.IsZero() {
+// flush begins to store what was done, if it is time.
+func (k *consumer) flush(now time.Time) {
+	p := &k.progress
+	if len(p.storing) > 0 {
+		k.awaitStore()
+	}
+	some, urgent := k.ledger.Unsaved(k.stream.config().Retention != "limits")
+	switch urgent = urgent || len(p.answers) > 0; {
+	case p.storing != nil || !some && !urgent:
+	case urgent && !p.failed || !p.due.IsZero() && !p.due.After(now):
+		k.store()
+	case p.due.IsZero():
 		p.due = now.Add(keepInterval)
 	}
 }
 
-// take returns what has to be stored.
-func (p *progress) take(k *consumer) update {
-	p.floor = max(p.floor, k.floor().Stream)
-	u := p.update
-	p.update = update{floor: u.floor}
-	return u
-}
-
-// done notes that the consumer has finished with a record.
-func (p *progress) done(offset uint64) {
-	if p.id == 0 {
-		return
-	}
-	p.finished = append(p.finished, offset)
-	p.changed(time.Now())
-}
-
-// acknowledged notes that a client has finished with a record.
-func (p *progress) acknowledged(k *consumer, offset uint64) {
-	if p.id != 0 && k.stream.config().Retention != "limits" {
-		p.acked, p.due = append(p.acked, offset), time.Now()
-	}
-}
-
-// whenKept calls f when everything that was done before is kept. f keeps so many bytes.
-func (p *progress) whenKept(bytes int64, f func()) {
-	if p.id == 0 || len(p.finished) == 0 && !p.keeping {
-		f()
-		return
-	}
-	p.answers = append(p.answers, f)
-	p.answerBytes += bytes
-	p.due = time.Now()
-}
-
-// keepRest keeps what was done, when the consumer ends. That succeeds if the node stops, and fails if it has lost the leadership.
-func (p *progress) keepRest(k *consumer) {
-	if p.due.IsZero() || !k.stream.log.Leads() {
-		return
-	}
-	u := p.take(k)
-	if err := u.store(k.stream, jsapi.KeptName(k.stream.log.Stream().Name, k.name), p.id); err != nil {
-		k.log.Debug("the last acks of a consumer could not be kept", zap.Error(err))
-		return
-	}
-	for _, f := range p.answers {
-		f()
-	}
-}
-
-// flush begins to keep what was done, if it is time.
-func (p *progress) flush(k *consumer, now time.Time) {
-	if p.due.IsZero() || p.due.After(now) || p.keeping {
-		return
-	}
-	u, answers, id := p.take(k), p.answers, p.id
-	p.answers, p.answerBytes, p.due, p.keeping = nil, 0, time.Time{}, true
-	name := jsapi.KeptName(k.stream.log.Stream().Name, k.name)
+// store begins to store what was done.
+func (k *consumer) store() {
+	u, id, answers, end := k.ledger.Take(), k.id.Load(), k.progress.answers, make(chan func(), 1)
+	k.progress = progress{storing: end}
 	k.stream.server.done.Go(func() {
-		err := u.store(k.stream, name, id)
-		k.do(func() {
-			p.keeping = false
-			if errors.Is(err, ErrMoved) { // the next request finds it at its new place
-				k.over = true
-				return
-			}
-			if err != nil { // it is tried again, so a later answer does not claim too much
-				k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
-				p.finished, p.due = append(u.finished, p.finished...), time.Now().Add(keepInterval)
-				p.acked = append(u.acked, p.acked...)
-				p.lost.Add(u.lost)
-				p.told = max(p.told, u.told)
-				return
-			}
+		cs := k.stream.kept()
+		err := k.stream.acknowledged(cs.Name(k.name), u.Acked, func() error { return cs.Store(k.name, id, u) })
+		if err == nil {
 			for _, f := range answers {
 				f()
 			}
-		})
+		}
+		end <- func() { k.stored(u, err) }
+		k.wake()
 	})
+}
+
+func (k *consumer) stored(u *ledger.Update, err error) {
+	if errors.Is(err, ErrMoved) { // the next request finds it at its new place
+		k.over = true
+	} else if k.progress.failed = err != nil; err != nil {
+		k.log.Warn("what a consumer has finished could not be kept", zap.Error(err))
+		k.ledger.Return(u)
+	}
+}
+
+func (k *consumer) awaitStore() {
+	if end := k.progress.storing; end != nil {
+		k.progress.storing = nil
+		(<-end)()
+	}
+}
+
+// storeNow stores what was done, and waits for that. It returns false if that has failed.
+func (k *consumer) storeNow() bool {
+	k.awaitStore()
+	if some, _ := k.ledger.Unsaved(false); (some || len(k.progress.answers) > 0) && k.stream.log.Leads() {
+		k.store()
+		k.awaitStore()
+	}
+	return !k.progress.failed
 }

@@ -49,7 +49,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	}
 	k, err := c.server.consumer(stream, name)
 	if err == nil {
-		if err = c.mayConsume(k.stream.log.Stream(), k.shown.Load()); err != nil {
+		if err = c.mayConsume(k.stream.log.Stream(), k.shown.Load().Config); err != nil {
 			c.violates("Publish", nextPrefix+stream+"."+name, err)
 		}
 	}
@@ -67,7 +67,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		p.beat = now.Add(p.heartbeat)
 	}
 	if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
-		p.end(k.whyEnded())
+		k.release(p)
 	}
 }
 
@@ -81,18 +81,11 @@ func (c *conn) mayConsume(st *cluster.Stream, config *jsapi.ConsumerConfig) erro
 
 // wait takes a client that waits for records.
 func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
-	c := k.config
 	k.used = time.Now()
-	switch {
-	case c.DeliverTo != "":
-		p.end("409 Consumer is push based")
-	case c.MaxBatch > 0 && r.Batch > c.MaxBatch:
-		p.end(fmt.Sprintf("409 Exceeded MaxRequestBatch of %d", c.MaxBatch))
-	case c.MaxExpires > 0 && r.Expires > c.MaxExpires:
-		p.end(fmt.Sprintf("409 Exceeded MaxRequestExpires of %v", c.MaxExpires))
-	case c.MaxBytes > 0 && r.MaxBytes > c.MaxBytes:
-		p.end(fmt.Sprintf("409 Exceeded MaxRequestMaxBytes of %d", c.MaxBytes))
-	case len(k.waiting) >= c.MaxWaiting && !k.forget():
+	switch refusal := k.config.Refuses(r); {
+	case refusal != "":
+		p.end(refusal)
+	case len(k.waiting) >= k.config.MaxWaiting && !k.forget():
 		p.end("409 Exceeded MaxWaiting")
 	case len(k.waiting) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
 		p.end("409 Exceeded MaxWaiting: the node has no memory for more requests")
@@ -136,11 +129,10 @@ func (k *consumer) pullAll(now time.Time) {
 			busy++
 			continue
 		}
-		r, left := k.next()
+		r, m := k.next(now)
 		if drained = r == nil; drained {
 			break
 		}
-		m := k.offer(r, left)
 		m.subject, m.only = p.reply, p.only
 		size := m.size()
 		if p.bytes > 0 && size > p.bytes {
@@ -191,7 +183,8 @@ func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
 
 // heartbeat is what clients get if there are no records for some time.
 func (k *consumer) heartbeat(lines ...string) []byte {
-	return protocol.Status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", k.sent), fmt.Sprintf("Nats-Last-Stream: %d", k.last)}, lines...)...)
+	last := k.ledger.Delivered
+	return protocol.Status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", last.Consumer), fmt.Sprintf("Nats-Last-Stream: %d", last.Stream)}, lines...)...)
 }
 
 // deliver sends the message of a record. If nobody listens, the record is as if it had not been taken, and deliver returns false.
@@ -200,7 +193,9 @@ func (k *consumer) deliver(m *message, r *record, now time.Time) bool {
 		k.giveBack(r)
 		return false
 	}
-	k.hand(r, now) // if the message is lost on its way, it comes again
+	k.ledger.Hand(r.offset, now) // if the message is lost on its way, it comes again
+	k.pace.Sent(k.config, r.time, m.size(), now)
+	k.used = now
 	return true
 }
 

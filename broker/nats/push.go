@@ -6,18 +6,24 @@ import (
 	"strings"
 	"time"
 
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // push is the state of a consumer that sends its records to a subject without being asked.
 type push struct {
 	to       *conn     // got the last record
-	beat     time.Time // when the next heartbeat is due
+	beat     time.Time // when the next heartbeat is due, or the next look at the rights
 	unread   int       // bytes since the client last said that it had read all
 	asked    string    // the reply subject of a flow control request without an answer; empty: there is none
 	askedFor int       // unread when it was sent
+	rights   Rights    // of the client that made the consumer; nil: it needs none
+	halted   string    // why they do not suffice; empty: they do
 }
 
 // flowWindow is how many bytes a client with flow control gets before it has to say that it has read some.
@@ -36,17 +42,53 @@ func (k *consumer) pushed(head []byte) *message {
 	return &message{subject: []byte(k.config.DeliverTo), group: k.config.DeliverGroup, head: head}
 }
 
-// pushAll sends what there is.
+// lastingRights returns the rights of the maker of a push consumer.
+func (s *Server) lastingRights(maker *auth.Identity) Rights {
+	if maker == nil {
+		return nil
+	}
+	if node, ok := s.node.(interface{ LastingRights(auth.Identity) Rights }); ok {
+		return node.LastingRights(*maker)
+	}
+	return s.node.Rights(*maker)
+}
+
+// mayPush returns an error unless the rights let a consumer read its records and send them to its subject.
+func mayPush(may Rights, st *cluster.Stream, c *jsapi.ConsumerConfig) error {
+	err := may(auth.Read, "", jsapi.Narrowed(st, c.AllFilters()...)...)
+	if err == nil && c.DeliverTo != "" && !protocol.Private(c.DeliverTo) {
+		err = may(auth.Publish, "", c.DeliverTo)
+	}
+	return err
+}
+
+// halts reports whether the maker of the consumer lacks a right.
+func (k *consumer) halts() bool {
+	was := k.push.halted
+	if k.push.halted = ""; k.push.rights != nil {
+		if err := mayPush(k.push.rights, k.stream.log.Stream(), k.config); err != nil {
+			if k.push.halted = err.Error(); was == "" {
+				k.log.Warn("a push consumer delivers nothing, because the client that made it has lost a right", zap.Error(err))
+			}
+		}
+	}
+	return k.push.halted != ""
+}
+
+// pushAll sends what there is. A consumer that halts sends no heartbeats either, so its clients notice.
 func (k *consumer) pushAll(now time.Time) {
+	if k.halts() {
+		k.push.beat = now.Add(time.Second)
+		return
+	}
 	for k.listens() {
 		if k.push.to != nil && !k.push.to.out.HasRoom(k.inbox.wake) || k.config.FlowControl && k.push.unread > flowWindow {
 			break
 		}
-		r, left := k.next()
+		r, m := k.next(now)
 		if r == nil {
 			break
 		}
-		m := k.offer(r, left)
 		m.subject, m.group = []byte(k.config.DeliverTo), k.config.DeliverGroup
 		if !k.deliver(&m, r, now) {
 			break
@@ -61,6 +103,7 @@ func (k *consumer) pushAll(now time.Time) {
 		}
 	}
 	if k.config.Heartbeat == 0 {
+		k.push.beat = time.Time{}
 		return
 	}
 	if !k.push.beat.IsZero() && !k.push.beat.After(now) {
@@ -101,7 +144,7 @@ func (s *Server) subscribed(sub *subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for k := range s.pushing {
-		if wire.Match(sub.filter, k.shown.Load().DeliverTo) {
+		if wire.Match(sub.filter, k.shown.Load().Config.DeliverTo) {
 			k.wake()
 		}
 	}

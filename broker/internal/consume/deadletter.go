@@ -145,7 +145,7 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 			own = append(own, h)
 		}
 	}
-	whole, err := batchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
+	whole, err := BatchOf(subject, rec.Key, rec.Value, slices.Concat(own, origin), rec.Time)
 	if _, large := errors.AsType[*wire.TooLargeError](err); !large {
 		return [][]byte{whole}, err
 	}
@@ -161,12 +161,12 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 				headers = append(headers, wire.Header{Name: []byte(wire.PartKeyHeader), Value: rec.Key})
 			}
 		}
-		return batchOf(subject, key, value, headers, rec.Time)
+		return BatchOf(subject, key, value, headers, rec.Time)
 	}
 	value := rec.Value
 	first, err := part(firstPart, value[:len(value)/2], own)
 	if err != nil {
-		if value, err = batchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
+		if value, err = BatchOf(string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
 			first, err = part(firstPacked, value[:len(value)/2], nil)
 		}
 	}
@@ -189,8 +189,8 @@ func placeOfLetter(headers []wire.Header) string {
 	return strings.Join(place, "/")
 }
 
-// batchOf returns a batch of one record.
-func batchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
+// BatchOf returns a batch of one record.
+func BatchOf(subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
 	if err := b.Append(subject, key, value, headers, time); err != nil {

@@ -24,6 +24,8 @@ type consumersRequest struct {
 
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
+	// Count, with First, asks only for State.OfDoor.
+	Count bool `json:"count,omitempty"`
 }
 
 // State is admin.ConsumerState with the number of the stream. A node may not know the stream yet that another one names.
@@ -34,6 +36,9 @@ type State struct {
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
 	Leads []uint64
+
+	// OfDoor is how many consumers a door has stored. It is only in the answer to Count, which has nothing else.
+	OfDoor *int `json:",omitempty"`
 
 	ID      uint64             `json:"-"` // of the consumer
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
@@ -49,6 +54,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		p, err := cs.replicas.FindLed(r.First, 0)
 		if err != nil {
 			return nil, err
+		}
+		if r.Count {
+			return []State{{OfDoor: new(len(Of(p).Notes()))}}, nil
 		}
 		return Of(p).States(""), nil
 	}
@@ -152,8 +160,8 @@ func (a *Partition) States(name string) (all []State) {
 				}
 			}
 		}
-		if use := a.uses[c.Name]; use != nil {
-			s.addUse(*use)
+		if ofDoor(p.Stream(), c) {
+			s.addDoor(p.Stream(), a.uses[c.Name])
 		}
 		all = append(all, s)
 	}

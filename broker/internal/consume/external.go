@@ -1,36 +1,44 @@
 package consume
 
 import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // A door that delivers records by itself has no members. It only keeps the state of its consumers here.
 
-// Stored is what the log of a partition says about a consumer.
-type Stored struct {
-	ID       uint64
-	From, To uint64          // all records below From are finished, and none from To on
-	Open     []uint64        // the unfinished ones in between
-	Untold   consumers.Range // records that retention has deleted, and of which no program knows
-}
-
 // Stored returns the consumer with this name.
-func (a *Partition) Stored(name string) (s Stored, ok bool) {
+func (a *Partition) Stored(name string) (s external.Stored, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.state.Consumer(name)
 	if c == nil {
 		return s, false
 	}
-	s = Stored{ID: c.ID, From: c.Floor, To: c.End(), Untold: c.Untold}
+	return storedOf(c), true
+}
+
+func storedOf(c *consumers.Consumer) external.Stored {
+	s := external.Stored{ID: c.ID, From: c.Floor, To: c.End(), Untold: c.Untold}
 	for _, r := range c.Left(c.Floor, s.To) {
 		for offset := r.Start; offset < r.End; offset++ {
 			s.Open = append(s.Open, offset)
 		}
 	}
-	return s, true
+	return s
 }
 
 // StoreLoss finishes the records of a consumer below the end of lost, and counts those that retention has deleted there. A program knows of the lost
@@ -49,36 +57,164 @@ func (a *Partition) StoreLoss(name string, id uint64, lost consumers.Range, coun
 	})
 }
 
-// Use tells when a client last used a consumer of such a door, and which record is the oldest that has failed. It is called with Partition.mu.
-type Use func() (used time.Time, offset uint64, failures uint32, why string)
+// Kept returns the consumer with this name.
+func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.state.Consumer(name)
+	if c == nil {
+		return k, false
+	}
+	return external.Kept{Stored: storedOf(c), Kind: c.Config.Kind, Note: c.Note, Mark: c.Mark, Failures: c.Failures()}, true
+}
+
+// Notes returns the Note of each consumer of the door, by the consumer's name. It is empty if the catalog has the settings.
+func (a *Partition) Notes() map[string]string {
+	st := a.part.Stream()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	notes := make(map[string]string)
+	for _, c := range a.state.Consumers() {
+		if ofDoor(st, c) {
+			notes[c.Name] = c.Note
+		}
+	}
+	return notes
+}
+
+// ofDoor reports whether a door has made the consumer.
+func ofDoor(st *cluster.Stream, c *consumers.Consumer) bool {
+	_, name, dotted := strings.Cut(c.Name, ".")
+	if c.Note != "" || st.Notes[external.NotePrefix+name] != "" && external.Name(st.Name, name) == c.Name {
+		return true
+	}
+	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
+		for note := range st.Notes {
+			if name, ok := strings.CutPrefix(note, external.NotePrefix); ok && external.Name(st.Name, name) == c.Name {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// CountOfDoor asks the leader of a stream with one partition how many consumers the door has stored there.
+func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *cluster.Stream) (int, error) {
+	var found []State
+	if err := replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID, Count: true}, &found); err != nil {
+		return 0, err
+	}
+	if len(found) != 1 || found[0].OfDoor == nil {
+		return 0, errors.New("the version of the leader does not count consumers")
+	}
+	return *found[0].OfDoor, nil
+}
+
+// TakesNotes returns nil if Keep and Store may be called, because all nodes read what they write.
+func (a *Partition) TakesNotes() error { return a.consumers.AllRead(cluster.FormatConsumerNotes) }
+
+// Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
+// there must be one with that ID. Error: external.ErrMoved.
+func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
+	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
+	if id != 0 {
+		return id, a.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })
+	}
+	if err := a.Command(keep); err != nil {
+		return 0, err
+	}
+	return a.idOf(name)
+}
+
+func (a *Partition) idOf(name string) (uint64, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if c := a.state.Consumer(name); c != nil {
+		return c.ID, nil
+	}
+	return 0, external.ErrMoved
+}
+
+// commandFor is edit for a consumer that must still have an ID. Error: external.ErrMoved.
+func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consumer, *consumers.Commands)) error {
+	moved := external.ErrMoved
+	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if c.ID == id {
+			moved = nil
+			add(c, out)
+		}
+	})
+	return cmp.Or(err, moved)
+}
+
+// Store stores the progress of a consumer. Error: external.ErrMoved.
+func (a *Partition) Store(name string, id uint64, p *external.Progress) error {
+	return a.commandFor(name, id, func(c *consumers.Consumer, out *consumers.Commands) {
+		a.noteLostLocked(c, consumers.Range{Start: p.Lost.Start, End: p.Lost.End}, p.Lost.Count)
+		if p.Told > 0 {
+			a.noteToldLocked(id, p.Told)
+		}
+		for _, r := range p.Done {
+			out.Done(id, r)
+		}
+		for i := range p.Failures {
+			out.Failed(id, &p.Failures[i])
+		}
+		out.Mark(id, p.Mark)
+	})
+}
+
+// Restart has a consumer get all records from an offset on again, and returns its new ID. Error: external.ErrMoved.
+func (a *Partition) Restart(name string, id, offset uint64) (uint64, error) {
+	start := uint64(a.part.Raft.LogStart())
+	if err := a.commandFor(name, id, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, start, offset, false) }); err != nil {
+		return 0, err
+	}
+	return a.idOf(name)
+}
 
 // externalMember stands for the clients of such a door among the members of a consumer.
 const externalMember = "(NATS)"
 
+// doorPatience is how much longer than Config.Expire a door has to begin to run its consumer. Then the door decides when the consumer ends.
+const doorPatience = time.Minute
+
 // Watch has descriptions of a consumer include its use, until stop.
-func (a *Partition) Watch(name string, use Use) (stop func()) {
+func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.uses == nil {
-		a.uses = make(map[string]*Use)
+		a.uses = make(map[string]*atomic.Pointer[external.Use])
 	}
-	a.uses[name] = &use
+	a.uses[name] = use
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.uses[name] == &use {
+		if a.uses[name] == use {
 			delete(a.uses, name)
 		}
 	}
 }
 
-// addUse adds what a door says about the consumer. Its clients are silent while they work, so they count until an answer is overdue.
-func (s *State) addUse(use Use) {
-	used, offset, failures, why := use()
-	if time.Since(used) < max(consumers.DefaultAckWait, s.Config.AckWait)+DefaultSession {
+// addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
+func (s *State) addDoor(st *cluster.Stream, use *atomic.Pointer[external.Use]) {
+	if base.CoversAll(st, s.Config.Filters) { // it reads only this stream, so rights on the stream's subjects suffice
+		s.Config.Filters = st.Subjects
+	}
+	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
+		s.failure = nil
+	}
+	if use == nil {
+		return
+	}
+	u := use.Load()
+	if time.Since(u.Used) < max(consumers.DefaultAckWait, s.Config.AckWait)+DefaultSession { // clients are silent while they work
 		s.Members = append(s.Members, externalMember)
 	}
-	if failures > 0 && offset >= s.Floor {
-		s.failure = &consumers.Failure{Offset: offset, Count: 1, Deliveries: failures, Reason: why}
+	if u.Failure.Deliveries > 0 && u.Failure.Offset >= s.Floor {
+		s.failure = &u.Failure
+	}
+	if s.Halted = u.Halted; time.Until(u.Paused) > 0 {
+		s.PausedUntil = u.Paused.UnixMilli()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/raft"
@@ -38,8 +39,8 @@ type Partition struct {
 	flushing bool
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
 	earlier  earlierHolders
-	tallies  map[uint64]tally // by the ID of the consumer
-	uses     map[string]*Use  // of the consumers of other doors, by name
+	tallies  map[uint64]tally                         // by the ID of the consumer
+	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name
 
 	inheritance
 }
@@ -151,12 +152,14 @@ func (a *Partition) expire(now time.Time) {
 		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
 			g.noteSkippedLocked()
 		}
-		if c.Config.Expire == 0 || a.groups[c.Name] != nil {
+		if c.Config.Expire == 0 || a.groups[c.Name] != nil || a.uses[c.Name] != nil {
 			continue
 		}
 		since, known := a.unused[c.ID]
 		if !known {
-			since = now
+			if since = now; c.Note != "" {
+				since = now.Add(doorPatience)
+			}
 		}
 		if unused[c.ID] = since; now.Sub(since) >= c.Config.Expire {
 			a.commands.Remove(c.ID)

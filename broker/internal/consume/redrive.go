@@ -218,7 +218,7 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *admin.Re
 		}
 		key, value, headers = packed.Key, packed.Value, slices.Collect(packed.Headers)
 	}
-	batch, err := batchOf(l.subject, key, value, headers, rec.Time)
+	batch, err := BatchOf(l.subject, key, value, headers, rec.Time)
 	l.key, l.batch, l.wanted = slices.Clone(key), batch, err == nil // no queue has made parts that are too large together
 	return l, nil
 }

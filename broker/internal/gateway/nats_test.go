@@ -48,7 +48,7 @@ func TestNATSRestart(t *testing.T) {
 		}
 	}
 	first := next("order 0")
-	next("order 1") // is not acknowledged
+	held := next("order 1") // is not acknowledged
 	acknowledge(next("order 2"))
 	late := next("order 3") // is acknowledged after the restart
 	acknowledge(first)
@@ -62,8 +62,9 @@ func TestNATSRestart(t *testing.T) {
 		t.Errorf("the stream is %+v", info)
 	}
 	acknowledge(late)
-	next("order 1")
 	next("order 4")
+	c.Say("PUB " + held + " 4\r\n-NAK\r\n")
+	next("order 1")
 	if c.Ask("$JS.API.CONSUMER.INFO.orders.billing", "", &info); info.Pending != 0 || info.AckPending != 2 {
 		t.Errorf("the consumer is %+v", info)
 	}

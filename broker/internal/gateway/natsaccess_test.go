@@ -98,10 +98,8 @@ func TestNATSSecureCluster(t *testing.T) {
 	for _, n := range nodes {
 		Eventually(t, "the nodes have the rules", func() bool { return len(n.Guard.Rules().Rules) == 3 })
 	}
-	shop.Say("PUB orders.new 6\r\nsecond\r\n")
-	for _, report := range reports {
-		report.Violation("Subscription")
-	}
+	shop.Say("PUB orders.new 6\r\nsecond\r\nPING\r\n") // the consumers have lost the right with their maker
+	shop.Expect("PONG")
 	if _, err := nodes[0].Catalog.RevokeToken(t.Context(), token.ID); err != nil {
 		t.Fatal(err)
 	}

@@ -1,9 +1,13 @@
 package gateway
 
 import (
+	"context"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -16,9 +20,38 @@ func (l natsLog) Consumer(name string) (nats.ConsumerState, bool) {
 	return nats.ConsumerState{ID: s.ID, From: s.From, To: s.To, Open: s.Open, Untold: nats.Loss{Start: s.Untold.Start, End: s.Untold.End}}, ok
 }
 
-// WatchConsumer implements an optional method of nats.Log.
-func (l natsLog) WatchConsumer(name string, use func() (used time.Time, offset uint64, failures uint32, why string)) (stop func()) {
-	return consume.Of(l.p).Watch(name, use)
+// Keeper lets package nats store all that it knows of a consumer.
+func (l natsLog) Keeper() external.Keeper { return consume.Of(l.p) }
+
+// CountConsumers returns how many consumers NATS clients have stored in a stream.
+func (a natsNode) CountConsumers(ctx context.Context, st *cluster.Stream) (int, error) {
+	return consume.CountOfDoor(ctx, a.gateways.replicas, st)
+}
+
+// LastingRights returns the rights of a client that has left a consumer behind; nil if every client may do everything. They end when its token does.
+// The consumer asks again and again, so refusals do not go to the audit log.
+func (a natsNode) LastingRights(id auth.Identity) nats.Rights {
+	if a.Rights(id) == nil {
+		return nil
+	}
+	guard, known := a.gateways.guard, new(access.Answers)
+	return func(action auth.Action, resource string, subjects ...string) error {
+		if rules := guard.Rules(); rules != nil {
+			if err := rules.Valid(&id, time.Now()); err != nil {
+				return err
+			}
+		}
+		return guard.Decide(known, &id, action, resource, subjects)
+	}
+}
+
+// StoreEvent stores a message of the node itself in the stream that captures its subject, unless that has one with this id.
+func (a natsNode) StoreEvent(ctx context.Context, subject string, data []byte, id wire.ID) error {
+	batch, err := consume.BatchOf(subject, nil, data, nil, time.Now().UnixMilli())
+	if err != nil {
+		return err
+	}
+	return a.gateways.engine.Forward(ctx, subject, nil, batch, id[:])
 }
 
 // KeepConsumer implements nats.Log.

@@ -388,7 +388,11 @@ type ConsumerPartition struct {
 	// How many of the lost records are known to match the filters.
 	LostAtLeast uint64 `protobuf:"varint,20,opt,name=lost_at_least,json=lostAtLeast,proto3" json:"lost_at_least,omitempty"`
 	// The partition has just got another leader, and the members may not have joined it yet.
-	Rejoining     bool `protobuf:"varint,21,opt,name=rejoining,proto3" json:"rejoining,omitempty"`
+	Rejoining bool `protobuf:"varint,21,opt,name=rejoining,proto3" json:"rejoining,omitempty"`
+	// A NATS client has paused the consumer until this time. Not set if it is not paused.
+	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
+	// Why a NATS push consumer may deliver nothing: the client that made it has lost a right. Empty if it may deliver.
+	Halted        string `protobuf:"bytes,23,opt,name=halted,proto3" json:"halted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -568,6 +572,20 @@ func (x *ConsumerPartition) GetRejoining() bool {
 		return x.Rejoining
 	}
 	return false
+}
+
+func (x *ConsumerPartition) GetPausedUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.PausedUntil
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetHalted() string {
+	if x != nil {
+		return x.Halted
+	}
+	return ""
 }
 
 // UnfinishedRecord is a record that a consumer has not finished.
@@ -1719,7 +1737,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\x8b\x06\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xe2\x06\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1743,7 +1761,9 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
 	"since_lost\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\tsinceLost\x12\"\n" +
 	"\rlost_at_least\x18\x14 \x01(\x04R\vlostAtLeast\x12\x1c\n" +
-	"\trejoining\x18\x15 \x01(\bR\trejoining\"\xad\x01\n" +
+	"\trejoining\x18\x15 \x01(\bR\trejoining\x12=\n" +
+	"\fpaused_until\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\vpausedUntil\x12\x16\n" +
+	"\x06halted\x18\x17 \x01(\tR\x06halted\"\xad\x01\n" +
 	"\x10UnfinishedRecord\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +
@@ -1889,29 +1909,30 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	4,  // 11: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
 	20, // 12: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
 	20, // 13: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	0,  // 14: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	7,  // 15: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 16: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	21, // 17: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	12, // 18: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	17, // 19: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 20: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 21: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 22: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 23: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 24: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	18, // 25: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	6,  // 26: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 27: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 28: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 29: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 30: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	19, // 31: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	26, // [26:32] is the sub-list for method output_type
-	20, // [20:26] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	21, // 14: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	0,  // 15: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 16: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 17: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	21, // 18: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 19: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	17, // 20: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 21: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 22: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 23: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 24: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 25: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	18, // 26: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	6,  // 27: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 28: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 29: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 30: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 31: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	19, // 32: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	27, // [27:33] is the sub-list for method output_type
+	21, // [21:27] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

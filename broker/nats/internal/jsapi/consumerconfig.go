@@ -2,14 +2,17 @@ package jsapi
 
 import (
 	"cmp"
-	"encoding/hex"
 	"encoding/json"
-	"fmt"
 	"maps"
+	"math"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -44,6 +47,9 @@ type ConsumerConfig struct {
 	Replicas      int               `json:"num_replicas"`
 	Memory        bool              `json:"mem_storage,omitempty"`
 	Metadata      map[string]string `json:"metadata,omitempty"`
+	PauseUntil    *time.Time        `json:"pause_until,omitempty"`
+	Rate          uint64            `json:"rate_limit_bps,omitempty"`
+	Sample        string            `json:"sample_freq,omitempty"`
 }
 
 // consumersLack says why a setting of consumers is refused.
@@ -51,9 +57,6 @@ var consumersLack = map[string]string{
 	"priority_groups":  "Tidewire has no priority groups: make a consumer for each group",
 	"priority_policy":  "Tidewire has no priority groups: leave out priority_policy",
 	"priority_timeout": "Tidewire has no priority groups: leave out priority_timeout",
-	"pause_until":      "Tidewire cannot pause a consumer: stop the programs that use it",
-	"rate_limit_bps":   "Tidewire does not limit the rate of a consumer: limit max_ack_pending",
-	"sample_freq":      "Tidewire takes no samples of acks: `tidewire consumer show` tells how far a consumer is",
 	"direct":           "Tidewire does not know the setting direct of consumers: leave it out",
 }
 
@@ -65,6 +68,8 @@ const (
 	shortestHeartbeat    = 100 * time.Millisecond
 	longestName          = 255
 	longestDeliverTo     = 1024
+	longestDescription   = 4 << 10
+	mostConsumerMetadata = 128 << 10
 )
 
 // consumerFields are the names of all fields in JSON.
@@ -72,11 +77,11 @@ var consumerFields = func() map[string]bool {
 	now := time.Now()
 	return fieldsOf(ConsumerConfig{Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now, AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1},
 		Filter: "a", Filters: []string{"a"}, MaxWaiting: 1, MaxAckPending: 1, FlowControl: true, HeadersOnly: true, MaxBatch: 1, MaxExpires: 1, MaxBytes: 1,
-		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, Metadata: map[string]string{"a": "a"}})
+		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, PauseUntil: &now, Rate: 1, Sample: "1", Metadata: map[string]string{"a": "a"}})
 }()
 
-// ParseConsumerConfig reads what a client asks for, and fills in what it left out.
-func ParseConsumerConfig(data json.RawMessage, name string, stream *StreamConfig) (*ConsumerConfig, error) {
+// decodeConsumerConfig reads what a client asks for.
+func decodeConsumerConfig(data json.RawMessage) (*ConsumerConfig, error) {
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(data, &given); err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
@@ -84,12 +89,12 @@ func ParseConsumerConfig(data json.RawMessage, name string, stream *StreamConfig
 	for _, field := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := consumersLack[field]
 		switch {
-		case field == "max_ack_pending" || field == "metadata": // -1 is no limit, and not the default
+		case consumerFields[field]:
 		case unset(given[field]) || field == "priority_policy" && string(given[field]) == `"none"`:
 			delete(given, field)
 		case lacks:
 			return nil, Refuse(400, 10012, "%s", why)
-		case !consumerFields[field]:
+		default:
 			return nil, Refuse(400, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
 		}
 	}
@@ -101,36 +106,24 @@ func ParseConsumerConfig(data json.RawMessage, name string, stream *StreamConfig
 	if err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
-	switch {
-	case c.Durable != "" && c.Name != "" && c.Durable != c.Name:
-		return nil, Refuse(400, 10132, "Consumer Durable and Name have to be equal if both are provided")
-	case name != "" && c.Durable+c.Name != "" && c.Durable != name && c.Name != name:
-		return nil, Refuse(400, 10017, "consumer name in subject does not match durable name in request")
-	}
-	if c.Name == "" {
-		c.Name = c.Durable
-	}
-	if c.Name == "" {
-		c.Name = name
-	}
-	limits := stream.Limits
-	c.MaxAckPending, c.Inactive = cmp.Or(c.MaxAckPending, limits.MaxAckPending), cmp.Or(c.Inactive, limits.Inactive)
-	switch err := c.complete(); {
-	case err != nil:
-		return nil, err
-	case c.DeliverTo == "" && c.Ack == "none" && stream.Retention == "workqueue":
-		return nil, Refuse(400, 10084, "consumer in pull mode requires explicit ack policy on workqueue stream")
-	case limits.MaxAckPending > 0 && c.MaxAckPending > limits.MaxAckPending:
-		return nil, Refuse(400, 10121, "consumer max ack pending exceeds system limit of %d", limits.MaxAckPending)
-	case limits.Inactive > 0 && c.Inactive > limits.Inactive:
-		return nil, Refuse(400, 10153, "consumer inactive threshold exceeds system limit of %v", limits.Inactive)
-	}
-	return c, nil
+	return c.PausedUntil(c.Pause(time.Time{}).Until), nil
 }
 
-// Kept reports whether the cluster remembers the consumer.
-func (c *ConsumerConfig) Kept(stream *StreamConfig) bool {
-	return c.Durable != "" || stream.Retention != "limits"
+// fits returns an error if the stream cannot have the consumer.
+func (c *ConsumerConfig) fits(stream *StreamConfig) error {
+	switch limits := stream.Limits; {
+	case c.Replicas > stream.Replicas:
+		return Refuse(400, 10126, "consumer config replica count exceeds parent stream")
+	case c.Replicas != 0 && c.Replicas != stream.Replicas && stream.Retention != "limits":
+		return Refuse(400, 10134, "consumer config replicas must match interest retention stream's replicas")
+	case c.DeliverTo == "" && c.Ack == "none" && stream.Retention == "workqueue":
+		return Refuse(400, 10084, "consumer in pull mode requires explicit ack policy on workqueue stream")
+	case limits.MaxAckPending > 0 && c.MaxAckPending > limits.MaxAckPending:
+		return Refuse(400, 10121, "consumer max ack pending exceeds system limit of %d", limits.MaxAckPending)
+	case limits.Inactive > 0 && c.Inactive > limits.Inactive:
+		return Refuse(400, 10153, "consumer inactive threshold exceeds system limit of %v", limits.Inactive)
+	}
+	return nil
 }
 
 // FitsWorkQueue returns an error if a work queue with these other consumers cannot have this one.
@@ -153,46 +146,49 @@ func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) err
 	return nil
 }
 
-// complete fills in defaults, and refuses values that Tidewire does not have.
-func (c *ConsumerConfig) complete() error {
-	def := func(p *int, v int) {
-		if *p == 0 {
-			*p = v
-		}
+// complete fills in defaults. As with nats-server, a number below its range stands for the default. With pedantic, it returns an error instead of
+// changing what the client has set, or of applying the stream's limits.
+func (c *ConsumerConfig) complete(limits ConsumerLimits, pedantic bool) error {
+	given := *c
+	c.MaxDeliver, c.MaxAckPending = max(c.MaxDeliver, -1), cmp.Or(max(c.MaxAckPending, -1), limits.MaxAckPending)
+	c.MaxWaiting, c.MaxBatch, c.MaxExpires, c.MaxBytes = max(c.MaxWaiting, 0), max(c.MaxBatch, 0), max(c.MaxExpires, 0), max(c.MaxBytes, 0)
+	c.Heartbeat, c.Inactive = max(c.Heartbeat, 0), cmp.Or(max(c.Inactive, 0), limits.Inactive)
+	if len(c.Backoff) > 0 {
+		c.AckWait = c.Backoff[0]
 	}
-	for _, s := range []struct {
-		value *string
-		known []string // the first is the default
-	}{
-		{&c.Deliver, []string{"all", "last", "new", "by_start_sequence", "by_start_time", "last_per_subject"}},
-		{&c.Ack, []string{"none", "all", "explicit"}},
-		{&c.Replay, []string{"instant"}},
-	} {
-		if *s.value == "" {
-			*s.value = s.known[0]
-		}
-		if *s.value == "original" {
-			return Refuse(400, 10012, "Tidewire delivers as fast as the client reads: leave out replay_policy")
-		}
-		if !slices.Contains(s.known, *s.value) {
-			return Refuse(400, 10012, "Tidewire does not know %q", *s.value)
-		}
+	if pedantic && !SameJSON(&given, c) {
+		return Refuse(400, 10157, "pedantic mode: a number is below its range, ack_wait is not the first backoff, or a limit of the stream is not set")
 	}
+	c.Deliver, c.Ack, c.Replay, c.MaxDeliver = cmp.Or(c.Deliver, "all"), cmp.Or(c.Ack, "none"), cmp.Or(c.Replay, "instant"), cmp.Or(c.MaxDeliver, -1)
 	if c.Ack != "none" {
-		if len(c.Backoff) > 0 {
-			c.AckWait = c.Backoff[0]
-		}
-		if c.AckWait == 0 {
-			c.AckWait = defaultAckWait
-		}
-		def(&c.MaxAckPending, defaultMaxAckPending)
+		c.AckWait, c.MaxAckPending = cmp.Or(c.AckWait, defaultAckWait), cmp.Or(c.MaxAckPending, defaultMaxAckPending)
 	}
-	def(&c.MaxDeliver, -1)
 	if c.DeliverTo == "" {
-		def(&c.MaxWaiting, defaultMaxWaiting)
+		c.MaxWaiting = cmp.Or(c.MaxWaiting, defaultMaxWaiting)
 	}
-	if c.Durable == "" && c.Inactive == 0 {
-		c.Inactive = defaultInactive
+	if c.Durable == "" {
+		c.Inactive = cmp.Or(c.Inactive, defaultInactive)
+	}
+	return nil
+}
+
+// check refuses settings that contradict each other, and values that Tidewire does not have.
+func (c *ConsumerConfig) check() error {
+	for _, s := range []struct {
+		value string
+		known []string
+	}{
+		{c.Deliver, []string{"all", "last", "new", "by_start_sequence", "by_start_time", "last_per_subject"}},
+		{c.Ack, []string{"none", "all", "explicit"}},
+		{c.Replay, []string{"instant", "original"}},
+	} {
+		if !slices.Contains(s.known, s.value) {
+			return Refuse(400, 10012, "Tidewire does not know %q", s.value)
+		}
+	}
+	metadata := 0
+	for key, value := range c.Metadata {
+		metadata += len(key) + len(value)
 	}
 	if strings.ContainsAny(c.Name, ".*> \t\r\n") {
 		return Refuse(400, 10103, "durable name can not contain '.', '*', '>'")
@@ -217,10 +213,20 @@ func (c *ConsumerConfig) complete() error {
 		return Refuse(400, 10116, "max deliver is required to be > length of backoff values")
 	case len(c.Name) > longestName:
 		return Refuse(400, 10102, "consumer name is too long, maximum allowed is %d", longestName)
-	case c.MaxWaiting < 0:
-		return Refuse(400, 10087, "consumer max waiting needs to be positive")
-	case c.Inactive < 0 || c.Heartbeat < 0 || slices.ContainsFunc(c.Backoff, func(d time.Duration) bool { return d < 0 }):
-		return Refuse(400, 10012, "inactive_threshold, idle_heartbeat and backoff cannot be below 0")
+	case len(c.Description) > longestDescription:
+		return Refuse(400, 10107, "consumer description is too long, maximum allowed is %d", longestDescription)
+	case metadata > mostConsumerMetadata:
+		return Refuse(400, 10135, "consumer metadata exceeds maximum size of %dKB", mostConsumerMetadata>>10)
+	case c.Replicas < 0:
+		return Refuse(400, 10133, "replicas count cannot be negative")
+	case c.percent() < 0:
+		return Refuse(400, 10095, "failed to parse consumer sampling configuration: %q is no percentage", c.Sample)
+	case c.DeliverTo == "" && c.Rate > 0:
+		return Refuse(400, 10086, "consumer in pull mode can not have rate limit set")
+	case c.DeliverTo == "" && c.MaxExpires > 0 && c.MaxExpires < time.Millisecond:
+		return Refuse(400, 10115, "consumer max request expires needs to be >= 1ms")
+	case slices.ContainsFunc(c.Backoff, func(d time.Duration) bool { return d < 0 }):
+		return Refuse(400, 10184, "consumer backoff needs to be positive")
 	case c.AckWait < 0:
 		return Refuse(400, 10183, "consumer ack wait needs to be positive")
 	case c.Heartbeat > 0 && c.Heartbeat < shortestHeartbeat:
@@ -229,6 +235,8 @@ func (c *ConsumerConfig) complete() error {
 		return Refuse(400, 10088, "consumer idle heartbeat requires a push based consumer")
 	case c.DeliverTo == "" && c.FlowControl:
 		return Refuse(400, 10089, "consumer flow control requires a push based consumer")
+	case c.FlowControl && c.Heartbeat == 0:
+		return Refuse(400, 10108, "consumer with flow control also needs heartbeats")
 	case c.DeliverTo != "" && !protocol.Literal(c.DeliverTo):
 		return Refuse(400, 10079, "consumer deliver subject has wildcards")
 	case len(c.DeliverTo) > longestDeliverTo || strings.ContainsAny(c.DeliverTo, " \t\r\n"):
@@ -244,7 +252,7 @@ func (c *ConsumerConfig) complete() error {
 			return err
 		}
 		for _, other := range c.Filters[:min(i, len(c.Filters))] {
-			if wire.Overlap(f, other) {
+			if wire.Covers(f, other) || wire.Covers(other, f) {
 				return Refuse(400, 10138, "consumer subject filters cannot overlap")
 			}
 		}
@@ -260,19 +268,42 @@ func (c *ConsumerConfig) AllFilters() []string {
 	return c.Filters
 }
 
-// ConsumerNote begins the names of the notes with the settings of durable consumers.
-const ConsumerNote = "nats.consumer."
+// percent returns how many acks in a hundred are sampled; below 0 if Sample is not valid.
+func (c *ConsumerConfig) percent() int {
+	if c.Sample == "" {
+		return 0
+	}
+	n, err := strconv.Atoi(strings.TrimSuffix(c.Sample, "%"))
+	if err != nil {
+		return -1
+	}
+	return n
+}
 
-// Kept is a durable consumer as a note has it.
+// Samples decides whether an ack becomes a metric.
+func (c *ConsumerConfig) Samples() bool { return c.Sample != "" && rand.IntN(100) < c.percent() }
+
+// Kept is a consumer as a note has it.
 type Kept struct {
 	Config  *ConsumerConfig `json:"config"`
 	Created time.Time       `json:"created"`
+	Maker   *auth.Identity  `json:"maker,omitempty"` // of a push consumer; nil if an older version has made it
 }
 
-// KeptConsumers returns the names of the durable consumers of a stream, in order.
+// MadeBy returns the consumer with the settings of a client. A push consumer has that client's rights from then on.
+func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
+	id.Expires = time.Time{} // the client renews its certificate, and the rules for its name stay
+	same := k.Maker != nil && k.Maker.Name == id.Name && k.Maker.Method == id.Method && k.Maker.Token == id.Token
+	if k.Config = c; c.DeliverTo != "" && !same {
+		k.Maker = &id
+	}
+	return &k
+}
+
+// KeptConsumers returns the names of the consumers whose settings are notes of a stream, in order. The partition has the settings of all others.
 func KeptConsumers(st *cluster.Stream) (names []string) {
 	for name := range st.Notes {
-		if name, ok := strings.CutPrefix(name, ConsumerNote); ok {
+		if name, ok := strings.CutPrefix(name, external.NotePrefix); ok {
 			names = append(names, name)
 		}
 	}
@@ -280,39 +311,28 @@ func KeptConsumers(st *cluster.Stream) (names []string) {
 	return names
 }
 
-func KeptConsumer(st *cluster.Stream, name string) *Kept {
-	k := new(Kept)
-	if note := st.Notes[ConsumerNote+name]; note == "" || json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
-		return nil
-	}
-	return k
-}
-
-func (c *ConsumerConfig) startText() string {
-	if c.StartTime == nil {
-		return ""
-	}
-	return c.StartTime.UTC().Format(time.RFC3339Nano)
-}
-
-// Changes returns an error if a consumer that exists cannot get these settings.
-func (c *ConsumerConfig) Changes(next *ConsumerConfig) error {
-	fixed := func(what, has, wants string) error {
-		if has == wants {
-			return nil
-		}
-		return Refuse(400, 10012, "%s can not be updated: remove the consumer, and make another one", what)
-	}
-	for _, err := range []error{
-		fixed("deliver policy", c.Deliver, next.Deliver), fixed("ack policy", c.Ack, next.Ack), fixed("durable name", c.Durable, next.Durable),
-		fixed("start sequence", fmt.Sprint(c.StartSeq), fmt.Sprint(next.StartSeq)), fixed("start time", c.startText(), next.startText()),
+// changes returns an error if a consumer that exists cannot get these settings.
+func (c *ConsumerConfig) changes(next *ConsumerConfig) error {
+	for _, f := range []struct {
+		name string
+		same bool
+	}{
+		{"deliver policy", c.Deliver == next.Deliver}, {"storage type", c.Memory == next.Memory}, {"start sequence", c.StartSeq == next.StartSeq},
+		{"start time", c.StartTime == next.StartTime || c.StartTime != nil && next.StartTime != nil && c.StartTime.Equal(*next.StartTime)},
+		{"ack policy", c.Ack == next.Ack}, {"replay policy", c.Replay == next.Replay}, {"heart beats", c.Heartbeat == next.Heartbeat},
+		{"flow control", c.FlowControl == next.FlowControl},
 	} {
-		if err != nil {
-			return err
+		if !f.same {
+			return Refuse(500, 10012, "%s can not be updated", f.name)
 		}
 	}
-	if (c.DeliverTo == "") != (next.DeliverTo == "") {
-		return Refuse(400, 10012, "can not update a push consumer to a pull consumer, or the other way: make another one")
+	switch {
+	case c.DeliverTo == "" && next.DeliverTo != "":
+		return Refuse(500, 10012, "can not update pull consumer to push based")
+	case c.DeliverTo != "" && next.DeliverTo == "":
+		return Refuse(500, 10012, "can not update push consumer to pull based")
+	case c.MaxWaiting != next.MaxWaiting:
+		return Refuse(500, 10012, "max waiting can not be updated")
 	}
 	return nil
 }
@@ -326,14 +346,7 @@ func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
 }
 
 // KeptName is the name of a NATS consumer among those of the cluster, where `tidewire consumer ls` shows it.
-func KeptName(stream, name string) string {
-	name = stream + "." + name
-	if wire.ValidConsumerName(name) == nil {
-		return name
-	}
-	id := wire.IDOf(name)
-	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
-}
+func KeptName(stream, name string) string { return external.Name(stream, name) }
 
 func SameJSON(a, b any) bool {
 	one, _ := json.Marshal(a)
@@ -347,5 +360,9 @@ func (c *ConsumerConfig) Native() wire.ConsumerConfig {
 	if len(filters) == 0 {
 		filters = []string{">"}
 	}
-	return wire.ConsumerConfig{Kind: wire.KindQueue, Filters: filters, AckWait: c.AckWait, MaxDeliveries: uint32(max(c.MaxDeliver, 0))}
+	native := wire.ConsumerConfig{Kind: wire.KindQueue, Filters: filters, AckWait: c.AckWait, MaxDeliveries: uint32(max(c.MaxDeliver, 0))}
+	if c.Inactive.Milliseconds() <= math.MaxUint32 {
+		native.Expire = c.Inactive
+	}
+	return native
 }

@@ -4,9 +4,9 @@ import "time"
 
 // Place is a position, for a client.
 type Place struct {
-	Consumer uint64     `json:"consumer_seq"`
-	Stream   uint64     `json:"stream_seq"`
-	Active   *time.Time `json:"last_active,omitempty"`
+	Consumer uint64    `json:"consumer_seq"`
+	Stream   uint64    `json:"stream_seq"`
+	Active   time.Time `json:"last_active,omitzero"`
 }
 
 // ConsumerInfo describes a consumer.
@@ -22,6 +22,19 @@ type ConsumerInfo struct {
 	Waiting     int             `json:"num_waiting"`
 	Pending     uint64          `json:"num_pending"`
 	PushBound   bool            `json:"push_bound,omitempty"`
+	Paused      bool            `json:"paused,omitempty"`
+	PausedFor   time.Duration   `json:"pause_remaining,omitempty"`
+	Halted      string          `json:"tidewire_halted,omitempty"` // why a push consumer may deliver nothing
 	Cluster     *Cluster        `json:"cluster,omitempty"`
 	Time        time.Time       `json:"ts"`
+}
+
+// NewConsumerInfo returns the part of a description that follows from the settings. nodes are those of the stream. All of them store the
+// consumer, but clients expect no more than they have asked for.
+func NewConsumerInfo(stream string, k *Kept, nodes Cluster, now time.Time) *ConsumerInfo {
+	c, pause := k.Config, k.Config.Pause(now)
+	if c.Replicas > 0 {
+		nodes.Replicas = nodes.Replicas[:min(len(nodes.Replicas), c.Replicas-1)]
+	}
+	return &ConsumerInfo{Stream: stream, Name: c.Name, Created: k.Created, Config: c, Paused: pause.Paused, PausedFor: pause.Remaining, Cluster: &nodes, Time: now.UTC()}
 }

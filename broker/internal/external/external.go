@@ -1,0 +1,75 @@
+// Package external is what package consume and a door that delivers records by itself say to each other about a consumer. It has only types
+// and names.
+package external
+
+import (
+	"encoding/hex"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Keeper stores the consumers of a door in one partition. consume.Partition implements it, and describes the methods.
+type Keeper interface {
+	Kept(name string) (k Kept, ok bool)
+	Notes() map[string]string
+	TakesNotes() error
+	Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error)
+	Store(name string, id uint64, p *Progress) error
+	Restart(name string, id, offset uint64) (uint64, error)
+	Watch(name string, use *atomic.Pointer[Use]) (stop func())
+}
+
+// Stored is what the log of a partition says about a consumer.
+type Stored struct {
+	ID       uint64
+	From, To uint64          // all records below From are finished, and none from To on
+	Open     []uint64        // the unfinished ones in between
+	Untold   consumers.Range // records that retention has deleted, and of which no program knows
+}
+
+// Kept is Stored, with what the door has stored beside it.
+type Kept struct {
+	Stored
+	Kind       wire.ConsumerKind
+	Note, Mark string
+	Failures   []consumers.Failure // a door also stores one, without a Reason, for a record that a client holds
+}
+
+// Progress is what a consumer of a door has done since the door last stored it.
+type Progress struct {
+	Done     []consumers.Range
+	Failures []consumers.Failure
+	Mark     string
+	Lost     index.Loss // records that retention has deleted; Done has them too
+	Told     uint64     // a program knows of the lost records below this offset; 0: nothing new
+}
+
+// Use is what a door says about a consumer that it runs.
+type Use struct {
+	Used    time.Time         // when a client was last there
+	Failure consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
+	Paused  time.Time         // it delivers nothing before
+	Halted  string            // why it may deliver nothing; empty: it may
+}
+
+// ErrMoved means that somebody has moved or removed a consumer of a door.
+var ErrMoved = errors.New("nats: the consumer was moved")
+
+// NotePrefix begins the names of the notes of a stream that have the settings of a door's consumers. The door writes them only while some node does
+// not read cluster.FormatConsumerNotes.
+const NotePrefix = "nats.consumer."
+
+// Name returns the name under which a partition has a consumer of a door.
+func Name(stream, name string) string {
+	name = stream + "." + name
+	if wire.ValidConsumerName(name) == nil {
+		return name
+	}
+	id := wire.IDOf(name)
+	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
+}

@@ -1,0 +1,117 @@
+package jsapi
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"strings"
+	"time"
+)
+
+// ConsumerRequest asks to make or change a consumer.
+type ConsumerRequest struct {
+	Stream   string          `json:"stream_name"`
+	Config   json.RawMessage `json:"config"`
+	Action   string          `json:"action"`
+	Pedantic bool            `json:"pedantic"`
+}
+
+// Parse returns the settings. subject is what the subject of the request has after the stream: nothing, a name, or a name and a filter. durable
+// is set for CONSUMER.DURABLE.CREATE.
+func (r *ConsumerRequest) Parse(subject string, durable bool, stream *StreamConfig) (*ConsumerConfig, error) {
+	name, filter, filtered := strings.Cut(subject, ".")
+	switch {
+	case r.Stream != "" && r.Stream != stream.Name:
+		return nil, Refuse(400, 10056, "stream name in subject does not match request")
+	case len(r.Config) == 0 || string(r.Config) == "null":
+		return nil, Refuse(400, 10078, "consumer config required")
+	case r.Action != "" && r.Action != "create" && r.Action != "update":
+		return nil, Refuse(400, 10025, "invalid JSON: unknown consumer action: %s", r.Action)
+	}
+	c, err := decodeConsumerConfig(r.Config)
+	switch {
+	case err != nil:
+		return nil, err
+	case durable && filtered:
+		return nil, Refuse(400, 10016, "consumer expected to be durable but no durable name set in subject")
+	case durable && c.Durable == "":
+		return nil, Refuse(400, 10018, "consumer expected to be durable but a durable name was not set")
+	case name == "" && c.Durable != "":
+		return nil, Refuse(400, 10020, "consumer expected to be ephemeral but a durable name was set in request")
+	case c.Durable != "" && c.Durable != name:
+		return nil, Refuse(400, 10017, "consumer name in subject does not match durable name in request")
+	case filtered && len(c.Filters) > 0:
+		return nil, Refuse(400, 10137, "consumer with multiple subject filters cannot use subject based API")
+	case filtered && c.Filter != filter:
+		return nil, Refuse(400, 10131, "Consumer create request did not match filtered subject from create subject")
+	case name != "":
+		c.Name = name
+	case c.Name == "":
+		const length = 8
+		c.Name = rand.Text()[:length]
+	}
+	if err := c.complete(stream.Limits, r.Pedantic); err != nil {
+		return nil, err
+	}
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	return c, c.fits(stream)
+}
+
+// Allows returns an error if the request may not give these settings to a consumer that has others; nil: there is no such consumer. Only
+// CONSUMER.PAUSE changes the pause of a consumer, so next gets that of has.
+func (r *ConsumerRequest) Allows(has, next *ConsumerConfig) error {
+	if has == nil {
+		if r.Action == "update" {
+			return Refuse(400, 10149, "consumer does not exist")
+		}
+		return nil
+	}
+	if next.PauseUntil = has.PauseUntil; r.Action == "create" && !SameJSON(has, next) {
+		return Refuse(400, 10148, "consumer already exists")
+	}
+	return has.changes(next)
+}
+
+// Pause is a request to pause a consumer or to resume it, and the answer.
+type Pause struct {
+	Paused    bool          `json:"paused"`
+	Until     time.Time     `json:"pause_until"`
+	Remaining time.Duration `json:"pause_remaining,omitempty"`
+}
+
+// Pause says how a consumer is paused at a time.
+func (c *ConsumerConfig) Pause(now time.Time) (p Pause) {
+	if c.PauseUntil != nil {
+		p = Pause{c.PauseUntil.After(now), *c.PauseUntil, max(c.PauseUntil.Sub(now), 0)}
+	}
+	return p
+}
+
+// PausedUntil returns the settings with another pause; zero: with none.
+func (c ConsumerConfig) PausedUntil(until time.Time) *ConsumerConfig {
+	if c.PauseUntil = nil; !until.IsZero() {
+		c.PauseUntil = new(until.UTC())
+	}
+	return &c
+}
+
+// Reset is the answer to CONSUMER.RESET.
+type Reset struct {
+	*ConsumerInfo
+	Seq uint64 `json:"reset_seq"`
+}
+
+// MayReset returns an error if the consumer may not go on at a sequence. 0 stands for its ack floor. timed is the offset of its start time.
+func (c *ConsumerConfig) MayReset(seq, timed uint64) error {
+	switch {
+	case seq == 0 || c.Deliver == "all":
+	case c.Deliver == "by_start_sequence" && seq < c.StartSeq:
+		return Refuse(400, 10204, "invalid reset: below start seq")
+	case c.Deliver == "by_start_time" && seq <= timed:
+		return Refuse(400, 10204, "invalid reset: below start time")
+	case c.Deliver != "by_start_sequence" && c.Deliver != "by_start_time":
+		return Refuse(400, 10204, "invalid reset: not allowed")
+	}
+	return nil
+}
