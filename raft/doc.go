@@ -25,9 +25,10 @@
 //	| with kind 5, for each record with an id: Record u32 (records before it) | ID 16 bytes |
 //	+--------------------------------------------------------------------------------------+
 //
-//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6; a reader refuses higher versions (ErrFormat)
+//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6, 4 for kind 7; a reader refuses higher ones (ErrFormat)
 //	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (partition_kept.go), 5 data with ids,
-//	                   6 records with the offsets of another log (partition_restored.go); 0 is invalid, so zeroed bytes never decode
+//	                   6 records with the offsets of another log (partition_restored.go), 7 as 5, and after the ids an i64 above 0: for how
+//	                   many ms the partition keeps ids; 0 is invalid, so zeroed bytes never decode
 //	ProposerTerm  u64  the term in which the proposer was leader when it sealed the entry
 //	Number        u64  counts the data entries that the proposer sealed in that term, from 1
 //	Follows       u64  Number of the entry that must come directly before this one; 0 for the first of its term

@@ -84,6 +84,7 @@ func FuzzState(f *testing.F) {
 	f.Add((&partitionState{table: newProducerTable(defaultLimits), attached: []byte("data")}).encode())
 	f.Add((&partitionState{table: newProducerTable(defaultLimits)}).encode())
 	f.Add(stateWithIDs(nil).encode())
+	f.Add(stateWithWindow().encode())
 	f.Add(stateWithIDs([]byte("data")).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if b == nil {

@@ -121,6 +121,12 @@ type Pending struct {
 	sum      uint32 // checksum of the batch
 	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
 	If *wire.Conditions
+	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that lasts while the
+	// partition remembers the id.
+	Window time.Duration
+	// KeepIDs has all replicas keep the times of ids, and each id for at least Window, as long as it is among the last 262,144. Without it, ids
+	// last two minutes, and after a restart one may count for longer than Window. Older programs cannot read such entries.
+	KeepIDs bool
 	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
 	Keys *Keys
 	// Times, if not nil, receives the times of the entry that held the batch, unless Err or Duplicate is set.

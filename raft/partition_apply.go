@@ -122,7 +122,7 @@ func (p *Partition) applyData(e storage.Entry, h entryHeader) {
 		}
 	}
 	p.state.table.expire(p.state.elapsed)
-	if h.kind == kindIDs {
+	if h.kind.hasIDs() {
 		p.applyIDsLocked(e, h)
 	}
 	p.setEndLocked(e)

@@ -17,7 +17,7 @@ const (
 	descriptorBytes  = 22
 	entryIDBytes     = 20
 	logStartBytes    = entryHeaderBytes + 8
-	maxEntryVersion  = 3
+	maxEntryVersion  = 4
 )
 
 var (
@@ -35,14 +35,28 @@ const (
 	kindControl  entryKind = 3
 	kindIDs      entryKind = 5 // data, and some records have ids; 4 is kindKept
 	kindRestored entryKind = 6 // records with the offsets of another log (partition_restored.go)
+	kindWindow   entryKind = 7 // as kindIDs, and then for how long the partition keeps ids
 )
 
 // hasRecords reports whether entries of this kind have records.
-func (k entryKind) hasRecords() bool { return k == kindData || k == kindIDs }
+func (k entryKind) hasRecords() bool { return k == kindData || k.hasIDs() }
+
+// hasIDs reports whether entries of this kind have ids.
+func (k entryKind) hasIDs() bool { return k == kindIDs || k == kindWindow }
+
+// windowBytes returns how many bytes come after the ids.
+func (k entryKind) windowBytes() int {
+	if k == kindWindow {
+		return 8
+	}
+	return 0
+}
 
 // version returns the version of entries of this kind. Programs that are older than a kind refuse its entries by their version.
 func (k entryKind) version() uint8 {
 	switch {
+	case k >= kindWindow:
+		return 4
 	case k >= kindRestored:
 		return 3
 	case k >= kindControl:
@@ -121,17 +135,20 @@ func parseHeader(b []byte) (entryHeader, error) {
 		return entryHeader{}, malformed("entry", "kind %d in version %d", h.kind, b[0])
 	}
 	switch h.kind {
-	case kindData, kindIDs:
+	case kindData, kindIDs, kindWindow:
 		if h.region > MaxEntryBytes {
 			return entryHeader{}, malformed("entry", "batches of %d bytes, limit %d", h.region, MaxEntryBytes)
 		}
 		if h.term == 0 || h.number == 0 || h.follows >= h.number || h.batches == 0 || h.records < h.batches {
 			return entryHeader{}, malformed("entry", "impossible header %+v", h)
 		}
-		want := entryHeaderBytes + uint64(h.region) + descriptorBytes*uint64(h.batches)
+		want := entryHeaderBytes + uint64(h.region) + descriptorBytes*uint64(h.batches) + uint64(h.kind.windowBytes())
 		ids := int64(len(b)) - int64(want)
-		if ids < 0 || (ids > 0) != (h.kind == kindIDs) || ids%entryIDBytes != 0 {
+		if ids < 0 || (ids > 0) != h.kind.hasIDs() || ids%entryIDBytes != 0 {
 			return entryHeader{}, malformed("entry", "%d bytes, but the header says %d", len(b), want)
+		}
+		if h.kind == kindWindow && entryWindow(b) <= 0 {
+			return entryHeader{}, malformed("entry", "a window of %d ms", entryWindow(b))
 		}
 		return h, nil
 	case kindLogStart:
@@ -158,7 +175,7 @@ func parseHeader(b []byte) (entryHeader, error) {
 func checkDescriptors(b []byte, h entryHeader) error {
 	var sum uint64
 	ids := entryIDs(b, h)
-	for at := entryHeaderBytes + int(h.region); at < len(b)-len(ids); at += descriptorBytes {
+	for at := entryHeaderBytes + int(h.region); at < len(b)-len(ids)-h.kind.windowBytes(); at += descriptorBytes {
 		count := binary.LittleEndian.Uint32(b[at+18:])
 		if count == 0 {
 			return malformed("entry", "a batch without records")

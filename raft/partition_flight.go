@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
@@ -20,6 +21,7 @@ type outgoing struct {
 	pendings  []*Pending
 	waiters   []duplicate // batches that get their answer together with the entry, and are not in it
 	ids       []entryID
+	window    int64 // for how long the partition shall keep ids, in ms; 0: no batch says so
 	records   uint64
 	end       storage.Offset // after its last record, if the entries before it are stored
 	charged   int64          // bytes taken from the budget
@@ -126,7 +128,9 @@ func (p *Partition) sealLocked(o *outgoing) {
 		for _, id := range o.ids {
 			o.buf = appendEntryID(o.buf, id)
 		}
-		o.ids = nil
+		if o.ids = nil; o.window > 0 {
+			h.kind, o.buf = kindWindow, binary.LittleEndian.AppendUint64(o.buf, uint64(o.window))
+		}
 	}
 	h.put(o.buf)
 	o.buf = p.size.fit(o.buf)

@@ -3,6 +3,7 @@ package raft
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -11,7 +12,7 @@ import (
 
 // These limits are part of the state machine, like those in partition_producers.go.
 const (
-	// maxIDs is how many ids of records a partition remembers. They need at most 20 MiB of memory, and 5 MiB in a snapshot.
+	// maxIDs is how many ids of records a partition remembers. They need at most 22 MiB of memory, and 6 MiB in a snapshot.
 	maxIDs = 1 << 18
 	// idRetention is how long a partition remembers an id at least, if there are no more than maxIDs.
 	idRetention = 2 * time.Minute
@@ -35,22 +36,26 @@ type idWindow struct {
 	first uint64             // number of the oldest id; number n is in ring[n%len(ring)]
 	next  uint64             // number of the next id
 	clock int64              // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
+	// keep is the window of the last entry that had one, in ms; 0: none had. No id is forgotten sooner, unless there are maxIDs. With keep, the
+	// times of the ids are a part of the state.
+	keep int64
 }
 
 type storedID struct {
 	id     wire.ID
 	offset storage.Offset
 	clock  int64 // idWindow.clock when it was stored
+	time   int64 // of its entry, Unix ms. Without idWindow.keep, a snapshot does not have it, and it may be later
 }
 
 func (w *idWindow) len() int { return int(w.next - w.first) }
 
 func (w *idWindow) at(n uint64) *storedID { return &w.ring[n&uint64(len(w.ring)-1)] }
 
-// find returns the offset of the record with this id.
-func (w *idWindow) find(id wire.ID) (storage.Offset, bool) {
+// find returns the offset of the newest record with this id, if it was stored at a time or later.
+func (w *idWindow) find(id wire.ID, since int64) (storage.Offset, bool) {
 	slot, ok := w.slots[id]
-	if !ok {
+	if !ok || w.ring[slot].time < since {
 		return 0, false
 	}
 	return w.ring[slot].offset, true
@@ -88,13 +93,20 @@ func (w *idWindow) dropOldest() {
 	w.first++
 }
 
-// advance notes that an entry with records comes so many ms after the one before, and forgets the ids that are too old.
-func (w *idWindow) advance(ms int64) {
+// estimateTimes gives each id the latest time that its clock allows. now is the time of the last entry.
+func (w *idWindow) estimateTimes(now int64) {
+	for n := w.first; n < w.next; n++ {
+		w.at(n).time = now - (w.clock - w.at(n).clock)
+	}
+}
+
+// advance notes that an entry with records comes at the time now, so many ms after the one before. It forgets the ids that are too old.
+func (w *idWindow) advance(ms, now int64) {
 	if w.len() == 0 {
 		return
 	}
 	w.clock += min(ms, maxIDGap.Milliseconds())
-	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() {
+	for w.at(w.first).clock < w.clock-idRetention.Milliseconds() && (w.keep == 0 || w.at(w.first).time <= now-w.keep) {
 		if w.dropOldest(); w.len() == 0 {
 			*w = idWindow{} // a map never shrinks
 			return
@@ -105,7 +117,12 @@ func (w *idWindow) advance(ms int64) {
 // append encodes the window: Clock | how many ids there are | and, from the oldest on, for each:
 //
 //	Clock, minus that of the id before | Offset, minus that of the id before | ID 16 bytes
+//
+// If it has Keep, that comes first, and after each ID comes the Time, minus that of the id before (zig-zag).
 func (w *idWindow) append(b []byte) []byte {
+	if w.keep > 0 {
+		b = binary.AppendUvarint(b, uint64(w.keep))
+	}
 	b = binary.AppendUvarint(b, uint64(w.clock))
 	b = binary.AppendUvarint(b, uint64(w.len()))
 	var before storedID
@@ -114,12 +131,21 @@ func (w *idWindow) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(s.clock-before.clock))
 		b = binary.AppendUvarint(b, uint64(s.offset-before.offset))
 		b = append(b, s.id[:]...)
+		if w.keep > 0 {
+			b = binary.AppendVarint(b, s.time-before.time)
+		}
 		before = *s
 	}
 	return b
 }
 
-func (w *idWindow) decode(d *varints) error {
+// decode decodes what append has written. timed says that it has Keep. now is the time of the last entry.
+func (w *idWindow) decode(d *varints, timed bool, now int64) error {
+	if timed {
+		if w.keep = int64(d.unsigned()); w.keep <= 0 {
+			return malformed("partition state", "ids are kept for %d ms", w.keep)
+		}
+	}
 	w.clock = int64(d.unsigned())
 	n := d.unsigned()
 	if d.bad || n == 0 || n > maxIDs || n > uint64(len(d.b)/(1+1+wire.IDBytes)) {
@@ -131,9 +157,14 @@ func (w *idWindow) decode(d *varints) error {
 		if d.bad || len(d.b) < wire.IDBytes || clock < s.clock || clock > w.clock || offset < s.offset {
 			return malformed("partition state", "an impossible id")
 		}
-		s = storedID{id: wire.ID(d.b), offset: offset, clock: clock}
-		d.b = d.b[wire.IDBytes:]
+		s = storedID{id: wire.ID(d.b), offset: offset, clock: clock, time: s.time}
+		if d.b = d.b[wire.IDBytes:]; timed {
+			s.time += d.signed()
+		}
 		w.add(s)
+	}
+	if !timed {
+		w.estimateTimes(now)
 	}
 	return nil
 }
@@ -150,7 +181,12 @@ func appendEntryID(b []byte, e entryID) []byte {
 
 // entryIDs returns the encoded ids of an entry that parseHeader accepted.
 func entryIDs(payload []byte, h entryHeader) []byte {
-	return payload[entryHeaderBytes+int(h.region)+descriptorBytes*int(h.batches):]
+	return payload[entryHeaderBytes+int(h.region)+descriptorBytes*int(h.batches) : len(payload)-h.kind.windowBytes()]
+}
+
+// entryWindow returns the window at the end of an entry of kindWindow, in ms.
+func entryWindow(payload []byte) int64 {
+	return int64(binary.LittleEndian.Uint64(payload[len(payload)-kindWindow.windowBytes():]))
 }
 
 // nextEntryID decodes the first of the ids b.
@@ -160,10 +196,16 @@ func nextEntryID(b []byte) (e entryID, rest []byte) {
 
 // applyIDsLocked adds the ids of an entry to the window.
 func (p *Partition) applyIDsLocked(e storage.Entry, h entryHeader) {
+	if h.kind == kindWindow {
+		if p.state.ids.keep == 0 { // until now, the times depended on when the replica had last read a snapshot
+			p.state.ids.estimateTimes(p.state.time)
+		}
+		p.state.ids.keep = entryWindow(e.Payload)
+	}
 	for ids := entryIDs(e.Payload, h); len(ids) > 0; {
 		var next entryID
 		next, ids = nextEntryID(ids)
-		p.state.ids.add(storedID{id: next.id, offset: e.Base + storage.Offset(next.record), clock: p.state.ids.clock})
+		p.state.ids.add(storedID{id: next.id, offset: e.Base + storage.Offset(next.record), clock: p.state.ids.clock, time: p.state.time})
 		delete(p.claimed, next.id)
 	}
 	if len(p.claimed) == 0 {
@@ -171,14 +213,18 @@ func (p *Partition) applyIDsLocked(e storage.Entry, h entryHeader) {
 	}
 }
 
-// duplicatesLocked returns a *DuplicateError if records with some of these ids are stored.
-func (p *Partition) duplicatesLocked(ids []byte) error {
+// duplicatesLocked returns a *DuplicateError if records with some of these ids are stored, and count (see Pending.Window).
+func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	if p.state.ids.len() == 0 {
 		return nil
 	}
+	since := int64(math.MinInt64)
+	if window > 0 {
+		since = max(p.stamp, p.cfg.Clock().UnixMilli()) - windowMillis(window) + 1
+	}
 	var dup *DuplicateError
 	for i := 0; i < len(ids); i += wire.IDBytes {
-		if offset, ok := p.state.ids.find(wire.ID(ids[i:])); ok {
+		if offset, ok := p.state.ids.find(wire.ID(ids[i:]), since); ok {
 			if dup == nil {
 				dup = new(DuplicateError)
 				dup.Quorum, dup.Voters = p.to.Quorum()
@@ -191,6 +237,9 @@ func (p *Partition) duplicatesLocked(ids []byte) error {
 	}
 	return dup
 }
+
+// windowMillis returns a window that is above 0 in ms. The times of entries are no finer.
+func windowMillis(window time.Duration) int64 { return max(window.Milliseconds(), 1) }
 
 // conditionsLocked checks the conditions of a batch that is not a duplicate. Then it claims the batch's ids until the batch is committed, or
 // leadership is lost. If the answer depends on records that are still in flight, it is ErrUndecided: they may yet be lost.

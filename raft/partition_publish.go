@@ -89,7 +89,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		found, err := p.lookupLocked(pend, conditions)
 		if conditions != nil && errors.Is(err, ErrSequenceGap) {
 			// The client learns of the duplicates in all its batches at once, not only of those in the first one.
-			if dup := p.duplicatesLocked(conditions.IDs); dup != nil {
+			if dup := p.duplicatesLocked(conditions.IDs, pend.Window); dup != nil {
 				return dup
 			}
 		}
@@ -100,7 +100,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	var ids []byte
 	if conditions != nil {
 		ids = conditions.IDs
-		if err := p.duplicatesLocked(ids); err != nil {
+		if err := p.duplicatesLocked(ids, pend.Window); err != nil {
 			return err
 		}
 		if conditions.Key != 0 {
@@ -127,6 +127,9 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	o := p.gatherLocked(pend, b, len(ids)/wire.IDBytes)
 	o.charged += int64(len(b)) + overhead
 	o.addIDs(ids)
+	if pend.KeepIDs && pend.Window > 0 {
+		o.window = windowMillis(pend.Window)
+	}
 	p.addKeysLocked(keys, pend.Count)
 	p.tail += storage.Offset(pend.Count)
 	if f != nil {

@@ -11,7 +11,7 @@ import (
 
 // The state of a partition in a snapshot. Fixed fields are little-endian; the others are varints:
 //
-//	Version u8 = 3 to 5 | LogStart u64 | End u64 | Time i64 | Elapsed i64 | Expired u64 | producers u32
+//	Version u8 = 3 to 6 | LogStart u64 | End u64 | Time i64 | Elapsed i64 | Expired u64 | producers u32
 //	each producer, from the one that has been idle longest:
 //	  Id | Epoch | Next | Elapsed at its last entry (zig-zag) | ranges
 //	  each range, ascending:
@@ -19,16 +19,17 @@ import (
 //	    | Term (zig-zag, minus that of the previous range)
 //	  checksums of its last batches, up to Next; each, ascending:
 //	    Count | CRC u32
-//	in version 5 only: the ids of records (idWindow.append), at least one
-//	in version 4: the state of the attachment, at least one byte, up to the end; in version 5 likewise, if there is one
+//	in versions 5 and 6: the ids of records (idWindow.append), at least one; in version 6 with their times
+//	in version 4: the state of the attachment, at least one byte, up to the end; in later versions likewise, if there is one
 //
-// Version 4 is written only if the attachment has a state, and version 5 only if there are ids. So an older program can read the partition
-// until these are used.
+// Version 4 is written only if the attachment has a state, version 5 only if there are ids, and version 6 only after an entry with a window.
+// So an older program can read the partition until these are used.
 // Version 2 has no checksums. A batch that is sent again is then not compared with one that was published before.
 const (
 	stateVersion    = 3
 	attachedVersion = 4
 	idsVersion      = 5
+	windowVersion   = 6
 	stateFixedBytes = 1 + 8 + 8 + 8 + 8 + 8 + 4
 	minProducer     = 5 // bytes of a producer without ranges
 	minRange        = 4
@@ -54,7 +55,7 @@ const maxGap = int64(time.Hour / time.Millisecond)
 func (s *partitionState) advance(ms int64) {
 	if s.time != 0 {
 		s.elapsed += min(max(ms-s.time, 0), maxGap)
-		s.ids.advance(max(ms-s.time, 0))
+		s.ids.advance(max(ms-s.time, 0), max(s.time, ms))
 	}
 	s.time = max(s.time, ms)
 }
@@ -92,7 +93,9 @@ func (s *partitionState) encode() []byte {
 		b[0] = attachedVersion
 	}
 	if s.ids.len() > 0 {
-		b[0] = idsVersion
+		if b[0] = idsVersion; s.ids.keep > 0 {
+			b[0] = windowVersion
+		}
 		b = s.ids.append(b)
 	}
 	return append(b, s.attached...)
@@ -107,8 +110,8 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 	if len(b) < stateFixedBytes {
 		return nil, malformed("partition state", "%d bytes", len(b))
 	}
-	if b[0] < stateVersion-1 || b[0] > idsVersion {
-		return nil, &VersionError{What: "partition state", Version: b[0], Reads: idsVersion}
+	if b[0] < stateVersion-1 || b[0] > windowVersion {
+		return nil, &VersionError{What: "partition state", Version: b[0], Reads: windowVersion}
 	}
 	s.logStart = storage.Offset(binary.LittleEndian.Uint64(b[1:]))
 	s.end = storage.Offset(binary.LittleEndian.Uint64(b[9:]))
@@ -135,8 +138,8 @@ func decodeState(b []byte, limits tableLimits) (*partitionState, error) {
 		s.table.ranges += len(p.ranges)
 		s.table.link(p)
 	}
-	if b[0] == idsVersion {
-		if err := s.ids.decode(&d); err != nil {
+	if b[0] >= idsVersion {
+		if err := s.ids.decode(&d, b[0] == windowVersion, s.time); err != nil {
 			return nil, err
 		}
 	}
