@@ -24,6 +24,9 @@ type batch struct {
 	finished    bool // acknowledged or failed; leaves the queue when it is the first
 	maybeStored bool // may be stored: it was sent, and no answer says so
 
+	compress bool // a record asks for it
+	whole    bool // all records are stored, or none (PublishAll)
+
 	conditions *wire.Conditions // nil: none, as for ordinary records. Skipped is not used
 	extra      int              // size of the conditions with which it was sent last
 

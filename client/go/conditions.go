@@ -188,8 +188,23 @@ func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
 	p.answeredLocked(s, b)
 	p.paused, p.gaps = true, true
 	p.rounds = 0 // some records have their answer, so there is no reason to slow down
-	b.resend, b.maybeStored = true, false
+	b.resend, b.maybeStored = !b.whole, false
 	ack := Ack{Stream: p.stream.name, Partition: p.partition, Quorum: int(d.Quorum), Voters: int(d.Voters), Duplicate: true}
+	if b.whole {
+		ack.Offset = d.Records[0].Offset
+		p.resolveLocked(b, ack, nil)
+	} else {
+		p.removeDuplicatesLocked(b, d, ack)
+	}
+	p.queueCallbacksLocked()
+	p.removeFinishedLocked()
+	p.resendLocked(s)
+	p.retireLocked()
+	return nil
+}
+
+// removeDuplicatesLocked answers the records of a batch that are stored already, and takes them out of it. ack lacks only their offsets.
+func (p *producer) removeDuplicatesLocked(b *batch, d *wire.Duplicates, ack Ack) {
 	rest := d.Records
 	removed := b.remove(func(index uint32, done completion) bool {
 		if len(rest) == 0 || rest[0].Index != index {
@@ -211,11 +226,6 @@ func (p *producer) duplicates(s *session, d *wire.Duplicates) error {
 	} else {
 		b.renumber(b.first + uint64(removed))
 	}
-	p.queueCallbacksLocked()
-	p.removeFinishedLocked()
-	p.resendLocked(s)
-	p.retireLocked()
-	return nil
 }
 
 // remove removes the records for which gone returns true, and returns their number. done is the completion of the record's call. The other

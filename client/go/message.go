@@ -30,6 +30,9 @@ type Message struct {
 	// TTL is how long the record lives, in milliseconds, from when the broker stores it. After that, nobody gets it, and the broker removes it
 	// in the background. Readers see it as the header Tidewire-TTL. Zero: as long as the stream keeps it.
 	TTL time.Duration
+
+	// Compress has the client compress the batch of this record, as WithCompression does for all batches.
+	Compress bool
 }
 
 // expiring gives the message the header for its TTL.

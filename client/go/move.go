@@ -71,10 +71,14 @@ func (m *move) run() {
 
 // batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining records.
 func (m *move) batchLocked(b *batch) bool {
+	if b.whole { // its subjects may belong to several streams now
+		m.p.c.fail(b.calls[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
+		return true
+	}
 	encoded, raw := b.decode()
 	it := encoded.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
-		msg := Message{Subject: string(rec.Subject), Key: rec.Key, Value: rec.Value, Time: time.UnixMilli(rec.Time)}
+		msg := Message{Subject: string(rec.Subject), Key: rec.Key, Value: rec.Value, Time: time.UnixMilli(rec.Time), Compress: b.compress}
 		for h := range rec.Headers {
 			msg.Headers = append(msg.Headers, Header{string(h.Name), h.Value})
 		}

@@ -123,6 +123,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 	}
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
+	b.compress = b.compress || m.Compress
 	if w != nil {
 		w.producer.Store(p)
 		w.batch, w.cost = b, cost
@@ -217,7 +218,7 @@ func (p *producer) sealLocked() {
 	p.open = nil
 	b.count = uint32(p.builder.Count())
 	b.first = p.next
-	b.buf = p.builder.Finish(b.first, p.c.cfg.compress)
+	b.buf = p.builder.Finish(b.first, p.c.cfg.compress || b.compress)
 	p.next += uint64(b.count)
 	p.lastBytes = len(b.buf)
 	p.queue.push(b)
@@ -234,7 +235,7 @@ const (
 // overdue reports whether the open batch should not wait for the answers any longer. If they take long, the partition usually waits for its turn
 // at the disk, and a batch that arrives meanwhile gets the same sync. Compression needs large batches, so these always wait.
 func (p *producer) overdue() bool {
-	return p.builder.Size() >= overdueBytes && p.clock-p.began >= overdueMillis && !p.c.cfg.compress
+	return p.builder.Size() >= overdueBytes && p.clock-p.began >= overdueMillis && !p.c.cfg.compress && !p.open.compress
 }
 
 // sendLocked gives all batches to the outbox that may be sent now. It reports

@@ -1,0 +1,134 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// PublishAll does what PublishAsync does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or
+// none. Together they have at most 1 MiB. The client calls done once, with the Ack of the first message.
+//
+// condition is the zero Condition, or AtOffset for the first message. If the partition remembers the ID of any message, it stores none. Then
+// the Ack says Duplicate, and has the offset of the earlier record with the first such ID.
+//
+// Errors: those of PublishAsync; ErrTooLarge; an *Error if the messages belong to different partitions, or two of them have the same ID. If the
+// stream is deleted meanwhile, done gets ErrUnknownStream.
+func (c *Client) PublishAll(ctx context.Context, messages []Message, condition Condition, done func(Ack, error)) error {
+	switch {
+	case len(messages) > wire.MaxIDs:
+		return publicError(&wire.TooLargeError{What: "number of messages", Size: uint64(len(messages)), Limit: wire.MaxIDs})
+	case len(messages) == 0 || condition.key != 0:
+		return &Error{Code: wire.CodeMalformed, Message: "PublishAll needs at least one message, and takes no condition on a key"}
+	}
+	messages = slices.Clone(messages) // expiring changes them
+	cost, ids := int64(0), make(map[string]bool)
+	for i := range messages {
+		m := &messages[i]
+		if m.TTL != 0 {
+			if err := m.expiring(); err != nil {
+				return err
+			}
+		}
+		if ids[m.ID] {
+			return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("two messages have the ID %q", m.ID)}
+		}
+		ids[m.ID] = m.ID != ""
+		cost += c.cost(m)
+	}
+	for ctx.Err() == nil {
+		p, err := c.producerOfAll(ctx, messages)
+		if err == nil {
+			err = c.budget.acquire(ctx, cost)
+		}
+		if err != nil {
+			return err
+		}
+		if err = p.appendAll(messages, condition.terms, cost, done); err != nil {
+			c.budget.release(cost)
+		}
+		if !errors.Is(err, errStreamGone) { // errStreamGone: another stream may capture the subjects now
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// producerOfAll returns the producer of the partition to which all messages belong.
+func (c *Client) producerOfAll(ctx context.Context, messages []Message) (all *producer, err error) {
+	for i := range messages {
+		m := &messages[i]
+		r, err := c.route(ctx, m.Subject)
+		if err != nil {
+			return nil, err
+		}
+		p, err := r.stream.producer(m.Subject, m.Key)
+		if err != nil {
+			return nil, err
+		}
+		if all != nil && p != all {
+			return nil, &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("message %d belongs to another partition than those before it", i)}
+		}
+		all = p
+	}
+	return all, nil
+}
+
+// appendAll queues the messages as one batch. t has the condition of the batch.
+func (p *producer) appendAll(messages []Message, t terms, cost int64, done func(Ack, error)) error {
+	p.mu.Lock()
+	var out *outbox
+	err := p.sealAllLocked(messages, t, cost, done)
+	if s := p.session; err == nil && p.sendLocked() {
+		out = &s.cn.out
+	}
+	p.mu.Unlock()
+	if out != nil {
+		out.writeNow()
+	}
+	return err
+}
+
+func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done func(Ack, error)) error {
+	conditional := t.atOffset || slices.ContainsFunc(messages, func(m Message) bool { return m.ID != "" })
+	switch {
+	case p.closed != nil:
+		return p.closed
+	case p.session == nil && !p.opening && !p.startLocked():
+		return ErrClosed
+	case conditional && p.session != nil && !p.session.cn.conditions():
+		return errNoConditions
+	case p.building():
+		p.sealLocked()
+	}
+	now := p.nowLocked()
+	p.beginLocked(wire.MaxBatch)
+	b := p.open
+	for i := range messages {
+		m, ms := &messages[i], now
+		if !m.Time.IsZero() {
+			ms = m.Time.UnixMilli()
+		}
+		if err := p.builder.Append(m.Subject, m.Key, m.Value, p.headersOf(m), ms); err != nil {
+			b.conditions, b.compress = nil, false
+			p.beginLocked(0) // the next record finds the batch empty
+			if err == wire.ErrFull {
+				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
+			}
+			return publicError(err)
+		}
+		if t.id = wire.IDOf(m.ID); conditional {
+			p.addTermsLocked(&t)
+		}
+		b.compress = b.compress || m.Compress
+	}
+	if done == nil {
+		done = func(Ack, error) {}
+	}
+	b.whole, b.cost, b.calls = true, cost, append(p.c.callbacks.slice(), completion{call: done})
+	p.sealLocked()
+	return nil
+}
