@@ -65,6 +65,9 @@ var table = finish([]Setting{
 		Doc: "`ADDRESS` that serves only HTTP and the admin API. Without it, the node serves them at the address for clients"},
 	{Key: "nats.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAddress },
 		Doc: "`ADDRESS` for NATS clients, such as 127.0.0.1:4222. Without it, the node does not serve them"},
+	{Key: "nats.advertise", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAdvertise },
+		Doc: "`ADDR` that NATS clients learn for this node, or off. With off, its clients learn of no other node either. " +
+			"Without it, the node takes nats.listen, and for 0.0.0.0 the host at which other nodes reach it"},
 	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },
 		Doc: "`DIR` for the node's data; the node creates it if it does not exist"},
 	{Key: "insecure", Kind: Bool, field: func(c *Config) any { return &c.Insecure },

@@ -179,9 +179,13 @@ const answerType = "io.nats.jetstream.api.v1."
 // respond sends the answer to the client.
 func (q *call) respond(result any, err error) {
 	if err != nil {
+		e := q.server.apiErrorOf(err, q.function.number)
+		if q.leftWith(e) {
+			return
+		}
 		result = struct {
 			Error *jsapi.Error `json:"error"`
-		}{q.server.apiErrorOf(err, q.function.number)}
+		}{e}
 		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
 	}
 	fields, err := json.Marshal(result)
@@ -218,14 +222,15 @@ func (q *call) decode(into any) error {
 func (q *call) accountInfo() (any, error) {
 	ctx, cancel := context.WithTimeout(q.server.ctx, time.Second) // a stream without a leader must not hold up the answer
 	defer cancel()
-	streams, consumers := 0, 0
-	for _, st := range q.server.node.Catalog().Living() {
-		if jsapi.Served(st) == nil {
-			streams++
-			consumers += q.server.countConsumers(ctx, st)
+	streams, consumers, bytes := q.listed(""), 0, int64(0)
+	for _, st := range streams {
+		consumers += q.server.countConsumers(ctx, st)
+		if log, err := q.server.node.Log(st.ID, 0); err == nil { // otherwise other nodes have the stream
+			_, _, size := log.Bounds()
+			bytes += size
 		}
 	}
-	return jsapi.AccountOf(streams, consumers), nil
+	return jsapi.AccountOf(len(streams), consumers, uint64(bytes)), nil
 }
 
 // mostCalls is how many requests of one client run at a time. The next one waits, and so does what the client sends after it.
@@ -251,6 +256,11 @@ func (q *call) later(bytes int, f func()) {
 
 // requestTime bounds how long a request waits for the cluster.
 const requestTime = 15 * time.Second
+
+// leftWith reports whether the client gets no answer with this error, because the node stops. The end of its connection tells it to try another one.
+func (c *conn) leftWith(e *jsapi.Error) bool {
+	return e.Code == 503 && !c.inside && c.server.ctx.Err() != nil
+}
 
 // apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
 func (s *Server) apiErrorOf(err error, number int) *jsapi.Error {

@@ -11,7 +11,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// lastOf returns the sequence of the last message with a subject that clients can see, and the end of the log. It is 0 if there is none,
+// lastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
 // or if the last one is a deletion. With needed, it is an error if a later one may be lost.
 func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
 	var lost index.Loss
@@ -19,6 +19,10 @@ func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err erro
 		end = x.Next
 		if id := x.ByName[subject]; id != 0 {
 			last = sequence(x.Names[id].Last)
+		} else if !protocol.Literal(subject) {
+			if offset, found := x.Newest(index.NewSelection(subject)); found {
+				last = sequence(offset)
+			}
 		}
 		lost = x.LostIn(last, end)
 	})
@@ -39,27 +43,30 @@ func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err erro
 }
 
 // publishIfNewest publishes under the condition that the last message of the subject has a sequence; 0: there is none. The stream keeps the newest
-// messages of each subject, so the partition compares, with the messages in flight. But it also counts messages that have expired or were purged.
+// messages of each subject, so the partition compares, with the messages in flight. But it also counts messages that have expired or were removed.
 func (p *publication) publishIfNewest(s *stream, want uint64) {
 	has, end, err := s.lastOf(p.Subject, true)
-	switch {
-	case err != nil:
-		p.answer(client.Ack{}, err)
-	case want > 0 && want <= end && has == 0:
-		p.answer(client.Ack{}, jsapi.WrongLast(0))
-	case want > 0:
-		p.publishIf(client.NewestAt(want-1), p.answer)
-	case has > 0:
-		p.publishIf(client.NoneYet(), p.answer)
-	default:
-		p.publishIf(client.NoneYet(), func(ack client.Ack, err error) {
-			if hidden, failed := jsapi.FailedCondition(err); failed && hidden > 0 && hidden <= end {
-				p.publishIf(client.NewestAt(hidden-1), p.answer)
-				return
-			}
-			p.answer(ack, err)
-		})
+	if err == nil && has < want && want <= end {
+		err = jsapi.WrongLast(has)
 	}
+	if err != nil {
+		p.answer(client.Ack{}, err)
+		return
+	}
+	condition := client.NoneYet()
+	if want > 0 {
+		condition = client.NewestAt(want - 1)
+	}
+	p.publishIf(condition, func(ack client.Ack, err error) {
+		switch hidden, failed := jsapi.FailedCondition(err); {
+		case !failed || hidden <= has || hidden > end:
+			p.answer(ack, err)
+		case has == want:
+			p.publishIf(client.NewestAt(hidden-1), p.answer)
+		default:
+			p.answer(ack, jsapi.WrongLast(has))
+		}
+	})
 }
 
 // checkTime is for how long a message tries to get its place between those of other publishers.
@@ -67,11 +74,14 @@ const checkTime = 4 * time.Second
 
 // publishChecked compares the expectations with the log, and publishes under the condition that the log has not grown since. If it has, it compares
 // again. It returns after the answer.
-func (p *publication) publishChecked(s *stream, e jsapi.Expectations) {
+func (p *publication) publishChecked(s *stream, expected []jsapi.Expectations) {
 	s.checking.Lock() // otherwise such messages would keep taking each other's place
 	defer s.checking.Unlock()
 	for began := time.Now(); time.Since(began) < checkTime; {
-		end, refusal := p.check(s, e)
+		end, refusal := p.check(s, expected[0])
+		for i := 1; refusal == nil && i < len(expected); i++ { // if the log grows meanwhile, the condition fails
+			_, refusal = p.check(s, expected[i])
+		}
 		if _, wrong := errors.AsType[*jsapi.Error](refusal); refusal != nil && (!wrong || p.ID == "" || end == 0) {
 			p.answer(client.Ack{}, refusal)
 			return
@@ -104,7 +114,7 @@ func (p *publication) publishChecked(s *stream, e jsapi.Expectations) {
 
 // check returns the end of the log, and an *apiError if an expectation does not hold there.
 func (p *publication) check(s *stream, e jsapi.Expectations) (end uint64, err error) {
-	last, end, err := s.lastOf(p.Subject, e.SubjectLast != nil)
+	last, end, err := s.lastOf(e.Subject, e.SubjectLast != nil)
 	switch {
 	case err != nil:
 		return 0, err

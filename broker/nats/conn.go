@@ -16,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
-	client "github.com/tidewire/tidewire/client/go"
 )
 
 // conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
@@ -46,9 +45,8 @@ type conn struct {
 	unsettled bool // other nodes may not know the subscriptions as they are
 	unheard   bool // the same, of a subscription that may get records of streams
 
-	naming    sync.Mutex     // guards publishes and release
-	publishes *client.Client // nil: nobody has needed it
-	release   func()         // releases publishes
+	publishing
+	news news
 
 	deciding sync.Mutex // guards rights, rules and identity
 	rights   Rights
@@ -84,6 +82,7 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.state, c.transit, c.spare, c.usual = s.memory.State.Open(), s.memory.Transit.Open(), s.memory.Transit.Open(), smallBuffer
+	c.batches.Memory = c.transit
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.heard.Store(c.since.UnixNano())
 	c.out.Init(s.node.Unsent, func() { c.drop(ClosedUnread, "it does not read its messages fast enough") })
@@ -199,7 +198,10 @@ func (c *conn) do(o *protocol.Operation) error {
 		c.flushLinks()
 		c.settle()
 		c.awaitStored(c.server.node.Limits().Settle)
-		c.say("PONG\r\n")
+		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
+			c.say("PONG\r\n")
+			c.news.wanted.Store(c.options.Protocol > 0)
+		}
 		return nil
 	case protocol.VerbPong:
 		c.pinged.Store(false)
@@ -292,7 +294,9 @@ func (c *conn) end() {
 	c.client.Remove()
 	if c.server.stopping() { // a client that has gone needs no answers
 		c.awaitStored(lastWrites)
+		<-c.server.quiet.Done()
 	}
+	c.batches.Forget(time.Now())
 	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
 	c.out.Stop()
 	c.mu.Lock()

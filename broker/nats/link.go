@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strconv"
 	"sync"
@@ -247,44 +246,16 @@ func (c *conn) relay(l *link) error {
 			}
 		case "MSG", "HMSG":
 			c.out.AwaitRoom()
-			sid, m, err := readMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))
+			o, err := protocol.ReadMessage(in, bytes.Clone(rest), len(word) == len("HMSG"))
 			if err != nil {
 				return err
 			}
 			l.mu.Lock()
-			to := l.bySID[string(sid)]
+			to := l.bySID[string(o.SID)]
 			l.mu.Unlock()
 			if to != nil {
-				m.answer = true
-				to.deliver(&m)
+				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, answer: true})
 			}
 		}
 	}
-}
-
-// readMessage reads the bytes of a message. args is what its line has after MSG or HMSG.
-func readMessage(in io.Reader, args []byte, headers bool) (sid []byte, m message, err error) {
-	var f protocol.Fields
-	count, sizes := f.Split(args), 1
-	if headers {
-		sizes = 2
-	}
-	if count != 2+sizes && count != 3+sizes {
-		return nil, m, protocol.ErrParser
-	}
-	if m.subject, sid = f[0], f[1]; count == 3+sizes {
-		m.reply = f[2]
-	}
-	total, ok := protocol.Number(f[count-1])
-	head := int64(0)
-	if headers && ok {
-		head, ok = protocol.Number(f[count-2])
-	}
-	if !ok || head > total || total > protocol.MaxFrame {
-		return nil, m, protocol.ErrParser
-	}
-	b := make([]byte, total+2)
-	_, err = io.ReadFull(in, b)
-	m.head, m.data = b[:head], b[head:total]
-	return sid, m, err
 }

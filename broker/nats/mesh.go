@@ -132,6 +132,7 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 		first = protocol.AppendFrame(first, s.announcement(sid))
 	}
 	c.out.Begin(first, int64(len(first))+routeUnsent)
+	c.ping() // with the address of this node
 	old := m.routes[node]
 	m.routes[node] = c
 	m.mu.Unlock()

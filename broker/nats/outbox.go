@@ -19,23 +19,7 @@ func (c *conn) message(sid string, m *message) bool {
 	if !c.headers.Load() {
 		head = nil
 	}
-	return c.out.Add(&m.ahead, func(b []byte) []byte { return appendMessage(b, sid, m, head) })
-}
-
-func appendMessage(b []byte, sid string, m *message, head []byte) []byte {
-	if len(head) > 0 {
-		b = append(b, 'H')
-	}
-	b = append(append(append(b, "MSG "...), m.name()...), ' ')
-	b = append(append(b, sid...), ' ')
-	if len(m.reply) > 0 {
-		b = append(append(b, m.reply...), ' ')
-	}
-	if len(head) > 0 {
-		b = append(protocol.AppendCount(b, len(head)), ' ')
-	}
-	b = append(protocol.AppendCount(b, len(head)+len(m.data)), "\r\n"...)
-	return append(append(append(b, head...), m.data...), "\r\n"...)
+	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendMessage(b, sid, m.name(), m.reply, head, m.data) })
 }
 
 // write writes to the client until the connection ends.

@@ -2,20 +2,35 @@ package nats
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 )
+
+// publishing is what a connection has for its messages to streams.
+type publishing struct {
+	naming    sync.Mutex     // guards publishes and release
+	publishes *client.Client // nil: nobody has needed it
+	release   func()         // releases publishes
+	batches   batches.Collector
+}
+
+// DuplicateWindow returns for how long the id of a message from a NATS client counts in a stream.
+func DuplicateWindow(st *cluster.Stream) time.Duration { return jsapi.ConfigOf(st).Duplicates }
 
 // capturing remembers which streams store the subjects to which a client publishes.
 type capturing struct {
@@ -82,11 +97,12 @@ type publication struct {
 	head      []byte // as the client has sent it
 	passed    bool   // plain subscribers have got it, or shall not get it unless it is stored
 	publisher *client.Client
-	stream    *stream // nil: the node does not look at the stream for this message
-	admitted  func()  // ends its count in the room of the stream; nil: it does not count
-	size      int64   // with so many bytes it counts in conn.transit
-	repeated  bool    // the native client has once taken it for one of a deleted stream
-	kept      bool    // Message has bytes of its own
+	stream    *stream        // nil: the node does not look at the stream for this message
+	batch     *batches.Batch // the message commits it, and stands for all its messages; nil: it is alone
+	admitted  []func()       // end the count of each message in the room of the stream
+	size      int64          // with so many bytes it counts in conn.transit
+	repeated  bool           // the native client has once taken it for one of a deleted stream
+	kept      bool           // Message has bytes of its own
 }
 
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
@@ -94,7 +110,8 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	if c.unheard { // the client gets its own message, and the leader may be another node
 		c.settle()
 	}
-	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data}, conn: c, target: t, reply: string(o.Reply), head: o.Head}
+	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
+		conn: c, target: t, reply: string(o.Reply), head: o.Head}
 	e, err := p.read(o)
 	if t.passesFirst(o) {
 		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: protocol.PassedHeader})
@@ -104,11 +121,21 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			err = jsapi.ErrCutOff
 		}
 	}
-	if err != nil {
+	var older error // a node does not know windows. As a leader, it has short ones only for its own clients
+	if p.ID != "" && t.config.Duplicates != jsapi.LongestWindow {
+		if older = c.capturing.catalog.AllRead(cluster.FormatIDWindow); t.config.Duplicates > jsapi.LongestWindow {
+			err = cmp.Or(err, older)
+		}
+	}
+	batched := batches.Has(p.Headers)
+	if batched && !t.config.AllowAtomic {
+		batched, err = false, jsapi.Refuse(400, 10174, "atomic publish is disabled")
+	}
+	if p.passed = p.passed || batched; err != nil && !batched {
 		p.refuse(err)
 		return
 	}
-	looks := e.LooksBack() || t.config.RefusesNew() || p.shortWindow()
+	looks := e.LooksBack() || t.config.RefusesNew() || batched || older != nil
 	if looks || c.capturing.linked[t.stream.ID] {
 		switch passed, err := c.storeElsewhere(t, o); {
 		case passed:
@@ -118,34 +145,54 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 			return
 		}
 	}
-	if p.publisher, err = c.publisher(); err == nil && looks {
-		p.stream, err = c.server.openStream(t.stream)
-	}
-	if err == nil { // the native client has a copy of the message
+	if !batched { // the native client has a copy of the message
 		p.size = int64(publicationBytes + len(o.Reply) + 2*(len(o.Subject)+len(o.Head)+len(o.Data)) + headerBytes*len(p.Headers))
 		err = c.takeTransit(p.size)
-	}
-	if err == nil && t.config.RefusesNew() {
-		if p.admitted, err = p.stream.admit(&p.Message); err != nil {
-			c.transit.Add(-p.size)
-		}
+	} else if p.batch, err = c.batches.Add(t.stream.ID, p.Message, e, err, time.Now()); p.batch != nil {
+		p.size, p.ID = p.batch.Held, ""
+	} else if err == nil { // more messages are to come
+		c.send(p.reply, nil, nil)
+		return
 	}
 	if err != nil {
 		p.refuse(err)
 		return
 	}
-	byKey := t.stream.KeepLatest > 0 && e.SubjectLast != nil && e.Last == nil && e.LastID == nil
-	if e.LooksBack() && !byKey {
+	p.publish(e, looks)
+}
+
+// publish gives the message or its batch to the native client, if the stream takes it. looks says that this node leads the stream.
+func (p *publication) publish(e jsapi.Expectations, looks bool) {
+	c, t := p.conn, p.target
+	messages, expected := []client.Message{p.Message}, []jsapi.Expectations{e}
+	if p.batch != nil {
+		messages, expected = p.batch.Messages, p.batch.Expected
+	}
+	var err error
+	if p.publisher, err = c.publisher(); err == nil && looks {
+		p.stream, err = c.server.openStream(t.stream)
+	}
+	for i := 0; err == nil && t.config.RefusesNew() && i < len(messages); i++ {
+		var release func()
+		if release, err = p.stream.admit(&messages[i]); err == nil {
+			p.admitted = append(p.admitted, release)
+		}
+	}
+	byKey := p.batch == nil && t.stream.KeepLatest > 0 && e.SubjectLast != nil && e.Subject == p.Subject && e.Last == nil && e.LastID == nil
+	checked := !byKey && slices.ContainsFunc(expected, jsapi.Expectations.LooksBack)
+	if checked {
 		c.awaitStored(checkTime)
 	}
 	c.waiting.Add(1)
 	switch {
+	case err != nil:
+		p.answer(client.Ack{}, err)
 	case byKey:
 		p.publishIfNewest(p.stream, *e.SubjectLast)
-	case e.LooksBack():
-		p.publishChecked(p.stream, e)
-	case e.Last != nil:
-		p.publishIf(client.AtOffset(*e.Last), p.answer)
+	case checked:
+		p.publishChecked(p.stream, expected)
+	case len(expected) > 0 && expected[0].Last != nil:
+		p.publishIf(client.AtOffset(*expected[0].Last), p.answer)
 	default:
 		p.publishIf(client.Condition{}, p.answer)
 	}
@@ -215,7 +262,10 @@ func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err err
 			}
 		}
 	}
-	return jsapi.ParseExpectations(p.Headers)
+	if e, err = jsapi.ParseExpectations(p.Subject, p.Headers); err == nil && e.Subject != p.Subject { // a refusal tells of that subject
+		err = p.conn.may(auth.Read, "", jsapi.Narrowed(t.stream, e.Subject)...)
+	}
+	return e, err
 }
 
 // mayRollUp returns an error if the message may not replace older ones.
@@ -242,37 +292,31 @@ func (p *publication) keep() {
 	}
 }
 
-// shortWindow reports whether the message has an id, and its stream forgets ids sooner than the node does.
-func (p *publication) shortWindow() bool {
-	return p.ID != "" && p.target.config.Duplicates < jsapi.LongestWindow
-}
-
 // publishIf publishes the message and calls done once. The zero condition always holds.
 func (p *publication) publishIf(condition client.Condition, done func(client.Ack, error)) {
 	answered := done
 	if p.ID != "" && p.conn.server.router.listens(&message{subject: []byte(p.Subject)}) { // they get a duplicate too
 		p.keep()
 	}
-	if p.shortWindow() || condition != (client.Condition{}) {
+	if p.batch != nil || condition != (client.Condition{}) {
 		p.keep()
 		answered = func(ack client.Ack, err error) {
-			switch {
-			case err == nil && ack.Duplicate && p.shortWindow() && p.forgotten(ack.Offset):
-				p.ID += "@" + strconv.FormatUint(ack.Offset, 10)
-			case errors.Is(err, client.ErrUnknownStream) && !p.repeated && p.streamLives(): // the native client knew its predecessor
-				p.repeated = true
-			default:
+			if !errors.Is(err, client.ErrUnknownStream) || p.repeated || !p.streamLives() {
 				done(ack, err)
 				return
 			}
+			p.repeated = true // the native client knew the predecessor of the stream
 			p.publishIf(condition, done)
 		}
 	}
 	var err error
-	if condition == (client.Condition{}) {
-		err = p.publisher.PublishAsync(p.conn.server.ctx, p.Message, answered)
-	} else {
-		err = p.publisher.PublishIf(p.conn.server.ctx, p.Message, condition, answered)
+	switch ctx := p.conn.server.ctx; {
+	case p.batch != nil:
+		err = p.publisher.PublishAll(ctx, p.batch.Messages, condition, answered)
+	case condition == (client.Condition{}):
+		err = p.publisher.PublishAsync(ctx, p.Message, answered)
+	default:
+		err = p.publisher.PublishIf(ctx, p.Message, condition, answered)
 	}
 	if err != nil {
 		done(client.Ack{}, err)
@@ -285,17 +329,14 @@ func (p *publication) streamLives() bool {
 	return st != nil && st.ID == p.target.stream.ID
 }
 
-// forgotten reports whether the record at an offset is too old for its id to count.
-func (p *publication) forgotten(offset uint64) (old bool) {
-	_, _ = p.stream.log.At(offset, func(r *Record) { old = time.Since(timeOf(r.Stored)) > p.target.config.Duplicates })
-	return old
-}
-
 // answer tells the client what has become of the message.
 func (p *publication) answer(ack client.Ack, err error) {
 	p.conn.transit.Add(-p.size)
-	if p.admitted != nil {
-		p.admitted()
+	for _, release := range p.admitted {
+		release()
+	}
+	if p.batch != nil {
+		ack, err = p.batch.Outcome(ack, err)
 	}
 	if has, failed := jsapi.FailedCondition(err); failed {
 		err = jsapi.WrongLast(has)
@@ -311,6 +352,8 @@ func (p *publication) answer(ack client.Ack, err error) {
 		b = strconv.AppendUint(b, sequence(ack.Offset), 10)
 		if ack.Duplicate {
 			b = append(b, `,"duplicate":true`...)
+		} else if p.batch != nil {
+			b = p.batch.AppendAck(b)
 		}
 		p.conn.send(p.reply, nil, append(b, '}'))
 	}
@@ -330,6 +373,9 @@ func (p *publication) pass() {
 // stored the message.
 func (p *publication) refuse(err error) {
 	e := p.conn.server.apiErrorOf(err, 10077)
+	if p.conn.leftWith(e) {
+		return
+	}
 	_, usual := errors.AsType[*jsapi.Error](err)
 	if usual { // it comes while store runs, or after keep
 		p.pass()

@@ -31,7 +31,7 @@ func (s *subscription) mayGet(m *message) bool {
 		subjects = []string{string(m.shown)}
 	case protocol.ForJetStream(m.subject):
 		if st := c.server.node.Catalog().Stream(streamOf(m.subject)); st != nil {
-			subjects = st.Subjects
+			subjects = st.AllSubjects()
 		}
 	}
 	if subjects == nil {

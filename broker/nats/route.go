@@ -3,6 +3,7 @@ package nats
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -16,6 +17,8 @@ import (
 type route struct {
 	ended chan struct{} // closed when the route has ended
 	full  bool          // the log says that subscriptions are left out; only the reading goroutine uses it
+
+	address atomic.Pointer[string] // at which clients reach the other node; nil: it announces none
 
 	pinging sync.Mutex      // guards pongs; taken before conn.out
 	pongs   []chan struct{} // one for each ping without an answer, oldest first
@@ -45,6 +48,9 @@ func (c *conn) routed(o *protocol.Operation) {
 	case protocol.VerbUnsub:
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
+		if len(o.Data) > 0 {
+			c.route.address.Store(new(string(o.Data)))
+		}
 		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
 		c.route.pong()
@@ -84,7 +90,7 @@ func (c *conn) ping() <-chan struct{} {
 	c.route.pinging.Lock()
 	defer c.route.pinging.Unlock()
 	c.route.pongs = append(c.route.pongs, pong)
-	c.frame(&protocol.Operation{Verb: protocol.VerbPing})
+	c.frame(&protocol.Operation{Verb: protocol.VerbPing, Data: []byte(c.server.address)})
 	return pong
 }
 

@@ -4,12 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,13 +17,10 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/nats/internal/publishers"
 )
-
-// announced is the version of the NATS server that clients see. They choose their requests by it: below 2.10 they use older ones or refuse to
-// work, and from 2.11 on they ask for more than Tidewire has.
-const announced = "2.10.29"
 
 // Server serves the clients of one node.
 type Server struct {
@@ -42,6 +37,10 @@ type Server struct {
 
 	memory    *quota.Memory
 	consumers *quota.Account // one for all, so that together they leave room for other clients
+
+	cluster, address string          // see announcing
+	quiet            context.Context // ends after ctx, when the consumers have told their clients
+	hush             context.CancelFunc
 
 	mesh       mesh
 	tails      tails
@@ -63,6 +62,10 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.consumers = s.memory.State.Open()
 	s.publishers.Connect, s.publishers.Memory = node.Connect, s.memory
 	s.mesh.init(s)
+	if node, is := node.(announcing); is {
+		s.cluster, s.address = node.Announced()
+	}
+	s.quiet, s.hush = context.WithCancel(context.Background())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.watch)
 	s.done.Go(s.tend)
@@ -76,9 +79,10 @@ type Secured func() (net.Conn, auth.Identity, error)
 // the server; it is nil in a node without TLS.
 func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c := newConn(s, socket, id)
-	info, _ := json.Marshal(s.info(c, secure != nil))
+	c.news.told = s.addresses()
+	info := c.info(secure != nil, c.news.told, false)
 	if secure != nil {
-		if _, err := fmt.Fprintf(socket, "INFO %s\r\n", info); err != nil {
+		if _, err := io.WriteString(socket, info); err != nil {
 			_ = socket.Close()
 			return
 		}
@@ -91,7 +95,7 @@ func (s *Server) Serve(socket net.Conn, id auth.Identity, secure Secured) {
 	c.rights = s.node.Rights(c.identity)
 	c.open = c.rights == nil
 	if secure == nil {
-		c.out.Begin(fmt.Appendf(nil, "INFO %s\r\n", info), 0)
+		c.out.Begin([]byte(info), 0)
 	}
 	s.run(c)
 }
@@ -119,16 +123,6 @@ func (s *Server) run(c *conn) {
 	c.read()
 	writing.Wait()
 	c.spare.Close()
-}
-
-func (s *Server) info(c *conn, secure bool) *protocol.Info {
-	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())
-	number, _ := strconv.Atoi(port)
-	i := &protocol.Info{ServerID: s.name, ServerName: s.name, Version: announced, Proto: 1, Go: "tidewire", Host: host, Port: number, Headers: true,
-		MaxPayload: protocol.MaxPayload, JetStream: true, ClientID: c.id, TLSRequired: secure,
-		AuthRequired: s.node.Secure()} // some clients send their token only then
-	i.ClientIP, _, _ = net.SplitHostPort(c.socket.RemoteAddr().String())
-	return i
 }
 
 // errAuthorization refuses a client that the node does not know.
@@ -247,8 +241,13 @@ func (s *Server) watch() {
 	for {
 		select {
 		case now := <-tick.C:
-			limits := s.node.Limits()
+			limits, addresses := s.node.Limits(), s.addresses()
 			for _, c := range s.all() {
+				if c.news.wanted.Load() && !slices.Equal(c.news.told, addresses) {
+					c.news.told = addresses
+					c.say(c.info(s.node.Secure(), addresses, false))
+				}
+				c.batches.Forget(now.Add(-batches.Patience))
 				c.look(now, &limits)
 				c.recheck()
 				if s.cutOff.Load() && c.needsStreams() {
@@ -265,8 +264,13 @@ func (s *Server) watch() {
 func (s *Server) Close(ctx context.Context) {
 	s.mu.Lock()
 	s.ended = true
+	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.Unlock()
+	others := slices.DeleteFunc(s.addresses(), func(a string) bool { return a == s.address })
 	for _, c := range s.all() {
+		if c.news.wanted.Swap(false) {
+			c.say(c.info(s.node.Secure(), others, true))
+		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}
 	s.tails.close()
@@ -277,6 +281,16 @@ func (s *Server) Close(ctx context.Context) {
 		}
 	})
 	defer stop()
+	defer time.AfterFunc(lastWrites, s.hush).Stop()
+	for _, one := range streams {
+		one.mu.Lock()
+		consumers := slices.Collect(maps.Values(one.consumers))
+		one.mu.Unlock()
+		for _, k := range consumers {
+			<-k.stopped
+		}
+	}
+	s.hush()
 	s.done.Wait()
 	s.closeStreams(func(Log) bool { return true })
 }

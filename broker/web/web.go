@@ -1,4 +1,4 @@
-// Package web serves a node's HTTP/1: metrics, health, version, and profiles if they are enabled.
+// Package web serves a node's HTTP/1: metrics, health, version, the state of JetStream, and profiles if they are enabled.
 //
 // For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console.
 package web
@@ -31,6 +31,8 @@ type Config struct {
 	// Authorize decides who may see a page: 0, or the status of the refusal and why. c is the connection of r. Default: all clients see all
 	// pages, but profiles only those on this machine.
 	Authorize func(c net.Conn, r *http.Request, page string) (status int, why string)
+	// JetStream returns the JSON of /jsz for the client of a request that Authorize has allowed. nil: there is no such page.
+	JetStream func(c net.Conn, r *http.Request) ([]byte, error)
 	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no console.
 	Console Console
 	Logger  *zap.Logger
@@ -92,6 +94,9 @@ func New(cfg Config) *Server {
 		"/readyz":  {"200 while the node can serve, 503 when it cannot; add ?verbose, or ?replicas to wait for its replicas after a start", ready.serve},
 		"/version": {"version, as JSON", s.version},
 	}
+	if cfg.JetStream != nil {
+		s.paths["/jsz"] = page{"streams and consumers of NATS clients, for KEDA", s.jetStream}
+	}
 	if cfg.Console != nil {
 		s.paths[ConsolePath] = page{"the console, for a browser", func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) }}
 	}
@@ -134,6 +139,17 @@ func (s *Server) Stop(ctx context.Context) error {
 		return s.http.Close()
 	}
 	return nil
+}
+
+// jetStream serves /jsz. An error is plain text: KEDA ignores the status, and would take any JSON for an answer.
+func (s *Server) jetStream(w http.ResponseWriter, r *http.Request) {
+	b, err := s.cfg.JetStream(connOf(r), r)
+	if err != nil {
+		refuse(w, http.StatusServiceUnavailable, err.Error())
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(b)
 }
 
 // serve finds the page for a path. It is not a ServeMux, as that would answer odd paths with redirects.

@@ -285,7 +285,9 @@ func (gd *Guard) Sees(id *auth.Identity) func(*cluster.Stream) bool {
 		return func(*cluster.Stream) bool { return true }
 	}
 	known := new(Answers)
-	return func(st *cluster.Stream) bool { return gd.Decide(known, id, auth.Describe, st.Name, st.AllSubjects()) == nil }
+	return func(st *cluster.Stream) bool {
+		return gd.Decide(known, id, auth.Describe, st.Name, st.AllSubjects()) == nil
+	}
 }
 
 // SubjectsOf returns all subjects of a living stream. If there is none of that name, it returns what a new one would capture: only clients

@@ -33,6 +33,10 @@ type Config struct {
 	// NATSAddress is the host:port for programs that speak the protocol of NATS. The same rule about loopback holds. With Dev, the node goes on
 	// without it if the port is taken. Default: none.
 	NATSAddress string
+	// NATSAdvertise is the host:port that the nodes of a cluster name to NATS clients for this node. With "off", the node is not named, and
+	// names no others: use that if clients come through a load balancer. Default: NATSAddress; for a host such as 0.0.0.0, the host that
+	// the other nodes use.
+	NATSAdvertise string
 	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
@@ -264,6 +268,9 @@ func (e *FieldError) Error() string { return e.Reason }
 // MemoryShares is the Field of a FieldError about the fields that share MemoryLimit.
 const MemoryShares = "memory shares"
 
+// NotAdvertised is the NATSAdvertise of a node that NATS clients are not told of.
+const NotAdvertised = "off"
+
 // Validate reports every bad field at once. Zero fields count as their defaults.
 func (c Config) Validate() error {
 	c = c.WithDefaults()
@@ -283,6 +290,11 @@ func (c Config) Validate() error {
 		case !c.Insecure && !loopback(host) && !c.secure():
 			bad(field, "address %q can be reached by others, and this node has no certificates, so they could do everything: "+
 				"make certificates with `tidewire cert init` and name their directory with --certs, listen on 127.0.0.1, or allow it with insecure", address)
+		}
+	}
+	if a := c.NATSAdvertise; a != "" && a != NotAdvertised {
+		if host, port, err := net.SplitHostPort(a); err != nil || !validPort(port) || port == "0" || host == "" || net.ParseIP(host).IsUnspecified() {
+			bad("NATSAdvertise", "%q is no address that clients can reach: give host:port, or %s", a, NotAdvertised)
 		}
 	}
 	if c.DataDir == "" {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -49,7 +50,8 @@ func (gw *Gateways) ListenNATS() error {
 	if l == nil && !gw.Clustered {
 		return nil
 	}
-	gw.nats = &natsPort{gateways: gw, listener: l, server: nats.New(natsNode{gw}, fmt.Sprintf("tidewire-%d", gw.Identity.Node), gw.Log.Named("nats"))}
+	gw.nats = &natsPort{gateways: gw, listener: l}
+	gw.nats.server = nats.New(natsNode{gw}, fmt.Sprintf("tidewire-%d", gw.Identity.Node), gw.Log.Named("nats"))
 	if l != nil && gw.Clustered {
 		gw.nats.server.KeepRoutes(gw.Identity.Node)
 	}
@@ -66,6 +68,20 @@ func (gw *Gateways) NATSAddr() net.Addr {
 		return nil
 	}
 	return gw.nats.listener.Addr()
+}
+
+// monitorTime is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
+const monitorTime = 2 * time.Second
+
+// MonitorNATS returns the page /jsz for a client, as JSON.
+func (gw *Gateways) MonitorNATS(ctx context.Context, id auth.Identity) ([]byte, error) {
+	p := gw.natsReady.Load()
+	if p == nil {
+		return nil, errors.New("this node serves no NATS clients at present: it is starting, or nats.listen is not set")
+	}
+	ctx, cancel := context.WithTimeout(ctx, monitorTime)
+	defer cancel()
+	return p.server.Monitor(ctx, id)
 }
 
 // StreamsChanged tells the listener that the streams of this node have changed.
@@ -133,6 +149,33 @@ func (p *natsPort) stop(ctx context.Context) {
 
 // natsNode is the node as package nats sees it (nats.Node).
 type natsNode struct{ gateways *Gateways }
+
+// Announced returns what clients learn of the cluster: its name, and the address of this node. A lone node has neither.
+func (a natsNode) Announced() (cluster, address string) {
+	gw := a.gateways
+	if !gw.Clustered {
+		return "", ""
+	}
+	cluster = "tidewire-" + gw.Identity.ClusterHex[:8]
+	if gw.nats.listener == nil {
+		return cluster, ""
+	}
+	return cluster, natsAdvertised(gw.Config().NATSAdvertise, gw.nats.listener.Addr().(*net.TCPAddr), gw.Address)
+}
+
+// natsAdvertised returns the address at which clients reach a listener; empty if they shall not learn it. own is the address that other nodes use.
+func natsAdvertised(setting string, bound *net.TCPAddr, own string) string {
+	switch {
+	case setting == base.NotAdvertised:
+		return ""
+	case setting != "":
+		return setting
+	case bound.IP.IsUnspecified():
+		host, _, _ := net.SplitHostPort(own)
+		return net.JoinHostPort(host, strconv.Itoa(bound.Port))
+	}
+	return bound.String()
+}
 
 // Limits implements nats.Node.
 func (a natsNode) Limits() nats.Limits {

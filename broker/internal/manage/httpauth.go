@@ -11,20 +11,37 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// identify returns who asks for a page: the holder of the request's token, or of the connection's certificate.
+func (mg *Manager) identify(c net.Conn, r *http.Request) (id auth.Identity, err error) {
+	id = auth.Identity{Method: "none"}
+	if from, ok := c.(interface{ Identity() auth.Identity }); ok {
+		id = from.Identity()
+	}
+	if mg.Certs != nil {
+		err = mg.guard.Bearer(r.Context(), &id, r.Header.Get("Authorization"))
+	}
+	return id, err
+}
+
+// jetStreamPage returns /jsz, with what the client may know (web.Config.JetStream).
+func (mg *Manager) jetStreamPage(c net.Conn, r *http.Request) ([]byte, error) {
+	id, err := mg.identify(c, r)
+	if err != nil {
+		return nil, err
+	}
+	return mg.gateways.MonitorNATS(r.Context(), id)
+}
+
 // authorizePage decides who may see a page over HTTP, in a node with certificates (web.Config.Authorize).
 func (mg *Manager) authorizePage(c net.Conn, r *http.Request, page string) (status int, why string) {
 	if page == "/livez" || page == "/readyz" {
 		return 0, "" // probes have no certificates
 	}
-	id := auth.Identity{Method: "none"}
-	if from, ok := c.(interface{ Identity() auth.Identity }); ok {
-		id = from.Identity()
-	}
 	action := auth.DescribeNode
 	if strings.HasPrefix(page, "/debug/") {
 		action = auth.DescribeConfig // profiles show as much as the configuration
 	}
-	err := mg.guard.Bearer(r.Context(), &id, r.Header.Get("Authorization"))
+	id, err := mg.identify(c, r)
 	if err == nil {
 		err = mg.guard.Authorize(new(access.Answers), &id, action, page)
 	}

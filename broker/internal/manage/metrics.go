@@ -39,7 +39,7 @@ func (mg *Manager) webConfig() web.Config {
 		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
 		Console: console.New(consoleNode{mg}, mg.Admin, mg.gateways.LogAPI),
-		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"),
+		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.jetStreamPage,
 	}
 	if mg.Certs != nil {
 		c.Authorize = mg.authorizePage

@@ -2,11 +2,13 @@ package native
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -21,6 +23,8 @@ type producer struct {
 	ack     wire.Ack
 	gather  bool // ack holds a range that is not written yet
 
+	window   time.Duration // Server.IDWindow of windowOf
+	windowOf *cluster.Stream
 }
 
 // publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls committed, then to the loop.
@@ -212,7 +216,13 @@ func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, size int64,
 		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: uint64(s.inFlightLimit()),
 			Message: fmt.Sprintf("%d bytes of batches in flight on this connection, limit %d: wait for an ACK", s.inFlight, s.inFlightLimit())}
 	}
-	return p.Admit(&s.loop.workspace, b, conditions, into)
+	if err := p.Admit(&s.loop.workspace, b, conditions, into); err != nil || !p.StreamIDs || conditions == nil || len(conditions.IDs) == 0 {
+		return err
+	}
+	if st := p.Partition().Stream(); st != p.windowOf {
+		p.window, p.windowOf = s.server.IDWindow(st), st
+	}
+	return p.SetWindow(into, p.window)
 }
 
 // open serves OPEN.

@@ -1,7 +1,14 @@
 package jsapi
 
+// Version and Level are those of the NATS server that clients see. They choose their requests by them. Level 1 has times to live of messages and
+// pauses, and level 2 has atomic batches.
+const (
+	Version = "2.12.0"
+	Level   = 2
+)
+
 // AccountOf returns the answer to INFO, for an account without limits.
-func AccountOf(streams, consumers int) any {
+func AccountOf(streams, consumers int, bytes uint64) any {
 	type limits struct {
 		MaxMemory     int64 `json:"max_memory"`
 		MaxStorage    int64 `json:"max_storage"`
@@ -21,5 +28,5 @@ func AccountOf(streams, consumers int) any {
 		Consumers int            `json:"consumers"`
 		Limits    limits         `json:"limits"`
 		API       map[string]int `json:"api"`
-	}{Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": 0, "total": 0, "errors": 0}}
+	}{Storage: bytes, Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": Level, "total": 0, "errors": 0}}
 }

@@ -1,6 +1,7 @@
 package jsapi
 
 import (
+	"cmp"
 	"strconv"
 
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
@@ -10,11 +11,13 @@ import (
 // Expectations are what a publisher believes about a stream. Its message is stored only if all hold. nil: the publisher does not say.
 type Expectations struct {
 	Last        *uint64 // the sequence of the last message
-	SubjectLast *uint64 // the same among those with this message's subject; 0: there is none
+	SubjectLast *uint64 // the same among those with Subject; 0: there is none
+	Subject     string  // that of the message, unless the publisher names another subject or a filter
 	LastID      *string // the id of the last message
 }
 
-func ParseExpectations(headers []client.Header) (e Expectations, err error) {
+// ParseExpectations reads the headers of a message with this subject.
+func ParseExpectations(subject string, headers []client.Header) (e Expectations, err error) {
 	number := func(name string) *uint64 {
 		value, ok := protocol.HeaderOf(headers, name)
 		if !ok {
@@ -30,6 +33,12 @@ func ParseExpectations(headers []client.Header) (e Expectations, err error) {
 	if id, _ := protocol.HeaderOf(headers, protocol.ExpectedLastID); id != "" {
 		e.LastID = &id
 	}
+	other, _ := protocol.HeaderOf(headers, protocol.ExpectedSubjectOfLast)
+	if e.Subject = cmp.Or(other, subject); other != "" && e.SubjectLast == nil {
+		return e, Refuse(400, 10193, "missing sequence for expected last sequence per subject")
+	} else if other != "" && !protocol.ValidFilter(other) {
+		return e, Refuse(400, 10003, "%s is %q, and not a subject", protocol.ExpectedSubjectOfLast, other)
+	}
 	return e, err
 }
 
@@ -41,8 +50,6 @@ const FastSuffix = ".$FI"
 
 // RefusedHeaders ask for what Tidewire does not have. A message with one of them is not stored, as its publisher counts on it.
 var RefusedHeaders = map[string]*Error{
-	"Nats-Incr":                    {400, 10168, "message counters is disabled: Tidewire has none"},
-	"Nats-Schedule":                {400, 10188, "message schedules is disabled: Tidewire has none"},
-	"Nats-Batch-Id":                {400, 10174, "atomic publish is disabled: Tidewire has none"},
-	protocol.ExpectedSubjectOfLast: {400, 10193, "Tidewire compares the last sequence only of the subject to which a message is published"},
+	"Nats-Incr":     {400, 10168, "message counters is disabled: Tidewire has none"},
+	"Nats-Schedule": {400, 10188, "message schedules is disabled: Tidewire has none"},
 }
