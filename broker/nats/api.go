@@ -173,9 +173,6 @@ func (q *call) run() {
 	}
 }
 
-// answerType begins the types of all answers.
-const answerType = "io.nats.jetstream.api.v1."
-
 // respond sends the answer to the client.
 func (q *call) respond(result any, err error) {
 	if err != nil {
@@ -183,26 +180,13 @@ func (q *call) respond(result any, err error) {
 		if q.leftWith(e) {
 			return
 		}
-		result = struct {
-			Error *jsapi.Error `json:"error"`
-		}{e}
+		result = jsapi.Failure{Error: e}
 		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
 	}
-	fields, err := json.Marshal(result)
+	b, err := jsapi.Answer(q.function.answer, result)
 	if err != nil {
 		q.log.Error("an answer cannot be encoded", zap.String("function", q.function.name), zap.Error(err))
 		return
-	}
-	kind := q.function.answer
-	if kind == "" {
-		kind = "error"
-	}
-	b := append(append([]byte(`{"type":"`), answerType...), kind...)
-	b = append(b, '"')
-	if len(fields) > len("{}") && fields[0] == '{' {
-		b = append(append(b, ','), fields[1:]...)
-	} else {
-		b = append(b, '}')
 	}
 	q.send(q.reply, nil, b)
 }

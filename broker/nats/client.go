@@ -51,5 +51,5 @@ func (m *message) isRecord() bool {
 		return !bytes.HasPrefix(m.head, []byte(protocol.HeadLine+" "))
 	}
 	return bytes.HasPrefix(m.reply, []byte(ackPrefix)) || bytes.Contains(m.head, []byte("\r\nNats-Time-Stamp: ")) ||
-		bytes.HasPrefix(m.data, []byte(`{"type":"`+answerType+`stream_msg_get_response","message":`))
+		bytes.HasPrefix(m.data, []byte(jsapi.AnswerStart+`stream_msg_get_response","message":`))
 }

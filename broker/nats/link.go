@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -205,7 +206,7 @@ func (l *link) flush() {
 
 // finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
 func (l *link) finish() {
-	_ = l.socket.SetReadDeadline(time.Now().Add(lingering))
+	_ = l.socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
 	if half, ok := l.socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
 		_ = l.socket.Close()
 	}

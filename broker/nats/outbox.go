@@ -3,6 +3,7 @@ package nats
 import (
 	"time"
 
+	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -24,6 +25,6 @@ func (c *conn) message(sid string, m *message) bool {
 
 // write writes to the client until the connection ends.
 func (c *conn) write() {
-	defer c.finish()
+	defer outbox.Close(c.socket)
 	c.out.Write(c.socket, c.spare)
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -232,37 +231,7 @@ func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err err
 	if t.refuse != nil {
 		return e, t.refuse
 	}
-	if most := t.config.MaxSize; most >= 0 && int64(len(o.Head)+len(o.Data)) > most {
-		return e, jsapi.Refuse(400, 10054, "message size exceeds maximum allowed")
-	}
-	if bytes.HasSuffix(o.Reply, []byte(jsapi.FastSuffix)) {
-		return e, jsapi.Refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
-	}
-	if len(o.Head) == 0 {
-		return e, nil
-	}
-	p.Headers = protocol.ParseHead(o.Head)
-	if err := t.config.CheckTTL(p.Headers); err != nil {
-		return e, err
-	}
-	for _, h := range p.Headers {
-		if refusal := jsapi.RefusedHeaders[h.Name]; refusal != nil {
-			return e, refusal
-		}
-		switch h.Name {
-		case protocol.IDHeader:
-			p.ID = string(h.Value)
-		case protocol.ExpectedStream:
-			if string(h.Value) != t.stream.Name {
-				return e, jsapi.Refuse(400, 10060, "expected stream does not match")
-			}
-		case protocol.RollupHeader:
-			if err := p.mayRollUp(string(h.Value)); err != nil {
-				return e, err
-			}
-		}
-	}
-	if e, err = jsapi.ParseExpectations(p.Subject, p.Headers); err == nil && e.Subject != p.Subject { // a refusal tells of that subject
+	if e, err = t.config.ReadMessage(o, &p.Message, p.mayRollUp); err == nil && e.Subject != p.Subject { // a refusal tells of that subject
 		err = p.conn.may(auth.Read, "", jsapi.Narrowed(t.stream, e.Subject)...)
 	}
 	return e, err
@@ -274,7 +243,7 @@ func (p *publication) mayRollUp(which string) error {
 	case !t.config.AllowRollup || t.config.DenyPurge:
 		return jsapi.Refuse(500, 10111, "rollup not permitted")
 	case which == "all":
-		return p.conn.may(auth.EraseRecords, t.stream.Name, t.stream.Subjects...)
+		return p.conn.may(auth.EraseRecords, t.stream.Name, t.stream.AllSubjects()...)
 	case which != "sub":
 		return jsapi.Refuse(500, 10111, "rollup value invalid: %q", which)
 	}
@@ -386,12 +355,7 @@ func (p *publication) refuse(err error) {
 		}
 		return
 	}
-	b, _ := json.Marshal(struct {
-		Error  *jsapi.Error `json:"error"`
-		Stream string       `json:"stream"`
-		Seq    uint64       `json:"seq"`
-	}{e, p.target.stream.Name, 0})
-	p.conn.send(p.reply, nil, b)
+	p.conn.send(p.reply, nil, jsapi.NotStored(p.target.stream.Name, e))
 }
 
 // publisher returns the native client that publishes for this connection.

@@ -3,7 +3,6 @@ package nats
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"maps"
 	"net"
@@ -306,20 +305,3 @@ func (s *Server) stopping() bool {
 
 // hangUp closes the connection.
 func (c *conn) hangUp() { _ = c.socket.Close() }
-
-// finish closes the connection after the last byte was written. It first reads for a moment what still comes. Otherwise the client might not get
-// the last lines.
-func (c *conn) finish() {
-	if half, ok := c.socket.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		_ = c.socket.SetReadDeadline(time.Now().Add(lingering))
-		if _, err := io.CopyN(io.Discard, c.socket, largestIgnored); err != nil && !errors.Is(err, io.EOF) {
-			c.log.Debug("the client has not closed its side", zap.Error(err))
-		}
-	}
-	c.hangUp()
-}
-
-const (
-	lingering      = time.Second
-	largestIgnored = 8 << 20
-)

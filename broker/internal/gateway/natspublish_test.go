@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/gateway"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 // publishWithID publishes a message with an id, and describes the answer.
@@ -188,4 +189,17 @@ func TestNATSStopUnderLoad(t *testing.T) {
 	}
 	_, _ = worker.Close(), publisher.Close()
 	<-stopped
+}
+
+// A long window needs all nodes. While one is older, a message with an id is refused.
+func TestNATSLongWindowWithOlderNode(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 2, ServeNATS)
+	c := ConnectNATS(t, nodes[0], "", nil)
+	c.Expect("PONG")
+	Announce(t, nodes, cluster.FormatIDWindow-1)
+	c.Ask("$JS.API.STREAM.CREATE.s", fmt.Sprintf(`{"name":"s","duplicate_window":%d}`, time.Hour), new(NatsInfo))
+	if got := publishWithID(c, "s", "a"); !strings.Contains(got, "too old") {
+		t.Errorf("the answer is %s", got)
+	}
 }
