@@ -204,6 +204,14 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add([]byte{1}, lossy.Snapshot())
+	c.ConfigureNoted("door", 1, &queueConfig, "note")
+	c.Failed(3, &Failure{Offset: 2, Count: 1, Deliveries: 1, Number: 7})
+	c.Mark(3, "mark")
+	var noted State
+	if err := noted.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{1}, noted.Snapshot())
 	c.Seek(2, 9)
 	c.Remove(1)
 	f.Add(c.Entries()[0], s.Snapshot())

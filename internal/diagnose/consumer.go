@@ -68,17 +68,13 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	idle := c.MostIdle.GetIdle().AsDuration()
 	patience := max(ShortStall, c.Queue.GetAckWait().AsDuration())
 	absent := len(c.Members) == 0
-	var first *adminv1.ConsumerPartition // NATS consumers have only one
-	if len(c.PartitionStates) > 0 {
-		first = c.PartitionStates[0]
-	}
 	switch blocked := blockedIn(c, patience); {
-	case first.GetPausedUntil() != nil:
-		found.add(levelNote, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.", c.Name, first.PausedUntil.AsTime().Format(time.DateTime)).
+	case c.MostIdle.GetPausedUntil() != nil:
+		found.add(levelNote, "consumer-paused", AboutConsumer(c), "Consumer %s is paused until %s UTC.", c.Name, c.MostIdle.PausedUntil.AsTime().Format(time.DateTime)).
 			because("It has %s.", s.left(c)).do("To go on sooner, resume it with a NATS client.")
-	case first.GetHalted() != "":
+	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that made it has lost a right.", c.Name).
-			because("The node says: %s.", first.Halted).because("It has %s.", s.left(c)).
+			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
 			do("Give the right back, or have a NATS client with the rights create the consumer again. It keeps its position.")
 	case absent && slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining):
 	case absent:

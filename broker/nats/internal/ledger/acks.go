@@ -27,7 +27,7 @@ func (l *Ledger) Acknowledge(a *jsapi.Ack, now time.Time) (took time.Duration, p
 		l.finish(d)
 		l.acked(d.offset)
 		if l.config.Ack == "all" {
-			l.floor.Consumer, l.floor.Stream = min(a.Number, l.Delivered.Consumer), a.Offset+1
+			l.floor.Consumer = min(a.Number, l.Delivered.Consumer)
 		}
 	}
 	return max(took, 0), d != nil

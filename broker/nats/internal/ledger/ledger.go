@@ -284,6 +284,8 @@ func (l *Ledger) drop(d *delivery) (at int) {
 // finish removes a pending record, and moves the ack floor.
 func (l *Ledger) finish(d *delivery) {
 	switch at := l.drop(d); {
+	case at == 0 && l.config.Ack == "all":
+		l.floor.Consumer, l.floor.Stream = d.number, d.offset+1
 	case len(l.pending) == 0:
 		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
 	case at == 0 && d.number <= l.floor.Consumer+1:
