@@ -207,18 +207,24 @@ type StreamUpdate struct {
 	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream keeps the newest records of each key already
 
 	// Since format 8.
-	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring
+	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring and Stream.Mirror
 	Notes    Notes    `json:"notes,omitempty"`    // to add or replace; empty ones are removed
 	Tiering  *Tiering `json:"tiering,omitempty"`
 
 	// Since format 10.
-	Seal bool `json:"seal,omitempty"` // sets Stream.Sealed, after the other changes
+	Seal   bool     `json:"seal,omitempty"`   // sets Stream.Sealed, after the other changes
+	Former []string `json:"former,omitempty"` // to add to Stream.Former; only for a mirror
 }
 
 // validate refuses values that are invalid in every catalog.
 func (u *StreamUpdate) validate(name string) error {
 	if u.Subjects != nil {
 		if err := validSubjects(name, u.Subjects); err != nil {
+			return err
+		}
+	}
+	if len(u.Former) > 0 {
+		if err := validSubjects(name, u.Former); err != nil {
 			return err
 		}
 	}

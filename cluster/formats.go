@@ -22,6 +22,7 @@ const (
 	FormatLetterParts = 9 // dead letters in two parts
 	FormatReject      = 9 // requests that make a record of a queue a dead letter
 
+	FormatMirror        = 10 // streams that follow another one
 	FormatSeal          = 10 // sealed streams, and streams that have lost subjects
 	FormatRemovals      = 10 // records that are removed by their offsets
 	FormatConsumerNotes = 10 // what a door notes with a consumer

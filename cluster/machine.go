@@ -22,7 +22,7 @@ import (
 //   - 7: replicas that move, nodes that leave, streams that get more partitions or other numbers of replicas
 //   - 8: streams that are being restored from a backup, notes on streams
 //   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
-//   - 10: sealed streams, streams that lose subjects; what formats.go lists
+//   - 10: sealed streams, streams that lose subjects, mirrors; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
@@ -135,8 +135,11 @@ func (c *command) format() int {
 	if c.Create != nil && c.Create.Tiering != nil || c.Update != nil && c.Update.Tiering != nil {
 		format = max(format, FormatTiering)
 	}
-	if c.Create != nil && len(c.Create.Former) > 0 || c.Update != nil && c.Update.Seal {
+	if c.Create != nil && len(c.Create.Former) > 0 || c.Update != nil && (c.Update.Seal || len(c.Update.Former) > 0) {
 		format = max(format, FormatSeal)
+	}
+	if c.Create != nil && c.Create.Mirror != nil {
+		format = max(format, FormatMirror)
 	}
 	if len(c.Down) > 0 {
 		format = max(format, formatDown)

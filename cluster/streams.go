@@ -63,6 +63,8 @@ type Stream struct {
 	Former []string `json:"former,omitempty"` // filters that the stream has captured before; see AllSubjects
 	// Sealed means that the stream takes no more records, and that its subjects and limits stay as they are. It cannot be undone.
 	Sealed bool `json:"sealed,omitempty"`
+	// Mirror is set, together with Restoring, while the stream gets its records from another one. Retention runs meanwhile.
+	Mirror *Mirror `json:"mirror,omitempty"`
 }
 
 // ETag returns a value that differs between streams and changes with every change of the stream.
@@ -134,6 +136,7 @@ type StreamSpec struct {
 	ID      uint64   `json:",omitempty"`
 	Tiering *Tiering `json:",omitempty"` // default: all records stay on the nodes
 	Former  []string `json:",omitempty"` // of a restored stream; see Stream
+	Mirror  *Mirror  `json:",omitempty"` // sets Restoring too
 }
 
 // validate fills in defaults and refuses values that are invalid in every catalog.
@@ -146,6 +149,12 @@ func (s *StreamSpec) validate() error {
 	}
 	if err := validSubjects(s.Name, s.Subjects); err != nil {
 		return err
+	}
+	if s.Mirror != nil {
+		if err := s.Mirror.validate(s.Name); err != nil {
+			return err
+		}
+		s.Restoring = true
 	}
 	if len(s.Former) > 0 {
 		if err := validSubjects(s.Name, s.Former); err != nil {
@@ -199,7 +208,7 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	if old, err := s.checkFree(spec.Name, spec.Subjects, 0); err != nil {
 		return nil, old, err
 	}
-	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Replicas: spec.Replicas,
+	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Mirror: spec.Mirror, Replicas: spec.Replicas,
 		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering}
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
@@ -275,12 +284,23 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		}
 		st.KeepLatest = *cmd.Update.KeepLatest
 	}
+	if len(cmd.Update.Former) > 0 {
+		if old.Mirror == nil {
+			return nil, nil, &StreamError{old.Name, 0, "is no mirror, so it gets no records of subjects that it does not capture", ErrUnsupported}
+		}
+		st.Former = slices.Concat(st.Former, cmd.Update.Former)
+		if err := st.capture(st.Subjects); err != nil {
+			return nil, nil, err
+		}
+	}
 	sameSubjects := len(st.Subjects) == len(old.Subjects) && len(old.lost(st.Subjects)) == 0
 	if old.Sealed && (!sameSubjects || st.Retention != old.Retention || st.KeepLatest != old.KeepLatest) {
 		return nil, nil, old.SealedError("keeps its subjects and limits")
 	}
 	st.Sealed = old.Sealed || cmd.Update.Seal
-	st.Restoring = st.Restoring && !cmd.Update.Restored
+	if cmd.Update.Restored {
+		st.Restoring, st.Mirror = false, nil
+	}
 	if cmd.Update.Notes != nil {
 		if st.Notes = old.Notes.with(cmd.Update.Notes); len(st.Notes) > MaxNotes {
 			return nil, nil, &StreamError{old.Name, MaxNotes, fmt.Sprintf("has %d notes, and the limit is %d: remove some", len(old.Notes), MaxNotes), ErrLimit}

@@ -38,6 +38,9 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 		Retention:  &adminv1.Retention{MaxBytes: st.Retention.MaxBytes, MaxRecords: st.Retention.MaxRecords},
 		KeepLatest: st.KeepLatest, Restoring: st.Restoring, CreateTime: timestamppb.New(time.UnixMilli(st.Created)), Etag: st.ETag()}
 	p.Sealed, p.FormerSubjects = st.Sealed, st.Former
+	if m := st.Mirror; m != nil {
+		p.Mirror = &adminv1.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
+	}
 	p.KeepsWhenFull, p.NatsSettings = nats.KeepsWhenFull(st), nats.SavedSettings(st)
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
@@ -167,7 +170,10 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		return nil, err
 	}
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
-	if in.Restoring {
+	if m := in.Mirror; m != nil {
+		spec.Mirror = &cluster.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
+	}
+	if in.Restoring || in.Mirror != nil {
 		spec.ID, spec.Former = in.Id, in.FormerSubjects
 		if spec.Notes, err = nats.RestoredNotes(in.NatsSettings); err != nil {
 			return nil, badField("stream.nats_settings", "%v", err)
@@ -291,6 +297,8 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 				return nil, badField("stream.restoring", "is true: only a new stream can be restored")
 			}
 			update.Restored = true
+		case "former_subjects":
+			update.Former = in.FormerSubjects
 		case "sealed":
 			if !in.Sealed {
 				return nil, badField("stream.sealed", "is false: a seal cannot be undone")
@@ -298,7 +306,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Seal = true
 		case "*":
 			return nil, badField("update_mask", "* is not served: name subjects, replicas, partitions, retention, or fields of it")
-		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "former_subjects":
+		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "mirror":
 			return nil, badField("update_mask", "%s cannot be changed", path)
 		default:
 			return nil, badField("update_mask", "%q is no field of a stream", path)

@@ -229,7 +229,7 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 	for i, st := range all {
 		switch {
 		case len(names) > 0 && !slices.Contains(names, st.Name):
-		case st.Restoring:
+		case st.Restoring && st.Mirror == nil:
 			note(fmt.Sprintf("stream %s is left out: it is being restored", st.Name))
 		default:
 			marking.Go(func() (err error) {

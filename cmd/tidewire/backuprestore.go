@@ -248,7 +248,7 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 			case status.Code(err) == codes.NotFound:
 			case err != nil:
 				return err
-			case !got.Stream.Restoring:
+			case !got.Stream.Restoring || got.Stream.Mirror != nil:
 				taken = append(taken, name)
 			}
 		}
@@ -272,7 +272,7 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
 	}
 	sealed := want.Sealed
-	want.Partitions, want.Restoring, want.Sealed = uint32(len(st.Partitions)), true, false
+	want.Partitions, want.Restoring, want.Sealed, want.Mirror = uint32(len(st.Partitions)), true, false, nil
 	if f.as != "" {
 		want.Name, want.Subjects, want.FormerSubjects, want.Id = f.as, nil, nil, 0
 		for _, s := range st.Former {
@@ -311,7 +311,7 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 	if err != nil {
 		return nil, err
 	}
-	if !out.Restoring || int(out.Partitions) != len(st.Partitions) {
+	if !out.Restoring || out.Mirror != nil || int(out.Partitions) != len(st.Partitions) {
 		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
 	}
 	t.warn(st, out, note)

@@ -90,7 +90,7 @@ func (a *app) root() *cobra.Command {
 	root.SetOut(a.out)
 	root.SetErr(a.err)
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		if c.HasSubCommands() && c.Flags().NArg() > 0 { // the flag belongs to a command that is misspelt
+		if onlyGroups(c) && c.Flags().NArg() > 0 { // the flag belongs to a command that is misspelt
 			return verbs(c, c.Flags().Args())
 		}
 		if bad, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
@@ -137,7 +137,7 @@ func (a *app) root() *cobra.Command {
 	}
 	add("node", a.devCommand(), a.serverCommand(), a.configCommand(), a.certCommand())
 	add("use", a.pubCommand(), a.subCommand(), a.streamCommand(), a.consumerCommand(), a.clientCommand(), a.kvCommand(), a.contextCommand(), a.nodeCommand(), a.clusterCommand(), a.backupCommand(),
-		a.aclCommand(), a.tokenCommand())
+		a.mirrorCommand(), a.aclCommand(), a.tokenCommand())
 	add("look", a.healthCommand(), a.whyCommand(), a.topCommand(), a.forecastCommand(), a.benchCommand(), a.logCommand(), a.explainCommand(), a.generateCommand(), a.demoCommand())
 	root.AddCommand(a.versionCommand(), a.manCommand(root))
 	root.InitDefaultHelpCmd()
@@ -192,10 +192,13 @@ func verbs(c *cobra.Command, args []string) error {
 	return p
 }
 
+// onlyGroups reports whether c has subcommands and takes no arguments of its own. Its usage then has only its name.
+func onlyGroups(c *cobra.Command) bool { return c.HasSubCommands() && c.Use == c.Name() }
+
 // refuseUnknown makes wrong arguments of c and of its subcommands usage errors.
 func (a *app) refuseUnknown(c *cobra.Command) {
 	c.SuggestionsMinimumDistance = 2
-	if c.HasSubCommands() {
+	if onlyGroups(c) {
 		c.Args = cobra.ArbitraryArgs
 		if c.Run == nil && c.RunE == nil {
 			c.RunE = verbs

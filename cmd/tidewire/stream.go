@@ -46,6 +46,7 @@ type streamJSON struct {
 	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
+	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
 	Sealed     bool            `json:"sealed,omitempty" doc:"the stream takes no more records, and its subjects and limits cannot change"`
 	Former     []string        `json:"former_subjects,omitempty" doc:"subject filters that the stream has captured before; it may still have such records"`
 	TierAfter  float64         `json:"tier_after_s,omitempty" doc:"records that are older move to the object store, in seconds"`

@@ -74,6 +74,9 @@ func (cn *connection) addDetails(ctx context.Context, st *streamJSON) {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
 		st.KeepLatest, st.Restoring = got.GetStream().GetKeepLatest(), got.GetStream().GetRestoring()
 		st.Sealed, st.Former = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects()
+		if m := got.GetStream().GetMirror(); m != nil {
+			st.MirrorOf, st.Restoring = m.Source, false
+		}
 		st.setTiering(got.GetStream())
 		for i, p := range got.GetStream().GetPartitionStates() {
 			if i >= len(st.Partitions) || st.Replicas < 2 {
@@ -152,6 +155,9 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 	}
 	if len(j.Former) > 0 {
 		facts = slices.Insert(facts, 2, []string{"captured before", strings.Join(j.Former, " ")})
+	}
+	if j.MirrorOf != "" {
+		facts = append(facts, []string{"mirror of", j.MirrorOf + "; it takes no publishes until `tidewire mirror promote`"})
 	}
 	if j.Sealed {
 		facts = append(facts, []string{"sealed", "it takes no more records, and its subjects and limits cannot change"})

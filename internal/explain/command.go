@@ -54,6 +54,9 @@ const (
 	BackupStore      ID = 6073
 	BackupLocked     ID = 6074
 	RestoreOver      ID = 6075
+	MirrorFailed     ID = 6080
+	MirrorAnew       ID = 6081
+	MirrorTaken      ID = 6082
 	KVRequest        ID = 6090
 	UnknownKey       ID = 6091
 	KeyChanged       ID = 6092
@@ -226,6 +229,15 @@ var commandEntries = []Entry{
 	{RestoreOver, "a stream of that name exists",
 		"`tidewire backup restore` never writes into a stream that exists, because its records would get in the way.",
 		"Restore it under another name with --stream NAME --as OTHER. Or delete the stream first with `tidewire stream rm`, which can be undone for a day."},
+	{MirrorFailed, "mirror failed",
+		"`tidewire mirror` cannot go on, for the reason that the message gives. The records that it has copied stay.",
+		"Correct that and run the same command again: it continues. docs/guides/mirror.md lists the rights that it needs."},
+	{MirrorAnew, "the source is another stream",
+		"The source does not continue the records of the mirror: it was deleted and created again, it has lost records, or --from leads to another server.",
+		"Check --from. Keep the mirror with `tidewire mirror promote`, or delete it with `tidewire stream rm` and mirror the source again."},
+	{MirrorTaken, "the stream is no mirror",
+		"The target has a stream of that name that is no mirror, or no longer one. `tidewire mirror` never writes into such a stream.",
+		"Check --to. If the stream is not needed, delete it with `tidewire stream rm`."},
 	{KVRequest, "key-value request failed",
 		"The node did not carry out a request of `tidewire kv`, for the reason that the message gives.",
 		"Correct that and try again."},

@@ -45,6 +45,7 @@ var rooms = map[string][]string{
 	"internal/prose":        {},
 	"internal/problem":      {},
 	"internal/localcluster": {"proto/admin/v1"},
+	"internal/mirror":       {"broker", "client/go", "proto/admin/v1", "proto/wire"}, // of broker only nats/adopt
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},
 }

@@ -16,8 +16,13 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// restoringError refuses publishers of a stream that is being restored. They try again until it is done.
+// restoringError refuses publishers of a stream that is being restored. They try again until it is done. A mirror may never end, so its
+// publishers do not.
 func restoringError(st *cluster.Stream) error {
+	if st.Mirror != nil {
+		return &wire.Error{Code: wire.CodeUnsupported,
+			Message: fmt.Sprintf("stream %q is a mirror, and takes no publishes: publish at its source, or end the mirror with `tidewire mirror promote`", st.Name)}
+	}
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 		Message: fmt.Sprintf("stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
 }
@@ -76,7 +81,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	if err != nil {
 		return 0, err
 	}
-	if st := en.latestOf(p); !st.Restoring {
+	st := en.latestOf(p)
+	if !st.Restoring {
 		return 0, &wire.Error{Code: wire.CodeUnsupported,
 			Message: fmt.Sprintf("stream %q is not being restored: records can be restored only into a new stream", st.Name)}
 	}
@@ -96,10 +102,15 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 		return 0, err
 	}
 	var runs []wire.Run
+	latest := uint64(max(p.Raft.LastTime(), 0))
 	for rest := r.Runs; len(rest) > 0; {
 		var run wire.Run
 		if run, rest, err = wire.NextRun(rest); err != nil {
 			return 0, err
+		}
+		if st.Mirror != nil { // the clock of its source may have gone back, and the times of a partition must not
+			latest = max(latest, run.Time)
+			run.Time = latest
 		}
 		runs = append(runs, run)
 	}

@@ -114,7 +114,7 @@ func (c *Caller) StreamFor(ctx context.Context, subject string) (st *cluster.Str
 func (c *Caller) UpdateStream(ctx context.Context, name string, update cluster.StreamUpdate, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	return c.change(ctx, auth.UpdateStream, detailsOf(&update), check,
 		func(state *cluster.State) (string, []string) {
-			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects)
+			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects, update.Former)
 		},
 		func() (*cluster.Stream, error) { return c.engine.update(ctx, name, update, check, options) })
 }

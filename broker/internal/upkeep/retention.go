@@ -34,7 +34,7 @@ func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
 		return
 	}
 	st := kp.Catalog.State().Streams[p.Stream().ID]                   // p takes over an update a moment later
-	if st == nil || st.Restoring || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
+	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
 		return
 	}
 	if keep := retentionOf(st, now); keep != (raft.Retention{}) {

@@ -28,7 +28,7 @@ func (kp *Keeper) KeepTiers() {
 		var first error // one problem is enough: mostly all partitions have the same
 		for _, p := range kp.replicas.Partitions.All() {
 			st := kp.Catalog.State().Streams[p.Stream().ID]
-			if st == nil || st.Tiering == nil || st.Restoring || p.Gone.Load() || !p.Raft.IsLeader() {
+			if st == nil || st.Tiering == nil || st.FromBackup() || p.Gone.Load() || !p.Raft.IsLeader() {
 				continue
 			}
 			kp.retainTiered(p, st)

@@ -77,10 +77,13 @@ type Stream struct {
 	// UpdateStream sets it, and only if update_mask names it. It cannot be undone.
 	Sealed bool `protobuf:"varint,19,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	// Filters that the stream has captured before. It may still have such records, so rights to the whole stream must cover them. Set by
-	// the node. CreateStream takes them only with restoring.
+	// the node. CreateStream takes them only with restoring. UpdateStream adds them, and only to a mirror.
 	FormerSubjects []string `protobuf:"bytes,20,rep,name=former_subjects,json=formerSubjects,proto3" json:"former_subjects,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Present while the stream is a mirror: `tidewire mirror` copies the records of another stream into it with RestoreRecords. A mirror has
+	// restoring, but retention runs. It can be set only for a new stream, and ends with restoring.
+	Mirror        *Mirror `protobuf:"bytes,21,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -253,6 +256,77 @@ func (x *Stream) GetFormerSubjects() []string {
 	return nil
 }
 
+func (x *Stream) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+// Mirror says which stream a mirror follows. The node does not read these texts.
+type Mirror struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Where that stream is, for people. It has no credentials.
+	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	// Identifies that stream. It changes if the stream is deleted and created again.
+	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
+	// A digest of the settings that it had when the mirror began.
+	Settings      string `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Mirror) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Mirror) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
+func (x *Mirror) GetSettings() string {
+	if x != nil {
+		return x.Settings
+	}
+	return ""
+}
+
 // Tiering says which records of a stream move to the object store. Readers get them from there, and retention counts them. Whole segments
 // move, after any of the limits lets all their records move. Without limits no more records move, and those that have moved stay there.
 type Tiering struct {
@@ -267,7 +341,7 @@ type Tiering struct {
 
 func (x *Tiering) Reset() {
 	*x = Tiering{}
-	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	mi := &file_admin_v1_stream_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -279,7 +353,7 @@ func (x *Tiering) String() string {
 func (*Tiering) ProtoMessage() {}
 
 func (x *Tiering) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[1]
+	mi := &file_admin_v1_stream_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +366,7 @@ func (x *Tiering) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tiering.ProtoReflect.Descriptor instead.
 func (*Tiering) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{1}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Tiering) GetAfter() *durationpb.Duration {
@@ -325,7 +399,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	mi := &file_admin_v1_stream_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +411,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[2]
+	mi := &file_admin_v1_stream_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +424,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{2}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Retention) GetMaxAge() *durationpb.Duration {
@@ -399,7 +473,7 @@ type Partition struct {
 
 func (x *Partition) Reset() {
 	*x = Partition{}
-	mi := &file_admin_v1_stream_proto_msgTypes[3]
+	mi := &file_admin_v1_stream_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +485,7 @@ func (x *Partition) String() string {
 func (*Partition) ProtoMessage() {}
 
 func (x *Partition) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[3]
+	mi := &file_admin_v1_stream_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +498,7 @@ func (x *Partition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Partition.ProtoReflect.Descriptor instead.
 func (*Partition) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{3}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Partition) GetNumber() uint32 {
@@ -503,7 +577,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -515,7 +589,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[4]
+	mi := &file_admin_v1_stream_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -528,7 +602,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{4}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Replica) GetNode() uint64 {
@@ -580,7 +654,7 @@ type CreateStreamRequest struct {
 
 func (x *CreateStreamRequest) Reset() {
 	*x = CreateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +666,7 @@ func (x *CreateStreamRequest) String() string {
 func (*CreateStreamRequest) ProtoMessage() {}
 
 func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[5]
+	mi := &file_admin_v1_stream_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +679,7 @@ func (x *CreateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamRequest.ProtoReflect.Descriptor instead.
 func (*CreateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{5}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CreateStreamRequest) GetStream() *Stream {
@@ -639,7 +713,7 @@ type CreateStreamResponse struct {
 
 func (x *CreateStreamResponse) Reset() {
 	*x = CreateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +725,7 @@ func (x *CreateStreamResponse) String() string {
 func (*CreateStreamResponse) ProtoMessage() {}
 
 func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[6]
+	mi := &file_admin_v1_stream_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +738,7 @@ func (x *CreateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateStreamResponse.ProtoReflect.Descriptor instead.
 func (*CreateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{6}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CreateStreamResponse) GetStream() *Stream {
@@ -686,7 +760,7 @@ type GetStreamRequest struct {
 
 func (x *GetStreamRequest) Reset() {
 	*x = GetStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +772,7 @@ func (x *GetStreamRequest) String() string {
 func (*GetStreamRequest) ProtoMessage() {}
 
 func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[7]
+	mi := &file_admin_v1_stream_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +785,7 @@ func (x *GetStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamRequest.ProtoReflect.Descriptor instead.
 func (*GetStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{7}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetStreamRequest) GetName() string {
@@ -738,7 +812,7 @@ type GetStreamResponse struct {
 
 func (x *GetStreamResponse) Reset() {
 	*x = GetStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -750,7 +824,7 @@ func (x *GetStreamResponse) String() string {
 func (*GetStreamResponse) ProtoMessage() {}
 
 func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[8]
+	mi := &file_admin_v1_stream_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -763,7 +837,7 @@ func (x *GetStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStreamResponse.ProtoReflect.Descriptor instead.
 func (*GetStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{8}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetStreamResponse) GetStream() *Stream {
@@ -795,7 +869,7 @@ type ListStreamsRequest struct {
 
 func (x *ListStreamsRequest) Reset() {
 	*x = ListStreamsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +881,7 @@ func (x *ListStreamsRequest) String() string {
 func (*ListStreamsRequest) ProtoMessage() {}
 
 func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[9]
+	mi := &file_admin_v1_stream_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +894,7 @@ func (x *ListStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsRequest.ProtoReflect.Descriptor instead.
 func (*ListStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{9}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListStreamsRequest) GetPageSize() int32 {
@@ -879,7 +953,7 @@ type ListStreamsResponse struct {
 
 func (x *ListStreamsResponse) Reset() {
 	*x = ListStreamsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +965,7 @@ func (x *ListStreamsResponse) String() string {
 func (*ListStreamsResponse) ProtoMessage() {}
 
 func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[10]
+	mi := &file_admin_v1_stream_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +978,7 @@ func (x *ListStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStreamsResponse.ProtoReflect.Descriptor instead.
 func (*ListStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{10}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListStreamsResponse) GetStreams() []*Stream {
@@ -933,8 +1007,8 @@ type UpdateStreamRequest struct {
 	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
-	// tiering, replicas, partitions, restoring (only to false), sealed (only to true). Without a mask, all fields that are set in stream, except
-	// sealed. Partitions can be added, but not removed. If a subject is removed, its records stay.
+	// tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects. Without a mask, all fields that are set in
+	// stream, except the last three. Partitions can be added, but not removed. If a subject is removed, its records stay.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -946,7 +1020,7 @@ type UpdateStreamRequest struct {
 
 func (x *UpdateStreamRequest) Reset() {
 	*x = UpdateStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -958,7 +1032,7 @@ func (x *UpdateStreamRequest) String() string {
 func (*UpdateStreamRequest) ProtoMessage() {}
 
 func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[11]
+	mi := &file_admin_v1_stream_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -971,7 +1045,7 @@ func (x *UpdateStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamRequest.ProtoReflect.Descriptor instead.
 func (*UpdateStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{11}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpdateStreamRequest) GetStream() *Stream {
@@ -1014,7 +1088,7 @@ type UpdateStreamResponse struct {
 
 func (x *UpdateStreamResponse) Reset() {
 	*x = UpdateStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1026,7 +1100,7 @@ func (x *UpdateStreamResponse) String() string {
 func (*UpdateStreamResponse) ProtoMessage() {}
 
 func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[12]
+	mi := &file_admin_v1_stream_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1039,7 +1113,7 @@ func (x *UpdateStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStreamResponse.ProtoReflect.Descriptor instead.
 func (*UpdateStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{12}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UpdateStreamResponse) GetStream() *Stream {
@@ -1072,7 +1146,7 @@ type DeleteStreamRequest struct {
 
 func (x *DeleteStreamRequest) Reset() {
 	*x = DeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1158,7 @@ func (x *DeleteStreamRequest) String() string {
 func (*DeleteStreamRequest) ProtoMessage() {}
 
 func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[13]
+	mi := &file_admin_v1_stream_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1171,7 @@ func (x *DeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*DeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{13}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteStreamRequest) GetName() string {
@@ -1138,7 +1212,7 @@ type DeleteStreamResponse struct {
 
 func (x *DeleteStreamResponse) Reset() {
 	*x = DeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1224,7 @@ func (x *DeleteStreamResponse) String() string {
 func (*DeleteStreamResponse) ProtoMessage() {}
 
 func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[14]
+	mi := &file_admin_v1_stream_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1237,7 @@ func (x *DeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*DeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{14}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteStreamResponse) GetStream() *Stream {
@@ -1191,7 +1265,7 @@ type UndeleteStreamRequest struct {
 
 func (x *UndeleteStreamRequest) Reset() {
 	*x = UndeleteStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1277,7 @@ func (x *UndeleteStreamRequest) String() string {
 func (*UndeleteStreamRequest) ProtoMessage() {}
 
 func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[15]
+	mi := &file_admin_v1_stream_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1290,7 @@ func (x *UndeleteStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{15}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UndeleteStreamRequest) GetName() string {
@@ -1264,7 +1338,7 @@ type UndeleteStreamResponse struct {
 
 func (x *UndeleteStreamResponse) Reset() {
 	*x = UndeleteStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1276,7 +1350,7 @@ func (x *UndeleteStreamResponse) String() string {
 func (*UndeleteStreamResponse) ProtoMessage() {}
 
 func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[16]
+	mi := &file_admin_v1_stream_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1289,7 +1363,7 @@ func (x *UndeleteStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteStreamResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{16}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UndeleteStreamResponse) GetStream() *Stream {
@@ -1319,7 +1393,7 @@ type PurgeStreamRequest struct {
 
 func (x *PurgeStreamRequest) Reset() {
 	*x = PurgeStreamRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[17]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1331,7 +1405,7 @@ func (x *PurgeStreamRequest) String() string {
 func (*PurgeStreamRequest) ProtoMessage() {}
 
 func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[17]
+	mi := &file_admin_v1_stream_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1344,7 +1418,7 @@ func (x *PurgeStreamRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamRequest.ProtoReflect.Descriptor instead.
 func (*PurgeStreamRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{17}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PurgeStreamRequest) GetName() string {
@@ -1399,7 +1473,7 @@ type PurgeStreamResponse struct {
 
 func (x *PurgeStreamResponse) Reset() {
 	*x = PurgeStreamResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[18]
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1485,7 @@ func (x *PurgeStreamResponse) String() string {
 func (*PurgeStreamResponse) ProtoMessage() {}
 
 func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[18]
+	mi := &file_admin_v1_stream_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1498,7 @@ func (x *PurgeStreamResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeStreamResponse.ProtoReflect.Descriptor instead.
 func (*PurgeStreamResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{18}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PurgeStreamResponse) GetStream() *Stream {
@@ -1464,7 +1538,7 @@ type EraseRecordsRequest struct {
 
 func (x *EraseRecordsRequest) Reset() {
 	*x = EraseRecordsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1476,7 +1550,7 @@ func (x *EraseRecordsRequest) String() string {
 func (*EraseRecordsRequest) ProtoMessage() {}
 
 func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[19]
+	mi := &file_admin_v1_stream_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1489,7 +1563,7 @@ func (x *EraseRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRecordsRequest.ProtoReflect.Descriptor instead.
 func (*EraseRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{19}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *EraseRecordsRequest) GetName() string {
@@ -1603,7 +1677,7 @@ type EraseRecordsResponse struct {
 
 func (x *EraseRecordsResponse) Reset() {
 	*x = EraseRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1689,7 @@ func (x *EraseRecordsResponse) String() string {
 func (*EraseRecordsResponse) ProtoMessage() {}
 
 func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[20]
+	mi := &file_admin_v1_stream_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1702,7 @@ func (x *EraseRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRecordsResponse.ProtoReflect.Descriptor instead.
 func (*EraseRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{20}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EraseRecordsResponse) GetErasures() []*Erasure {
@@ -1663,7 +1737,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1675,7 +1749,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[21]
+	mi := &file_admin_v1_stream_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1688,7 +1762,7 @@ func (x *Erasure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erasure.ProtoReflect.Descriptor instead.
 func (*Erasure) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{21}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Erasure) GetId() string {
@@ -1764,7 +1838,7 @@ type ErasingReplica struct {
 
 func (x *ErasingReplica) Reset() {
 	*x = ErasingReplica{}
-	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1850,7 @@ func (x *ErasingReplica) String() string {
 func (*ErasingReplica) ProtoMessage() {}
 
 func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[22]
+	mi := &file_admin_v1_stream_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1863,7 @@ func (x *ErasingReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasingReplica.ProtoReflect.Descriptor instead.
 func (*ErasingReplica) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{22}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ErasingReplica) GetNode() uint64 {
@@ -1830,7 +1904,7 @@ type ListErasuresRequest struct {
 
 func (x *ListErasuresRequest) Reset() {
 	*x = ListErasuresRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1842,7 +1916,7 @@ func (x *ListErasuresRequest) String() string {
 func (*ListErasuresRequest) ProtoMessage() {}
 
 func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[23]
+	mi := &file_admin_v1_stream_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1855,7 +1929,7 @@ func (x *ListErasuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErasuresRequest.ProtoReflect.Descriptor instead.
 func (*ListErasuresRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{23}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListErasuresRequest) GetName() string {
@@ -1877,7 +1951,7 @@ type ListErasuresResponse struct {
 
 func (x *ListErasuresResponse) Reset() {
 	*x = ListErasuresResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1889,7 +1963,7 @@ func (x *ListErasuresResponse) String() string {
 func (*ListErasuresResponse) ProtoMessage() {}
 
 func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[24]
+	mi := &file_admin_v1_stream_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1902,7 +1976,7 @@ func (x *ListErasuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListErasuresResponse.ProtoReflect.Descriptor instead.
 func (*ListErasuresResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{24}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListErasuresResponse) GetErasures() []*Erasure {
@@ -1939,7 +2013,7 @@ type RestoreRecordsRequest struct {
 
 func (x *RestoreRecordsRequest) Reset() {
 	*x = RestoreRecordsRequest{}
-	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2025,7 @@ func (x *RestoreRecordsRequest) String() string {
 func (*RestoreRecordsRequest) ProtoMessage() {}
 
 func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[25]
+	mi := &file_admin_v1_stream_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2038,7 @@ func (x *RestoreRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{25}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RestoreRecordsRequest) GetId() uint64 {
@@ -2012,7 +2086,7 @@ type RestoreRecordsResponse struct {
 
 func (x *RestoreRecordsResponse) Reset() {
 	*x = RestoreRecordsResponse{}
-	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	mi := &file_admin_v1_stream_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2098,7 @@ func (x *RestoreRecordsResponse) String() string {
 func (*RestoreRecordsResponse) ProtoMessage() {}
 
 func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_admin_v1_stream_proto_msgTypes[26]
+	mi := &file_admin_v1_stream_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2111,7 @@ func (x *RestoreRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRecordsResponse.ProtoReflect.Descriptor instead.
 func (*RestoreRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_admin_v1_stream_proto_rawDescGZIP(), []int{26}
+	return file_admin_v1_stream_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RestoreRecordsResponse) GetEndOffset() uint64 {
@@ -2051,7 +2125,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x06\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe3\x06\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2079,7 +2153,12 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x0fkeeps_when_full\x18\x11 \x01(\bR\rkeepsWhenFull\x12#\n" +
 	"\rnats_settings\x18\x12 \x01(\tR\fnatsSettings\x12\x16\n" +
 	"\x06sealed\x18\x13 \x01(\bR\x06sealed\x12'\n" +
-	"\x0fformer_subjects\x18\x14 \x03(\tR\x0eformerSubjects\"[\n" +
+	"\x0fformer_subjects\x18\x14 \x03(\tR\x0eformerSubjects\x121\n" +
+	"\x06mirror\x18\x15 \x01(\v2\x19.tidewire.admin.v1.MirrorR\x06mirror\"T\n" +
+	"\x06Mirror\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
+	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
+	"\bsettings\x18\x03 \x01(\tR\bsettings\"[\n" +
 	"\aTiering\x12/\n" +
 	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x1f\n" +
 	"\vlocal_bytes\x18\x02 \x01(\x04R\n" +
@@ -2238,91 +2317,93 @@ func file_admin_v1_stream_proto_rawDescGZIP() []byte {
 	return file_admin_v1_stream_proto_rawDescData
 }
 
-var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_admin_v1_stream_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_admin_v1_stream_proto_goTypes = []any{
 	(*Stream)(nil),                 // 0: tidewire.admin.v1.Stream
-	(*Tiering)(nil),                // 1: tidewire.admin.v1.Tiering
-	(*Retention)(nil),              // 2: tidewire.admin.v1.Retention
-	(*Partition)(nil),              // 3: tidewire.admin.v1.Partition
-	(*Replica)(nil),                // 4: tidewire.admin.v1.Replica
-	(*CreateStreamRequest)(nil),    // 5: tidewire.admin.v1.CreateStreamRequest
-	(*CreateStreamResponse)(nil),   // 6: tidewire.admin.v1.CreateStreamResponse
-	(*GetStreamRequest)(nil),       // 7: tidewire.admin.v1.GetStreamRequest
-	(*GetStreamResponse)(nil),      // 8: tidewire.admin.v1.GetStreamResponse
-	(*ListStreamsRequest)(nil),     // 9: tidewire.admin.v1.ListStreamsRequest
-	(*ListStreamsResponse)(nil),    // 10: tidewire.admin.v1.ListStreamsResponse
-	(*UpdateStreamRequest)(nil),    // 11: tidewire.admin.v1.UpdateStreamRequest
-	(*UpdateStreamResponse)(nil),   // 12: tidewire.admin.v1.UpdateStreamResponse
-	(*DeleteStreamRequest)(nil),    // 13: tidewire.admin.v1.DeleteStreamRequest
-	(*DeleteStreamResponse)(nil),   // 14: tidewire.admin.v1.DeleteStreamResponse
-	(*UndeleteStreamRequest)(nil),  // 15: tidewire.admin.v1.UndeleteStreamRequest
-	(*UndeleteStreamResponse)(nil), // 16: tidewire.admin.v1.UndeleteStreamResponse
-	(*PurgeStreamRequest)(nil),     // 17: tidewire.admin.v1.PurgeStreamRequest
-	(*PurgeStreamResponse)(nil),    // 18: tidewire.admin.v1.PurgeStreamResponse
-	(*EraseRecordsRequest)(nil),    // 19: tidewire.admin.v1.EraseRecordsRequest
-	(*EraseRecordsResponse)(nil),   // 20: tidewire.admin.v1.EraseRecordsResponse
-	(*Erasure)(nil),                // 21: tidewire.admin.v1.Erasure
-	(*ErasingReplica)(nil),         // 22: tidewire.admin.v1.ErasingReplica
-	(*ListErasuresRequest)(nil),    // 23: tidewire.admin.v1.ListErasuresRequest
-	(*ListErasuresResponse)(nil),   // 24: tidewire.admin.v1.ListErasuresResponse
-	(*RestoreRecordsRequest)(nil),  // 25: tidewire.admin.v1.RestoreRecordsRequest
-	(*RestoreRecordsResponse)(nil), // 26: tidewire.admin.v1.RestoreRecordsResponse
-	(*timestamppb.Timestamp)(nil),  // 27: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 28: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),  // 29: google.protobuf.FieldMask
-	(*Work)(nil),                   // 30: tidewire.admin.v1.Work
+	(*Mirror)(nil),                 // 1: tidewire.admin.v1.Mirror
+	(*Tiering)(nil),                // 2: tidewire.admin.v1.Tiering
+	(*Retention)(nil),              // 3: tidewire.admin.v1.Retention
+	(*Partition)(nil),              // 4: tidewire.admin.v1.Partition
+	(*Replica)(nil),                // 5: tidewire.admin.v1.Replica
+	(*CreateStreamRequest)(nil),    // 6: tidewire.admin.v1.CreateStreamRequest
+	(*CreateStreamResponse)(nil),   // 7: tidewire.admin.v1.CreateStreamResponse
+	(*GetStreamRequest)(nil),       // 8: tidewire.admin.v1.GetStreamRequest
+	(*GetStreamResponse)(nil),      // 9: tidewire.admin.v1.GetStreamResponse
+	(*ListStreamsRequest)(nil),     // 10: tidewire.admin.v1.ListStreamsRequest
+	(*ListStreamsResponse)(nil),    // 11: tidewire.admin.v1.ListStreamsResponse
+	(*UpdateStreamRequest)(nil),    // 12: tidewire.admin.v1.UpdateStreamRequest
+	(*UpdateStreamResponse)(nil),   // 13: tidewire.admin.v1.UpdateStreamResponse
+	(*DeleteStreamRequest)(nil),    // 14: tidewire.admin.v1.DeleteStreamRequest
+	(*DeleteStreamResponse)(nil),   // 15: tidewire.admin.v1.DeleteStreamResponse
+	(*UndeleteStreamRequest)(nil),  // 16: tidewire.admin.v1.UndeleteStreamRequest
+	(*UndeleteStreamResponse)(nil), // 17: tidewire.admin.v1.UndeleteStreamResponse
+	(*PurgeStreamRequest)(nil),     // 18: tidewire.admin.v1.PurgeStreamRequest
+	(*PurgeStreamResponse)(nil),    // 19: tidewire.admin.v1.PurgeStreamResponse
+	(*EraseRecordsRequest)(nil),    // 20: tidewire.admin.v1.EraseRecordsRequest
+	(*EraseRecordsResponse)(nil),   // 21: tidewire.admin.v1.EraseRecordsResponse
+	(*Erasure)(nil),                // 22: tidewire.admin.v1.Erasure
+	(*ErasingReplica)(nil),         // 23: tidewire.admin.v1.ErasingReplica
+	(*ListErasuresRequest)(nil),    // 24: tidewire.admin.v1.ListErasuresRequest
+	(*ListErasuresResponse)(nil),   // 25: tidewire.admin.v1.ListErasuresResponse
+	(*RestoreRecordsRequest)(nil),  // 26: tidewire.admin.v1.RestoreRecordsRequest
+	(*RestoreRecordsResponse)(nil), // 27: tidewire.admin.v1.RestoreRecordsResponse
+	(*timestamppb.Timestamp)(nil),  // 28: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 29: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),  // 30: google.protobuf.FieldMask
+	(*Work)(nil),                   // 31: tidewire.admin.v1.Work
 }
 var file_admin_v1_stream_proto_depIdxs = []int32{
-	2,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
-	27, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
-	27, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
-	27, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
-	3,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
-	1,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
-	28, // 6: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	28, // 7: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	4,  // 8: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
-	0,  // 9: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 10: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 11: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 12: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
-	0,  // 13: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	29, // 14: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 15: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	30, // 16: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
-	0,  // 17: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 18: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 19: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	27, // 20: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	21, // 21: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	22, // 22: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	27, // 23: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
-	21, // 24: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	5,  // 25: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	7,  // 26: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	9,  // 27: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	11, // 28: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	13, // 29: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	15, // 30: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	17, // 31: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	19, // 32: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	23, // 33: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	25, // 34: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	6,  // 35: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	8,  // 36: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	10, // 37: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	12, // 38: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	14, // 39: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	16, // 40: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	18, // 41: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	20, // 42: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	24, // 43: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	26, // 44: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	35, // [35:45] is the sub-list for method output_type
-	25, // [25:35] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	3,  // 0: tidewire.admin.v1.Stream.retention:type_name -> tidewire.admin.v1.Retention
+	28, // 1: tidewire.admin.v1.Stream.create_time:type_name -> google.protobuf.Timestamp
+	28, // 2: tidewire.admin.v1.Stream.delete_time:type_name -> google.protobuf.Timestamp
+	28, // 3: tidewire.admin.v1.Stream.purge_time:type_name -> google.protobuf.Timestamp
+	4,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
+	2,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
+	1,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
+	29, // 7: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	29, // 8: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	5,  // 9: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
+	0,  // 10: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 11: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 12: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 13: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
+	0,  // 14: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	30, // 15: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 16: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	31, // 17: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	0,  // 18: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 19: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 20: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	28, // 21: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	22, // 22: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	23, // 23: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	28, // 24: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	22, // 25: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	6,  // 26: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	8,  // 27: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	10, // 28: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	12, // 29: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	14, // 30: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	16, // 31: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	18, // 32: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	20, // 33: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	24, // 34: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	26, // 35: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	7,  // 36: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	9,  // 37: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	11, // 38: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	13, // 39: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	15, // 40: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	17, // 41: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	19, // 42: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	21, // 43: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	25, // 44: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	27, // 45: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	36, // [36:46] is the sub-list for method output_type
+	26, // [26:36] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }
@@ -2331,7 +2412,7 @@ func file_admin_v1_stream_proto_init() {
 		return
 	}
 	file_admin_v1_cluster_proto_init()
-	file_admin_v1_stream_proto_msgTypes[19].OneofWrappers = []any{
+	file_admin_v1_stream_proto_msgTypes[20].OneofWrappers = []any{
 		(*EraseRecordsRequest_Offset)(nil),
 		(*EraseRecordsRequest_Time)(nil),
 		(*EraseRecordsRequest_Next)(nil),
@@ -2342,7 +2423,7 @@ func file_admin_v1_stream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_stream_proto_rawDesc), len(file_admin_v1_stream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+func TestMirrorOfCluster(t *testing.T) {
+	source := startNode(t, t.TempDir(), false)
+	from, to := newCLI(t, source), newCLI(t, startNode(t, t.TempDir(), false))
+	to.ok("context", "add", "production", "--server", source.Addr().String())
+	publish := func(first, end int) {
+		for i := first; i < end; i++ {
+			from.ok("pub", "events."+strconv.Itoa(i), strconv.Itoa(i))
+		}
+	}
+	same := func(args ...string) {
+		t.Helper()
+		sorted := func(c *cli) []string { return slices.Sorted(strings.Lines(c.ok(args...))) }
+		if want, got := sorted(from), sorted(to); !slices.Equal(want, got) || len(want) == 0 {
+			t.Fatalf("tidewire %v\nsource: %q\ntarget: %q", args, want, got)
+		}
+	}
+	from.ok("stream", "create", "events", "--partitions", "3", "--max-age", "7d")
+	publish(0, 12)
+	from.ok("sub", "events.>", "--as", "audit", "--from", "first", "--count", "5")
+	from.ok("sub", "events.>", "--queue", "work", "--from", "first", "--count", "12")
+
+	var line mirrorJSON
+	if err := json.Unmarshal([]byte(to.ok("mirror", "events", "--from", "production", "--once", "--json")), &line); err != nil || line.Copied != 12 || *line.Behind != 0 || line.Consumers != 2 {
+		t.Fatalf("%+v, %v", line, err)
+	}
+	to.fails(1, []string{"pub", "events.1", "x"}, "is a mirror")
+	from.ok("stream", "edit", "events", "--partitions", "4", "--yes")
+	publish(12, 20)
+	if out := to.ok("mirror", "events", "--from", "production", "--once"); !strings.Contains(out, "copied 8 records") {
+		t.Error(out)
+	}
+	publish(20, 22)
+	to.fails(2, []string{"mirror", "promote", "events", "--from", "production"}, "give --yes")
+	if out := to.ok("mirror", "promote", "events", "--from", "production", "--yes"); !strings.Contains(out, "no record is missing") {
+		t.Error(out)
+	}
+	same("sub", "events.>", "--from", "first", "--no-follow", "-o", "wide")
+	same("sub", "events.>", "--as", "audit", "--count", "17")
+	same("sub", "events.>", "--queue", "work", "--count", "10")
+	to.ok("pub", "events.1", "x")
+	to.fails(1, []string{"mirror", "events", "--from", "production"}, "is no mirror")
+}
+
+func TestMirrorStopsAtAnotherStream(t *testing.T) {
+	source := startNode(t, t.TempDir(), true)
+	from, to, address := newCLI(t, source), newCLI(t, startNode(t, t.TempDir(), false)), source.Addr().String()
+	from.typing("a\nb\nc\n").ok("pub", "events")
+	from.ok("stream", "purge", "events", "--before", "1", "--yes")
+	to.ok("mirror", "events", "--from", address, "--once")
+	from.ok("stream", "rm", "events", "--yes")
+	from.ok("pub", "events", "anew")
+	to.fails(1, []string{"mirror", "events", "--from", address}, "made anew")
+	to.fails(1, []string{"mirror", "promote", "events", "--from", address, "--yes"}, "made anew")
+	stopNode(t, source)
+	if out := to.ok("mirror", "promote", "events", "--from", address, "--yes", "--timeout", "1s"); !strings.Contains(out, "it is not known how many") {
+		t.Error(out)
+	}
+	if out := to.ok("sub", "events", "--from", "first", "--no-follow"); out != "b\nc\n" {
+		t.Errorf("the target has %q", out)
+	}
+}
+
+func TestWithoutSecrets(t *testing.T) {
+	for given, want := range map[string]string{"nats://a:1": "nats://a:1", "tls://me:p,@ss@a:1": "tls://a:1", "nats://token@a,nats://token@b": "nats://b"} {
+		if got := withoutSecrets(given); got != want {
+			t.Errorf("%s: %s, want %s", given, got, want)
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// errNotCopied means that the target cannot get a consumer until somebody changes something. The mirror goes on without it.
+var errNotCopied = errors.New("is not copied")
+
+// copyConsumers creates the consumers at the target, and moves them.
+func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
+	copied := 0
+	for i := range all {
+		switch err := m.copyConsumer(ctx, &all[i]); {
+		case errors.Is(err, errNotCopied):
+			m.note("consumer "+all[i].Name+err.Error(), "consumer %s %v", all[i].Name, err)
+		case err != nil:
+			return atSide("target: consumer "+all[i].Name, err)
+		default:
+			copied++
+		}
+	}
+	m.update(func() { m.progress.Consumers = copied })
+	return nil
+}
+
+// copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves only a new consumer back: a
+// program may already use the target.
+func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
+	has, err := m.Target.consumer(ctx, m.Name, c.Name)
+	if err != nil {
+		return err
+	}
+	isNew := len(has.Positions) == 0
+	var stale error // the consumer exists, with older settings
+	if !has.covers(c) || c.NATS != nil && m.sent[c.Name] != string(c.NATS) && m.TargetNATS != nil {
+		if stale = m.createConsumer(ctx, c); stale != nil && (isNew || !errors.Is(stale, errNotCopied)) {
+			return stale
+		}
+		if has, err = m.Target.consumer(ctx, m.Name, c.Name); err != nil {
+			return err
+		}
+	}
+	for number, position := range c.Positions {
+		at, exists := has.Positions[number]
+		if !exists || number >= len(m.partitions) {
+			return fmt.Errorf("it does not exist in partition %d yet", number)
+		}
+		to := min(position, m.partitions[number].at)
+		first := has.startOf(m.Name, number)
+		if to = max(to, first); to < at && !isNew {
+			if position < at {
+				m.note("ahead "+c.Name, "consumer %s is further at the target than at the source, and stays there; `tidewire consumer seek` moves it back", c.Name)
+			}
+			continue
+		}
+		if to == at {
+			continue
+		}
+		partition := uint32(number)
+		if _, err := adminv1.NewConsumerServiceClient(m.Target.Admin).SeekConsumer(ctx,
+			&adminv1.SeekConsumerRequest{Consumer: c.Name, Stream: m.Name, Partition: &partition, To: &adminv1.SeekConsumerRequest_Offset{Offset: to}}); err != nil {
+			return err
+		}
+	}
+	return stale
+}
+
+// covers reports whether c exists in all partitions in which other does.
+func (c *Consumer) covers(other *Consumer) bool {
+	for number := range other.Positions {
+		if _, ok := c.Positions[number]; !ok {
+			return false
+		}
+	}
+	return true
+}
+
+// startOf returns the first offset of a partition that a consumer of Cluster.consumer reads.
+func (c *Consumer) startOf(stream string, number int) uint64 {
+	for _, p := range c.Native.GetPartitionStates() {
+		if p.Stream == stream && int(p.Partition) == number {
+			return p.StartOffset
+		}
+	}
+	return 0
+}
+
+// createConsumer creates a consumer at the target as its programs would.
+func (m *Mirror) createConsumer(ctx context.Context, c *Consumer) error {
+	switch {
+	case c.Native != nil:
+		return m.createNative(ctx, c)
+	case c.NATS == nil:
+		return fmt.Errorf("%w: its settings are those of a NATS client: give the NATS address of the source as --from, or create it at the target", errNotCopied)
+	case m.TargetNATS == nil:
+		return fmt.Errorf("%w: it needs --to-nats", errNotCopied)
+	}
+	var given struct {
+		Durable string `json:"durable_name"`
+	}
+	if err := json.Unmarshal(c.NATS, &given); err != nil {
+		return err
+	}
+	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.Name+"."+given.Durable, map[string]any{"stream_name": m.Name, "config": c.NATS}, new(struct{}))
+	if e, ok := errors.AsType[*apiError](err); ok && e.Status != http.StatusServiceUnavailable {
+		return fmt.Errorf("%w with its present settings: %v", errNotCopied, err)
+	} else if err != nil {
+		return err
+	}
+	if m.sent == nil {
+		m.sent = make(map[string]string)
+	}
+	m.sent[c.Name] = string(c.NATS)
+	return nil
+}
+
+// joinPause is the wait before the mirror looks again whether a new consumer exists in all partitions.
+const joinPause = 20 * time.Millisecond
+
+// createNative joins a consumer without taking a record, and leaves it when it exists in all its partitions.
+func (m *Mirror) createNative(ctx context.Context, c *Consumer) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	var member io.Closer
+	filter, expire := c.Native.Filters[0], client.ExpireAfter(c.Native.Expire.AsDuration())
+	if q := c.Native.Queue; q == nil {
+		member, err = m.Target.Client.Consumer(ctx, c.Name, filter, client.FromFirst(), client.ManualCommit(), expire)
+	} else {
+		var backoff []time.Duration
+		for _, d := range q.Backoff {
+			backoff = append(backoff, d.AsDuration())
+		}
+		member, err = m.Target.Client.Queue(ctx, c.Name, filter, client.FromFirst(), client.OnDemand(), expire, client.AckWait(q.AckWait.AsDuration()),
+			client.MaxDeliveries(int(q.MaxDeliveries)), client.Backoff(backoff...), client.DeadLetter(q.DeadLetter))
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok && !e.Retriable && e.Code != wire.CodeUnknownStream {
+		return fmt.Errorf("%w: %s", errNotCopied, e.Message)
+	} else if err != nil {
+		return err
+	}
+	defer member.Close()
+	for {
+		if has, err := m.Target.consumer(ctx, m.Name, c.Name); err != nil || has.covers(c) {
+			return err
+		}
+		time.Sleep(joinPause)
+	}
+}

@@ -1,0 +1,294 @@
+package mirror
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Mirror copies a source into the target. Set the exported fields, and call Create or Find first. Only Progress may be called beside another method.
+type Mirror struct {
+	Name   string // of the stream, on both sides
+	Source Source
+	Target Cluster
+	// TargetNATS creates the consumers of NATS clients at the target. Without it, the mirror reports that it cannot.
+	TargetNATS    *JetStream
+	SkipConsumers bool
+	// Note gets each sentence that the user must know of, once.
+	Note func(string)
+
+	target  *adminv1.Stream
+	source  *Stream           // as last seen
+	checked string            // the session of the source in which the last records were compared; empty after an error
+	sent    map[string]string // by consumer: the settings that the target has got
+	widen   sync.Mutex        // guards target while partitions are copied
+
+	mu         sync.Mutex // guards the fields below
+	partitions []partition
+	progress   Progress
+	noted      map[string]bool
+}
+
+// partition says how far the copy of a partition is.
+type partition struct {
+	at   uint64 // where it ends at the target
+	want Range  // at the source
+}
+
+// Progress says how far a mirror is.
+type Progress struct {
+	Known     bool      // the mirror has seen both sides
+	Copied    uint64    // records, by this Mirror
+	Behind    uint64    // offsets that the source had and the target lacks; some may have no record
+	AsOf      time.Time // the target has what the source had at this time; zero: not known yet
+	Consumers int       // whose positions were copied
+	Err       error     // of the last round
+}
+
+// Progress returns how far the mirror is.
+func (m *Mirror) Progress() Progress {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.progress
+	for _, part := range m.partitions {
+		p.Behind += part.want.End - min(max(part.at, part.want.Start), part.want.End)
+	}
+	return p
+}
+
+func (m *Mirror) update(change func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change()
+}
+
+// note tells the user something, unless it has told something with this key before.
+func (m *Mirror) note(key, format string, args ...any) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.noted == nil {
+		m.noted = make(map[string]bool)
+	}
+	if !m.noted[key] {
+		m.noted[key] = true
+		m.Note(fmt.Sprintf(format, args...))
+	}
+}
+
+func (m *Mirror) streams() adminv1.StreamServiceClient {
+	return adminv1.NewStreamServiceClient(m.Target.Admin)
+}
+
+// Find looks for the mirror at the target, and returns where it was copied from. Errors: ErrNoMirror; one with the code NotFound.
+func (m *Mirror) Find(ctx context.Context) (source string, err error) {
+	got, err := m.streams().GetStream(ctx, &adminv1.GetStreamRequest{Name: m.Name, Id: m.target.GetId()})
+	switch {
+	case err != nil:
+		return "", atTarget(err)
+	case got.Stream.DeleteTime != nil:
+		return "", atTarget(status.Error(codes.NotFound, "the stream was deleted"))
+	case got.Stream.Mirror == nil:
+		return "", ErrNoMirror
+	}
+	m.target = got.Stream
+	return m.target.Mirror.Source, nil
+}
+
+// ErrNeedsNATS means that the source has consumers of NATS clients, and there is no TargetNATS.
+var ErrNeedsNATS = errors.New("the stream has durable consumers of NATS clients")
+
+// Create creates the mirror at the target, unless it exists. source says where the source is. With replicas 0, the target decides.
+//
+// Errors: ErrRefused, ErrNeedsNATS, ErrNoMirror, ErrAnew. Nothing is created then.
+func (m *Mirror) Create(ctx context.Context, source string, replicas int) (created bool, err error) {
+	st, err := m.Source.Describe(ctx)
+	if err != nil {
+		return false, atSource(err)
+	}
+	_, missing := m.Find(ctx)
+	switch {
+	case missing == nil && st.Origin != m.target.Mirror.Origin:
+		return false, ErrAnew
+	case missing != nil && status.Code(missing) != codes.NotFound:
+		return false, missing
+	case missing != nil && st.Refused != nil:
+		return false, fmt.Errorf("a setting of the stream: %w: %v", ErrRefused, st.Refused)
+	}
+	if m.TargetNATS == nil && !m.SkipConsumers {
+		consumers, err := m.Source.Consumers(ctx)
+		if err != nil {
+			return false, atSource(err)
+		}
+		if slices.ContainsFunc(consumers, func(c Consumer) bool { return c.NATS != nil }) {
+			return false, ErrNeedsNATS
+		}
+	}
+	if missing == nil {
+		return false, nil
+	}
+	want := proto.CloneOf(st.Settings)
+	want.Name, want.Partitions, want.Replicas, want.Sealed, want.Restoring = m.Name, uint32(len(st.Ranges)), uint32(replicas), false, true
+	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
+	// An older node ignores the field mirror, and would create a stream that waits for a backup.
+	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
+	if err != nil {
+		return false, atTarget(err)
+	}
+	if trial.Stream.Mirror == nil {
+		return false, fmt.Errorf("%w: its version of Tidewire has no mirrors: upgrade it first", ErrRefused)
+	}
+	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, RequestId: rand.Text()})
+	m.target = made.GetStream()
+	return err == nil, atTarget(err)
+}
+
+// digest sums up the settings that a mirror takes over only when it is created.
+func digest(st *Stream) string {
+	s := st.Settings
+	sum := sha256.Sum256(fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(), s.Retention.GetMaxRecords(), s.KeepLatest,
+		withoutField(s.NatsSettings, "subjects")))
+	return fmt.Sprintf("%x", sum[:8])
+}
+
+func withoutField(config, name string) string {
+	rest, _ := portable([]byte(config), name) // empty for a stream without such settings
+	return string(rest)
+}
+
+// stubborn is in how many rounds in a row an error must seem to last before it ends the mirror. A node that lags can cause one too.
+const stubborn = 3
+
+// Run makes a round after each pause, and calls after when one has ended. It returns nil when the mirror was promoted, and an error if ctx
+// ends or trying again is of no use.
+func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) error {
+	for failures := 0; ; {
+		err := m.Round(ctx)
+		if failures++; !lasting(err) {
+			failures = 0
+		}
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.Is(err, ErrNoMirror):
+			return nil
+		case failures == stubborn:
+			return err
+		case failures == 0:
+			after()
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// parallel is how many partitions are copied at a time.
+const parallel = 4
+
+// Round copies what the source has at this moment.
+func (m *Mirror) Round(ctx context.Context) (err error) {
+	defer func() {
+		if m.update(func() { m.progress.Err = err }); err != nil {
+			m.checked = ""
+		}
+	}()
+	if _, err := m.Find(ctx); err != nil {
+		return err
+	}
+	// The positions come before the ends, so that the target reaches them in this round. If they fail, the records are still copied.
+	var consumers []Consumer
+	var unlisted error
+	if !m.SkipConsumers {
+		consumers, unlisted = m.Source.Consumers(ctx)
+	}
+	began := time.Now()
+	if err := m.look(ctx); err != nil {
+		return err
+	}
+	if err := m.adapt(ctx); err != nil {
+		return err
+	}
+	session := "session " + m.source.Session
+	copying, copyCtx := errgroup.WithContext(ctx)
+	copying.SetLimit(parallel)
+	for i := range m.source.Ranges {
+		copying.Go(func() error { return m.copyPartition(copyCtx, i, m.checked != session) })
+	}
+	if err := copying.Wait(); err != nil {
+		return err
+	}
+	m.checked = session
+	m.update(func() { m.progress.AsOf = began })
+	if unlisted != nil || m.SkipConsumers {
+		return atSource(unlisted)
+	}
+	return m.copyConsumers(ctx, consumers)
+}
+
+// look asks the source how it stands.
+func (m *Mirror) look(ctx context.Context) error {
+	st, err := m.Source.Describe(ctx)
+	if err != nil {
+		return atSource(err)
+	}
+	if st.Origin != m.target.Mirror.Origin {
+		return ErrAnew
+	}
+	m.source = st
+	m.update(func() {
+		for i, r := range st.Ranges {
+			if i == len(m.partitions) {
+				m.partitions = append(m.partitions, partition{})
+			}
+			m.partitions[i].want = r
+		}
+	})
+	if digest(st) != m.target.Mirror.Settings {
+		m.note("settings", "the settings of the stream have changed at the source since the mirror began, and the target does not follow them: compare both")
+	}
+	return nil
+}
+
+// adapt gives the target the subjects and the partitions of the source.
+func (m *Mirror) adapt(ctx context.Context) error {
+	has, wants := m.target, m.source.Settings
+	change := &adminv1.Stream{Subjects: wants.Subjects, FormerSubjects: wants.FormerSubjects, Partitions: uint32(len(m.source.Ranges))}
+	var paths []string
+	if !slices.Equal(has.Subjects, wants.Subjects) {
+		paths = append(paths, "subjects")
+	}
+	if slices.ContainsFunc(wants.FormerSubjects, func(f string) bool { return !mayHave(has, f) }) {
+		paths = append(paths, "former_subjects")
+	}
+	if has.Partitions < change.Partitions {
+		paths = append(paths, "partitions")
+	}
+	if len(paths) == 0 {
+		return nil
+	}
+	return m.change(ctx, change, paths...)
+}
+
+// change updates the stream at the target, unless somebody else has changed it since the mirror has looked.
+func (m *Mirror) change(ctx context.Context, to *adminv1.Stream, paths ...string) error {
+	to.Name, to.Etag = m.Name, m.target.Etag
+	got, err := m.streams().UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}, RequestId: rand.Text()})
+	if err == nil {
+		m.target = got.Stream
+	}
+	return atTarget(err)
+}

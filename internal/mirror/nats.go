@@ -1,0 +1,199 @@
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/tidewire/tidewire/broker/nats/adopt"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// natsSource is a stream of JetStream. The offset of a message is its sequence minus 1.
+//
+// It gets each message with STREAM.MSG.GET. A consumer would be faster, but a work queue refuses one more, and with interest retention it would
+// decide which messages the source keeps.
+type natsSource struct {
+	*JetStream
+	name   string
+	stride uint64 // how many offsets a lane gets; see Read
+}
+
+// FromNATS returns a stream of JetStream as a source.
+func FromNATS(j *JetStream, stream string) Source { return &natsSource{j, stream, 1} }
+
+func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
+	var info struct {
+		Config  json.RawMessage
+		Created time.Time
+		Cluster struct{ Leader string }
+		State   struct {
+			First uint64 `json:"first_seq"`
+			Last  uint64 `json:"last_seq"`
+		}
+	}
+	if err := s.ask(ctx, "STREAM.INFO."+s.name, nil, &info); err != nil {
+		return nil, err
+	}
+	var given struct {
+		Subjects []string
+		Sealed   bool
+	}
+	if err := json.Unmarshal(info.Config, &given); err != nil {
+		return nil, err
+	}
+	// The offsets take the place of first_seq, the target places its replicas itself, and a seal has to wait for the last record.
+	config, err := portable(info.Config, "first_seq", "placement", "num_replicas", "sealed")
+	if err != nil {
+		return nil, err
+	}
+	st := &Stream{Origin: "JetStream, created " + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
+		Ranges:   []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
+		Settings: &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed}}
+	var own adopt.Stream
+	if own, st.Refused = adopt.StreamOf(config); st.Refused == nil {
+		st.Settings.KeepLatest, st.Settings.NatsSettings = own.KeepLatest, own.Settings
+		st.Settings.Retention = &adminv1.Retention{MaxAge: durationpb.New(own.Retention.MaxAge), MaxBytes: own.Retention.MaxBytes, MaxRecords: own.Retention.MaxRecords}
+	}
+	return st, nil
+}
+
+const (
+	// lanes is how many requests for messages are in flight. Their answers must fit into the 64 MiB that a server buffers for a client.
+	lanes = 32
+	// A lane ends early after this many messages or bytes.
+	laneMessages = 128
+	laneBytes    = 256 << 10
+)
+
+// lane is a range of offsets that one goroutine reads.
+type lane struct {
+	runs []wire.Run
+	next uint64 // runs has all messages below this offset. It can be above the end of the lane.
+}
+
+// Read divides the next offsets into lanes of the same length. Each lane asks for the next message that exists, so a gap costs one request,
+// whatever its size. The lanes grow until one of them is too long for its limits. Read returns the lanes up to that one.
+func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint64) (runs []wire.Run, next uint64, err error) {
+	stride := min(s.stride, (end-from+lanes-1)/lanes)
+	all := make([]lane, min(lanes, (end-from+stride-1)/stride))
+	endOf := func(i int) uint64 { return min(from+uint64(i+1)*stride, end) }
+	reading, readCtx := errgroup.WithContext(ctx)
+	for i := range all {
+		all[i].next = from + uint64(i)*stride
+		reading.Go(func() error { return s.readLane(readCtx, &all[i], endOf(i), end) })
+	}
+	if err := reading.Wait(); err != nil {
+		return nil, 0, err
+	}
+	grow := stride == s.stride
+	for i, l := range all {
+		runs, next = append(runs, l.runs...), max(next, l.next)
+		grow = grow && len(l.runs) < laneMessages/2
+		if l.next < endOf(i) {
+			s.stride, next, grow = max((l.next-from-uint64(i)*stride)/2, 1), l.next, false
+			break
+		}
+	}
+	if grow {
+		s.stride *= 2
+	}
+	// The answers do not say from which stream they are. And a server that has lost messages would seem to have deleted them.
+	now, err := s.Describe(ctx)
+	if err == nil && (now.Origin != st.Origin || now.Session != st.Session) {
+		err = errors.New("the server or the stream has changed meanwhile")
+	}
+	return runs, next, err
+}
+
+// readLane reads the messages from l.next to laneEnd. l.next does not go above end.
+func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64) error {
+	var b wire.Builder
+	for size := 0; l.next < laneEnd && len(l.runs) < laneMessages && size < laneBytes; {
+		var got struct {
+			Message struct {
+				Subject    string
+				Seq        uint64
+				Hdrs, Data []byte
+				Time       time.Time
+			}
+		}
+		err := s.ask(ctx, "STREAM.MSG.GET."+s.name, map[string]any{"seq": l.next + 1, "next_by_subj": ">"}, &got)
+		if e, ok := errors.AsType[*apiError](err); ok && e.Number == noMessage {
+			l.next = end
+			return nil
+		}
+		m := &got.Message
+		switch {
+		case err != nil:
+			return err
+		case m.Seq <= l.next:
+			return fmt.Errorf("the server has answered with sequence %d when asked for %d or later", m.Seq, l.next+1)
+		case m.Seq > laneEnd:
+			l.next = min(m.Seq-1, end)
+			return nil
+		}
+		ms := max(m.Time.UnixMilli(), 0)
+		b.Reset(nil, wire.MaxBatch)
+		if err := b.Append(m.Subject, nil, m.Data, adopt.Headers(m.Hdrs), ms); err != nil {
+			return fmt.Errorf("message %d: %w: %v; delete that message at the source", m.Seq, ErrRefused, err)
+		}
+		batch := b.Finish(0, false) // one for each message, so that every offset is the beginning of a batch
+		l.runs, l.next, size = append(l.runs, wire.Run{Base: m.Seq - 1, Time: uint64(ms), Batches: batch}), m.Seq, size+len(batch)
+	}
+	return nil
+}
+
+func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) {
+	type place struct {
+		Stream uint64 `json:"stream_seq"`
+	}
+	for offset := 0; ; {
+		var page struct {
+			Total     int
+			Missing   []string
+			Consumers []struct {
+				Config    json.RawMessage
+				Delivered place
+				Floor     place  `json:"ack_floor"`
+				Pending   uint64 `json:"num_ack_pending"`
+			}
+		}
+		if err := s.ask(ctx, "CONSUMER.LIST."+s.name, map[string]int{"offset": offset}, &page); err != nil {
+			return nil, err
+		}
+		if len(page.Missing) > 0 {
+			return nil, fmt.Errorf("consumer %s does not answer", page.Missing[0])
+		}
+		for _, info := range page.Consumers {
+			var given struct {
+				Durable string `json:"durable_name"`
+			}
+			if err := json.Unmarshal(info.Config, &given); err != nil {
+				return nil, err
+			}
+			if given.Durable == "" {
+				continue
+			}
+			position, above := info.Delivered.Stream, uint64(0) // the floor stays behind skipped messages and those that were given up
+			if info.Pending > 0 {
+				position = min(info.Floor.Stream, position)
+				above = max(info.Delivered.Stream-position, info.Pending) - info.Pending
+			}
+			config, err := portable(info.Config, "num_replicas")
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, Consumer{Name: adopt.ConsumerName(s.name, given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
+		}
+		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
+			return all, nil
+		}
+	}
+}

@@ -1,0 +1,138 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Promotion is the result of Promote.
+type Promotion struct {
+	Missing uint64 // offsets that the source has beyond the end of the target; some may have no record
+	Unknown error  // why Missing is not known; nil if it is
+	Sealed  bool
+}
+
+var errNoSource = errors.New("no source was given")
+
+// A promotion tries so often to copy the rest, because a leader may change, or another mirror may write at the same time.
+const (
+	catchUpRounds = 10
+	catchUpPause  = 500 * time.Millisecond
+)
+
+// CatchUp makes a last round before a promotion, and notes what the target will lack. unreached says why it could not ask the source,
+// which may be nil. After err, the source may have records that another attempt can copy.
+func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
+	m.note("removals", RemovalsStay)
+	if strings.Contains(m.target.NatsSettings, `"retention":"interest"`) {
+		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits")
+	}
+	if m.Source == nil {
+		return errNoSource, nil
+	}
+	if _, err := m.Source.Describe(ctx); lasting(err) {
+		return nil, atSource(err)
+	} else if err != nil {
+		return atSource(err), nil
+	}
+	for round := 1; ; round++ {
+		if err = m.Round(ctx); err == nil {
+			return nil, m.compare(ctx)
+		}
+		if lasting(err) || errors.Is(err, ErrNoMirror) || round == catchUpRounds {
+			return nil, err
+		}
+		time.Sleep(catchUpPause)
+	}
+}
+
+// RemovalsStay says what no mirror carries over.
+const RemovalsStay = "records that the source deletes, purges or erases after they were copied stay at the target"
+
+// compare notes how the target differs from the source after a round.
+func (m *Mirror) compare(ctx context.Context) error {
+	ranges, _, err := m.Target.ranges(ctx, m.target)
+	if err != nil {
+		return atTarget(err)
+	}
+	for i, r := range m.source.Ranges {
+		if i < len(ranges) && ranges[i].Start < r.Start {
+			m.note("start", "the source has removed all records below offset %d of partition %d, and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
+		}
+	}
+	if m.SkipConsumers {
+		return nil
+	}
+	return m.compareConsumers(ctx)
+}
+
+// compareConsumers notes which consumers will not go on exactly as at the source.
+func (m *Mirror) compareConsumers(ctx context.Context) error {
+	theirs, err := m.Source.Consumers(ctx)
+	if err != nil {
+		return atSource(err)
+	}
+	for _, c := range theirs {
+		if c.Above > 0 {
+			m.note("above "+c.Name, "consumer %s has finished up to %s after its first unfinished one, and gets them again", c.Name, prose.Plural(c.Above, "record"))
+		}
+	}
+	ours, err := m.Target.consumerNames(ctx, m.Name)
+	for _, name := range ours {
+		if !slices.ContainsFunc(theirs, func(c Consumer) bool { return c.Name == name }) {
+			m.note("only "+name, "consumer %s exists only at the target; `tidewire consumer rm` removes it", name)
+		}
+	}
+	return atTarget(err)
+}
+
+// Promote ends the mirror: the stream takes publishes, and no more records of the source. If the source is sealed and the target has all
+// its records, Promote seals the target too. Source may be nil.
+func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
+	if _, err := m.Find(ctx); err != nil {
+		return p, err
+	}
+	// A publisher may come as soon as the mirror has ended, so the ends must be known before. A mirror that still runs can only add to them.
+	ends, _, unknown := m.Target.ranges(ctx, m.target)
+	unknown = atTarget(unknown)
+	origin, paths := m.target.Mirror.Origin, []string{"restoring"}
+	if unknown == nil && m.source != nil && m.source.Settings.Sealed && missing(m.source.Ranges, ends) == 0 {
+		p.Sealed, paths = true, append(paths, "sealed")
+	}
+	if err := m.change(ctx, &adminv1.Stream{Sealed: p.Sealed}, paths...); err != nil {
+		return p, err
+	}
+	if m.Source == nil {
+		p.Unknown = errNoSource
+		return p, nil
+	}
+	switch st, err := m.Source.Describe(ctx); {
+	case err != nil:
+		p.Unknown = atSource(err)
+	case st.Origin != origin:
+		p.Unknown = ErrAnew
+	case unknown != nil:
+		p.Unknown = unknown
+	default:
+		p.Missing = missing(st.Ranges, ends)
+	}
+	return p, nil
+}
+
+// missing counts the offsets of source beyond the ends of target.
+func missing(source, target []Range) (n uint64) {
+	for i, r := range source {
+		at := uint64(0)
+		if i < len(target) {
+			at = target[i].End
+		}
+		n += r.End - min(at, r.End)
+	}
+	return n
+}

@@ -1,0 +1,207 @@
+package mirror
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// messageBytes is how many bytes of records go to the target at a time, unless one batch is larger.
+const messageBytes = 1 << 20
+
+// copier copies one partition, in one round.
+type copier struct {
+	*Mirror
+	number int
+	id     uint64 // of the stream at the target
+	want   Range
+	at     uint64 // where the partition ends at the target
+}
+
+// copyPartition copies a partition up to where the source ended when the round began. With check, it first makes sure where the target ends, and
+// that the source continues from there.
+func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) error {
+	m.widen.Lock()
+	target := m.target
+	m.widen.Unlock()
+	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number]}
+	m.update(func() { c.at = m.partitions[number].at })
+	if check {
+		if err := c.check(ctx); err != nil {
+			return err
+		}
+	}
+	if c.at > c.want.End {
+		return fmt.Errorf("%w: partition %d ends at offset %d there, and at %d in the mirror", ErrDiverged, number, c.want.End, c.at)
+	}
+	start := uint64(0) // where the partition is to begin; 0: where it does
+	if c.at == 0 {
+		start = c.want.Start
+	} else if c.at < c.want.Start {
+		m.note(fmt.Sprint("gap ", number), "the source has removed offsets %d to %d of partition %d before the mirror could copy them; later gaps of this kind are not reported",
+			c.at, c.want.Start-1, number)
+	}
+	for c.at < c.want.End {
+		var runs []wire.Run
+		from, next := max(c.at, c.want.Start), c.want.End
+		if from < next {
+			var err error
+			if runs, next, err = m.Source.Read(ctx, m.source, number, from, next); err != nil {
+				return atSource(err)
+			}
+		}
+		before := c.at
+		if err := c.write(ctx, runs, next, start); err != nil {
+			return err
+		}
+		if start = 0; c.at == before {
+			return fmt.Errorf("partition %d does not get beyond offset %d", number, c.at)
+		}
+	}
+	return nil
+}
+
+// check asks the target where it ends, and compares its last batch with that of the source, if both still have it.
+func (c *copier) check(ctx context.Context) error {
+	if err := c.send(ctx, nil, 0, 0); err != nil {
+		return err
+	}
+	if c.at > c.want.End { // another mirror may have copied more meanwhile
+		now, err := c.Source.Describe(ctx)
+		if err != nil {
+			return atSource(err)
+		}
+		if now.Origin == c.source.Origin && c.number < len(now.Ranges) && now.Ranges[c.number].End >= c.at {
+			c.want.End = c.at
+		}
+	}
+	if c.at <= c.want.Start || c.at > c.want.End {
+		return nil
+	}
+	theirs, _, err := c.Source.Read(ctx, c.source, c.number, c.at-1, c.at)
+	if err != nil {
+		return atSource(err)
+	}
+	ours, _, err := c.Target.read(ctx, c.Name, c.id, c.number, c.at-1, c.at)
+	if err != nil {
+		return atTarget(err)
+	}
+	if a, b := markOf(theirs, c.at-1), markOf(ours, c.at-1); a != b && a != (mark{}) && b != (mark{}) {
+		return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, c.at-1)
+	}
+	return nil
+}
+
+// mark has what stays the same in a batch if records are removed from it.
+type mark struct {
+	base, sequence uint64
+	span           uint32
+	time           int64
+}
+
+// markOf returns the mark of the batch that has an offset; zero if there is none, or all its records are removed.
+func markOf(runs []wire.Run, offset uint64) (found mark) {
+	_ = eachBatch(runs, func(one *wire.Run, b *wire.Batch) error { // the batches before a damaged one are enough
+		if one.Base <= offset && offset < one.Base+uint64(b.Span) && b.Count > 0 {
+			found = mark{one.Base, b.Sequence, b.Span, b.BaseTime}
+		}
+		return nil
+	})
+	return found
+}
+
+// eachBatch calls f for each batch of runs, until it fails. one is a run with only that batch.
+func eachBatch(runs []wire.Run, f func(one *wire.Run, b *wire.Batch) error) error {
+	for _, run := range runs {
+		for one, rest := run, run.Batches; len(rest) > 0; {
+			b, err := wire.ParseBatch(rest)
+			if err != nil {
+				return atSource(err)
+			}
+			one.Batches, rest = b.Bytes, rest[len(b.Bytes):]
+			if err := f(&one, &b); err != nil {
+				return err
+			}
+			one.Base += uint64(b.Span)
+		}
+	}
+	return nil
+}
+
+// write sends the batches of runs that the target lacks, up to next.
+func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64) error {
+	var message []byte
+	var records, latest, reach uint64 // of message
+	flush := func(end uint64) error {
+		if err := c.send(ctx, message, end, start); err != nil {
+			return err
+		}
+		if c.at < end { // the next batches would leave a gap
+			return atTarget(fmt.Errorf("partition %d has not stored the records below offset %d", c.number, end))
+		}
+		c.update(func() {
+			c.progress.Copied += records
+			if at := time.UnixMilli(int64(latest)); records > 0 && len(c.partitions) == 1 && at.After(c.progress.AsOf) && at.Before(time.Now()) {
+				c.progress.AsOf = at
+			}
+		})
+		message, records, start = message[:0], 0, 0
+		return nil
+	}
+	err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
+		end := one.Base + uint64(b.Span)
+		if end <= c.at || one.Base >= next {
+			return nil
+		}
+		if len(message) > 0 && len(message)+len(b.Bytes) > messageBytes {
+			if err := flush(reach); err != nil {
+				return err
+			}
+		}
+		message, records, latest, reach = one.AppendTo(message), records+uint64(b.Count), one.Time, end
+		return c.admit(ctx, string(b.Subject))
+	})
+	if err != nil {
+		return err
+	}
+	return flush(next)
+}
+
+// send calls RestoreRecords, and notes where the partition ends then.
+func (c *copier) send(ctx context.Context, runs []byte, end, start uint64) error {
+	got, err := c.streams().RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: runs, EndOffset: end, StartOffset: start})
+	if err != nil {
+		return atTarget(err)
+	}
+	c.at = got.EndOffset
+	c.update(func() { c.partitions[c.number].at, c.progress.Known = c.at, true })
+	return nil
+}
+
+// admit makes the target take records with a subject that the source has captured before. A NATS server does not say which these are. The
+// target remembers few filters, so it gets all subjects with the same first token.
+func (m *Mirror) admit(ctx context.Context, subject string) error {
+	m.widen.Lock()
+	defer m.widen.Unlock()
+	if subject == "" || mayHave(m.target, subject) {
+		return nil
+	}
+	filter := subject
+	if first, _, more := strings.Cut(subject, "."); more {
+		filter = first + ".>"
+	}
+	m.note("former "+filter, "the source has records of %s, which it no longer captures: rights to the whole stream must cover %s", prose.Printable(subject), prose.Printable(filter))
+	return m.change(ctx, &adminv1.Stream{FormerSubjects: []string{filter}}, "former_subjects")
+}
+
+// mayHave reports whether a stream can have the records of a subject or filter.
+func mayHave(st *adminv1.Stream, filter string) bool {
+	covers := func(f string) bool { return wire.Covers(f, filter) }
+	return slices.ContainsFunc(st.Subjects, covers) || slices.ContainsFunc(st.FormerSubjects, covers)
+}

@@ -1,0 +1,113 @@
+// Package mirror copies a stream of a NATS server or of another cluster into a stream with the same name, and keeps it up to date.
+//
+// A Mirror works in rounds. Each round asks the Source where its partitions end, copies the records up to there with the call RestoreRecords of
+// the admin API, and moves the consumers of the target forward. The package stores nothing. The ends of the target's partitions say what is
+// copied, and the target skips what it has. So a mirror can be killed at any time, and several can run at once.
+//
+// The target's catalog has the origin of the source. If that changes, or the last record of a partition differs from the source's, the
+// mirror stops.
+package mirror
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Source is the stream that a mirror follows. Its methods change nothing there, and each ends after a while if there is no answer.
+type Source interface {
+	// Describe returns the stream as it is now.
+	Describe(ctx context.Context) (*Stream, error)
+	// Read returns the first records of a partition in [from, end), and the offset at which to go on. Offsets below next without a record
+	// are free. The runs may have further records, and the times may go back. A record is always in the same batch.
+	// st is from Describe: Read fails if the stream is another one by now. Several partitions may be read at once.
+	Read(ctx context.Context, st *Stream, partition int, from, end uint64) (runs []wire.Run, next uint64, err error)
+	// Consumers returns the consumers that outlast their programs.
+	Consumers(ctx context.Context) ([]Consumer, error)
+}
+
+// Stream describes a source.
+type Stream struct {
+	Origin  string // changes if the stream is made anew
+	Session string // changes if the source may have lost its newest records, as after a restart
+	Ranges  []Range
+	// Settings are those for the target. If Refused is set, Tidewire cannot have such a stream, and they have only subjects and the seal.
+	Settings *adminv1.Stream
+	Refused  error
+}
+
+// Range has the offsets of a partition: [Start, End).
+type Range struct{ Start, End uint64 }
+
+// Consumer describes a consumer of a source. With neither NATS nor Native, the mirror cannot create it, and moves it only if it exists.
+type Consumer struct {
+	Name      string         // in the target's cluster
+	Positions map[int]uint64 // by partition: all records below are finished
+	Above     uint64         // at most so many records above the positions are finished too
+
+	NATS   json.RawMessage   // the settings of a consumer for NATS clients
+	Native *adminv1.Consumer // those of a consumer for Tidewire's clients
+}
+
+// Cluster has the connections to a Tidewire cluster. Admin goes to another node if one fails.
+type Cluster struct {
+	Admin  grpc.ClientConnInterface
+	Client *client.Client
+}
+
+// Errors that end a mirror.
+var (
+	ErrAnew     = errors.New("the stream was made anew at the source")
+	ErrDiverged = errors.New("the source has lost records that the mirror has")
+	ErrNoMirror = errors.New("the target has a stream of that name, which is no mirror")
+	ErrRefused  = errors.New("the target cannot have it")
+	errDenied   = errors.New("permission denied")
+)
+
+// lasting reports whether an error will not go away by itself.
+func lasting(err error) bool {
+	switch status.Code(err) {
+	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument, codes.FailedPrecondition, codes.NotFound, codes.Unimplemented:
+		return true
+	}
+	for _, e := range []error{ErrAnew, ErrDiverged, ErrRefused, errDenied, client.ErrDenied, client.ErrAuth, client.ErrDataLoss} {
+		if errors.Is(err, e) {
+			return true
+		}
+	}
+	return false
+}
+
+// sideError says which side has failed. It shows an error of gRPC without its code.
+type sideError struct {
+	side string
+	err  error
+}
+
+func (e *sideError) Error() string { return e.side + ": " + textOf(e.err) }
+func (e *sideError) Unwrap() error { return e.err }
+
+func textOf(err error) string {
+	if s, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
+		return s.GRPCStatus().Message()
+	}
+	return err.Error()
+}
+
+func atSource(err error) error { return atSide("source", err) }
+func atTarget(err error) error { return atSide("target", err) }
+
+func atSide(side string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &sideError{side, err}
+}

@@ -1,0 +1,145 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	client "github.com/tidewire/tidewire/client/go"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// requestTime is how long a request of a native client may take. Without a limit, it would wait in silence for a cluster that is down.
+const requestTime = 30 * time.Second
+
+var errNoStream = errors.New("there is no such stream")
+
+// tidewireSource is a stream of a Tidewire cluster.
+type tidewireSource struct {
+	Cluster
+	name string
+}
+
+// FromTidewire returns a stream of a cluster as a source.
+func FromTidewire(c Cluster, stream string) Source { return &tidewireSource{c, stream} }
+
+func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
+	got, err := adminv1.NewStreamServiceClient(s.Admin).GetStream(ctx, &adminv1.GetStreamRequest{Name: s.name})
+	if status.Code(err) == codes.NotFound { // it may be undeleted
+		return nil, errNoStream
+	} else if err != nil {
+		return nil, err
+	}
+	st := got.Stream
+	ranges, epochs, err := s.ranges(ctx, st)
+	if err != nil {
+		return nil, err
+	}
+	return &Stream{Origin: fmt.Sprintf("cluster %x, stream %d of %d", s.Client.Server().Cluster, st.Id, st.CreateTime.AsTime().UnixMilli()), Session: fmt.Sprint(epochs), Ranges: ranges,
+		Settings: &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects, Retention: st.Retention, KeepLatest: st.KeepLatest,
+			NatsSettings: st.NatsSettings, Sealed: st.Sealed}}, nil
+}
+
+// ranges asks the leaders of a stream for the offsets of their partitions, and for their epochs.
+func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Range, epochs []uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	led, err := c.Client.Stream(ctx, st.Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if led.ID != st.Id || len(led.Partitions) < int(st.Partitions) {
+		return nil, nil, errors.New("the nodes do not agree on the stream yet")
+	}
+	for _, p := range led.Partitions {
+		if p.Leader == 0 {
+			return nil, nil, fmt.Errorf("partition %d has no leader", p.Number)
+		}
+		ranges, epochs = append(ranges, Range{p.LogStart, p.HighWatermark}), append(epochs, p.Epoch)
+	}
+	return ranges, epochs, nil
+}
+
+func (s *tidewireSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
+	return s.read(ctx, s.name, st.Settings.Id, partition, from, end)
+}
+
+// read does what Source.Read does, in the stream with this name and id.
+func (c *Cluster) read(ctx context.Context, name string, id uint64, partition int, from, end uint64) ([]wire.Run, uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	got, err := c.Client.FetchRuns(ctx, name, uint32(partition), from)
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {
+		return nil, min(e.Value, end), nil // retention has deleted them
+	}
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case got.Stream != id:
+		return nil, 0, errNoStream
+	}
+	return got.Runs, min(got.Next, end), nil
+}
+
+func (s *tidewireSource) Consumers(ctx context.Context) ([]Consumer, error) {
+	names, err := s.consumerNames(ctx, s.name)
+	if err != nil {
+		return nil, err
+	}
+	var all []Consumer
+	for _, name := range names {
+		c, err := s.consumer(ctx, s.name, name)
+		if err != nil {
+			return nil, err
+		}
+		if len(c.Positions) == 0 {
+			continue
+		}
+		if ofNATS := c.Native.Queue != nil && strings.HasPrefix(name, s.name+"."); ofNATS || len(c.Native.Filters) != 1 {
+			c.Native = nil // the admin API does not tell all its settings
+		}
+		all = append(all, c)
+	}
+	return all, nil
+}
+
+// consumerNames returns the consumers that read a stream.
+func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []string, err error) {
+	for token := ""; ; {
+		page, err := adminv1.NewConsumerServiceClient(c.Admin).ListConsumers(ctx, &adminv1.ListConsumersRequest{Stream: stream, PageSize: 1000, PageToken: token})
+		if err != nil {
+			return nil, err
+		}
+		if len(page.Unanswered) > 0 {
+			return nil, errors.New("a partition does not tell its consumers: it has no leader")
+		}
+		for _, one := range page.Consumers {
+			names = append(names, one.Name)
+		}
+		if token = page.NextPageToken; token == "" {
+			return names, nil
+		}
+	}
+}
+
+// consumer returns a consumer with its positions in a stream. It has none if the consumer does not exist.
+func (c *Cluster) consumer(ctx context.Context, stream, name string) (Consumer, error) {
+	got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: name})
+	if err != nil && status.Code(err) != codes.NotFound {
+		return Consumer{}, err
+	}
+	out := Consumer{Name: name, Positions: make(map[int]uint64), Native: got.GetConsumer()}
+	for _, p := range out.Native.GetPartitionStates() {
+		if p.Stream == stream {
+			out.Positions[int(p.Partition)] = p.Position
+			out.Above += p.FinishedAbove
+		}
+	}
+	return out, nil
+}
