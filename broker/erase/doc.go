@@ -14,13 +14,19 @@
 //	{"end": "…"}
 //	{"expire": true}
 //
-// The last one notes that the partition has records that expire. Replicas of all others need not look for them.
+// The third one notes that the partition has records that expire. Replicas of all others need not look for them.
+//
+// Records can also be removed by their offsets (package internal/offsets). That costs one entry, and any number may wait. The second command
+// makes one erasure of all that wait. "soon" asks for that erasure without delay.
+//
+//	{"remove": "…", "soon": true}
+//	{"collect": {"id": "…", "below": 0}}
 //
 // The log keeps these entries for a while. So they have digests of the key and of the words in the subject, not the words themselves.
 //
 // # Snapshot
 //
-//	{"erasures": [{"id": …}, …], "expire": true}
+//	{"erasures": [{"id": …}, …], "expire": true, "removed": "…", "soon": true}
 //
-// There is no snapshot if there is neither.
+// There is no snapshot if all fields are empty.
 package erase

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/base64"
+	"slices"
 	"strings"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -17,6 +19,8 @@ type Erasure struct {
 	Subject []string `json:"subject,omitempty"`
 	// Key is the digest of the key. Empty: any key, and records without one.
 	Key string `json:"key,omitempty"`
+	// Offsets are those of the records. Empty: any offset.
+	Offsets offsets.Set `json:"offsets,omitempty"`
 	// Below is the offset from which on all records stay.
 	Below storage.Offset `json:"below"`
 	Began int64          `json:"began,omitempty"` // Unix ms
@@ -44,6 +48,11 @@ func (e *Erasure) digest(text []byte) string {
 	var room [256]byte
 	sum := sha256.Sum256(append(append(append(room[:0], e.ID...), 0), text...))
 	return base64.RawStdEncoding.EncodeToString(sum[:18])
+}
+
+// reaches reports whether the erasure may have records of [from, to).
+func (e *Erasure) reaches(from, to storage.Offset) bool {
+	return from < e.Below && (len(e.Offsets) == 0 || e.Offsets.Overlaps(uint64(from), uint64(to)))
 }
 
 // takes reports whether the filter takes a subject.
@@ -91,7 +100,9 @@ func NewMatcher(erasures []Erasure) *Matcher {
 	m := &Matcher{erasures: erasures, known: make([]map[string]bool, len(erasures))}
 	for i := range erasures {
 		m.below = max(m.below, erasures[i].Below)
-		m.known[i] = make(map[string]bool)
+		if len(erasures[i].Subject) > 0 {
+			m.known[i] = make(map[string]bool)
+		}
 	}
 	return m
 }
@@ -99,11 +110,16 @@ func NewMatcher(erasures []Erasure) *Matcher {
 // Below returns the offset from which on no record matches.
 func (m *Matcher) Below() storage.Offset { return m.below }
 
+// Reaches reports whether records of [from, to) may match.
+func (m *Matcher) Reaches(from, to storage.Offset) bool {
+	return slices.ContainsFunc(m.erasures, func(e Erasure) bool { return e.reaches(from, to) })
+}
+
 // Match reports whether the record at an offset belongs to an erasure.
 func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
 	for i := range m.erasures {
 		e := &m.erasures[i]
-		if o < e.Below && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {
+		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {
 			return true
 		}
 	}

@@ -35,13 +35,6 @@ func NewExpiry(p *raft.Partition, keeper *latest.Keeper, pause func(int64) error
 // never is when a record without a time to live expires.
 const never = math.MaxInt64
 
-const (
-	// A stream that keeps all records of each key has no other way to merge segments. So manySmall segments in a row, each below smallBytes,
-	// become one.
-	manySmall  = 16
-	smallBytes = 1 << 20
-)
-
 // Run removes the records that have expired at a time in Unix milliseconds, as far as the entries are settled. If the stream keeps the newest
 // records of each key, it only marks them as deletions of their keys, which the next passes remove.
 func (x *Expiry) Run(now int64) (err error) {
@@ -55,7 +48,6 @@ func (x *Expiry) Run(now int64) (err error) {
 	}
 	all, seen := x.part.Log().Settled(), make(map[uint64]expiry)
 	changed := false
-	var small []storage.SettledSegment
 	for _, s := range all {
 		known, ok := x.seen[s.ID]
 		if !ok || known.next <= now {
@@ -65,17 +57,10 @@ func (x *Expiry) Run(now int64) (err error) {
 		}
 		seen[s.ID] = known
 		changed = changed || known.changed
-		if s.Bytes < smallBytes {
-			small = append(small, s)
-		} else if len(small) < manySmall {
-			small = nil
-		} else {
-			break
-		}
 	}
 	x.seen = seen
-	if x.latest == nil && !changed && len(small) >= manySmall {
-		err = x.rewrite(small, nil)
+	if x.latest == nil && !changed {
+		err = mergeSmall(x.part, x.pause)
 	}
 	return err
 }

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/storage"
 )
 
 // MaxErasures is how many erasures of a partition may be unfinished at a time. The leader refuses more.
@@ -20,6 +23,10 @@ type command struct {
 	End   string   `json:"end,omitempty"`
 	// Expire notes that the partition has records that expire.
 	Expire bool `json:"expire,omitempty"`
+
+	Remove  offsets.Set `json:"remove,omitempty"`
+	Soon    bool        `json:"soon,omitempty"` // only with Remove
+	Collect *Erasure    `json:"collect,omitempty"`
 }
 
 // Begin returns the command that begins an erasure. If there is one with this ID, it changes nothing.
@@ -30,6 +37,22 @@ func End(id string) []byte { return encode(command{End: id}) }
 
 // Expire returns the command that notes that the partition has records that expire.
 func Expire() []byte { return encode(command{Expire: true}) }
+
+// mostRanges is how many ranges one command has. Each takes at most 27 bytes, and an entry has at most 1 MiB.
+const mostRanges = 1 << 15
+
+// Remove returns the commands that remove records. With soon, the records also leave the disks without delay.
+func Remove(records offsets.Set, soon bool) (all [][]byte) {
+	for part := range slices.Chunk(records, mostRanges) {
+		all = append(all, encode(command{Remove: part, Soon: soon}))
+	}
+	return all
+}
+
+// Collect returns the command that begins an erasure of the removed records. If there are none, it changes nothing. began is in Unix ms.
+func Collect(id string, began int64) []byte {
+	return encode(command{Collect: &Erasure{ID: id, Began: began}})
+}
 
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
@@ -51,10 +74,24 @@ func decode(data []byte, v any) error {
 // Written reports whether data are a command or a snapshot of this package. Those of package consumers begin with a small number.
 func Written(data []byte) bool { return len(data) > 0 && data[0] == '{' }
 
-// State has the erasures of a partition that are not finished, and whether it has records that expire. Only Apply and Restore change it.
+// State has the erasures of a partition that are not finished, the removed records that wait for one, and whether the partition has records that
+// expire. Only Apply and Restore change it.
 type State struct {
 	erasures []Erasure
 	expire   bool
+	removed  offsets.Set
+	soon     bool
+}
+
+// Removed returns the removed records that no erasure has yet, and whether they have to leave the disks without delay.
+func (s *State) Removed() (records offsets.Set, soon bool) { return s.removed, s.soon }
+
+// Hidden returns erasures that match all records which no reader may get.
+func (s *State) Hidden() []Erasure {
+	if len(s.removed) == 0 {
+		return s.erasures
+	}
+	return append(slices.Clip(s.erasures), Erasure{Offsets: s.removed, Below: storage.Offset(s.removed.End())})
 }
 
 // Expire reports whether the partition has records that expire, or had some.
@@ -65,32 +102,53 @@ func (s *State) Erasures() []Erasure { return s.erasures }
 
 // Apply applies a command. Error: ErrFormat.
 func (s *State) Apply(data []byte) error {
+	_, err := s.Change(data)
+	return err
+}
+
+// Change says which records a command has taken from readers.
+type Change struct {
+	Removed offsets.Set
+	Matched bool // also those with a subject or a key
+}
+
+// Change does what Apply does, and returns what readers have lost.
+func (s *State) Change(data []byte) (Change, error) {
 	var c command
 	if err := decode(data, &c); err != nil {
-		return err
+		return Change{}, err
 	}
 	at := func(id string) int { return slices.IndexFunc(s.erasures, func(e Erasure) bool { return e.ID == id }) }
 	s.expire = s.expire || c.Expire
 	switch {
 	case c.Begin != nil && at(c.Begin.ID) < 0:
 		s.erasures = append(slices.Clip(s.erasures), *c.Begin)
+		return Change{Matched: len(c.Begin.Subject) > 0 || c.Begin.Key != ""}, nil
 	case c.End != "" && at(c.End) >= 0:
 		s.erasures = slices.Concat(s.erasures[:at(c.End)], s.erasures[at(c.End)+1:]) // others may be reading the old slice
+	case len(c.Remove) > 0:
+		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
+	case c.Collect != nil && at(c.Collect.ID) < 0 && len(s.removed) > 0:
+		s.erasures = s.Hidden()
+		last := &s.erasures[len(s.erasures)-1]
+		last.ID, last.Began, s.removed, s.soon = c.Collect.ID, c.Collect.Began, nil, false
 	}
-	return nil
+	return Change{Removed: c.Remove}, nil
 }
 
 type snapshot struct {
-	Erasures []Erasure `json:"erasures,omitempty"`
-	Expire   bool      `json:"expire,omitempty"`
+	Erasures []Erasure   `json:"erasures,omitempty"`
+	Expire   bool        `json:"expire,omitempty"`
+	Removed  offsets.Set `json:"removed,omitempty"`
+	Soon     bool        `json:"soon,omitempty"`
 }
 
 // Snapshot returns the encoded state in one line, or nothing if there is nothing to say.
 func (s *State) Snapshot() []byte {
-	if len(s.erasures) == 0 && !s.expire {
+	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 {
 		return nil
 	}
-	return encode(snapshot{s.erasures, s.expire})
+	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon})
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat.
@@ -101,6 +159,6 @@ func (s *State) Restore(data []byte) error {
 			return err
 		}
 	}
-	s.erasures, s.expire = next.Erasures, next.Expire
+	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon}
 	return nil
 }

@@ -50,7 +50,7 @@ func (s *Sweep) Run() error {
 	var all []storage.SettledSegment
 	var left int64
 	for _, segment := range s.cfg.Partition.Log().Settled() {
-		if segment.Base < s.Below() && !s.clean[segment.ID] {
+		if s.match.Reaches(segment.Base, segment.End) && !s.clean[segment.ID] {
 			all = append(all, segment)
 			left += segment.Bytes
 		}
@@ -68,7 +68,7 @@ func (s *Sweep) Run() error {
 			return fmt.Errorf("records from offset %d to %d: %w", segment.Base, segment.End, err)
 		}
 	}
-	return nil
+	return mergeSmall(s.cfg.Partition, s.cfg.Pause)
 }
 
 // errFound ends a look at a segment.
@@ -76,12 +76,12 @@ var errFound = errors.New("found")
 
 // has reports whether a segment has records that must go.
 func (s *Sweep) has(segment storage.SettledSegment) (bool, error) {
-	if s.clean[segment.ID] {
+	if s.clean[segment.ID] || !s.match.Reaches(segment.Base, segment.End) {
 		return false, nil
 	}
 	var read int64
 	err := s.cfg.Partition.Log().Look(segment.ID, func(e storage.Entry) error {
-		if e.Base >= s.Below() {
+		if !s.match.Reaches(e.Base, e.Base+storage.Offset(e.Records)) {
 			return nil
 		}
 		found := false

@@ -59,7 +59,8 @@ func (p place) deletion() bool         { return p&1 != 0 }
 
 // directory has the newest records of each key. It is safe for concurrent use.
 type directory struct {
-	keep int // records of each key
+	keep    int                       // records of each key
+	removed func(storage.Offset) bool // Config.Removed; may be nil
 
 	unread atomic.Pointer[[]*storage.CorruptError] // damaged records whose keys it lacks; ascending
 
@@ -98,13 +99,22 @@ func (d *directory) add(key digest, p place) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if before, ok := d.newest[key]; ok && d.keep > 1 {
-		all := d.older[key]
-		if len(all) == d.keep-1 {
-			all = all[:copy(all, all[1:])]
-		}
-		d.older[key] = append(all, before)
+		d.older[key] = d.thin(d.older[key], before)
 	}
 	d.newest[key] = p
+}
+
+// thin adds the place that was the newest to the older ones. If there are too many then, a removed one goes, or else the oldest.
+func (d *directory) thin(older []place, before place) []place {
+	if len(older) == d.keep-1 {
+		gone := func(p place) bool { return d.removed != nil && d.removed(p.offset()) }
+		if gone(before) {
+			return older
+		}
+		at := max(slices.IndexFunc(older, gone), 0)
+		older = slices.Delete(older, at, at+1)
+	}
+	return append(older, before)
 }
 
 // pass notes damaged records, in the place of add.

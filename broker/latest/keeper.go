@@ -25,6 +25,8 @@ type Config struct {
 	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
 	// Default: none can.
 	Now func() int64
+	// Removed reports whether the record at an offset waits for Erase. Such a record does not take the place of an older one. Default: none does.
+	Removed func(storage.Offset) bool
 	// Pause is called while a Pass reads and writes, after each MiB or so, with the number of bytes. It may wait. An error ends the Pass.
 	// Default: no pause.
 	Pause func(bytes int64) error
@@ -144,6 +146,7 @@ func (k *Keeper) advance() (*directory, error) {
 	if now := k.part.Restored(); !k.started || now != k.restored {
 		// At first, or if the log was replaced by that of another replica, which may lack deletions that the directory knows.
 		k.dir, k.contents, k.restored = newDirectory(k.cfg.Keep), make(map[uint64]content), now
+		k.dir.removed = k.cfg.Removed
 		k.at, k.started = k.part.LogStart(), true
 		if err := k.load(); err != nil {
 			k.started = false

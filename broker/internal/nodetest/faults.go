@@ -55,7 +55,7 @@ func Erased(t *testing.T, stream uint64, nodes ...*node.Node) {
 	Eventually(t, "the end of the erasure", func() bool {
 		return slices.ContainsFunc(nodes, func(n *node.Node) bool {
 			p := n.Replicas.Partitions.All()[replica.Key{Stream: stream, Number: 0}]
-			return p != nil && p.Raft.IsLeader() && len(p.Erasures.All()) == 0
+			return p != nil && p.Raft.IsLeader() && !p.Erasures.Unfinished()
 		})
 	})
 }

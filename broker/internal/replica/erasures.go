@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/erase"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/tier"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -70,15 +71,19 @@ type Erasures struct {
 
 	Expire  atomic.Bool   // the partition may have records that expire
 	asking  atomic.Bool   // a goroutine is about to note that
-	end     atomic.Uint64 // no unfinished erasure has records from this offset on
+	end     atomic.Uint64 // no record from this offset on is erased or removed, and still on a disk
 	changes atomic.Uint64
 
-	mu     sync.Mutex
-	state  erase.State
-	clean  map[string]bool // erasures whose records are gone here, by ID
-	filled uint64          // Partition.Restored plus repaired when clean was begun; records that came later may have to go
-	why    string          // why the others are not gone; empty: nobody knows yet
-	sweep  *erase.Sweep    // the present one, or nil
+	mu       sync.Mutex
+	state    erase.State
+	hidden   []erase.Erasure                 // state.Hidden
+	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
+	clean    map[string]bool                 // erasures whose records are gone here, by ID
+	filled   uint64                          // Partition.Restored plus repaired when clean was begun; records that came later may have to go
+	why      string                          // why the others are not gone; empty: nobody knows yet
+	sweep    *erase.Sweep                    // the present one, or nil
+
+	waiting time.Time // since when removed records wait for an erasure; only CollectRemoved uses it
 
 	// Only SweepErasures uses these fields.
 	sweeping []erase.Erasure
@@ -113,23 +118,34 @@ func (e *Erasures) below() storage.Offset {
 // publishLocked tells readers of a new state.
 func (e *Erasures) publishLocked() {
 	var end storage.Offset
-	for _, one := range e.state.Erasures() {
+	e.hidden = e.state.Hidden()
+	for _, one := range e.hidden {
 		end = max(end, one.Below)
 	}
 	e.end.Store(uint64(end))
 	e.Expire.Store(e.state.Expire())
-	e.changes.Add(1)
 }
 
-// Changes returns a number that rises when an erasure begins. Records that were read before that may be erased.
+// Changes returns a number that rises when an erasure by subject or key begins, or may have begun. Records that were read before that may be erased.
 func (e *Erasures) Changes() uint64 { return e.changes.Load() }
 
 func (e *Erasures) apply(data []byte) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	defer e.replicas.ErasuresChanged()
-	err := e.state.Apply(data)
+	waited := e.Unfinished()
+	change, err := e.state.Change(data)
 	e.publishLocked()
+	if change.Matched {
+		e.changes.Add(1)
+	}
+	if len(change.Removed) > 0 {
+		for tell := range e.watchers {
+			(*tell)(change.Removed)
+		}
+	}
+	if _, soon := e.state.Removed(); len(change.Removed) == 0 || soon || !waited { // otherwise those goroutines look from time to time
+		e.replicas.ErasuresChanged()
+	}
 	return err
 }
 
@@ -145,6 +161,7 @@ func (e *Erasures) restore(data []byte) error {
 	defer e.replicas.ErasuresChanged()
 	err := e.state.Restore(data)
 	e.publishLocked()
+	e.changes.Add(1)
 	return err
 }
 

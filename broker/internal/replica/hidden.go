@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// view decides what readers get of records that are still on the disk, but are erased or have expired.
+// view decides what readers get of records that are still on the disk, but are erased, removed or expired.
 //
 // Such a record is a gap. But if the stream keeps the newest records of each key, readers get a deletion of the key in the place of an expired record
 // (wire.Record.Deletion). Otherwise the key's older value would be the last one that they see.
@@ -26,7 +26,7 @@ type view struct {
 func (p *Partition) viewFrom(offset uint64) view {
 	v := view{now: p.ExpiryTime(), deleting: p.Latest != nil}
 	if offset < p.Erasures.end.Load() {
-		v.erased = erase.NewMatcher(p.Erasures.All())
+		v.erased = p.Erasures.matcher()
 	}
 	return v
 }
@@ -46,7 +46,7 @@ func (p *Partition) showsAll(from uint64) bool {
 
 // Hides reports whether readers may get fewer records than the disk has.
 func (p *Partition) Hides() bool {
-	return p.Erasures.Expire.Load() && p.Latest == nil || p.Erasures.end.Load() > 0
+	return p.Erasures.Expire.Load() && p.Latest == nil || p.Erasures.Unfinished()
 }
 
 // entries returns what readers get of the stored entries with the offsets [from, to), and where that ends. A batch that loses records is no longer
@@ -61,8 +61,9 @@ func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (o
 		return maxBytes >= 0 || len(out) == 0
 	}
 	for i := range stored {
-		run := runOf(&stored[i]).Run
-		if !v.touches(run) {
+		whole := runOf(&stored[i])
+		run := whole.Run
+		if !v.touches(whole) {
 			if !fits(run.Batches) {
 				return out, run.Base, nil
 			}
@@ -96,8 +97,8 @@ func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (o
 }
 
 // touches reports whether readers may get something else than the batches of a run. It opens none.
-func (v *view) touches(run wire.Run) bool {
-	if v.erased != nil && run.Base < uint64(v.erased.Below()) {
+func (v *view) touches(run Run) bool {
+	if v.erased != nil && v.erased.Reaches(storage.Offset(run.Base), storage.Offset(run.End)) {
 		return true
 	}
 	for rest := run.Batches; v.now != 0 && len(rest) > 0; {

@@ -27,7 +27,7 @@ func (kp *Keeper) eachErasure(wake <-chan struct{}, work func([]*replica.Partiti
 	for {
 		var parts []*replica.Partition
 		for _, p := range kp.replicas.Partitions.All() {
-			if len(p.Erasures.All()) > 0 && !p.Gone.Load() {
+			if p.Erasures.Unfinished() && !p.Gone.Load() {
 				parts = append(parts, p)
 			}
 		}
@@ -78,15 +78,16 @@ func (kp *Keeper) SweepErasures() {
 	})
 }
 
-// EndErasures ends the erasures of partitions that this node leads when no replica has their records any more.
+// EndErasures ends the erasures of partitions that this node leads when no replica has their records any more. It also begins those of
+// removed records.
 func (kp *Keeper) EndErasures() {
 	kp.eachErasure(kp.replicas.EndSoon, func(parts []*replica.Partition) {
 		for _, p := range parts {
-			if !p.Raft.IsLeader() || len(kp.replicas.ErasuresHere(p).Clean) == 0 {
+			if !p.Raft.IsLeader() {
 				continue
 			}
-			if err := kp.endIn(p); err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
-				kp.Log.Warn("an erasure has ended, but that could not be stored; the node will try again", zap.String("stream", p.Stream().Name), zap.Error(err))
+			if err := errors.Join(p.CollectRemoved(kp.Config().Clock()), kp.endIn(p)); err != nil && kp.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+				kp.Log.Warn("the beginning or the end of an erasure could not be stored; the node will try again", zap.String("stream", p.Stream().Name), zap.Error(err))
 			}
 		}
 	})
@@ -96,6 +97,9 @@ func (kp *Keeper) EndErasures() {
 // was far behind. If all are clean in both rounds and none has got records in between, all were clean at the same time. After that, there is
 // no replica from which the records could come back.
 func (kp *Keeper) endIn(p *replica.Partition) error {
+	if len(kp.replicas.ErasuresHere(p).Clean) == 0 {
+		return nil
+	}
 	first := kp.erasuresOfAll(kp.Ctx, p)
 	clean := cleanIn(first)
 	if len(clean) == 0 {

@@ -82,7 +82,7 @@ func (kp *Keeper) tierPartition(p *replica.Partition, st *cluster.Stream, up boo
 	if err := kp.removeDeleted(p, state); err != nil {
 		return err
 	}
-	if !st.Tiering.Moves() || len(p.Erasures.All()) > 0 { // records that are being erased must not get into the store
+	if !st.Tiering.Moves() || p.Erasures.Unfinished() { // records that are being erased must not get into the store
 		return nil
 	}
 	if p.Erasures.Expire.Load() {
