@@ -32,6 +32,9 @@ func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset
 	if err := k.doubt(dir, places, n); err != nil {
 		return nil, 0, err
 	}
+	if k.cfg.Removed != nil {
+		places = slices.DeleteFunc(places, func(p place) bool { return k.cfg.Removed(p.offset()) })
+	}
 	var oldest storage.Offset
 	for i, p := range places[:min(n, len(places))] {
 		if below > 0 && p.offset() >= below {

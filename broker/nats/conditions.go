@@ -29,7 +29,7 @@ func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err erro
 	if err == nil && needed {
 		err = amongLost(lost)
 	}
-	if err == nil && last > 0 && s.deleting.Load() {
+	if err == nil && last > 0 && s.held.Deleting.Load() {
 		_, err = s.log.At(last-1, func(r *Record) {
 			if protocol.Deletes(r.Record) {
 				last = 0

@@ -62,7 +62,7 @@ type consumer struct {
 
 func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 	c, name := known.Config, s.log.Stream().Name
-	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(&s.mu, c), used: time.Now(), stopped: make(chan struct{}),
+	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
 	k.state, k.transit, k.inbox.wake = s.server.consumers.Part(), s.server.memory.Transit.Open(), make(chan struct{}, 1)
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {

@@ -49,7 +49,7 @@ func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
 			return nil, err
 		}
 		exists, err = s.log.At(offset, func(at *Record) {
-			if r.Last != string(at.Subject) || !s.deleting.Load() || !protocol.Deletes(at.Record) { // as in lastOf
+			if r.Last != string(at.Subject) || !s.held.Deleting.Load() || !protocol.Deletes(at.Record) { // as in lastOf
 				found = copyOf(at)
 			}
 		})
@@ -64,9 +64,15 @@ func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
 
 // locate returns the offset of the message that a request names. If the message may be among lost ones, that is an error.
 func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err error) {
+	from := max(r.Seq, 1) - 1
+	if !r.Time.IsZero() {
+		if from, err = s.log.OffsetAt(r.Time.UnixMilli()); err != nil {
+			return 0, false, err
+		}
+	}
 	var lost index.Loss
 	err = s.look(func(x *index.Index) {
-		from, to := max(r.Seq, 1)-1, x.Next
+		to := x.Next
 		switch {
 		case r.Last != "":
 			if id := x.ByName[r.Last]; id != 0 {
@@ -76,7 +82,9 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 			}
 		case r.Next != "":
 			offset, exists = x.Find(from, index.NewSelection(r.Next))
-		case r.Seq > 0:
+		case !r.Time.IsZero():
+			offset, exists = x.Find(from, nil)
+		default:
 			offset, exists, to = from, x.At(from) != 0, r.Seq
 		}
 		switch {
@@ -101,14 +109,7 @@ func amongLost(lost index.Loss) error {
 // get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it
 // does not learn what exists there, and the subject of the message that is found.
 func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*record, error) {
-	subjects := st.Subjects
-	if filter := r.Filter(); filter != "" {
-		if err := wire.ValidFilter(filter); err != nil {
-			return nil, err
-		}
-		subjects = jsapi.Narrowed(st, filter)
-	}
-	if err := q.may(auth.Read, "", subjects...); err != nil {
+	if err := q.mayUse(auth.Read, "", st, r.Filter()); err != nil {
 		return nil, err
 	}
 	s, err := q.server.openStream(st)
@@ -122,19 +123,22 @@ func (q *call) get(st *cluster.Stream, r *jsapi.GetRequest) (*record, error) {
 	if err := q.may(auth.Read, "", string(found.subject)); err != nil {
 		return nil, err
 	}
+	if r.NoHeaders {
+		found.head = nil
+	}
 	return found, nil
 }
 
 func (q *call) getMessage() (any, error) {
 	var r jsapi.GetRequest
-	if err := q.decode(&r); err != nil {
+	if err := jsapi.Decode(q.body, &r); err != nil {
 		return nil, err
 	}
 	st, err := q.known()
 	if err != nil {
 		return nil, err
 	}
-	if r == (jsapi.GetRequest{}) || r.Ambiguous() {
+	if r.Empty() || r.Ambiguous() {
 		return nil, jsapi.Refuse(400, 10003, "bad request: name a sequence, the last message of a subject, or the next one from a sequence on")
 	}
 	found, err := q.get(st, &r)
@@ -160,27 +164,26 @@ func (q *call) getMessage() (any, error) {
 func (q *call) getDirect() (any, error) {
 	var r jsapi.GetRequest
 	name, subject, bySubject := strings.Cut(q.args[0], ".")
+	if err := jsapi.Decode(q.body, &r); err != nil {
+		q.send(q.reply, protocol.Status("408 Malformed Request: "+err.Error()), nil)
+		return nil, nil
+	}
+	twice := bySubject && !r.Empty()
 	if bySubject {
 		r.Last = subject
-	} else if err := q.decode(&r); err != nil {
-		q.send(q.reply, protocol.Status("408 Malformed Request"), nil)
-		return nil, nil
 	}
 	q.args = []string{name}
 	st, err := q.known()
 	var found *record
 	switch {
-	case err == jsapi.ErrNoStream: // as if nobody listened
+	case err == jsapi.ErrNoStream, err == nil && SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect: // as if nobody listened
 		q.send(q.reply, protocol.Status("503"), nil)
 		return nil, nil
 	case err != nil:
-	case r.Batch > 1:
-		q.send(q.reply, protocol.Status("408 Unsupported: Tidewire gets one message at a time"), nil)
-		return nil, nil
-	case r == (jsapi.GetRequest{}):
+	case r.Empty():
 		q.send(q.reply, protocol.Status("408 Empty Request"), nil)
 		return nil, nil
-	case r.Ambiguous():
+	case twice || r.Ambiguous():
 		q.send(q.reply, protocol.Status("408 Bad Request"), nil)
 		return nil, nil
 	default:
@@ -194,6 +197,10 @@ func (q *call) getDirect() (any, error) {
 		q.send(q.reply, protocol.Status("404 Message Not Found"), nil)
 		return nil, nil
 	}
+	if r.NoHeaders {
+		q.send(q.reply, nil, found.data)
+		return nil, nil
+	}
 	head := found.head
 	if head == nil {
 		head = []byte(protocol.HeadLine + "\r\n\r\n")
@@ -202,8 +209,4 @@ func (q *call) getDirect() (any, error) {
 		st.Name, found.subject, sequence(found.offset), found.time.Format(time.RFC3339Nano))
 	q.send(q.reply, head, found.data)
 	return nil, nil
-}
-
-func (q *call) deleteMessage() (any, error) {
-	return nil, jsapi.Refuse(500, 10057, "Tidewire deletes no single messages: purge the subject up to a sequence instead")
 }

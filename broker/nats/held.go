@@ -1,18 +1,85 @@
 package nats
 
-import "github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+import (
+	"errors"
+	"maps"
+	"slices"
 
-// acknowledged calls store, which stores the progress of a consumer. If the stream is a work queue or keeps messages by interest, it first
-// removes those of the acknowledged messages that no other consumer needs. name is that of the consumer in the cluster.
+	"go.uber.org/zap"
+
+	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// KeepsWhenFull reports whether the limits by size and number delete none of the oldest records of a stream. That holds if the stream refuses
+// new records when it is full. It also holds if the stream keeps the newest records of each key: the oldest record may be the value of a key.
+func KeepsWhenFull(st *cluster.Stream) bool { return jsapi.ConfigOf(st).KeepsWhenFull() }
+
+// acknowledged is held.Stream.Acknowledged. name is that of the consumer in the cluster.
 func (s *stream) acknowledged(name string, offsets []uint64, store func() error) error {
-	return store()
+	return s.held.Acknowledged(name, offsets, store)
 }
 
-// settle stores what the stream has dropped so far. The caller calls it before it makes a consumer or changes its filters.
-func (s *stream) settle() error { return nil }
+// settle is held.Stream.ConsumersChange.
+func (s *stream) settle() error { return s.held.ConsumersChange() }
 
-// replicas returns the nodes of the stream.
-func (s *stream) replicas() *jsapi.Cluster { return &jsapi.Cluster{Leader: s.server.name} }
+// admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
+func (s *stream) admit(m *client.Message) (release func(), err error) {
+	headers, rollsUp := 0, false
+	for _, h := range m.Headers {
+		headers, rollsUp = headers+held.HeaderSize(len(h.Name), len(h.Value)), rollsUp || h.Name == held.RollupHeader
+	}
+	release, err = s.held.Admit(m.Subject, held.Size(len(m.Subject), headers, len(m.Value)), rollsUp)
+	if errors.Is(err, held.ErrMessages) || errors.Is(err, held.ErrBytes) || errors.Is(err, held.ErrPerSubject) {
+		err = jsapi.Refuse(503, 10077, "%v", err)
+	}
+	return release, err
+}
 
-// tendStreams looks after the streams each second.
-func (s *Server) tendStreams() { s.closeStreams(Log.Gone) }
+// Settle stores what the rules of a stream that this node leads have dropped, so that it stays dropped when they change.
+func (s *Server) Settle(st *cluster.Stream) error {
+	opened, err := s.openStream(st)
+	if err != nil {
+		return err
+	}
+	return opened.held.Settle()
+}
+
+// tendStreams releases the streams that are gone, and has those that this node leads store what their rules drop. Only tend calls it.
+func (s *Server) tendStreams() {
+	s.closeStreams(Log.Gone)
+	if now := s.node.Catalog(); now != s.tended.catalog {
+		s.tended.catalog = now
+		s.tended.streams = slices.DeleteFunc(slices.Clone(now.Living()), func(st *cluster.Stream) bool { return !held.RulesOf(st).Tended() })
+	}
+	for _, st := range s.tended.streams {
+		if _, here := s.node.Leader(st.ID); here {
+			_, _ = s.openStream(st) // after an error, the next call tries again
+		}
+	}
+	s.mu.Lock()
+	all := slices.Collect(maps.Values(s.streams))
+	s.mu.Unlock()
+	for _, one := range all {
+		if one.log.Leads() && one.held.Due() && one.tending.CompareAndSwap(false, true) {
+			s.done.Go(one.tend)
+		}
+	}
+}
+
+// tended are the streams of a catalog that need held.Stream.Tend.
+type tended struct {
+	catalog *cluster.State
+	streams []*cluster.Stream
+}
+
+func (s *stream) tend() {
+	defer s.tending.Store(false)
+	err := s.held.Tend(s.server.ctx)
+	if err != nil && !s.failing && s.log.Leads() && s.server.ctx.Err() == nil {
+		s.server.log.Warn("a stream cannot store which messages it has dropped; the node will try again", zap.String("stream", s.log.Stream().Name), zap.Error(err))
+	}
+	s.failing = err != nil
+}

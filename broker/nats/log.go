@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -13,7 +14,7 @@ import (
 var ErrStarting = errors.New("nats: the partition is starting")
 
 // ErrLost is in the error of Log.At and Reader.Next if records are damaged, and no replica has a good copy.
-var ErrLost = errors.New("nats: records are lost")
+var ErrLost = held.ErrLost
 
 // Log is this node's replica of a partition of a stream. Its methods are safe for concurrent use, and may read the disk.
 type Log interface {
@@ -54,7 +55,7 @@ type Log interface {
 
 // ErasingLog is a Log whose records others may erase, and whose records may expire.
 type ErasingLog interface {
-	// Erasures returns a number that rises when an erasure begins.
+	// Erasures returns a number that rises when an erasure by subject or key begins.
 	Erasures() uint64
 	// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if none can expire.
 	ExpiryTime() int64
@@ -66,26 +67,17 @@ type laggingLog interface {
 	CatchUp(ctx context.Context) error
 }
 
-// Reader reads the committed records of a Log, in order. It is not safe for concurrent use.
-type Reader interface {
-	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. A
-	// record is valid until visit returns.
-	//
-	// It passes over deleted records. With ErrLost it has passed over lost ones, up to next. After other errors it stays where it was.
-	Next(visit func(*Record)) (next uint64, err error)
-	// Seek continues at an offset.
-	Seek(offset uint64)
-	// Leave releases most of what the reader holds, if it will not be used for a while.
-	Leave()
-	Close()
-}
+// Reader reads the committed records of a Log, in order.
+type Reader = held.Reader
 
 // Record is one record of a Log.
-type Record struct {
-	*wire.Record
-	Offset uint64
-	Stored int64 // when the node received it, Unix ms
-	Own    bool  // this node received it, when it last led the partition; only a Reader sets it
+type Record = held.Record
+
+// Replica is a node with a copy of a Log.
+type Replica struct {
+	Name      string // as in New
+	Leads, Up bool
+	Lag       uint64 // entries that it lacks
 }
 
 // sequence is the number of a record for NATS clients, which count from 1.

@@ -22,5 +22,5 @@ func RestoredNotes(settings string) (cluster.Notes, error) {
 	if err := c.Complete(); err != nil {
 		return nil, err
 	}
-	return c.Notes()
+	return c.NotesAfter(settings)
 }

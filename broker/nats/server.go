@@ -43,6 +43,7 @@ type Server struct {
 
 	mesh       mesh
 	tails      tails
+	tended     tended
 	publishers publishers.Pool
 
 	mu      sync.Mutex // guards the fields below

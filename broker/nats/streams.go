@@ -1,13 +1,13 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -24,16 +24,16 @@ var streamFunctions = []function{
 	{name: "STREAM.PURGE", args: 1, answer: "stream_purge_response", number: 10110, serve: (*call).purgeStream},
 }
 
-func (s *Server) describe(st *cluster.Stream, filter string) (*jsapi.StreamInfo, error) {
+func (s *Server) describe(st *cluster.Stream, r jsapi.InfoRequest) (*jsapi.StreamInfo, error) {
 	opened, err := s.openStream(st)
 	if err != nil {
 		return nil, err
 	}
-	state, err := opened.state(filter)
+	state, err := opened.state(&r)
 	if err != nil {
 		return nil, err
 	}
-	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Time: time.Now().UTC()}, nil
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: opened.replicas(), Time: time.Now().UTC()}, nil
 }
 
 func (q *call) createStream() (any, error) {
@@ -57,7 +57,7 @@ func (q *call) createStream() (any, error) {
 			return nil, jsapi.Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", max(nodes, 1), c.Replicas)
 		}
 		notes, err := c.Notes()
-		if err != nil {
+		if err = cmp.Or(err, c.Possible(catalog, nil)); err != nil {
 			return nil, err
 		}
 		st, err = q.acting().CreateStream(ctx, cluster.StreamSpec{Name: c.Name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
@@ -86,7 +86,7 @@ func (q *call) createStream() (any, error) {
 	q.server.StreamsChanged()
 	if made { // this node may have no replica of it
 		q.server.node.Spread(ctx)
-		return jsapi.Created{StreamInfo: &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), Time: time.Now().UTC()}, DidCreate: true}, nil
+		return jsapi.Created{StreamInfo: q.server.unopened(st, jsapi.StreamState{}), DidCreate: true}, nil
 	}
 	info, err := q.overview(ctx, st)
 	return jsapi.Created{StreamInfo: info}, err
@@ -110,6 +110,9 @@ func (q *call) updateStream() (any, error) {
 	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.Subjects, c.Subjects)...); err != nil {
 		return nil, err
 	}
+	if err := cmp.Or(jsapi.ConfigOf(st).Changes(c), c.Possible(q.server.node.Catalog(), st)); err != nil {
+		return nil, err
+	}
 	change := cluster.StreamUpdate{}
 	if !slices.Equal(st.Subjects, c.Subjects) {
 		change.Subjects = c.Subjects
@@ -125,9 +128,6 @@ func (q *call) updateStream() (any, error) {
 		change.Replicas = &replicas
 	}
 	if per := uint32(jsapi.Positive(c.MaxPer)); per != st.KeepLatest {
-		if per == 0 {
-			return nil, jsapi.Refuse(400, 10052, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0")
-		}
 		change.KeepLatest = &per
 	}
 	if change.Notes, err = c.Notes(); err != nil {
@@ -140,7 +140,10 @@ func (q *call) updateStream() (any, error) {
 	}
 	q.server.StreamsChanged()
 	q.server.node.Spread(ctx)
-	return q.server.describe(st, "")
+	if s, err := q.server.openStream(st); err == nil {
+		_ = s.settle() // the stream may keep messages by interest from now on; after an error, tend does this
+	}
+	return q.server.describe(st, jsapi.InfoRequest{})
 }
 
 func (q *call) deleteStream() (any, error) {
@@ -173,11 +176,8 @@ func (q *call) known() (*cluster.Stream, error) {
 const subjectsPage = 100_000
 
 func (q *call) streamInfo() (any, error) {
-	var r struct {
-		Filter string `json:"subjects_filter"`
-		Offset int    `json:"offset"`
-	}
-	if err := q.decode(&r); err != nil {
+	var r jsapi.InfoRequest
+	if err := jsapi.Decode(q.body, &r); err != nil {
 		return nil, err
 	}
 	st, err := q.known()
@@ -189,7 +189,7 @@ func (q *call) streamInfo() (any, error) {
 			return nil, err
 		}
 	}
-	info, err := q.server.describe(st, r.Filter)
+	info, err := q.server.describe(st, r)
 	if err != nil || r.Filter == "" {
 		return info, err
 	}
@@ -281,7 +281,7 @@ func (q *call) overview(ctx context.Context, st *cluster.Stream) (*jsapi.StreamI
 	if !s.log.Leads() {
 		_ = s.log.Confirm(ctx)
 	}
-	return q.server.describe(st, "")
+	return q.server.describe(st, jsapi.InfoRequest{})
 }
 
 // outline describes a stream of which this node has no replica, as far as any client can see.
@@ -301,96 +301,10 @@ func (q *call) outline(st *cluster.Stream) (*jsapi.StreamInfo, error) {
 	if p.HighWatermark > 0 {
 		state.FirstSeq = sequence(p.LogStart)
 	}
-	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Time: time.Now().UTC()}, nil
+	return q.server.unopened(st, state), nil
 }
 
-// purgeStream deletes messages: all, those below a sequence, or all but the newest; with a filter only those whose subject matches.
-func (q *call) purgeStream() (any, error) {
-	var r struct {
-		Seq    uint64 `json:"seq"`
-		Filter string `json:"filter"`
-		Keep   uint64 `json:"keep"`
-	}
-	if err := q.decode(&r); err != nil {
-		return nil, err
-	}
-	st, err := q.known()
-	if err != nil {
-		return nil, err
-	}
-	if r.Seq > 0 && r.Keep > 0 {
-		return nil, jsapi.Refuse(400, 10003, "a purge has either seq or keep")
-	}
-	subjects := st.Subjects
-	if r.Filter != "" {
-		if err := wire.ValidFilter(r.Filter); err != nil {
-			return nil, err
-		}
-		subjects = jsapi.Narrowed(st, r.Filter)
-	}
-	if err := q.may(auth.EraseRecords, st.Name, subjects...); err != nil {
-		return nil, err
-	}
-	if jsapi.ConfigOf(st).DenyPurge {
-		return nil, jsapi.Refuse(500, 10110, "the stream does not allow purges")
-	}
-	s, err := q.server.openStream(st)
-	if err != nil {
-		return nil, err
-	}
-	log, err := q.acting().Log(st.ID, 0)
-	if err != nil {
-		return nil, err
-	}
-	purged, err := s.purge(log, r.Filter, r.Seq, r.Keep)
-	return struct {
-		Success bool   `json:"success"`
-		Purged  uint64 `json:"purged"`
-	}{err == nil, purged}, err
-}
-
-// purge deletes the records that match the filter, if it is set, below a sequence or all but the newest ones. It returns how many there were.
-// log is that of the client.
-func (s *stream) purge(log Log, filter string, seq, keep uint64) (purged uint64, err error) {
-	below := uint64(0)
-	err = s.look(func(x *index.Index) {
-		want := index.NewSelection()
-		if filter != "" {
-			want = index.NewSelection(filter)
-		}
-		below = x.Next
-		if seq > 0 {
-			below = min(below, seq-1)
-		}
-		count := x.Count(x.First, want)
-		if keep > 0 {
-			below = x.First
-			for ; count > keep; count-- {
-				at, _ := x.Find(below, want)
-				below = at + 1
-				purged++
-			}
-			return
-		}
-		purged = count - x.Count(below, want)
-	})
-	switch { // also if purged is 0: the log may have records that NATS clients do not see
-	case err != nil:
-	case filter == "":
-		err = log.DeleteBelow(below)
-	default:
-		err = log.Erase(filter, below)
-	}
-	if err != nil {
-		return 0, err
-	}
-	return purged, s.look(func(x *index.Index) {
-		want := index.NewSelection()
-		if filter != "" {
-			want = index.NewSelection(filter)
-		}
-		for at, found := x.Find(x.First, want); found && at < below; at, found = x.Find(at+1, want) {
-			x.Hide(at)
-		}
-	})
+// unopened describes a stream of which this node may have no replica.
+func (s *Server) unopened(st *cluster.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
+	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: timeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
 }

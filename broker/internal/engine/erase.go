@@ -6,7 +6,10 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/upkeep"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
 )
 
 // Erase begins to remove records of a stream from all replicas; see admin.Erasures. From then on, no reader gets them. It refuses a stream that
@@ -20,11 +23,7 @@ func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, err
 	if st == nil {
 		return nil, cluster.UnknownStream(fmt.Sprintf("#%d", e.Stream), "does not exist")
 	}
-	subjects := st.AllSubjects()
-	if e.Subject != "" && en.guard.Decide(&c.known, &c.id, auth.EraseRecords, st.Name, subjects) != nil {
-		subjects = []string{e.Subject}
-	}
-	if err := c.May(auth.EraseRecords, st.Name, subjects...); err != nil {
+	if err := c.mayErase(st, e.Subject); err != nil {
 		return nil, err
 	}
 	begun, err := en.keeper.Erase(ctx, e)
@@ -33,6 +32,36 @@ func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, err
 	}
 	return begun, err
 }
+
+// mayErase returns an error unless the client may erase all subjects of a stream, or those of a filter that is set.
+func (c *Caller) mayErase(st *cluster.Stream, filter string) error {
+	subjects := st.AllSubjects()
+	if filter != "" && c.engine.guard.Decide(&c.known, &c.id, auth.EraseRecords, st.Name, subjects) != nil {
+		subjects = []string{filter}
+	}
+	return c.May(auth.EraseRecords, st.Name, subjects...)
+}
+
+// Remove takes records of a partition that this node leads from all readers. The client needs the rights of Erase: the records match the
+// filter, or the stream has dropped them before. details is for the audit log. With erase, the records also leave the disks without delay.
+func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, details string, records offsets.Set, erase bool) error {
+	st := c.engine.latestOf(p)
+	if err := c.mayErase(st, filter); err != nil {
+		return err
+	}
+	if start := p.Start(); erase && start > 0 { // a segment may have older records of these subjects
+		records = offsets.Union(offsets.Set{{End: start}}, records)
+	}
+	err := p.Remove(records, erase)
+	if err == nil {
+		c.engine.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
+	}
+	c.Acted(auth.EraseRecords, st.Name, details, err)
+	return err
+}
+
+// Keeper returns the part that deletes what retention does not keep.
+func (en *Engine) Keeper() *upkeep.Keeper { return en.keeper }
 
 // eraseDetails says for the audit log what an erasure concerns. A key is a part of a record, so it says only that there is one.
 func eraseDetails(e *admin.Erase, begun []admin.Erasure) string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -38,24 +39,57 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	if st := en.latestOf(p); st.Restoring {
 		return restoringError(st)
 	}
-	b, err := wire.ParseBatch(r.Batch)
+	return en.publishOwn(ctx, p, r.Batch, r.ID, nil)
+}
+
+// PublishUnlessNewer publishes a batch of one record that the node has made, in a partition that it leads. It stores nothing if a record with the
+// same key or subject may have come from the offset end on.
+func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, batch []byte, end uint64) (stored bool, err error) {
+	c := wire.Conditions{AtOffset: true, Offset: end}
+	if p.Latest != nil {
+		c = wire.Conditions{Key: wire.KeyFree}
+	}
+	for ctx.Err() == nil {
+		err := en.publishOwn(ctx, p, batch, nil, new(c))
+		key, older := errors.AsType[*raft.KeyError](err)
+		_, newer := errors.AsType[*raft.OffsetError](err)
+		switch undecided, waits := errors.AsType[*raft.UndecidedError](err); {
+		case waits:
+			if p.Latest != nil {
+				en.replicas.LearnKeys(p)
+			}
+			en.Pause(undecided.RetryAfter)
+		case older && c.Key == wire.KeyFree && uint64(key.Newest.End) <= end:
+			c = wire.Conditions{Key: wire.KeyAt, Offset: uint64(key.Newest.End - 1)}
+		case older || newer:
+			return false, nil
+		default:
+			return err == nil, err
+		}
+	}
+	return false, ctx.Err()
+}
+
+// publishOwn publishes a batch with an id or with conditions, and returns when it is stored.
+func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, batch, id []byte, conditions *wire.Conditions) error {
+	b, err := wire.ParseBatch(batch)
 	if err != nil {
 		return err
 	}
 	own := &ownPublication{done: make(chan error, 1)}
 	producer := Producer{engine: en, part: p}
-	if err := producer.Admit(new(Workspace), &b, nil, &own.Pending); err != nil {
+	if err := producer.Admit(new(Workspace), &b, conditions, &own.Pending); err != nil {
 		return err
 	}
 	own.Owner = own
-	if len(r.ID) == wire.IDBytes { // not through Admit, which would change it: no client can use up this id
+	if len(id) == wire.IDBytes { // not through Admit, which would change it: no client can use up this id
 		if err := en.AllRead(cluster.FormatIDs); err != nil {
 			return err
 		}
-		own.If = &wire.Conditions{IDs: r.ID}
+		own.If = &wire.Conditions{IDs: id}
 	}
-	en.disk.Space.CountWrite(int64(len(r.Batch)))
-	if err := p.Raft.Publish(&own.Pending, r.Batch); err != nil {
+	en.disk.Space.CountWrite(int64(len(batch)))
+	if err := p.Raft.Publish(&own.Pending, batch); err != nil {
 		if _, stored := errors.AsType[*raft.DuplicateError](err); stored {
 			return nil
 		}

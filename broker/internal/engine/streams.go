@@ -152,6 +152,9 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	had := 0 // partitions
 	if old := en.Catalog.State().Stream(name); old != nil {
 		had = len(old.Partitions)
+		if err := en.keeper.BeforeUpdate(ctx, old, &update, check); err != nil {
+			return nil, err
+		}
 		if update.Replicas != nil {
 			if err := en.placer.MayShrink(ctx, old); err != nil {
 				return nil, err

@@ -28,7 +28,7 @@ import (
 // natsPort listens for programs that speak the protocol of NATS. It needs a port of its own: there, the server speaks first.
 type natsPort struct {
 	gateways *Gateways
-	listener *net.TCPListener // nil: the node only serves clients of other nodes
+	listener *net.TCPListener // nil: the node only serves clients of other nodes, and tends the streams of NATS clients
 	server   *nats.Server
 	done     base.Tasks
 }
@@ -47,11 +47,8 @@ func (gw *Gateways) ListenNATS() error {
 	case err != nil:
 		return fmt.Errorf("for clients of NATS: %w", err)
 	}
-	if l == nil && !gw.Clustered {
-		return nil
-	}
 	gw.nats = &natsPort{gateways: gw, listener: l}
-	gw.nats.server = nats.New(natsNode{gw}, fmt.Sprintf("tidewire-%d", gw.Identity.Node), gw.Log.Named("nats"))
+	gw.nats.server = nats.New(natsNode{gw}, natsName(gw.Identity.Node), gw.Log.Named("nats"))
 	if l != nil && gw.Clustered {
 		gw.nats.server.KeepRoutes(gw.Identity.Node)
 	}

@@ -1,3 +1,3 @@
-// Package index knows the subject of each record of a stream that NATS clients can see, and where their consumers are. It lives in memory, and
-// does no I/O. It is not safe for concurrent use.
+// Package index knows the subject of each record that a stream holds, and where the consumers of NATS clients are. It lives in memory, and does no
+// I/O. It is not safe for concurrent use.
 package index

@@ -75,7 +75,7 @@ func TestIndex(t *testing.T) {
 					if random.IntN(100) == 0 {
 						s = pick()
 					}
-					x.Add(m.next, []byte(s))
+					x.Add(m.next, []byte(s), 10)
 					m.records = append(m.records, modelRecord{m.next, s})
 					if same := m.matching(0, s); per > 0 && len(same) > per {
 						m.remove(func(o uint64) bool { return o == same[0] })
@@ -99,17 +99,20 @@ func TestIndex(t *testing.T) {
 			if x.Seen != uint64(len(all)) || len(all) > 0 && x.Oldest() != all[0] {
 				t.Fatalf("seed %d: %d records from %d on, want %d", seed, x.Seen, x.Oldest(), len(all))
 			}
-			mixed, nameBytes := 0, 0
+			var blockBytes, nameBytes int64
 			for _, b := range x.blocks {
-				if b.each != nil {
-					mixed++
-				}
+				blockBytes += b.memory()
 			}
 			for name := range x.ByName {
-				nameBytes += len(name)
+				nameBytes += int64(len(name))
 			}
-			if x.mixed != mixed || x.nameBytes != int64(nameBytes) {
-				t.Fatalf("seed %d: %d blocks and %d bytes of names count, want %d and %d", seed, x.mixed, x.nameBytes, mixed, nameBytes)
+			if x.blockBytes != blockBytes || x.nameBytes != nameBytes || x.Bytes != 10*x.Seen {
+				t.Fatalf("seed %d: blocks, names and records count %d, %d and %d bytes, want %d, %d and %d", seed, x.blockBytes, x.nameBytes, x.Bytes, blockBytes, nameBytes, 10*x.Seen)
+			}
+			for _, filter := range []string{"a.0", "b.*", "c"} {
+				if got, want := x.Offsets(filter, x.Next), m.matching(0, filter); !slices.Equal(got, want) {
+					t.Fatalf("seed %d: %s has the offsets %v, want %v", seed, filter, got, want)
+				}
 			}
 			count := uint64(0)
 			x.Each(NewSelection("a.*"), func(s *Subject) { count += s.Count })

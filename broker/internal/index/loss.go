@@ -55,3 +55,11 @@ func (x *Index) MissedSince(open []uint64, to uint64) (missed Loss) {
 	missed.Add(Loss{to, x.Deleted, x.Deleted - to})
 	return missed
 }
+
+// OldestOrLost returns Oldest, or the offset of a lost record before it.
+func (x *Index) OldestOrLost() uint64 {
+	if lost := x.LostIn(0, x.Oldest()); lost.Count > 0 {
+		return lost.Start
+	}
+	return x.Oldest()
+}

@@ -85,6 +85,7 @@ func build(cfg base.Config, built string) *Node {
 		},
 	}
 	n.Consumers.OnConsumerChange, n.Consumers.Forward = n.Gateways.ConsumerChanged, n.Engine.Forward
+	n.Keeper.Settle = n.Gateways.Settle
 	n.Port.Door = n.Server
 	return n
 }

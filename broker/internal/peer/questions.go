@@ -32,6 +32,7 @@ const (
 	AskChunks    Question = 18 // a group; its chunks in the object store
 	AskRedrive   Question = 20 // admin.Redrive; what the node has published again
 	AskRestore   Question = 25 // admin.Restore; where the partition ends
+	AskSettle    Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped
 	AskPulse     Question = 30 // nothing; the node's figures for the console
 	AskReached   Question = 35 // nothing; the servers that the node reaches
 	AskClients   Question = 45 // roster.Query; roster.Answer

@@ -131,6 +131,17 @@ func (p *Partition) FollowerLag(last uint64) (lag uint64) {
 	return lag
 }
 
+// LagOf is how many committed entries a follower lacks. Only the leader knows.
+func (p *Partition) LagOf(follower raft.ServerID) uint64 {
+	applied := p.Raft.Group().Applied()
+	for _, m := range p.Raft.Group().Members() {
+		if m.Server == follower && m.Matched < applied {
+			return uint64(applied - m.Matched)
+		}
+	}
+	return 0
+}
+
 // Resolve returns the offset for a starting point. It may read the disk.
 func (p *Partition) Resolve(start wire.Start) (uint64, error) {
 	high, first := p.High(), p.Start()

@@ -14,6 +14,9 @@ import (
 // Remove takes records from all readers, for good. It works only on the leader, and returns when a majority has stored that. The records leave the
 // disks with the next erasure that CollectRemoved begins; with soon, without delay.
 func (p *Partition) Remove(records offsets.Set, soon bool) error {
+	if len(records) == 0 {
+		return nil
+	}
 	if st := p.Stream(); st.Tiering != nil || p.Tiered() {
 		return ErrNoErasure(st)
 	}
@@ -69,7 +72,7 @@ const (
 	// collectAfter is how long removed records wait for an erasure, unless they have to leave soon. Meanwhile retention often deletes their segments.
 	collectAfter = 5 * time.Minute
 	// manyRemoved is how many ranges of removed records may wait. Each removal copies them.
-	manyRemoved = 1 << 14
+	manyRemoved = 1 << 16
 	// collectAgain is how long an erasure of removed records delays the next one. It is unfinished for so long if a replica is down.
 	collectAgain = 10 * time.Minute
 )

@@ -90,6 +90,11 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 		return out, err
 	}
 	whole := r.Subject == "" && len(r.Key) == 0
+	if !whole {
+		if err := kp.settleHere(p.Stream()); err != nil {
+			return out, err
+		}
+	}
 	replaced := -1
 	unfinished := p.Erasures.All()
 	if len(unfinished) >= erase.MaxErasures {

@@ -25,6 +25,8 @@ type Keeper struct {
 	replicas  *replica.Replicas
 	consumers *consume.Consumers
 
+	Settle func(*cluster.Stream) error // held.Stream.Settle, for a stream that this node leads
+
 	Reconfigured chan struct{} // tells the keeper that its interval may have changed
 }
 
@@ -38,6 +40,9 @@ func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, cs 
 			a.Refused = kp.WireError(err)
 		}
 		return a, nil
+	})
+	peer.Handle(kp.peers, peer.AskSettle, func(_ context.Context, stream uint64) (peer.Nothing, error) {
+		return peer.Nothing{}, kp.settleHere(kp.Catalog.State().Streams[stream])
 	})
 	return kp
 }

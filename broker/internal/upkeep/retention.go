@@ -7,10 +7,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/nats"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -42,14 +43,19 @@ func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
 	}
 }
 
-// retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count.
+// retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count. For a
+// stream that package held tends, they count what it holds, so Free applies them.
 func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 	r := st.Retention
 	var keep raft.Retention
-	if (r.MaxBytes > 0 || r.MaxRecords > 0) && !nats.KeepsWhenFull(st) {
+	if r == (wire.Retention{}) {
+		return keep
+	}
+	rules := held.RulesOf(st)
+	if !rules.KeepsWhenFull() && !rules.Tended() {
 		keep.Bytes, keep.Records = int64(min(r.MaxBytes, 1<<62)), r.MaxRecords
 	}
-	if !now.IsZero() && r.MaxAge > 0 {
+	if !now.IsZero() && r.MaxAge > 0 && (rules.Markers == 0 || !rules.Tended()) { // otherwise the markers come first
 		keep.Since = now.Add(-r.MaxAge)
 	}
 	return keep

@@ -30,6 +30,7 @@ type StreamState struct {
 	Subjects   int               `json:"num_subjects,omitempty"`
 	BySubject  map[string]uint64 `json:"subjects,omitempty"`
 	NumDeleted int               `json:"num_deleted,omitempty"`
+	Deleted    []uint64          `json:"deleted,omitempty"`
 	Consumers  int               `json:"consumer_count"`
 }
 

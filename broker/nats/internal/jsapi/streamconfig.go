@@ -2,12 +2,15 @@ package jsapi
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -39,8 +42,13 @@ type StreamConfig struct {
 	AllowRollup  bool              `json:"allow_rollup_hdrs"`
 	NoAck        bool              `json:"no_ack,omitempty"`
 	AllowAtomic  bool              `json:"allow_atomic,omitempty"`
+	AllowTTL     bool              `json:"allow_msg_ttl,omitempty"`
+	MarkerTTL    time.Duration     `json:"subject_delete_marker_ttl,omitempty"`
+	DiscardPer   bool              `json:"discard_new_per_subject,omitempty"`
 	Limits       ConsumerLimits    `json:"consumer_limits"`
 	Metadata     map[string]string `json:"metadata,omitempty"`
+
+	anyStorage bool // nobody knows which storage the maker of the stream has asked for
 }
 
 // ConsumerLimits are the defaults and the highest values for the consumers of a stream. 0: there is none.
@@ -51,21 +59,18 @@ type ConsumerLimits struct {
 
 // lacking says why a setting is refused, and what a user can do instead.
 var lacking = map[string]string{
-	"mirror":                    "Tidewire has no mirrors: read the stream itself, through any node of its cluster",
-	"mirror_direct":             "Tidewire has no mirrors: leave out mirror_direct",
-	"sources":                   "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
-	"sealed":                    "Tidewire cannot seal a stream: take away the right to publish to it instead",
-	"republish":                 "Tidewire does not republish: subscribe to the subjects of the stream instead",
-	"first_seq":                 "Tidewire counts the messages of a stream from 1: leave out first_seq",
-	"subject_transform":         "Tidewire does not change subjects: publish to the subject that a message should have",
-	"allow_msg_ttl":             "Tidewire has no time to live of single messages for NATS clients: set max_age for the whole stream",
-	"subject_delete_marker_ttl": "Tidewire has no markers that expire: leave out subject_delete_marker_ttl",
-	"allow_msg_counter":         "Tidewire has no counters: store the sum yourself, under the condition that nobody has changed it",
-	"allow_msg_schedules":       "Tidewire does not schedule messages: publish them when it is time",
-	"allow_batched":             "Tidewire has no batches for NATS clients: publish asynchronously instead, which is as fast",
-	"persist_mode":              "Tidewire syncs each message to disk before it acknowledges it: leave out persist_mode",
-	"discard_new_per_subject":   "Tidewire cannot refuse new messages of a full subject: it drops the oldest ones",
-	"placement":                 "Tidewire chooses the nodes of a stream itself: leave out placement",
+	"mirror":              "Tidewire has no mirrors: read the stream itself, through any node of its cluster",
+	"mirror_direct":       "Tidewire has no mirrors: leave out mirror_direct",
+	"sources":             "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
+	"sealed":              "Tidewire cannot seal a stream: take away the right to publish to it instead",
+	"republish":           "Tidewire does not republish: subscribe to the subjects of the stream instead",
+	"first_seq":           "Tidewire counts the messages of a stream from 1: leave out first_seq",
+	"subject_transform":   "Tidewire does not change subjects: publish to the subject that a message should have",
+	"allow_msg_counter":   "Tidewire has no counters: store the sum yourself, under the condition that nobody has changed it",
+	"allow_msg_schedules": "Tidewire does not schedule messages: publish them when it is time",
+	"allow_batched":       "Tidewire has no batches for NATS clients: publish asynchronously instead, which is as fast",
+	"persist_mode":        "Tidewire syncs each message to disk before it acknowledges it: leave out persist_mode",
+	"placement":           "Tidewire chooses the nodes of a stream itself: leave out placement",
 }
 
 // ParseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that would have no effect.
@@ -80,7 +85,7 @@ func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	if !unset(given["allow_atomic"]) && !unset(given["allow_batched"]) {
 		delete(given, "allow_batched")
 	}
-	known := fieldsOf(StreamConfig{NoAck: true, AllowAtomic: true})
+	known := namesOf(reflect.TypeFor[StreamConfig]())
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		why, lacks := lacking[name]
 		switch {
@@ -99,7 +104,7 @@ func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	if err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
-	if err := c.Complete(); err != nil {
+	if err := cmp.Or(c.Complete(), c.check()); err != nil {
 		return nil, err
 	}
 	return c, nil
@@ -168,7 +173,9 @@ func (c *StreamConfig) Complete() error {
 			return Refuse(400, 10052, "Tidewire does not know %q", *s.value)
 		}
 	}
-	c.Storage = "file"
+	if c.MarkerTTL > 0 { // markers are messages that expire and roll up
+		c.AllowTTL, c.AllowRollup, c.DenyPurge = true, true, false
+	}
 	switch {
 	case strings.Contains(c.Name, "."):
 		return Refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
@@ -191,7 +198,7 @@ func (c *StreamConfig) Complete() error {
 }
 
 // ConfigNote is the name of the note with the settings that only NATS clients need.
-const ConfigNote = "nats"
+const ConfigNote = held.Note
 
 func Positive(n int64) uint64 { return uint64(max(n, 0)) }
 
@@ -199,9 +206,22 @@ func (c *StreamConfig) NativeRetention() wire.Retention {
 	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: Positive(c.MaxBytes), MaxRecords: Positive(c.MaxMsgs)}
 }
 
+// storageGiven ends a note that has the storage for which the client has asked. Other notes say "file" for both kinds.
+const storageGiven = `,"storage_given":true}`
+
+// NotesAfter does what Notes does, for settings that were read from JSON. It does not claim to know a storage that the JSON may not have.
+func (c *StreamConfig) NotesAfter(read string) (cluster.Notes, error) {
+	notes, err := c.Notes()
+	if c.Storage == "file" && !strings.HasSuffix(read, storageGiven) {
+		notes[ConfigNote] = strings.TrimSuffix(notes[ConfigNote], storageGiven) + "}"
+	}
+	return notes, err
+}
+
+// Notes returns the notes of a stream with these settings.
 func (c *StreamConfig) Notes() (cluster.Notes, error) {
 	b, err := json.Marshal(c)
-	return cluster.Notes{ConfigNote: string(b)}, err
+	return cluster.Notes{ConfigNote: strings.TrimSuffix(string(b), "}") + storageGiven}, err
 }
 
 // ConfigOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
@@ -211,6 +231,7 @@ func ConfigOf(st *cluster.Stream) *StreamConfig {
 	if note := st.Notes[ConfigNote]; note != "" {
 		_ = json.Unmarshal([]byte(note), c) // made by notes
 	}
+	c.anyStorage = !strings.HasSuffix(st.Notes[ConfigNote], storageGiven)
 	limit := func(n uint64) int64 {
 		if n == 0 {
 			return -1
@@ -222,15 +243,20 @@ func ConfigOf(st *cluster.Stream) *StreamConfig {
 	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
 		c.MaxAge = st.Retention.MaxAge
 	}
+	if c.MaxAge > 0 {
+		c.Duplicates = min(c.Duplicates, c.MaxAge)
+	}
 	_ = c.Complete()
 	return c
 }
 
-// Same reports whether two clients ask for the same stream.
-func (c *StreamConfig) Same(other *StreamConfig) bool {
-	a, _ := json.Marshal(c)
-	b, _ := json.Marshal(other)
-	return bytes.Equal(a, b)
+// Same reports whether a client asks for the settings that a stream has.
+func (c *StreamConfig) Same(has *StreamConfig) bool {
+	asked := *c
+	if has.anyStorage {
+		asked.Storage = has.Storage
+	}
+	return SameJSON(&asked, has)
 }
 
 // Served returns an error if NATS clients cannot use the stream.
@@ -246,7 +272,7 @@ func Served(st *cluster.Stream) error {
 
 // RefusesNew reports whether the stream keeps what it has when it is full.
 func (c *StreamConfig) RefusesNew() bool {
-	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0)
+	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0 || c.DiscardPer)
 }
 
 func (c *StreamConfig) KeepsWhenFull() bool { return c.MaxPer > 0 || c.RefusesNew() }

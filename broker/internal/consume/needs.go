@@ -1,0 +1,35 @@
+package consume
+
+import (
+	"math"
+
+	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Needs returns which records each consumer has not finished.
+func (a *Partition) Needs() (all []held.Consumer) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, c := range a.state.Consumers() {
+		one := held.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters}
+		for _, r := range c.Left(0, math.MaxUint64) {
+			one.Left.Append(offsets.Range(r))
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// PassRemoved finishes the removed records of [from, to) for all consumers, so that they do not count as lost when the log start passes them.
+func (a *Partition) PassRemoved(from, to uint64) error {
+	return a.Command(func(out *consumers.Commands) {
+		for _, c := range a.state.Consumers() {
+			if c.Floor < to && (c.Floor >= from || c.Config.Kind == wire.KindQueue) { // a consumer with positions has only a floor
+				out.Done(c.ID, consumers.Range{Start: from, End: to})
+			}
+		}
+	})
+}

@@ -1,0 +1,85 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/nats"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/offsets"
+)
+
+var _ held.Store = natsLog{}
+
+// Now implements held.Store.
+func (l natsLog) Now() (now time.Time, trusted bool) { return l.gateways.engine.Keeper().Now() }
+
+// FollowRemovals implements held.Store.
+func (l natsLog) FollowRemovals(tell func(offsets.Set)) (stop func()) {
+	return l.p.FollowRemovals(tell)
+}
+
+// Removes implements held.Store.
+func (l natsLog) Removes() bool {
+	return !l.p.Tiered() && l.gateways.Catalog.State().AllRead(cluster.FormatRemovals) == nil
+}
+
+// Remove implements held.Store.
+func (l natsLog) Remove(records offsets.Set) error { return l.p.Remove(records, false) }
+
+// MoveStart implements held.Store.
+func (l natsLog) MoveStart(to uint64) error { return l.gateways.engine.Keeper().MoveStart(l.p, to) }
+
+// Free implements held.Store.
+func (l natsLog) Free(lost, oldest uint64) error {
+	return l.gateways.engine.Keeper().Free(l.p, lost, oldest)
+}
+
+// Consumers implements held.Store.
+func (l natsLog) Consumers() []held.Consumer { return consume.Of(l.p).Needs() }
+
+// Publish implements held.Store.
+func (l natsLog) Publish(ctx context.Context, batch []byte, end uint64) (stored bool, err error) {
+	return l.gateways.engine.PublishUnlessNewer(ctx, l.p, batch, end)
+}
+
+// RemoveAs takes records from the log for the client; see engine.Caller.Remove.
+func (l callerLog) RemoveAs(filter, what string, records offsets.Set, erase bool) error {
+	return l.client.caller().Remove(l.gateways.Ctx, l.p, filter, what, records, erase)
+}
+
+// Settle is upkeep.Keeper.Settle.
+func (gw *Gateways) Settle(st *cluster.Stream) error {
+	if p := gw.natsReady.Load(); p != nil {
+		return p.server.Settle(st)
+	}
+	return errors.New("the node is starting")
+}
+
+// Replicas tells package nats which nodes have a stream. Only its leader knows how far the others are.
+func (a natsNode) Replicas(st *cluster.Stream) (all []nats.Replica) {
+	gw := a.gateways
+	address, here := gw.replicas.LeaderOf(st.ID)
+	if !gw.Clustered {
+		return []nats.Replica{{Name: natsName(gw.Identity.Node), Leads: true, Up: true}}
+	}
+	p, _ := gw.replicas.FindLed(st.ID, 0)
+	for _, id := range st.Partitions[0].Nodes {
+		r := nats.Replica{Name: natsName(id), Leads: here, Up: true}
+		if m := gw.Catalog.State().Nodes[id]; id != gw.Identity.Node {
+			if r.Up = m != nil && gw.peers.IsUp(m.Server()); m != nil && p != nil {
+				r.Lag = p.LagOf(m.Server())
+			}
+			r.Leads = r.Up && !here && gw.peers.AddressOfServer(m.Server()) == address
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// natsName is the name of a node for clients of NATS.
+func natsName(node uint64) string { return fmt.Sprintf("tidewire-%d", node) }

@@ -1,0 +1,87 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/storage"
+)
+
+// Package held counts the records of a stream that a NATS client has set. The functions here delete what it has dropped.
+
+// Now returns the time, and whether anything may be deleted by that clock.
+func (kp *Keeper) Now() (now time.Time, trusted bool) {
+	now, last := kp.Config().Clock(), kp.disk.Trusted.Load()
+	// Run has not seen a jump that came after its last look.
+	return now, last != nil && now.Round(0).Sub(*last) < kp.Config().KeepInterval+time.Minute
+}
+
+var errMayNotDelete = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "the node deletes no records until it is sure that it knows the newest settings of the stream: `tidewire why` says more"}
+
+// MoveStart deletes the records below an offset of a partition that this node leads.
+func (kp *Keeper) MoveStart(p *replica.Partition, to uint64) error {
+	if !kp.disk.MayDelete() {
+		return errMayNotDelete
+	}
+	if st := kp.Catalog.State().Streams[p.Stream().ID]; st == nil || st.Retention != p.Stream().Retention { // p takes over an update a moment later
+		return errMayNotDelete
+	}
+	consume.Of(p).CountLost(p.Raft.LocalStart(), storage.Offset(to))
+	return p.Raft.DeleteBelow(storage.Offset(to))
+}
+
+// Free deletes the whole segments below oldest. The records from lost on were removed, so consumers have not lost them.
+func (kp *Keeper) Free(p *replica.Partition, lost, oldest uint64) error {
+	log := p.Raft.Log()
+	to := min(uint64(log.RetentionPoint(0, max(uint64(log.Bounds().End)-oldest, 1), 0)), oldest)
+	if to <= p.Start() {
+		return nil
+	}
+	if to > lost {
+		if err := consume.Of(p).PassRemoved(lost, to); err != nil {
+			return err
+		}
+	}
+	return kp.MoveStart(p, to)
+}
+
+// settleHere has package held store what it has dropped in a stream that this node leads.
+func (kp *Keeper) settleHere(st *cluster.Stream) error {
+	if st == nil || !held.RulesOf(st).Stores() {
+		return nil
+	}
+	err := kp.Settle(st)
+	if _, full := errors.AsType[*quota.FullError](err); full { // no client can see what the stream holds
+		return nil
+	}
+	return err
+}
+
+// BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
+// update that would bring records back. With check it stores nothing.
+func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
+	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && u.Notes[held.Note] == "" {
+		return nil
+	}
+	rules := held.RulesOf(st)
+	if rules.Consumed() && (u.Tiering.Moves() || u.Partitions != nil && *u.Partitions > 1) {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the records that consumers have finished, so it can have neither tiering nor more partitions"}
+	}
+	if check || !rules.Stores() || kp.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
+		return nil
+	}
+	if err := kp.replicas.AtLeader(ctx, st, 0, peer.AskSettle, st.ID, nil); err != nil && held.Raises(st, u) {
+		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+			Message: "the limits were not raised, because the leader of the stream could not store what they have dropped: " + err.Error()}
+	}
+	return nil
+}

@@ -1,0 +1,66 @@
+package jsapi
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/held"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// shortest is the lowest max_age and duplicate_window.
+const shortest = 100 * time.Millisecond
+
+// rule is a reason to refuse the settings of a stream.
+type rule struct {
+	broken bool
+	why    string
+}
+
+func firstBroken(rules ...rule) error {
+	if at := slices.IndexFunc(rules, func(r rule) bool { return r.broken }); at >= 0 {
+		return Refuse(500, 10052, "%s", rules[at].why)
+	}
+	return nil
+}
+
+// check refuses settings that contradict each other. Clients compare some of these texts.
+func (c *StreamConfig) check() error {
+	return firstBroken(
+		rule{c.MaxAge > 0 && c.MaxAge < shortest, "max age needs to be >= 100ms"},
+		rule{c.MaxAge > 0 && c.Duplicates > c.MaxAge, "duplicates window can not be larger then max age"},
+		rule{c.Duplicates < shortest, "duplicates window needs to be >= 100ms"},
+		rule{c.DenyPurge && c.AllowRollup, "roll-ups require the purge permission"},
+		rule{c.DiscardPer && c.Discard != "new", "discard new per subject requires discard new policy to be set"},
+		rule{c.DiscardPer && c.MaxPer <= 0, "discard new per subject requires max msgs per subject > 0"},
+		rule{c.MarkerTTL != 0 && c.MarkerTTL < time.Second, "subject delete marker TTL must be at least 1 second"},
+	)
+}
+
+// Changes returns an error if a stream with these settings cannot get the next ones.
+func (c *StreamConfig) Changes(next *StreamConfig) error {
+	const update = "stream configuration update can not "
+	return firstBroken(
+		rule{c.Storage != next.Storage && !c.anyStorage, update + "change storage type"},
+		rule{(c.Retention == held.WorkQueue) != (next.Retention == held.WorkQueue), update + "change retention policy to/from workqueue"},
+		rule{c.Sealed && !next.Sealed, update + "unseal a sealed stream"},
+		rule{c.DenyDelete && !next.DenyDelete, update + "cancel deny message deletes"},
+		rule{c.DenyPurge && !next.DenyPurge, update + "cancel deny purge"},
+		rule{c.AllowTTL && !next.AllowTTL, "message TTL status can not be disabled"},
+		rule{c.MaxPer > 0 && next.MaxPer <= 0, "a stream that keeps the newest messages of each subject cannot begin to keep all: max_msgs_per_subject stays above 0"},
+	)
+}
+
+// Possible returns an error if the settings have single messages removed, and the cluster or the stream cannot do that. st is nil for a new stream.
+func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) error {
+	switch {
+	case !c.AllowTTL && c.Retention == "limits":
+		return nil
+	case st != nil && st.Tiering != nil:
+		return Refuse(400, 10052, "a stream with tiering removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", held.WorkQueue, held.Interest)
+	}
+	return catalog.AllRead(cluster.FormatRemovals)
+}
+
+// ErrSealed refuses a change of the messages of a sealed stream.
+var ErrSealed = Refuse(400, 10109, "invalid operation on sealed stream")
