@@ -33,5 +33,5 @@ func (c *conn) sees() func(*cluster.Stream) bool {
 	}); knows {
 		return node.Sees()
 	}
-	return func(st *cluster.Stream) bool { return c.may(auth.Describe, st.Name, st.Subjects...) == nil }
+	return func(st *cluster.Stream) bool { return c.may(auth.Describe, st.Name, st.AllSubjects()...) == nil }
 }

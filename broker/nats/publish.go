@@ -67,7 +67,7 @@ func (c *conn) target(subject []byte) *target {
 		return t
 	}
 	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
-		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Served(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
+		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Takes(st), ack: fmt.Appendf(nil, `{"stream":%q,"seq":`, st.Name)}
 		c.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
 	} else {
 		c.noteSubject(roster.Publish, string(subject))

@@ -28,7 +28,7 @@ func (q *call) erasing(filter string) (*stream, Log, error) {
 	if err := q.mayUse(auth.EraseRecords, st.Name, st, filter); err != nil {
 		return nil, nil, err
 	}
-	if jsapi.ConfigOf(st).Sealed {
+	if st.Sealed {
 		return nil, nil, jsapi.ErrSealed
 	}
 	s, err := q.server.openStream(st)

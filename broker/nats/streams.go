@@ -107,13 +107,13 @@ func (q *call) updateStream() (any, error) {
 	if err := jsapi.Served(st); err != nil {
 		return nil, err
 	}
-	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.Subjects, c.Subjects)...); err != nil {
+	if err := q.may(auth.UpdateStream, c.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(jsapi.ConfigOf(st).Changes(c), c.Possible(q.server.node.Catalog(), st)); err != nil {
 		return nil, err
 	}
-	change := cluster.StreamUpdate{}
+	change := cluster.StreamUpdate{Seal: c.Sealed && !st.Sealed}
 	if !slices.Equal(st.Subjects, c.Subjects) {
 		change.Subjects = c.Subjects
 	}
@@ -151,7 +151,7 @@ func (q *call) deleteStream() (any, error) {
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
-	if err := q.may(auth.DeleteStream, st.Name, st.Subjects...); err != nil {
+	if err := q.may(auth.DeleteStream, st.Name, st.AllSubjects()...); err != nil {
 		return nil, err
 	}
 	ctx, cancel := q.server.bounded()
@@ -169,7 +169,7 @@ func (q *call) known() (*cluster.Stream, error) {
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
-	return st, q.may(auth.Describe, st.Name, st.Subjects...)
+	return st, q.may(auth.Describe, st.Name, st.AllSubjects()...)
 }
 
 // subjectsPage is how many subjects one answer lists.

@@ -39,6 +39,9 @@ func RulesOf(st *cluster.Stream) *Rules {
 	} else {
 		r.limits.MaxBytes = 0 // it counts bytes on disk
 	}
+	if st.Sealed {
+		r.limits, r.Markers = wire.Retention{}, 0
+	}
 	return r
 }
 

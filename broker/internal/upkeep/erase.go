@@ -74,6 +74,8 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 	out = admin.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
 	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
 		return out, replica.ErrNoErasure(st)
+	} else if st != nil && st.Sealed {
+		return out, st.SealedError("loses no records")
 	}
 	if r.Before != nil {
 		if out.Below, err = p.Resolve(*r.Before); err != nil {

@@ -69,7 +69,7 @@ func (kp *Keeper) settleHere(st *cluster.Stream) error {
 // BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
 // update that would bring records back. With check it stores nothing.
 func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *cluster.StreamUpdate, check bool) error {
-	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && u.Notes[held.Note] == "" {
+	if u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && u.Notes[held.Note] == "" {
 		return nil
 	}
 	rules := held.RulesOf(st)

@@ -48,7 +48,7 @@ func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
 func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 	r := st.Retention
 	var keep raft.Retention
-	if r == (wire.Retention{}) {
+	if r == (wire.Retention{}) || st.Sealed {
 		return keep
 	}
 	rules := held.RulesOf(st)

@@ -62,7 +62,6 @@ var lacking = map[string]string{
 	"mirror":              "Tidewire has no mirrors: read the stream itself, through any node of its cluster",
 	"mirror_direct":       "Tidewire has no mirrors: leave out mirror_direct",
 	"sources":             "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
-	"sealed":              "Tidewire cannot seal a stream: take away the right to publish to it instead",
 	"republish":           "Tidewire does not republish: subscribe to the subjects of the stream instead",
 	"first_seq":           "Tidewire counts the messages of a stream from 1: leave out first_seq",
 	"subject_transform":   "Tidewire does not change subjects: publish to the subject that a message should have",
@@ -176,6 +175,9 @@ func (c *StreamConfig) Complete() error {
 	if c.MarkerTTL > 0 { // markers are messages that expire and roll up
 		c.AllowTTL, c.AllowRollup, c.DenyPurge = true, true, false
 	}
+	if c.Sealed {
+		c.MaxAge, c.Discard, c.DenyDelete, c.DenyPurge, c.AllowRollup = 0, "new", true, true, false
+	}
 	switch {
 	case strings.Contains(c.Name, "."):
 		return Refuse(400, 10052, "the name %q has a dot, which NATS does not allow", c.Name)
@@ -238,7 +240,7 @@ func ConfigOf(st *cluster.Stream) *StreamConfig {
 		}
 		return int64(n)
 	}
-	c.Name, c.Subjects, c.Replicas = st.Name, st.Subjects, int(st.Replicas)
+	c.Name, c.Subjects, c.Replicas, c.Sealed = st.Name, st.Subjects, int(st.Replicas), st.Sealed
 	c.MaxMsgs, c.MaxBytes, c.MaxPer = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes), limit(uint64(st.KeepLatest))
 	if c.MaxAge.Round(time.Millisecond) != st.Retention.MaxAge {
 		c.MaxAge = st.Retention.MaxAge
@@ -270,6 +272,14 @@ func Served(st *cluster.Stream) error {
 	return nil
 }
 
+// Takes returns an error if NATS clients cannot publish to the stream.
+func Takes(st *cluster.Stream) error {
+	if st.Sealed {
+		return ErrSealed
+	}
+	return Served(st)
+}
+
 // RefusesNew reports whether the stream keeps what it has when it is full.
 func (c *StreamConfig) RefusesNew() bool {
 	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0 || c.DiscardPer)
@@ -280,10 +290,10 @@ func (c *StreamConfig) KeepsWhenFull() bool { return c.MaxPer > 0 || c.RefusesNe
 // Narrowed returns the subjects for which a client needs a right if it gives filters: those, or the stream's if a filter has them all.
 func Narrowed(st *cluster.Stream, filters ...string) []string {
 	all := func(f string) bool {
-		return !slices.ContainsFunc(st.Subjects, func(s string) bool { return !wire.Covers(f, s) })
+		return !slices.ContainsFunc(st.AllSubjects(), func(s string) bool { return !wire.Covers(f, s) })
 	}
 	if len(filters) == 0 || slices.ContainsFunc(filters, all) {
-		return st.Subjects
+		return st.AllSubjects()
 	}
 	return filters
 }

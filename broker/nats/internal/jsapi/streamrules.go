@@ -54,6 +54,8 @@ func (c *StreamConfig) Changes(next *StreamConfig) error {
 // Possible returns an error if the settings have single messages removed, and the cluster or the stream cannot do that. st is nil for a new stream.
 func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) error {
 	switch {
+	case c.Sealed && st == nil:
+		return Refuse(500, 10052, "stream configuration for create can not be sealed")
 	case !c.AllowTTL && c.Retention == "limits":
 		return nil
 	case st != nil && st.Tiering != nil:
