@@ -83,3 +83,18 @@ func (s *stream) tend() {
 	}
 	s.failing = err != nil
 }
+
+// heldLog is a Log with the types of package held.
+type heldLog struct{ Log }
+
+func (l heldLog) Reader(from uint64) held.Reader { return heldReader{l.Log.Reader(from)} }
+
+func (l heldLog) At(offset uint64, visit func(*held.Record)) (bool, error) {
+	return l.Log.At(offset, func(r *Record) { visit((*held.Record)(r)) })
+}
+
+type heldReader struct{ Reader }
+
+func (r heldReader) Next(visit func(*held.Record)) (uint64, error) {
+	return r.Reader.Next(func(rec *Record) { visit((*held.Record)(rec)) })
+}

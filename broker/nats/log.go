@@ -67,11 +67,27 @@ type laggingLog interface {
 	CatchUp(ctx context.Context) error
 }
 
-// Reader reads the committed records of a Log, in order.
-type Reader = held.Reader
+// Reader reads the committed records of a Log, in order. It is not safe for concurrent use.
+type Reader interface {
+	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. A
+	// record is valid until visit returns.
+	//
+	// It passes over deleted records. With ErrLost it has passed over lost ones, up to next. After other errors it stays where it was.
+	Next(visit func(*Record)) (next uint64, err error)
+	// Seek continues at an offset.
+	Seek(offset uint64)
+	// Leave releases most of what the reader holds, if it will not be used for a while.
+	Leave()
+	Close()
+}
 
 // Record is one record of a Log.
-type Record = held.Record
+type Record struct {
+	*wire.Record
+	Offset uint64
+	Stored int64 // when the node received it, Unix ms
+	Own    bool  // this node received it, when it last led the partition; only a Reader sets it
+}
 
 // Replica is a node with a copy of a Log.
 type Replica struct {

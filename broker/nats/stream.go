@@ -84,7 +84,8 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	if known != nil {
 		s.done.Go(known.close)
 	}
-	now := &stream{server: s, log: log, held: held.Open(log, s.memory.Index.Open())}
+	store, _ := log.(held.Store)
+	now := &stream{server: s, log: log, held: held.Open(heldLog{log}, store, s.memory.Index.Open())}
 	now.mu, now.index = &now.held.Mu, now.held.Index
 	now.followed.Store(!log.Leads())
 	s.streams[st.ID] = now

@@ -13,7 +13,7 @@ import (
 // ErrLost is in the error of a read if records are damaged, and no replica has a good copy.
 var ErrLost = errors.New("nats: records are lost")
 
-// Log is this node's replica of the partition; nats.Log says what its methods do. It may also be a Store.
+// Log is this node's replica of the partition; nats.Log says what its methods do.
 type Log interface {
 	Stream() *cluster.Stream
 	Leads() bool
@@ -54,24 +54,18 @@ type Consumer struct {
 	Left    offsets.Set // it has not finished these records; the last range has no end
 }
 
-// Reader reads the committed records of a Log, in order. It is not safe for concurrent use.
+// Reader is what nats.Reader is.
 type Reader interface {
-	// Next calls visit for some of the next records, and returns where it will continue. If that is the end of the log, there are no more now. A
-	// record is valid until visit returns.
-	//
-	// It passes over deleted records. With ErrLost it has passed over lost ones, up to next. After other errors it stays where it was.
 	Next(visit func(*Record)) (next uint64, err error)
-	// Seek continues at an offset.
 	Seek(offset uint64)
-	// Leave releases most of what the reader holds, if it will not be used for a while.
 	Leave()
 	Close()
 }
 
-// Record is one record of a Log.
+// Record has the fields of nats.Record.
 type Record struct {
 	*wire.Record
 	Offset uint64
-	Stored int64 // when the node received it, Unix ms
-	Own    bool  // this node received it, when it last led the partition; only a Reader sets it
+	Stored int64
+	Own    bool
 }

@@ -48,11 +48,9 @@ type Stream struct {
 	room room
 }
 
-// Open returns a Stream, which reads nothing yet. memory counts its index. The caller closes the Stream.
-func Open(log Log, memory *quota.Account) *Stream {
-	s := &Stream{log: log, memory: memory, Index: index.New(0, int(log.Stream().KeepLatest))}
-	s.store, _ = log.(Store)
-	return s
+// Open returns a Stream, which reads nothing yet. store may be nil. memory counts its index. The caller closes the Stream.
+func Open(log Log, store Store, memory *quota.Account) *Stream {
+	return &Stream{log: log, store: store, memory: memory, Index: index.New(0, int(log.Stream().KeepLatest))}
 }
 
 // Close releases what the Stream holds.
