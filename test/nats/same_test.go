@@ -103,7 +103,7 @@ type twin struct {
 	last    int                    // about the last sequence
 	readers map[string][][2]string // the consumers, with the ack subjects of the messages that they have not answered
 	history []string
-	// After a purge with a wildcard has removed exactly one message, a NATS server counts it as pending until its next start.
+	// After a rollup of all or a purge with a wildcard has removed exactly one message, a NATS server counts it as pending until its next start.
 	miscounts bool
 }
 
@@ -194,6 +194,7 @@ func (w *twin) publish() {
 	switch w.random.IntN(25) {
 	case 0:
 		header.Set("Nats-Rollup", pick(w, "sub", "sub", "all"))
+		w.miscounts = w.miscounts || header.Get("Nats-Rollup") == "all"
 	case 1, 2:
 		header.Set(expected, fmt.Sprint(pick(w, 0, w.last, w.sequence())))
 	case 3:
