@@ -42,7 +42,7 @@ func (w *world) open() *Ledger {
 
 func (w *world) publish(subjects ...string) {
 	for _, s := range subjects {
-		w.x.Add(w.x.Next, []byte(s))
+		w.x.Add(w.x.Next, []byte(s), 0)
 	}
 }
 
