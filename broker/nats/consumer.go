@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,12 +13,13 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/nats/internal/inbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/ledger"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
-// consumer delivers the records of a stream. One goroutine does all its work; others give it things to do with do.
+// consumer delivers the records of a stream. One goroutine does all its work; others give it things to do through inbox.
 type consumer struct {
 	stream  *stream
 	name    string
@@ -31,13 +31,7 @@ type consumer struct {
 	stopped chan struct{} // closed when it has ended
 	state   *quota.Account
 	transit *quota.Account // ahead and reader
-
-	inbox struct {
-		sync.Mutex
-		work  []func()
-		ended bool
-		wake  chan struct{}
-	}
+	inbox   *inbox.Inbox
 
 	// Only the goroutine uses these fields.
 	config     *jsapi.ConsumerConfig
@@ -64,7 +58,7 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 	c, name := known.Config, s.log.Stream().Name
 	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
 		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
-	k.state, k.transit, k.inbox.wake = s.server.consumers.Part(), s.server.memory.Transit.Open(), make(chan struct{}, 1)
+	k.state, k.transit, k.inbox = s.server.consumers.Part(), s.server.memory.Transit.Open(), inbox.New()
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
 		k.announce(jsapi.Exhausted(name, c.Name, offset, deliveries), func() { k.ledger.GiveUp(offset) })
 	}
@@ -81,28 +75,6 @@ func (k *consumer) configure(known *jsapi.Kept) {
 	k.push.rights = k.stream.server.lastingRights(known.Maker)
 }
 
-// do has the consumer's goroutine call f. It returns false if the consumer has ended. It does not wait.
-func (k *consumer) do(f func()) bool {
-	k.inbox.Lock()
-	defer k.inbox.Unlock()
-	if k.inbox.ended {
-		return false
-	}
-	k.inbox.work = append(k.inbox.work, f)
-	signal(k.inbox.wake)
-	return true
-}
-
-// ask has the consumer's goroutine call f, and waits until it has. It returns false if the consumer has ended.
-func (k *consumer) ask(f func()) bool {
-	done := make(chan struct{})
-	if !k.do(func() { f(); close(done) }) {
-		return false
-	}
-	<-done
-	return true
-}
-
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -111,7 +83,7 @@ func signal(c chan struct{}) {
 }
 
 // wake has the consumer look for new records.
-func (k *consumer) wake() { signal(k.inbox.wake) }
+func (k *consumer) wake() { k.inbox.Signal() }
 
 // run does the consumer's work until it ends.
 func (k *consumer) run() {
@@ -123,13 +95,7 @@ func (k *consumer) run() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for !k.over {
-		k.inbox.Lock()
-		work := k.inbox.work
-		k.inbox.work = nil
-		k.inbox.Unlock()
-		for _, f := range work {
-			f()
-		}
+		k.inbox.Run()
 		if k.over {
 			return
 		}
@@ -138,7 +104,7 @@ func (k *consumer) run() {
 		k.noteUse()
 		timer.Reset(max(time.Until(next), 0))
 		select {
-		case <-k.inbox.wake:
+		case <-k.inbox.Wake:
 		case <-timer.C:
 		case <-k.stream.server.ctx.Done():
 			return
@@ -148,14 +114,8 @@ func (k *consumer) run() {
 
 // stop releases everything, and tells the clients that wait.
 func (k *consumer) stop() {
-	k.inbox.Lock()
-	k.inbox.ended = true
-	work := k.inbox.work
-	k.inbox.Unlock()
 	k.over = true
-	for _, f := range work { // somebody may wait for it
-		f()
-	}
+	k.inbox.End()
 	if !k.removed.Load() {
 		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
 	}

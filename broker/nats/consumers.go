@@ -41,7 +41,7 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 		return nil, err
 	}
 	nodes := k.stream.replicas()
-	ok := k.ask(func() {
+	ok := k.inbox.Ask(func() {
 		k.forget()
 		info = jsapi.NewConsumerInfo(k.stream.log.Stream().Name, k.shown.Load(), *nodes, time.Now())
 		k.ledger.Describe(info)
@@ -71,6 +71,12 @@ func (s *stream) running(name string) *consumer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.consumers[name]
+}
+
+func (s *stream) allRunning() []*consumer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.consumers))
 }
 
 // consumer returns a consumer that runs. It starts a stored one that does not.
@@ -124,15 +130,21 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 		return
 	}
 	opened.making.Lock() // one that is just starting may have the state from before
-	opened.mu.Lock()
-	all := slices.Collect(maps.Values(opened.consumers))
-	opened.mu.Unlock()
+	all := opened.allRunning()
 	opened.making.Unlock()
 	for _, k := range all {
 		if k.id.Load() != 0 && jsapi.KeptName(opened.log.Stream().Name, k.name) == name {
-			k.do(func() { k.over = true })
+			k.inbox.Do(func() { k.over = true })
 			<-k.stopped
 		}
+	}
+	_ = opened.settle() // tendStreams tries again
+}
+
+// purged tells the consumers that run of a purge, which the index knows.
+func (s *stream) purged(filter string) {
+	for _, k := range s.allRunning() {
+		k.inbox.Do(func() { k.ledger.Purged(filter) })
 	}
 }
 
@@ -295,7 +307,7 @@ func (q *call) changed(k *consumer, what string, err error) error {
 // change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
 func (k *consumer) change(f func() error) error {
 	err := k.stream.settle()
-	if err == nil && !k.ask(func() {
+	if err == nil && !k.inbox.Ask(func() {
 		if err = ErrMoved; !k.over {
 			err = f()
 		}
@@ -421,13 +433,13 @@ func (k *consumer) remove() error {
 		return k.errEnded()
 	}
 	if k.id.Load() != 0 {
-		k.ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
+		k.inbox.Ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
 		if err := s.kept().Forget(k.name); err != nil {
 			return err
 		}
 	}
 	k.removed.Store(true)
-	k.do(func() { k.over = true })
+	k.inbox.Do(func() { k.over = true })
 	<-k.stopped // a request after this one finds no consumer
 	return s.settle()
 }

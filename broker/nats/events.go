@@ -68,7 +68,7 @@ func (k *consumer) storeAdvisory() {
 				return
 			}
 		}
-		k.do(func() {
+		k.inbox.Do(func() {
 			if k.advisories = k.advisories[1:]; len(k.advisories) > 0 && !k.over {
 				k.storeAdvisory()
 			}

@@ -56,9 +56,9 @@ func (c *conn) takeTransit(bytes int64) error {
 func (c *conn) tell(k *consumer, bytes int, f func()) bool {
 	size := int64(workBytes + bytes)
 	if c.transit.Take(size) != nil {
-		return k.ask(f)
+		return k.inbox.Ask(f)
 	}
-	taken := k.do(func() { f(); c.transit.Add(-size) })
+	taken := k.inbox.Do(func() { f(); c.transit.Add(-size) })
 	if !taken {
 		c.transit.Add(-size)
 	}

@@ -124,7 +124,7 @@ func (k *consumer) pullAll(now time.Time) {
 			p.endUnfinished("408 Request Timeout")
 			continue
 		}
-		if !p.conn.out.HasRoom(k.inbox.wake) {
+		if !p.conn.out.HasRoom(k.inbox.Wake) {
 			k.waiting = append(k.waiting[1:], p)
 			busy++
 			continue

@@ -95,6 +95,9 @@ func (q *call) purgeStream() (any, error) {
 		return nil, jsapi.Refuse(500, 10110, "stream purge not permitted")
 	}
 	purged, err := s.purge(log, &r)
+	if err == nil {
+		s.purged(r.Filter)
+	}
 	return struct {
 		Success bool   `json:"success"`
 		Purged  uint64 `json:"purged"`

@@ -195,3 +195,14 @@ func TestConsumeRateLimit(t *testing.T) {
 		t.Error("both messages come at once")
 	}
 }
+
+func TestConsumeAfterPurge(t *testing.T) {
+	s := stream(t)
+	s.fill("a", 5)
+	c := s.consumer(jetstream.ConsumerConfig{Durable: "c"})
+	next(t, c)
+	must(t, s.Purge(s.ctx, jetstream.WithPurgeKeep(2)))
+	if got := counts(t, c); got != "delivered 1/3, floor 1/3, left 2, pending 0, redelivered 0" {
+		t.Errorf("the consumer has %s", got)
+	}
+}

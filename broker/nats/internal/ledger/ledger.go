@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Ledger has the state of one consumer. Only one goroutine at a time may use it. Its methods take the lock of the index, except for those whose
@@ -388,6 +389,33 @@ func (l *Ledger) sweepLocked() {
 		l.finish(d)
 	}
 	l.spent = slices.DeleteFunc(l.spent, func(offset uint64) bool { return x.At(offset) == 0 })
+}
+
+// Purged moves the positions past what a purge has deleted, as nats-server does. filter is that of the purge, or empty.
+func (l *Ledger) Purged(filter string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	x, filters, floor := l.index, l.config.AllFilters(), l.floor
+	to := x.Oldest()
+	if filter != "" && len(filters) > 0 {
+		if !slices.ContainsFunc(filters, func(f string) bool { return wire.Overlap(f, filter) }) {
+			return
+		}
+		if !slices.ContainsFunc(filters, func(f string) bool { return !wire.Covers(filter, f) }) {
+			to, _ = x.Find(to, index.NewSelection(filter))
+		}
+	}
+	for _, d := range l.pending {
+		if d.offset < to {
+			floor.Consumer = max(floor.Consumer, d.number)
+		}
+	}
+	l.sweepLocked()
+	l.untold.Add(x.LostIn(l.cursor.Next, to))
+	l.cursor.Next, l.Delivered.Stream, l.changed = max(l.cursor.Next, to), max(l.Delivered.Stream, to), true
+	if l.floor.Consumer, l.floor.Stream = floor.Consumer, max(floor.Stream, to); len(l.pending) == 0 {
+		l.floor.Consumer, l.floor.Stream, l.spent = l.Delivered.Consumer, l.Delivered.Stream, nil
+	}
 }
 
 // Missed returns the lost records of which no client knows.

@@ -1,0 +1,63 @@
+// Package inbox passes functions to the one goroutine that may use some state.
+package inbox
+
+import "sync"
+
+// Inbox holds the functions that wait. Its methods are safe for concurrent use; only the goroutine calls Run and End.
+type Inbox struct {
+	// Wake gets a value when the goroutine has something to do.
+	Wake chan struct{}
+
+	mu    sync.Mutex
+	work  []func()
+	ended bool
+}
+
+// New returns an empty inbox.
+func New() *Inbox { return &Inbox{Wake: make(chan struct{}, 1)} }
+
+// Signal wakes the goroutine. It does not wait.
+func (b *Inbox) Signal() {
+	select {
+	case b.Wake <- struct{}{}:
+	default:
+	}
+}
+
+// Do has the goroutine call f. It returns false after End. It does not wait.
+func (b *Inbox) Do(f func()) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.ended {
+		return false
+	}
+	b.work = append(b.work, f)
+	b.Signal()
+	return true
+}
+
+// Ask does what Do does, and waits until f has returned.
+func (b *Inbox) Ask(f func()) bool {
+	done := make(chan struct{})
+	if !b.Do(func() { f(); close(done) }) {
+		return false
+	}
+	<-done
+	return true
+}
+
+// Run calls the functions that wait, in order.
+func (b *Inbox) Run() { b.run(false) }
+
+// End takes no further functions, and calls those that wait.
+func (b *Inbox) End() { b.run(true) }
+
+func (b *Inbox) run(last bool) {
+	b.mu.Lock()
+	work := b.work
+	b.work, b.ended = nil, last
+	b.mu.Unlock()
+	for _, f := range work {
+		f()
+	}
+}
