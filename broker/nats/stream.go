@@ -106,9 +106,9 @@ func (s *Server) replicasOf(st *cluster.Stream) *jsapi.Cluster {
 		Replicas(*cluster.Stream) []Replica
 	})
 	if !knows {
-		return &jsapi.Cluster{Leader: s.name}
+		return &jsapi.Cluster{Name: s.cluster, Leader: s.name}
 	}
-	c := new(jsapi.Cluster)
+	c := &jsapi.Cluster{Name: s.cluster}
 	for _, r := range node.Replicas(st) {
 		if r.Leads {
 			c.Leader = r.Name

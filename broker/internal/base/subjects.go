@@ -3,6 +3,7 @@ package base
 import (
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -49,4 +50,4 @@ func Matches(filters []string, subject []byte) bool {
 }
 
 // RollupHeader has a record replace older ones for clients of NATS: those of its subject ("sub"), or all.
-const RollupHeader = "Nats-Rollup"
+const RollupHeader = held.RollupHeader

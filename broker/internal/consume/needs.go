@@ -14,7 +14,7 @@ func (a *Partition) Needs() (all []held.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range a.state.Consumers() {
-		one := held.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters}
+		one := held.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters, Tells: c.Note != ""}
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
 		}

@@ -2,7 +2,6 @@ package held
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -77,7 +76,7 @@ func (s *Stream) reviewInterest() error {
 		}
 		seen := make(map[uint64]Consumer, len(now))
 		for _, c := range now {
-			if seen[c.ID] = c; !c.acknowledges(r) {
+			if seen[c.ID] = c; !c.Tells {
 				before := i.reviewed[c.ID]
 				review(before.floor(), c.floor(), &c)
 			}
@@ -96,12 +95,6 @@ func (c *Consumer) floor() uint64 {
 		return 0
 	}
 	return c.Left[0].Start
-}
-
-// acknowledges reports whether the consumer is one of NATS clients, of whose acks Acknowledged tells. Its name begins with that of the stream.
-func (c *Consumer) acknowledges(r *Rules) bool {
-	stream, _, found := strings.Cut(c.Name, ".")
-	return found && strings.HasPrefix(r.stream.Name, stream)
 }
 
 // ConsumersChange has to be called before and after a consumer is made, changed or removed.

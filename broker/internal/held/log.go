@@ -51,6 +51,7 @@ type Consumer struct {
 	ID      uint64
 	Name    string
 	Filters []string
+	Tells   bool        // its door calls Stream.Acknowledged
 	Left    offsets.Set // it has not finished these records; the last range has no end
 }
 
