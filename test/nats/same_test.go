@@ -181,7 +181,7 @@ func (w *twin) step() {
 		w.fetch(reader)
 	default:
 		for len(w.readers[reader]) > 0 && w.random.IntN(4) > 0 {
-			w.answer(reader, w.random.IntN(len(w.readers[reader])), pick(w, "+ACK", "+ACK", "+TERM"))
+			w.answer(reader, w.random.IntN(len(w.readers[reader])), pick(w, "+ACK", "+ACK", "+TERM", "-NAK"))
 		}
 	}
 	w.compareState()
@@ -262,7 +262,7 @@ func (w *twin) compareState() {
 		"state.messages", "state.bytes", "state.last_seq", "state.subjects", "state.consumer_count", "state.first_seq", "state.deleted")
 	for _, reader := range []string{"a", "b"} {
 		if _, exists := w.readers[reader]; exists && !w.miscounts {
-			settled("CONSUMER.INFO."+w.name+"."+reader, "", "num_pending")
+			settled("CONSUMER.INFO."+w.name+"."+reader, "", "num_pending", "num_ack_pending", "num_redelivered", "delivered.consumer_seq")
 		}
 	}
 }

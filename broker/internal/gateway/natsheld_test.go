@@ -140,7 +140,7 @@ func TestNATSLimitsCountHeldMessages(t *testing.T) {
 
 	StopNode(t, n)
 	n = StartNode(t, n.Disk.Data.Dir, smallSegments) // the limits also hold without a listener
-	Publish(t, n, st, Values("s.c", 3, "%d")...)
+	Publish(t, n, st, Values("s.c", 4, "%d")...)
 	Eventually(t, "the old segments are deleted", func() bool { return ReplicaOn(t, n, st).Start() > 15 })
 }
 
