@@ -80,6 +80,7 @@ endef
 nats: build build/nats-server ## run Go programs written for NATS against a node, a cluster and a NATS server [ALL=1: also the nats command]
 	cd test/nats && $(GO) vet .
 	$(call nats-tests,Core|Publish|Consume|KV$(if $(ALL),|CLI),|Cluster)
+	cd test/nats && $(GO) test -count 1 -run '^TestSame$$' .
 
 nats-js: build build/nats-server test/nats/js/node_modules ## do the same with the JavaScript client; needs npm
 	$(call nats-tests,JavaScript)

@@ -1,7 +1,8 @@
 // Package accept says, as a client would see it, what a server must do for programs written for NATS.
 //
 // The tests share nothing with the server but the protocol. Their names begin with what they are about: Core needs no streams; Publish, Consume and KV
-// need JetStream; CLI runs the `nats` command; Cluster needs nodes of Tidewire. Each makes streams of its own and deletes them.
+// need JetStream; CLI runs the `nats` command; Cluster needs nodes of Tidewire; Same compares Tidewire with a NATS server.
+// Each makes streams of its own and deletes them.
 //
 //	go test .                                                      against build/tidewire, which the tests start
 //	ACCEPT_NODES=3 go test .                                       against a cluster of three nodes; each connection goes to the next node

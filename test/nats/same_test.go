@@ -103,7 +103,7 @@ type twin struct {
 	last    int                    // about the last sequence
 	readers map[string][][2]string // the consumers, with the ack subjects of the messages that they have not answered
 	history []string
-	// After a rollup of all or a purge with a wildcard has removed exactly one message, a NATS server counts it as pending until its next start.
+	// After a rollup of all or a purge of several subjects has removed exactly one message, a NATS server counts it as pending until its next start.
 	miscounts bool
 }
 
@@ -145,7 +145,8 @@ func pick[T any](w *twin, among ...T) T { return among[w.random.IntN(len(among))
 func (w *twin) subject() string { return w.name + pick(w, ".a.1", ".a.1", ".a.2", ".b.1", ".b.2") }
 func (w *twin) sequence() int   { return max(1, w.last+1-w.random.IntN(12)) }
 
-func (w *twin) filter() string { return pick(w, w.subject(), w.name+".a.*", w.name+".*.1") }
+// filter gives no two that overlap in part: after such a purge, a NATS server waits for the acks of messages that are gone.
+func (w *twin) filter() string { return pick(w, w.subject(), w.name+".a.*", w.name+".>") }
 
 func (w *twin) step() {
 	reader := pick(w, "a", "b")
@@ -162,7 +163,7 @@ func (w *twin) step() {
 			purge = at
 		}
 		w.api("STREAM.PURGE."+w.name, purge, "purged")
-		w.miscounts = w.miscounts || strings.Contains(fmt.Sprint(purge), "*") && strings.HasSuffix(w.history[len(w.history)-1], "purged=1 ")
+		w.miscounts = w.miscounts || !strings.ContainsAny(fmt.Sprint(purge["filter"]), "12") && strings.HasSuffix(w.history[len(w.history)-1], "purged=1 ")
 	case n < 67:
 		w.chooseLimits()
 		w.api("STREAM.UPDATE."+w.name, w.config, "config.max_msgs", "config.max_bytes", "config.max_msgs_per_subject")
@@ -261,8 +262,12 @@ func (w *twin) compareState() {
 	settled("STREAM.INFO."+w.name, `{"subjects_filter":">","deleted_details":true}`,
 		"state.messages", "state.bytes", "state.last_seq", "state.subjects", "state.consumer_count", "state.first_seq", "state.deleted")
 	for _, reader := range []string{"a", "b"} {
-		if _, exists := w.readers[reader]; exists && !w.miscounts {
-			settled("CONSUMER.INFO."+w.name+"."+reader, "", "num_pending", "num_ack_pending", "num_redelivered", "delivered.consumer_seq")
+		fields := []string{"num_ack_pending", "num_redelivered", "delivered.consumer_seq"}
+		if !w.miscounts {
+			fields = append(fields, "num_pending")
+		}
+		if _, exists := w.readers[reader]; exists {
+			settled("CONSUMER.INFO."+w.name+"."+reader, "", fields...)
 		}
 	}
 }

@@ -72,8 +72,8 @@ func changeCatalog(t testing.TB, change func() error) {
 func FetchAll(t *testing.T, n *node.Node, st *cluster.Stream) (values []string) {
 	t.Helper()
 	p := Connect(t, n)
-	for next := uint64(0); ; {
-		p.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: next}, MaxBytes: 1 << 20, Read: wire.ReadLinearizable}).AppendTo(nil, p.Next()))
+	for start := (wire.Start{From: wire.FromFirst}); ; {
+		p.Send((&wire.Fetch{Stream: st.ID, Start: start, MaxBytes: 1 << 20, Read: wire.ReadLinearizable}).AppendTo(nil, p.Next()))
 		h, got := Records(t, p.Recv(wire.OpRecords))
 		if len(got) == 0 {
 			return values
@@ -81,7 +81,7 @@ func FetchAll(t *testing.T, n *node.Node, st *cluster.Stream) (values []string) 
 		for _, r := range got {
 			values = append(values, r.Value)
 		}
-		next = h.Next
+		start = wire.Start{From: wire.FromOffset, Value: h.Next}
 	}
 }
 
