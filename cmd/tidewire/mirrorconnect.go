@@ -3,11 +3,15 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
@@ -97,10 +101,7 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	if s.toNATS == "" || s.noConsumers {
 		return m, nil
 	}
-	var options []nats.Option
-	if p := s.target.proof; p != nil { // the certificates of all nodes are from one CA, but each is checked for its own host
-		options = append(options, nats.Token(p.token), nats.IgnoreDiscoveredServers(), nats.Secure(p.tls(natsHost(s.toNATS), "")))
-	}
+	options := s.target.proof.natsOptions(s.target.timeout)
 	if m.TargetNATS, err = mirror.DialJetStream(s.toNATS, s.target.timeout, options...); err != nil {
 		return nil, &problem.Error{ID: explain.NotConnected, What: "no connection to " + withoutSecrets(s.toNATS), Err: err,
 			Todo: "give as --to-nats the address that the setting nats.listen has on a node of the target"}
@@ -173,13 +174,28 @@ func withoutSecrets(urls string) string {
 	return urls[at+1:]
 }
 
-// natsHost returns the host and port of the first of some NATS addresses.
-func natsHost(urls string) string {
-	first, _, _ := strings.Cut(withoutSecrets(urls), ",")
-	if _, rest, ok := strings.Cut(first, "://"); ok {
-		first = rest
+// natsOptions are for a connection to the NATS addresses of a cluster. It may go to any node, so each handshake is checked for the address
+// that was dialled last.
+func (p *proof) natsOptions(timeout time.Duration) []nats.Option {
+	if p == nil {
+		return nil
 	}
-	return hostPorts(first)[0]
+	dialer := &lastDialer{Dialer: net.Dialer{Timeout: timeout}}
+	config := p.tls("", "")
+	config.NextProtos = nil
+	config.VerifyConnection = func(s tls.ConnectionState) error { return p.tls(*dialer.address.Load(), "").VerifyConnection(s) }
+	return []nats.Option{nats.Token(p.token), nats.Secure(config), nats.SetCustomDialer(dialer), nats.SkipHostLookup()}
+}
+
+// lastDialer remembers the address that it has dialled last.
+type lastDialer struct {
+	net.Dialer
+	address atomic.Pointer[string]
+}
+
+func (d *lastDialer) Dial(network, address string) (net.Conn, error) {
+	d.address.Store(&address)
+	return d.Dialer.Dial(network, address)
 }
 
 // anyNode is a connection to the admin API of a cluster. If a node fails, it repeats the call at the other nodes, so calls must be safe to repeat.

@@ -84,7 +84,7 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes answer) (out 
 		return out, err
 	}
 	if out.Source, err = m.Find(ctx); err != nil {
-		return out, mirrorProblem(failed, err)
+		return out, &problem.Error{ID: mirrorID(err), What: failed, Err: err, Todo: "check --to; `tidewire stream show` says whether a stream is a mirror"}
 	}
 	var unconnected error
 	if s.from != "" {

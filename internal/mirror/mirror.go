@@ -122,7 +122,8 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	switch {
 	case missing == nil && st.Origin != m.target.Mirror.Origin:
 		return false, ErrAnew
-	case missing != nil && status.Code(missing) != codes.NotFound:
+	case missing != nil && status.Code(missing) != codes.NotFound && status.Code(missing) != codes.PermissionDenied:
+		// A user with rights to only some subjects is not told that a stream does not exist. CreateStream then decides.
 		return false, missing
 	case missing != nil && st.Refused != nil:
 		return false, fmt.Errorf("a setting of the stream: %w: %v", ErrRefused, st.Refused)
