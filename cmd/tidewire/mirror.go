@@ -57,8 +57,8 @@ until you stop the command. The copy has the same name, settings, offsets, times
 and the consumers with their positions. The offset of a NATS message is its sequence minus 1.
 
 The copy takes no publishes until "tidewire mirror promote" ends the mirror. The command
-changes nothing at the source. It waits while a side is down. If it is stopped or killed, run
-it again: it continues without duplicates.
+changes no record and no position at the source. It waits while a side is down. If it is
+stopped or killed, run it again: it continues without duplicates.
 
 Records that the source deletes, purges or erases after they were copied stay at the target,
 until its own retention deletes them. Of a consumer, only the first unfinished record is
@@ -196,8 +196,9 @@ func (v *mirroring) report(always bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	j, last := v.state(), &v.last
-	late := j.BehindSeconds > (v.interval + lineInterval).Seconds()
-	busy := j.Copied != last.Copied || j.Consumers != last.Consumers || j.Problem != "" || late || last.Behind == nil || *last.Behind > 0
+	usual := (v.interval + lineInterval).Seconds()
+	late := j.BehindSeconds > usual
+	busy := j.Copied != last.Copied || j.Consumers != last.Consumers || j.Problem != "" || late || last.BehindSeconds > usual || last.Behind == nil || *last.Behind > 0
 	if !always && (j.Problem == "") == (last.Problem == "") && (j.Time.Sub(last.Time) < lineInterval || !busy && v.view.is(formatText)) {
 		return
 	}
@@ -212,10 +213,12 @@ func (v *mirroring) report(always bool) {
 	switch {
 	case j.Problem != "":
 		text += fmt.Sprintf("; %s behind; trying again: %s", lag, j.Problem)
-	case j.Behind == nil || *j.Behind == 0 && late:
-		text += fmt.Sprintf("; %s behind; waiting for an answer", lag)
+	case j.Behind == nil:
+		text += "; waiting for an answer"
 	case *j.Behind > 0:
 		text += fmt.Sprintf("; up to %s and %s behind", prose.Plural(*j.Behind, "record"), lag)
+	case late:
+		text += fmt.Sprintf("; has what the source had %s ago", lag)
 	default:
 		text += "; up to date"
 	}

@@ -30,11 +30,12 @@ type Mirror struct {
 	// Note gets each sentence that the user must know of, once.
 	Note func(string)
 
-	target  *adminv1.Stream
-	source  *Stream           // as last seen
-	checked string            // the session of the source in which the last records were compared; empty after an error
-	sent    map[string]string // by consumer: the settings that the target has got
-	widen   sync.Mutex        // guards target while partitions are copied
+	target     *adminv1.Stream
+	source     *Stream           // as last seen
+	checked    string            // the session of the source in which the last records were compared; empty after an error
+	sent       map[string]string // by consumer: the settings that the target has got
+	introduced bool
+	widen      sync.Mutex // guards target while partitions are copied
 
 	mu         sync.Mutex // guards the fields below
 	partitions []partition
@@ -209,6 +210,12 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	}()
 	if _, err := m.Find(ctx); err != nil {
 		return err
+	}
+	if !m.introduced { // the native client learns of the other nodes with its first question, and needs them if its node fails
+		asking, cancel := context.WithTimeout(ctx, requestTime)
+		_, err := m.Target.Client.Stream(asking, m.Name)
+		cancel()
+		m.introduced = err == nil
 	}
 	// The positions come before the ends, so that the target reaches them in this round. If they fail, the records are still copied.
 	var consumers []Consumer

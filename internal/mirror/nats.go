@@ -17,16 +17,21 @@ import (
 
 // natsSource is a stream of JetStream. The offset of a message is its sequence minus 1.
 //
-// It gets each message with STREAM.MSG.GET. A consumer would be faster, but a work queue refuses one more, and with interest retention it would
-// decide which messages the source keeps.
+// It gets single messages with STREAM.MSG.GET, which works for every stream. It gets many with a consumer, which is faster, unless that
+// could disturb the source: a work queue refuses one more, with interest retention it decides which messages stay, and it counts for max_consumers.
 type natsSource struct {
 	*JetStream
 	name   string
-	stride uint64 // how many offsets a lane gets; see Read
+	stride uint64 // how many offsets a lane gets; see get
+
+	mayPull   bool      // the stream can have one more consumer
+	pullAgain time.Time // see pullPause
 }
 
 // FromNATS returns a stream of JetStream as a source.
-func FromNATS(j *JetStream, stream string) Source { return &natsSource{j, stream, 1} }
+func FromNATS(j *JetStream, stream string) Source {
+	return &natsSource{JetStream: j, name: stream, stride: 1}
+}
 
 func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	var info struct {
@@ -42,12 +47,15 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		return nil, err
 	}
 	var given struct {
-		Subjects []string
-		Sealed   bool
+		Subjects     []string
+		Sealed       bool
+		Retention    string
+		MaxConsumers int `json:"max_consumers"`
 	}
 	if err := json.Unmarshal(info.Config, &given); err != nil {
 		return nil, err
 	}
+	s.mayPull = given.Retention == "limits" && given.MaxConsumers <= 0
 	// The offsets take the place of first_seq, the target places its replicas itself, and a seal has to wait for the last record.
 	config, err := portable(info.Config, "first_seq", "placement", "num_replicas", "sealed")
 	if err != nil {
@@ -64,6 +72,36 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	return st, nil
 }
 
+func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint64) (runs []wire.Run, next uint64, err error) {
+	if s.mayPull && end-from >= pullFrom && time.Now().After(s.pullAgain) {
+		if runs, err = s.pull(ctx, from, end); err != nil && s.conn.IsConnected() {
+			s.pullAgain = time.Now().Add(pullPause)
+		}
+	}
+	if len(runs) > 0 {
+		next = runs[len(runs)-1].Base + 1
+	} else if runs, next, err = s.get(ctx, from, end); err != nil {
+		return nil, 0, err
+	}
+	// The answers do not say from which stream they are. And a server that has lost messages would seem to have deleted them.
+	now, err := s.Describe(ctx)
+	if err == nil && (now.Origin != st.Origin || now.Session != st.Session) {
+		err = errors.New("the server or the stream has changed meanwhile")
+	}
+	return runs, next, err
+}
+
+// runOf returns a message as a batch of its own, so that every offset is the beginning of a batch.
+func runOf(sequence uint64, stored time.Time, subject string, headers []wire.Header, data []byte) (wire.Run, error) {
+	var b wire.Builder
+	ms := max(stored.UnixMilli(), 0)
+	b.Reset(nil, wire.MaxBatch)
+	if err := b.Append(subject, nil, data, headers, ms); err != nil {
+		return wire.Run{}, fmt.Errorf("message %d: %w: %v; delete that message at the source", sequence, ErrRefused, err)
+	}
+	return wire.Run{Base: sequence - 1, Time: uint64(ms), Batches: b.Finish(0, false)}, nil
+}
+
 const (
 	// lanes is how many requests for messages are in flight. Their answers must fit into the 64 MiB that a server buffers for a client.
 	lanes = 32
@@ -78,9 +116,9 @@ type lane struct {
 	next uint64 // runs has all messages below this offset. It can be above the end of the lane.
 }
 
-// Read divides the next offsets into lanes of the same length. Each lane asks for the next message that exists, so a gap costs one request,
-// whatever its size. The lanes grow until one of them is too long for its limits. Read returns the lanes up to that one.
-func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint64) (runs []wire.Run, next uint64, err error) {
+// get divides the next offsets into lanes of the same length. Each lane asks for the next message that exists, so a gap costs one request,
+// whatever its size. The lanes grow until one of them is too long for its limits. get returns the lanes up to that one.
+func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run, next uint64, err error) {
 	stride := min(s.stride, (end-from+lanes-1)/lanes)
 	all := make([]lane, min(lanes, (end-from+stride-1)/stride))
 	endOf := func(i int) uint64 { return min(from+uint64(i+1)*stride, end) }
@@ -104,17 +142,11 @@ func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint
 	if grow {
 		s.stride *= 2
 	}
-	// The answers do not say from which stream they are. And a server that has lost messages would seem to have deleted them.
-	now, err := s.Describe(ctx)
-	if err == nil && (now.Origin != st.Origin || now.Session != st.Session) {
-		err = errors.New("the server or the stream has changed meanwhile")
-	}
-	return runs, next, err
+	return runs, next, nil
 }
 
 // readLane reads the messages from l.next to laneEnd. l.next does not go above end.
 func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64) error {
-	var b wire.Builder
 	for size := 0; l.next < laneEnd && len(l.runs) < laneMessages && size < laneBytes; {
 		var got struct {
 			Message struct {
@@ -139,13 +171,11 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 			l.next = min(m.Seq-1, end)
 			return nil
 		}
-		ms := max(m.Time.UnixMilli(), 0)
-		b.Reset(nil, wire.MaxBatch)
-		if err := b.Append(m.Subject, nil, m.Data, adopt.Headers(m.Hdrs), ms); err != nil {
-			return fmt.Errorf("message %d: %w: %v; delete that message at the source", m.Seq, ErrRefused, err)
+		run, err := runOf(m.Seq, m.Time, m.Subject, adopt.Headers(m.Hdrs), m.Data)
+		if err != nil {
+			return err
 		}
-		batch := b.Finish(0, false) // one for each message, so that every offset is the beginning of a batch
-		l.runs, l.next, size = append(l.runs, wire.Run{Base: m.Seq - 1, Time: uint64(ms), Batches: batch}), m.Seq, size+len(batch)
+		l.runs, l.next, size = append(l.runs, run), m.Seq, size+len(run.Batches)
 	}
 	return nil
 }

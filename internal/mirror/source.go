@@ -22,7 +22,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Source is the stream that a mirror follows. Its methods change nothing there, and each ends after a while if there is no answer.
+// Source is the stream that a mirror follows. Its methods change no record and no position there, and each ends after a while if there is no answer.
 type Source interface {
 	// Describe returns the stream as it is now.
 	Describe(ctx context.Context) (*Stream, error)

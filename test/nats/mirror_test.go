@@ -2,9 +2,11 @@ package accept
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -201,8 +203,8 @@ func TestClusterMirrorGuide(t *testing.T) {
 // and messages of a subject that it has lost.
 func TestClusterMirrorSurvives(t *testing.T) {
 	m, ctx := newMoving(t, 3), limited(t)
-	const first, line = 5_000_000, "tidewire mirror LOG --from nats://old:4222 --to new:7420 --interval 20ms"
-	config := jetstream.StreamConfig{Name: "LOG", Subjects: []string{"log.>", "gone.>"}, FirstSeq: first}
+	const first, line = 5_000_000_000, "tidewire mirror LOG --from nats://old:4222 --to new:7420 --interval 20ms"
+	config := jetstream.StreamConfig{Name: "LOG", Subjects: []string{"log.>", "gone.>"}, FirstSeq: first, MaxConsumers: 10} // so the mirror gets single messages
 	log, err := m.from.CreateStream(ctx, config)
 	must(t, err)
 	m.publish("gone.a", 10)
@@ -275,6 +277,29 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 		t.Errorf("the worker goes on at %d", at.Sequence.Stream)
 	}
 
+	soon(t, "the finished job is gone", func() bool {
+		s, err := m.to.Stream(ctx, "JOBS")
+		return err == nil && s.CachedInfo().State.Msgs == 2
+	})
+
+	// The messages come before the consumer that is interested in them. They are read in several steps, and there is a gap.
+	for name, policy := range map[string]jetstream.RetentionPolicy{"WANTED": jetstream.InterestPolicy, "KEPT": jetstream.LimitsPolicy} {
+		s, err := m.from.CreateStream(ctx, jetstream.StreamConfig{Name: name, Retention: policy})
+		must(t, err)
+		c, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "reader"})
+		must(t, err)
+		m.publish(name, 300)
+		must(t, s.DeleteMsg(ctx, 2))
+		must(t, next(t, c).DoubleAck(ctx))
+		m.ends(m.start("tidewire mirror "+name+" --once"+sides), 0, "up to date")
+		m.ends(m.start("tidewire mirror promote "+name+" --yes"+sides), 0, "no record is missing")
+		c, err = m.to.Consumer(ctx, name, "reader")
+		must(t, err)
+		if at := meta(t, next(t, c)); at.Sequence.Stream != 3 || at.NumPending != 297 {
+			t.Errorf("%s: the reader goes on with %+v", name, at)
+		}
+	}
+
 	// Consumers that begin later than the stream does.
 	config := jetstream.StreamConfig{Name: "DONE"}
 	done, err := m.from.CreateStream(ctx, config)
@@ -298,4 +323,27 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 			t.Errorf("%s goes on at %d, want %d", name, at.Sequence.Stream, want)
 		}
 	}
+}
+
+// The source loses its newest messages, as after a power cut, and gives their sequences to others.
+func TestClusterMirrorNoticesLoss(t *testing.T) {
+	m, ctx := newMoving(t, 1), limited(t)
+	const line = "tidewire mirror LOG --from nats://old:4222 --to new:7420 --once"
+	data, saved := filepath.Join(m.old.dir, "jetstream"), t.TempDir()
+	whileDown := func(change func() error) {
+		m.old.nodes[0].end(os.Interrupt)
+		must(t, change())
+		must(t, m.old.nodes[0].start())
+		soon(t, "the source is back", func() bool { return m.from.Conn().FlushTimeout(time.Second) == nil })
+	}
+	_, err := m.from.CreateStream(ctx, jetstream.StreamConfig{Name: "LOG"})
+	must(t, err)
+	m.publish("LOG", 2)
+	whileDown(func() error { return os.CopyFS(saved, os.DirFS(data)) })
+	m.publish("LOG", 2)
+	m.ends(m.start(line), 0, "copied 4 records")
+	whileDown(func() error { return errors.Join(os.RemoveAll(data), os.CopyFS(data, os.DirFS(saved))) })
+	m.ends(m.start(line), 1, "ends at offset 2 there, and at 4 in the mirror")
+	m.publish("LOG", 3)
+	m.ends(m.start(line), 1, "another record at offset 3")
 }
