@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -68,6 +70,31 @@ func TestMirrorStopsAtAnotherStream(t *testing.T) {
 	if out := to.ok("sub", "events", "--from", "first", "--no-follow"); out != "b\nc\n" {
 		t.Errorf("the target has %q", out)
 	}
+}
+
+// A mirror that runs tells its lag, and ends well with Ctrl-C.
+func TestMirrorFollows(t *testing.T) {
+	source, target := startNode(t, t.TempDir(), true), startNode(t, t.TempDir(), false)
+	newCLI(t, source).ok("pub", "events", "a")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.Close()
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	p := spawn(t, "", "mirror", "events", "--from", source.Addr().String(), "--to", target.Addr().String(), "--interval", "10ms", "--metrics", l.Addr().String())
+	if line := p.line(); !strings.HasPrefix(line, "events: copied 1 record and 0 consumers") {
+		t.Fatalf("%q\n%s", line, p.err.String())
+	}
+	newCLI(t, source).ok("pub", "events", "b")
+	if out := newCLI(t, target).ok("sub", "events", "--from", "first", "--count", "2"); out != "a\nb\n" {
+		t.Errorf("the target has %q", out)
+	}
+	if text, _, err := (*proof)(nil).get(t.Context(), l.Addr().String(), "/metrics"); err != nil || !strings.Contains(text, `tidewire_mirror_behind_seconds{stream="events"}`) {
+		t.Errorf("metrics: %v\n%s", err, text)
+	}
+	p.signal(os.Interrupt)
+	p.ends(0, "is still a mirror")
 }
 
 func TestWithoutSecrets(t *testing.T) {

@@ -55,7 +55,7 @@ With --remove-subject, the stream takes no more records of that filter, and anot
 can capture it. The records that are stored stay, and so do the rights that they need.
 
 With --seal, the stream takes no more records, and its subjects and limits cannot change any
-more. This cannot be undone. Retention goes on, and the stream can still be deleted.
+more. This cannot be undone. Retention deletes nothing, but the stream can be deleted.
 
 With --replicas, the cluster copies or removes replicas while clients publish and read. The
 command waits for it. Ctrl-C ends the command, but not the change.

@@ -56,6 +56,9 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 		if !exists || number >= len(m.partitions) {
 			return fmt.Errorf("it does not exist in partition %d yet", number)
 		}
+		if m.source.Consumed { // trim must not look like a loss
+			position = max(position, m.partitions[number].want.Start)
+		}
 		to := min(position, m.partitions[number].at)
 		first := has.startOf(m.Name, number)
 		if to = max(to, first); to < at && !isNew {

@@ -45,8 +45,9 @@ type Mirror struct {
 
 // partition says how far the copy of a partition is.
 type partition struct {
-	at   uint64 // where it ends at the target
-	want Range  // at the source
+	at      uint64 // where it ends at the target
+	want    Range  // at the source
+	trimmed uint64 // see trim
 }
 
 // Progress says how far a mirror is.
@@ -241,10 +242,13 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	}
 	m.checked = session
 	m.update(func() { m.progress.AsOf = began })
-	if unlisted != nil || m.SkipConsumers {
+	if unlisted != nil {
 		return atSource(unlisted)
 	}
-	return m.copyConsumers(ctx, consumers)
+	if err := m.copyConsumers(ctx, consumers); err != nil || !m.source.Consumed {
+		return err
+	}
+	return m.trim(ctx)
 }
 
 // look asks the source how it stands.

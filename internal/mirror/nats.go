@@ -64,6 +64,7 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	st := &Stream{Origin: "JetStream, created " + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
 		Ranges:   []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
 		Settings: &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed}}
+	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
 	var own adopt.Stream
 	if own, st.Refused = adopt.StreamOf(config); st.Refused == nil {
 		st.Settings.KeepLatest, st.Settings.NatsSettings = own.KeepLatest, own.Settings

@@ -33,6 +33,9 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	if strings.Contains(m.target.NatsSettings, `"retention":"interest"`) {
 		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits")
 	}
+	if strings.Contains(m.target.NatsSettings, `"retention":"workqueue"`) {
+		m.note("workqueue", "the stream is a work queue: records that were finished after its oldest unfinished one stay at the target until you purge them")
+	}
 	if m.Source == nil {
 		return errNoSource, nil
 	}

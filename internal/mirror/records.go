@@ -43,7 +43,7 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	start := uint64(0) // where the partition is to begin; 0: where it does
 	if c.at == 0 {
 		start = c.want.Start
-	} else if c.at < c.want.Start {
+	} else if c.at < c.want.Start && !m.source.Consumed {
 		m.note(fmt.Sprint("gap ", number), "the source has removed offsets %d to %d of partition %d before the mirror could copy them; later gaps of this kind are not reported",
 			c.at, c.want.Start-1, number)
 	}
@@ -181,6 +181,20 @@ func (c *copier) send(ctx context.Context, runs []byte, end, start uint64) error
 	}
 	c.at = got.EndOffset
 	c.update(func() { c.partitions[c.number].at, c.progress.Known = c.at, true })
+	return nil
+}
+
+// trim deletes the records of the target below the first ones of the source.
+func (m *Mirror) trim(ctx context.Context) error {
+	for number, r := range m.source.Ranges {
+		if r.Start > m.partitions[number].trimmed {
+			c := &copier{Mirror: m, number: number, id: m.target.Id}
+			if err := c.send(ctx, nil, 0, r.Start); err != nil {
+				return err
+			}
+			m.update(func() { m.partitions[number].trimmed = r.Start })
+		}
+	}
 	return nil
 }
 

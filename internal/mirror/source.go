@@ -39,6 +39,8 @@ type Stream struct {
 	Origin  string // changes if the stream is made anew
 	Session string // changes if the source may have lost its newest records, as after a restart
 	Ranges  []Range
+	// Consumed says that the source removes the records that consumers have finished. The target then begins where the source does.
+	Consumed bool
 	// Settings are those for the target. If Refused is set, Tidewire cannot have such a stream, and they have only subjects and the seal.
 	Settings *adminv1.Stream
 	Refused  error

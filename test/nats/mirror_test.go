@@ -273,8 +273,8 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 	m.ends(m.start("tidewire mirror promote JOBS --yes"+sides), 0, "no record is missing")
 	worker, err = m.to.Consumer(ctx, "JOBS", "worker")
 	must(t, err)
-	if at := meta(t, next(t, worker)); at.Sequence.Stream != 2 {
-		t.Errorf("the worker goes on at %d", at.Sequence.Stream)
+	if job := next(t, worker); meta(t, job).Sequence.Stream != 2 || job.Headers().Get("Tidewire-Missed") != "" {
+		t.Errorf("the worker goes on with %+v, %v", meta(t, job), job.Headers())
 	}
 
 	soon(t, "the finished job is gone", func() bool {

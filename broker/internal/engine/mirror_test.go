@@ -25,5 +25,8 @@ func TestMirrorKeepsTimeAndRetention(t *testing.T) {
 		t.Errorf("the last time is %d", last)
 	}
 	p := Connect(t, n)
-	Eventually(t, "retention has deleted the records", func() bool { return p.StreamOf("a").Partitions[0].Start == 2 })
+	Eventually(t, "retention has deleted the records", func() bool {
+		n.Keeper.Retain(time.Now(), true)
+		return p.StreamOf("a").Partitions[0].Start == 2
+	})
 }

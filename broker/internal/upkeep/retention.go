@@ -34,7 +34,7 @@ func (kp *Keeper) retainIn(p *replica.Partition, now time.Time) {
 	if !p.Raft.IsLeader() {
 		return
 	}
-	st := kp.Catalog.State().Streams[p.Stream().ID]                   // p takes over an update a moment later
+	st := kp.Catalog.State().Streams[p.Stream().ID]                      // p takes over an update a moment later
 	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
 		return
 	}
