@@ -395,7 +395,7 @@ func (l *Ledger) sweepLocked() {
 func (l *Ledger) Purged(filter string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	x, filters, floor := l.index, l.config.AllFilters(), l.floor
+	x, filters := l.index, l.config.AllFilters()
 	to := x.Oldest()
 	if filter != "" && len(filters) > 0 {
 		if !slices.ContainsFunc(filters, func(f string) bool { return wire.Overlap(f, filter) }) {
@@ -405,16 +405,13 @@ func (l *Ledger) Purged(filter string) {
 			to, _ = x.Find(to, index.NewSelection(filter))
 		}
 	}
-	for _, d := range l.pending {
-		if d.offset < to {
-			floor.Consumer = max(floor.Consumer, d.number)
-		}
-	}
 	l.sweepLocked()
 	l.untold.Add(x.LostIn(l.cursor.Next, to))
 	l.cursor.Next, l.Delivered.Stream, l.changed = max(l.cursor.Next, to), max(l.Delivered.Stream, to), true
-	if l.floor.Consumer, l.floor.Stream = floor.Consumer, max(floor.Stream, to); len(l.pending) == 0 {
+	if len(l.pending) == 0 {
 		l.floor.Consumer, l.floor.Stream, l.spent = l.Delivered.Consumer, l.Delivered.Stream, nil
+	} else if l.floor.Stream < to {
+		l.floor.Consumer, l.floor.Stream = max(l.floor.Consumer, l.pending[0].number-1), to
 	}
 }
 
