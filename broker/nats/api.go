@@ -61,6 +61,7 @@ type call struct {
 	args     []string
 	body     []byte
 	reply    string
+	after    func() // is called after the answer; nil: nothing is
 }
 
 // jetstream serves what clients send to JetStream: requests, acks, and answers to flow control. Subscribers see them too.
@@ -170,6 +171,9 @@ func (q *call) run() {
 	result, err := q.function.serve(q)
 	if q.function.answer != "" || err != nil {
 		q.respond(result, err)
+	}
+	if q.after != nil {
+		q.after()
 	}
 }
 

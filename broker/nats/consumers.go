@@ -178,6 +178,7 @@ func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool) (_ *c
 	if err == nil && keep {
 		err = k.keep(known)
 	}
+	k.push.early = state == nil
 	if err != nil {
 		k.ledger.Close()
 		k.state.Close()
@@ -249,6 +250,7 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	q.after = func() { k.inbox.Do(func() { k.push.early = false }) }
 	return k.describe()
 }
 

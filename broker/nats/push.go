@@ -22,6 +22,7 @@ type push struct {
 	unread   int       // bytes since the client last said that it had read all
 	asked    string    // the reply subject of a flow control request without an answer; empty: there is none
 	askedFor int       // unread when it was sent
+	early    bool      // its maker has no answer yet, and may want to prepare its subscription first
 	rights   Rights    // of the client that made the consumer; nil: it needs none
 	halted   string    // why they do not suffice; empty: they do
 }
@@ -77,7 +78,7 @@ func (k *consumer) halts() bool {
 
 // pushAll sends what there is. A consumer that halts sends no heartbeats either, so its clients notice.
 func (k *consumer) pushAll(now time.Time) {
-	if k.halts() {
+	if k.push.early || k.halts() {
 		k.push.beat = now.Add(time.Second)
 		return
 	}

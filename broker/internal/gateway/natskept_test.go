@@ -322,3 +322,17 @@ func TestNATSTeamManagesItsConsumer(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The maker of a push consumer gets its answer before the first message.
+func TestNATSPushBeginsAfterAnswer(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	orders(t, n)
+	w := workerAt(t, n)
+	if info := w.try("push", fmt.Sprintf(`"deliver_subject":%q`, w.Inbox)); info.Pending != 5 {
+		t.Errorf("the consumer is %+v", info)
+	}
+	if _, text := w.Message(); text != "order 0" {
+		t.Errorf("got %q", text)
+	}
+}
