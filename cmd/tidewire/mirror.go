@@ -70,8 +70,9 @@ or from the --nats flags. --certs and --token-file are for the target.
 The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is copied.`,
 		Example: "  tidewire mirror ORDERS --from nats://old:4222 --to 127.0.0.1:7420 --to-nats 127.0.0.1:4222\n" +
 			"  tidewire mirror orders --from production --to standby --json\n  tidewire mirror promote orders --from production --to standby",
-		Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error { return v.run(c, args[0]) },
+		Args:        cobra.ExactArgs(1),
+		Annotations: map[string]string{countsArguments: "yes"},
+		RunE:        func(c *cobra.Command, args []string) error { return v.run(c, args[0]) },
 	}
 	v.mirrorSides = a.mirrorSides(c)
 	f := c.Flags()

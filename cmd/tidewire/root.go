@@ -192,8 +192,13 @@ func verbs(c *cobra.Command, args []string) error {
 	return p
 }
 
-// onlyGroups reports whether c has subcommands and takes no arguments of its own. Its usage then has only its name.
-func onlyGroups(c *cobra.Command) bool { return c.HasSubCommands() && c.Use == c.Name() }
+// countsArguments is the annotation of a command with subcommands whose arguments are checked like those of a command without.
+const countsArguments = "counts arguments"
+
+// onlyGroups reports whether an argument that c does not want is probably a misspelt subcommand.
+func onlyGroups(c *cobra.Command) bool {
+	return c.HasSubCommands() && c.Annotations[countsArguments] == ""
+}
 
 // refuseUnknown makes wrong arguments of c and of its subcommands usage errors.
 func (a *app) refuseUnknown(c *cobra.Command) {
