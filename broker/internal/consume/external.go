@@ -199,7 +199,7 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 // addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
 func (s *State) addDoor(st *cluster.Stream, use *atomic.Pointer[external.Use]) {
 	if base.CoversAll(st, s.Config.Filters) { // it reads only this stream, so rights on the stream's subjects suffice
-		s.Config.Filters = st.Subjects
+		s.Config.Filters = st.AllSubjects()
 	}
 	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
 		s.failure = nil
