@@ -105,10 +105,13 @@ type twin struct {
 	history []string
 	// After a rollup of all or a purge of several subjects has removed exactly one message, a NATS server counts it as pending until its next start.
 	miscounts bool
+	// It may also wait for the acks of messages that a purge or a rollup has removed, or forget others. These consumers may have such messages.
+	delayed, overcounts map[string]bool
 }
 
 func newTwin(p *pair, seed uint64) *twin {
-	w := &twin{pair: p, random: rand.New(rand.NewPCG(seed, 41)), name: fmt.Sprint("seed", seed), readers: make(map[string][][2]string)}
+	w := &twin{pair: p, random: rand.New(rand.NewPCG(seed, 41)), name: fmt.Sprint("seed", seed), readers: make(map[string][][2]string),
+		delayed: make(map[string]bool), overcounts: make(map[string]bool)}
 	w.config = object{"name": w.name, "subjects": []string{w.name + ".>"}, "retention": []string{"limits", "workqueue", "interest"}[seed%3],
 		"discard": []string{"old", "old", "new"}[seed/3%3], "allow_rollup_hdrs": true}
 	if seed/9%2 == 1 {
@@ -145,8 +148,7 @@ func pick[T any](w *twin, among ...T) T { return among[w.random.IntN(len(among))
 func (w *twin) subject() string { return w.name + pick(w, ".a.1", ".a.1", ".a.2", ".b.1", ".b.2") }
 func (w *twin) sequence() int   { return max(1, w.last+1-w.random.IntN(12)) }
 
-// filter gives no two that overlap in part: after such a purge, a NATS server waits for the acks of messages that are gone.
-func (w *twin) filter() string { return pick(w, w.subject(), w.name+".a.*", w.name+".>") }
+func (w *twin) filter() string { return pick(w, w.subject(), w.name+".a.*", w.name+".*.1") }
 
 func (w *twin) step() {
 	reader := pick(w, "a", "b")
@@ -162,8 +164,10 @@ func (w *twin) step() {
 		if at := (object{"seq": w.sequence() + 1}); w.random.IntN(3) == 0 && w.api("STREAM.MSG.GET."+w.name, at) { // a purge up to a gap can confuse a NATS server
 			purge = at
 		}
+		several := purge["filter"] == nil || strings.Contains(fmt.Sprint(purge["filter"]), "*")
+		w.purges()
 		w.api("STREAM.PURGE."+w.name, purge, "purged")
-		w.miscounts = w.miscounts || !strings.ContainsAny(fmt.Sprint(purge["filter"]), "12") && strings.HasSuffix(w.history[len(w.history)-1], "purged=1 ")
+		w.miscounts = w.miscounts || several && strings.HasSuffix(w.history[len(w.history)-1], "purged=1 ")
 	case n < 67:
 		w.chooseLimits()
 		w.api("STREAM.UPDATE."+w.name, w.config, "config.max_msgs", "config.max_bytes", "config.max_msgs_per_subject")
@@ -178,14 +182,28 @@ func (w *twin) step() {
 	case n < 75:
 		w.api("CONSUMER.DELETE."+w.name+"."+reader, nil, "success")
 		delete(w.readers, reader)
+		w.delayed[reader], w.overcounts[reader] = false, false
 	case n < 89:
 		w.fetch(reader)
 	default:
 		for len(w.readers[reader]) > 0 && w.random.IntN(4) > 0 {
-			w.answer(reader, w.random.IntN(len(w.readers[reader])), pick(w, "+ACK", "+ACK", "+TERM", "-NAK"))
+			verb := pick(w, "+ACK", "+ACK", "+TERM", "-NAK")
+			if w.overcounts[reader] {
+				verb = "+ACK"
+			}
+			if w.answer(reader, w.random.IntN(len(w.readers[reader])), verb); verb == "-NAK" {
+				w.fetch(reader) // after a purge, a NATS server would wait for the end of ack_wait
+			}
 		}
 	}
 	w.compareState()
+}
+
+// purges notes that messages may be purged next.
+func (w *twin) purges() {
+	for reader, unanswered := range w.readers {
+		w.overcounts[reader] = w.overcounts[reader] || w.delayed[reader] || len(unanswered) > 0
+	}
 }
 
 const expected = "Nats-Expected-Last-Subject-Sequence"
@@ -195,6 +213,7 @@ func (w *twin) publish() {
 	switch w.random.IntN(25) {
 	case 0:
 		header.Set("Nats-Rollup", pick(w, "sub", "sub", "all"))
+		w.purges()
 		w.miscounts = w.miscounts || header.Get("Nats-Rollup") == "all"
 	case 1, 2:
 		header.Set(expected, fmt.Sprint(pick(w, 0, w.last, w.sequence())))
@@ -239,6 +258,7 @@ func (w *twin) answer(reader string, which int, verb string) {
 func (w *twin) putOff() {
 	for _, reader := range []string{"a", "b"} {
 		for len(w.readers[reader]) > 0 {
+			w.delayed[reader] = true
 			w.answer(reader, 0, pick(w, "+ACK", `-NAK {"delay":3600000000000}`))
 		}
 	}
@@ -262,7 +282,10 @@ func (w *twin) compareState() {
 	settled("STREAM.INFO."+w.name, `{"subjects_filter":">","deleted_details":true}`,
 		"state.messages", "state.bytes", "state.last_seq", "state.subjects", "state.consumer_count", "state.first_seq", "state.deleted")
 	for _, reader := range []string{"a", "b"} {
-		fields := []string{"num_ack_pending", "num_redelivered", "delivered.consumer_seq"}
+		fields := []string{"delivered.consumer_seq"}
+		if !w.overcounts[reader] {
+			fields = append(fields, "num_ack_pending", "num_redelivered")
+		}
 		if !w.miscounts {
 			fields = append(fields, "num_pending")
 		}

@@ -59,7 +59,7 @@ func (way *room) refusal(r *Rules, x *index.Index, subject string, size uint64, 
 		return ErrPerSubject
 	case replaced == 0 && r.exceeds(x.Seen+way.messages+1, 0):
 		return ErrMessages
-	case size > freed && r.exceeds(0, x.Bytes+way.bytes+size-freed):
+	case size > freed && r.exceeds(0, x.Bytes+way.bytes+size):
 		return ErrBytes
 	}
 	return nil
