@@ -85,17 +85,28 @@ func (d *directory) setKeep(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.keep = n
-	for key, all := range d.older {
-		if n == 1 {
-			delete(d.older, key)
-		} else if over := len(all) - (n - 1); over > 0 {
-			d.older[key] = slices.Clone(all[over:])
+	for key, older := range d.older {
+		if len(older) < n {
+			continue
+		}
+		all := slices.DeleteFunc(append(slices.Clone(older), d.newest[key]), d.gone)
+		if all = all[max(len(all)-n, 0):]; len(all) > 0 {
+			d.newest[key] = all[len(all)-1]
+		}
+		if delete(d.older, key); len(all) > 1 {
+			d.older[key] = all[:len(all)-1]
 		}
 	}
 }
 
+// gone reports whether a record was removed. It then takes no place among the newest ones.
+func (d *directory) gone(p place) bool { return d.removed != nil && d.removed(p.offset()) }
+
 // add adds a record. Records must be added in the order of their offsets.
 func (d *directory) add(key digest, p place) {
+	if d.gone(p) {
+		return
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if before, ok := d.newest[key]; ok && d.keep > 1 {
@@ -107,11 +118,10 @@ func (d *directory) add(key digest, p place) {
 // thin adds the place that was the newest to the older ones. If there are too many then, a removed one goes, or else the oldest.
 func (d *directory) thin(older []place, before place) []place {
 	if len(older) == d.keep-1 {
-		gone := func(p place) bool { return d.removed != nil && d.removed(p.offset()) }
-		if gone(before) {
+		if d.gone(before) {
 			return older
 		}
-		at := max(slices.IndexFunc(older, gone), 0)
+		at := max(slices.IndexFunc(older, d.gone), 0)
 		older = slices.Delete(older, at, at+1)
 	}
 	return append(older, before)

@@ -25,7 +25,8 @@ type Config struct {
 	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
 	// Default: none can.
 	Now func() int64
-	// Removed reports whether the record at an offset waits for Erase. Such a record does not take the place of an older one. Default: none does.
+	// Removed reports whether the record at an offset waits for Erase. Such a record does not take the place of an older one, so the caller
+	// removes the records that it has replaced too. Default: none does.
 	Removed func(storage.Offset) bool
 	// Pause is called while a Pass reads and writes, after each MiB or so, with the number of bytes. It may wait. An error ends the Pass.
 	// Default: no pause.

@@ -173,6 +173,15 @@ func TestNATSDroppedMessagesStayDropped(t *testing.T) {
 			h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":4}`)
 			Erased(t, st.ID, n)
 		}, []string{"1", "4"}},
+		"fewer of each subject after a delete": {`"max_msgs_per_subject":2`, func(t *testing.T, n *node.Node, h holder, st *cluster.Stream) {
+			if err := ReplicaOn(t, n, st).Latest.Advance(); err != nil {
+				t.Fatal(err)
+			}
+			h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":3,"no_erase":true}`)
+			h.do("$JS.API.STREAM.UPDATE.s", `{"name":"s","subjects":["s.>"],"max_msgs_per_subject":1}`)
+			h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":4}`)
+			Erased(t, st.ID, n)
+		}, []string{"1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -200,7 +209,11 @@ func TestNATSRemovesNoValueOfKey(t *testing.T) {
 	h := holderAt(t, n)
 	st := h.create(n, `"max_msgs_per_subject":1`)
 	Publish(t, n, st, Message{Subject: "s.a", Key: "1", Value: "one"}, Message{Subject: "s.a", Key: "2", Value: "two"}, Message{Subject: "s.b", Value: "goes"})
-	h.do("$JS.API.STREAM.MSG.DELETE.s", `{"seq":3}`)
+	if refusal := h.try("$JS.API.STREAM.MSG.DELETE.s", `{"seq":3}`); !strings.Contains(refusal, "purge the subject") {
+		t.Errorf("a delete is refused with %q", refusal)
+	}
+	h.do("$JS.API.STREAM.PURGE.s", `{"filter":"s.b"}`)
+	h.do("$JS.API.STREAM.UPDATE.s", `{"name":"s","subjects":["s.>"],"max_msgs_per_subject":2}`)
 	if got := FetchAll(t, n, st); !slices.Equal(got, []string{"one", "two"}) {
 		t.Errorf("a reader gets %q", got)
 	}
@@ -315,4 +328,20 @@ func TestSealedStreamKeepsRecords(t *testing.T) {
 	}
 	n.Keeper.Retain(time.Now().Add(2*time.Hour), true)
 	holderAt(t, n).holds(3)
+}
+
+// If the subjects of a stream do not fit into memory, its limit still bounds the disk.
+func TestNATSLimitWithoutMemory(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS, smallSegments)
+	st := holderAt(t, n).create(n, `"max_msgs":10`)
+	n.Memory.Index.Add(1 << 40)
+	defer n.Memory.Index.Add(-1 << 40)
+	for range 5 {
+		Publish(t, n, st, Values("s.a", 20, "%d"+strings.Repeat("x", 4<<10))...)
+	}
+	if refusal := holderAt(t, n).try("$JS.API.STREAM.INFO.s", ""); !strings.Contains(refusal, "memory") {
+		t.Errorf("the info is refused with %q", refusal)
+	}
+	Eventually(t, "the old segments are deleted", func() bool { return ReplicaOn(t, n, st).Start() >= 60 })
 }

@@ -39,6 +39,9 @@ func (l natsLog) Free(lost, oldest uint64) error {
 	return l.gateways.engine.Keeper().Free(l.p, lost, oldest)
 }
 
+// Retain implements held.Store.
+func (l natsLog) Retain() { l.gateways.engine.Keeper().RetainOnDisk(l.p) }
+
 // Consumers implements held.Store.
 func (l natsLog) Consumers() []held.Consumer { return consume.Of(l.p).Needs() }
 

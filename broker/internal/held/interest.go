@@ -32,8 +32,10 @@ func needed(x *index.Index, all []Consumer, offset uint64) bool {
 	return slices.ContainsFunc(all, func(c Consumer) bool { return c.Left.Has(offset) && c.matches(subject) })
 }
 
-// heeds reports whether records go that no consumer wants.
-func (s *Stream) heeds(r *Rules) bool { return r.Policy == Interest && r.Stores() && s.store != nil }
+// heeds reports whether records go that no consumer wants. A mirror may not have its consumers yet.
+func (s *Stream) heeds(r *Rules) bool {
+	return r.Policy == Interest && r.Stores() && !r.stream.Restoring && s.store != nil
+}
 
 // learnInterest prepares for records that are committed by now. The caller holds Mu.
 func (s *Stream) learnInterest(r *Rules) {

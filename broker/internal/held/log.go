@@ -40,6 +40,8 @@ type Store interface {
 	MoveStart(to uint64) error
 	// Free deletes the whole segments below oldest. No record was lost from lost on: those were removed.
 	Free(lost, oldest uint64) error
+	// Retain applies the limits by size and number to whole segments, whatever they hold.
+	Retain()
 	// Consumers returns all consumers of the partition.
 	Consumers() []Consumer
 	// Publish stores a batch of one record, unless another one with its subject may have come from the offset end on.

@@ -30,8 +30,11 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 	start, end, _ := s.log.Bounds()
 	if r.DiscardPer || r.limits.MaxBytes > 0 || r.exceeds(end-start+way.messages+1, 0) { // the stream holds no more records than the log
 		var full error
-		if err := s.Look(func(x *index.Index) { full = way.refusal(r, x, subject, uint64(size), rollsUp) }); err != nil || full != nil {
-			return nil, errors.Join(err, full)
+		if err := s.Look(func(x *index.Index) { full = way.refusal(r, x, subject, uint64(size), rollsUp) }); err != nil {
+			return nil, err
+		}
+		if full != nil && (!s.heeds(r) || (&interest{present: s.store.Consumers()}).matches(subject)) { // otherwise it needs no room
+			return nil, full
 		}
 	}
 	if way.subjects == nil {

@@ -47,15 +47,15 @@ func RulesOf(st *cluster.Stream) *Rules {
 
 // Stores reports whether the leader stores what the rules drop.
 func (r *Rules) Stores() bool {
-	return r.set && r.stream.Tiering == nil && len(r.stream.Partitions) == 1 && !r.stream.Restoring
+	return r.set && r.stream.Tiering == nil && len(r.stream.Partitions) == 1 && !r.stream.FromBackup()
 }
 
 // Consumed reports whether records go when consumers have finished them.
 func (r *Rules) Consumed() bool { return r.Policy == WorkQueue || r.Policy == Interest }
 
-// marks reports whether a subject gets a marker when its last record expires.
+// marks reports whether a subject gets a marker when its last record expires. A mirror gets those of its source.
 func (r *Rules) marks(subject string) bool {
-	return r.Markers > 0 && r.Stores() && r.stream.Captures(subject)
+	return r.Markers > 0 && r.Stores() && !r.stream.Restoring && r.stream.Captures(subject)
 }
 
 func (r *Rules) limited() bool { return r.limits.MaxRecords > 0 || r.limits.MaxBytes > 0 }

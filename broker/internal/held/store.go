@@ -2,9 +2,11 @@ package held
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/internal/offsets"
 )
 
@@ -19,6 +21,14 @@ func (s *Stream) Stores() bool {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	return s.storesLocked(s.Rules())
+}
+
+// Removable reports whether no record that a newer one of its key has replaced could come back after Remove. It knows the records of the last Look.
+func (s *Stream) Removable() bool {
+	s.Mu.Lock()
+	defer s.Mu.Unlock()
+	r := s.Rules()
+	return r.stream.KeepLatest == 0 || r.Stores() && !s.keyed
 }
 
 func (s *Stream) storesLocked(r *Rules) bool {
@@ -101,6 +111,9 @@ func (s *Stream) Tend(ctx context.Context) error {
 	for s.log.Leads() {
 		r := s.Rules()
 		if err := s.tend(ctx, r); err != nil {
+			if _, full := errors.AsType[*quota.FullError](err); full && !r.KeepsWhenFull() && !r.Consumed() { // otherwise the disk would fill
+				s.store.Retain()
+			}
 			return err
 		}
 		next := s.nextExpiry(r)

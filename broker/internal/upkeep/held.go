@@ -54,6 +54,13 @@ func (kp *Keeper) Free(p *replica.Partition, lost, oldest uint64) error {
 	return kp.MoveStart(p, to)
 }
 
+// RetainOnDisk applies the limits by size and number as for other streams, if the node has no memory to count what a stream holds.
+func (kp *Keeper) RetainOnDisk(p *replica.Partition) {
+	if st := kp.Catalog.State().Streams[p.Stream().ID]; st != nil && kp.disk.MayDelete() {
+		kp.retainLocal(p, sizeLimits(st.Retention))
+	}
+}
+
 // settleHere has package held store what it has dropped in a stream that this node leads.
 func (kp *Keeper) settleHere(st *cluster.Stream) error {
 	if st == nil || !held.RulesOf(st).Stores() {

@@ -53,12 +53,16 @@ func retentionOf(st *cluster.Stream, now time.Time) raft.Retention {
 	}
 	rules := held.RulesOf(st)
 	if !rules.KeepsWhenFull() && !rules.Tended() {
-		keep.Bytes, keep.Records = int64(min(r.MaxBytes, 1<<62)), r.MaxRecords
+		keep = sizeLimits(r)
 	}
 	if !now.IsZero() && r.MaxAge > 0 && (rules.Markers == 0 || !rules.Tended()) { // otherwise the markers come first
 		keep.Since = now.Add(-r.MaxAge)
 	}
 	return keep
+}
+
+func sizeLimits(r wire.Retention) raft.Retention {
+	return raft.Retention{Bytes: int64(min(r.MaxBytes, 1<<62)), Records: r.MaxRecords}
 }
 
 func (kp *Keeper) retainLocal(p *replica.Partition, keep raft.Retention) {
