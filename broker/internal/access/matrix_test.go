@@ -392,7 +392,7 @@ func TestMatrixOfCalls(t *testing.T) {
 
 // pages has who may see each page.
 var pages = map[string][]Role{
-	"/": Clients, "/metrics": Clients, "/version": Clients, "/livez": Everybody, "/readyz": Everybody, "/debug/pprof/": Admins,
+	"/": Clients, "/metrics": Clients, "/jsz": Clients, "/version": Clients, "/livez": Everybody, "/readyz": Everybody, "/debug/pprof/": Admins,
 	"/debug/pprof/cmdline": Admins, "/debug/pprof/heap": Admins, "/nothing": Clients,
 	"/console": Everybody, "/console/console.js": Everybody, // TestMatrixOfConsole has the calls
 }

@@ -22,12 +22,11 @@ var natsDoor = &adapter[*natsConn]{
 		requests: func(t *testing.T) []string {
 			return slices.Concat(inSource(t, "../../nats/*.go", `\{name: "([A-Z.]+)",`), inSource(t, "../../nats/internal/protocol/*.go", `\{"([A-Z]+)", Verb`))
 		},
-		lacks: map[operation]string{put: "clients of key-value stores publish", restore: "the node has no snapshots of JetStream",
-			seekConsumer: "JetStream cannot move a consumer"},
+		lacks: map[operation]string{put: "clients of key-value stores publish", restore: "the node has no snapshots of JetStream"},
 		beside: map[string]string{
-			"they concern the connection, and no stream": "CONNECT PING PONG UNSUB",
-			"they describe, and return no record":        "INFO STREAM.INFO STREAM.LIST STREAM.NAMES CONSUMER.INFO CONSUMER.LIST CONSUMER.NAMES",
-			"the node always refuses it":                 "STREAM.MSG.DELETE",
+			"they concern the connection, and no stream":        "CONNECT PING PONG UNSUB",
+			"they describe, and return no record":               "INFO STREAM.INFO STREAM.LIST STREAM.NAMES CONSUMER.INFO CONSUMER.LIST CONSUMER.NAMES",
+			"it changes when a consumer delivers, and not what": "CONSUMER.PAUSE",
 		},
 	},
 	dial: dialNATS,
@@ -87,6 +86,12 @@ var natsDoor = &adapter[*natsConn]{
 		}},
 		{route{erase, "STREAM.PURGE", "STREAM.PURGE"}, func(n *natsConn, c *cell) ([]string, error) {
 			return n.api(c, "STREAM.PURGE.%s", `{"filter":%q}`, c.subject)
+		}},
+		{route{erase, "STREAM.MSG.DELETE", "STREAM.MSG.DELETE"}, func(n *natsConn, c *cell) ([]string, error) {
+			return n.api(c, "STREAM.MSG.DELETE.%s", `{"seq":%d}`, targetOffset+1)
+		}},
+		{route{seekConsumer, "CONSUMER.RESET", "CONSUMER.RESET"}, func(n *natsConn, c *cell) ([]string, error) {
+			return n.api(c, "CONSUMER.RESET.%s."+durableName, `{"seq":%d}`, c.end+1)
 		}},
 		{route{removeConsumer, "CONSUMER.DELETE", "CONSUMER.DELETE"}, func(n *natsConn, c *cell) ([]string, error) {
 			return n.api(c, "CONSUMER.DELETE.%s."+durableName, "")

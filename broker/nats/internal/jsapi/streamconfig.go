@@ -59,7 +59,7 @@ type ConsumerLimits struct {
 
 // lacking says why a setting is refused, and what a user can do instead.
 var lacking = map[string]string{
-	"mirror":              "Tidewire has no mirrors: read the stream itself, through any node of its cluster",
+	"mirror":              "a stream of Tidewire follows no other by itself: read that stream through any node, or copy it with `tidewire mirror`",
 	"mirror_direct":       "Tidewire has no mirrors: leave out mirror_direct",
 	"sources":             "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
 	"republish":           "Tidewire does not republish: subscribe to the subjects of the stream instead",
