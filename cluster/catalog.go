@@ -212,8 +212,9 @@ type StreamUpdate struct {
 	Tiering  *Tiering `json:"tiering,omitempty"`
 
 	// Since format 10.
-	Seal   bool     `json:"seal,omitempty"`   // sets Stream.Sealed, after the other changes
-	Former []string `json:"former,omitempty"` // to add to Stream.Former; only for a mirror
+	RemoveSubjects bool     `json:"remove_subjects,omitempty"` // Subjects may lack some of the stream's
+	Seal           bool     `json:"seal,omitempty"`            // sets Stream.Sealed, after the other changes
+	Former         []string `json:"former,omitempty"`          // to add to Stream.Former; only for a mirror
 }
 
 // validate refuses values that are invalid in every catalog.
@@ -248,9 +249,6 @@ func (c *Catalog) UpdateStream(ctx context.Context, name string, update StreamUp
 		return nil, err
 	}
 	cmd := command{Op: opUpdate, Name: name, Node: c.cfg.Node, Update: &update}
-	if old := c.State().Stream(name); old != nil && update.Subjects != nil && len(old.lost(update.Subjects)) > 0 {
-		cmd.uses = FormatSeal
-	}
 	r, err := c.propose(ctx, cmd, options...)
 	return r.stream, err
 }

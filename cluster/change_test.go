@@ -29,6 +29,9 @@ func TestChangesSurviveRestart(t *testing.T) {
 	if _, err := c.UpdateStream(ctx, "a", StreamUpdate{Retention: &wire.Retention{}}, WithETag(a.ETag())); !errors.Is(err, ErrChanged) {
 		t.Errorf("an old etag: %v", err)
 	}
+	if _, err := c.UpdateStream(ctx, "a", StreamUpdate{Subjects: []string{"a", "x"}}); !errors.Is(err, ErrUnsupported) {
+		t.Errorf("removal of a subject: %v", err)
+	}
 	gone, err := c.DeleteStream(ctx, "a", WithETag(b.ETag()))
 	if err != nil {
 		t.Fatal(err)

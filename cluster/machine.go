@@ -135,7 +135,7 @@ func (c *command) format() int {
 	if c.Create != nil && c.Create.Tiering != nil || c.Update != nil && c.Update.Tiering != nil {
 		format = max(format, FormatTiering)
 	}
-	if c.Create != nil && len(c.Create.Former) > 0 || c.Update != nil && (c.Update.Seal || len(c.Update.Former) > 0) {
+	if c.Create != nil && len(c.Create.Former) > 0 || c.Update != nil && (c.Update.Seal || c.Update.RemoveSubjects || len(c.Update.Former) > 0) {
 		format = max(format, FormatSeal)
 	}
 	if c.Create != nil && c.Create.Mirror != nil {

@@ -23,12 +23,12 @@ func TestRemoveSubjectAndSeal(t *testing.T) {
 		all    []string
 		err    error
 	}{
-		{StreamUpdate{Subjects: []string{"c"}}, []string{"c", "a", "b.*"}, nil},
-		{StreamUpdate{Subjects: []string{"b.>"}}, []string{"b.>", "a", "c"}, nil},
+		{StreamUpdate{RemoveSubjects: true, Subjects: []string{"c"}}, []string{"c", "a", "b.*"}, nil},
+		{StreamUpdate{RemoveSubjects: true, Subjects: []string{"b.>"}}, []string{"b.>", "a", "c"}, nil},
 		{StreamUpdate{Seal: true, Retention: &wire.Retention{MaxRecords: 5}}, []string{"b.>", "a", "c"}, nil},
-		{StreamUpdate{Subjects: []string{"b.>"}, Retention: &wire.Retention{MaxRecords: 5}}, []string{"b.>", "a", "c"}, nil},
-		{StreamUpdate{Subjects: []string{"b.>", "d"}}, nil, ErrSealed},
-		{StreamUpdate{Subjects: []string{"d"}}, nil, ErrSealed},
+		{StreamUpdate{RemoveSubjects: true, Subjects: []string{"b.>"}, Retention: &wire.Retention{MaxRecords: 5}}, []string{"b.>", "a", "c"}, nil},
+		{StreamUpdate{RemoveSubjects: true, Subjects: []string{"b.>", "d"}}, nil, ErrSealed},
+		{StreamUpdate{RemoveSubjects: true, Subjects: []string{"d"}}, nil, ErrSealed},
 		{StreamUpdate{Retention: &wire.Retention{}}, nil, ErrSealed},
 		{StreamUpdate{KeepLatest: &two}, nil, ErrSealed},
 	} {

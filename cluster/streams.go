@@ -266,9 +266,8 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		st.Retention = *cmd.Update.Retention
 	}
 	if cmd.Update.Subjects != nil {
-		// Older versions refuse such a command, and all nodes must decide alike, also when they apply an old log again.
-		if lost := old.lost(cmd.Update.Subjects); len(lost) > 0 && cmd.Format < FormatSeal {
-			return nil, nil, &StreamError{old.Name, 0, fmt.Sprintf("got subject %q a moment ago: read the stream again and repeat the change", lost[0]), ErrChanged}
+		if lost := old.lost(cmd.Update.Subjects); len(lost) > 0 && !cmd.Update.RemoveSubjects {
+			return nil, nil, &StreamError{old.Name, 0, fmt.Sprintf("would lose subject %q: list all current subjects and the new ones, or ask to remove subjects", lost[0]), ErrUnsupported}
 		}
 		if _, err := s.checkFree(old.Name, cmd.Update.Subjects, old.ID); err != nil {
 			return nil, nil, err

@@ -270,7 +270,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			if len(in.Subjects) == 0 {
 				return nil, badField("stream.subjects", "is empty: name all that the stream is to capture")
 			}
-			update.Subjects = in.Subjects
+			update.Subjects, update.RemoveSubjects = in.Subjects, r.GetRemoveSubjects()
 		case "retention":
 			update.Retention = &given
 		case "retention.max_age", "retention.max_bytes", "retention.max_records":

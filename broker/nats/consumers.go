@@ -153,7 +153,7 @@ func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
 	if c.StartTime == nil {
 		return 0, nil
 	}
-	return s.log.OffsetAt(c.StartTime.UnixMilli())
+	return s.offsetAt(*c.StartTime)
 }
 
 // start runs a consumer. It continues where state says; without one it is new. With keep, the cluster first gets its settings.

@@ -66,7 +66,7 @@ func (s *stream) find(r *jsapi.GetRequest) (found *record, err error) {
 func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err error) {
 	from := max(r.Seq, 1) - 1
 	if !r.Time.IsZero() {
-		if from, err = s.log.OffsetAt(r.Time.UnixMilli()); err != nil {
+		if from, err = s.offsetAt(r.Time); err != nil {
 			return 0, false, err
 		}
 	}

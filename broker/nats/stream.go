@@ -98,6 +98,18 @@ func (s *stream) close() { s.held.Close() }
 // look is held.Stream.Look.
 func (s *stream) look(f func(*index.Index)) error { return s.held.Look(f) }
 
+// offsetAt returns the first record that may have come at a time or later. Records have whole milliseconds, so it can be an earlier one of that
+// millisecond, unless the node remembers when it was committed.
+func (s *stream) offsetAt(t time.Time) (uint64, error) {
+	offset, err := s.log.OffsetAt(t.UnixMilli())
+	log, remembers := s.log.(interface{ CommittedBefore(time.Time) uint64 })
+	if err != nil || !remembers {
+		return offset, err
+	}
+	later, err := s.log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
+	return min(max(offset, log.CommittedBefore(t)), later), err
+}
+
 // replicas returns the nodes of the stream.
 func (s *stream) replicas() *jsapi.Cluster { return s.server.replicasOf(s.log.Stream()) }
 

@@ -116,6 +116,7 @@ func (q *call) updateStream() (any, error) {
 	change := cluster.StreamUpdate{Seal: c.Sealed && !st.Sealed}
 	if !slices.Equal(st.Subjects, c.Subjects) {
 		change.Subjects = c.Subjects
+		change.RemoveSubjects = slices.ContainsFunc(st.Subjects, func(f string) bool { return !slices.Contains(c.Subjects, f) })
 	}
 	if keep := c.NativeRetention(); keep != st.Retention {
 		change.Retention = &keep

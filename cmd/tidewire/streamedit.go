@@ -132,7 +132,7 @@ for both ends that.`,
 					return err
 				}
 			}
-			before, change := now, &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask}
+			before, change := now, &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
 			if err := spread.confirm(c, cn, now, change, yes); err != nil {
 				return err
 			}

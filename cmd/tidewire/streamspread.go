@@ -45,7 +45,7 @@ func (s *spread) confirm(c *cobra.Command, cn *connection, now *adminv1.Stream, 
 	if !slices.Contains(r.UpdateMask.Paths, "replicas") && !slices.Contains(r.UpdateMask.Paths, "partitions") {
 		return nil
 	}
-	check := &adminv1.UpdateStreamRequest{Stream: r.Stream, UpdateMask: r.UpdateMask, ValidateOnly: true}
+	check := &adminv1.UpdateStreamRequest{Stream: r.Stream, UpdateMask: r.UpdateMask, RemoveSubjects: r.RemoveSubjects, ValidateOnly: true}
 	var work workJSON
 	err := cn.admin(c.Context(), "stream "+now.Name+" was not changed", func(ctx context.Context, api adminv1.StreamServiceClient) error {
 		got, err := api.UpdateStream(ctx, check)

@@ -298,7 +298,7 @@ func (m *Mirror) adapt(ctx context.Context) error {
 // change updates the stream at the target, unless somebody else has changed it since the mirror has looked.
 func (m *Mirror) change(ctx context.Context, to *adminv1.Stream, paths ...string) error {
 	to.Name, to.Etag = m.Name, m.target.Etag
-	got, err := m.streams().UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}, RequestId: rand.Text()})
+	got, err := m.streams().UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}, RemoveSubjects: true, RequestId: rand.Text()})
 	if err == nil {
 		m.target = got.Stream
 	}

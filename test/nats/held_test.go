@@ -132,3 +132,17 @@ func TestPublishUpdates(t *testing.T) {
 		t.Errorf("the info names no leader: %+v", cluster)
 	}
 }
+
+// A start time between two messages parts them, although they have the same millisecond.
+func TestConsumeStartWithinMillisecond(t *testing.T) {
+	s := stream(t)
+	for range 20 {
+		s.publish("a", "before")
+		between := time.Now()
+		s.publish("a", "after")
+		c := s.consumer(jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartTimePolicy, OptStartTime: &between})
+		if got := string(next(t, c).Data()); got != "after" {
+			t.Fatalf("the first message is %q", got)
+		}
+	}
+}

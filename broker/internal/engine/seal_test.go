@@ -45,7 +45,7 @@ func TestRemovedSubjectKeepsItsRights(t *testing.T) {
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "a", Subjects: []string{"open", "secret"}})
 	writer := ConnectTLS(t, n, ca.Client("writer"))
 	writer.Fill(writer.StreamOf("open"), 0, []Message{{Subject: "secret", Value: "old"}}, []Message{{Subject: "open", Value: "v"}})
-	if _, err := Operator(n).UpdateStream(t.Context(), "a", cluster.StreamUpdate{Subjects: []string{"open"}}, false); err != nil {
+	if _, err := Operator(n).UpdateStream(t.Context(), "a", cluster.StreamUpdate{RemoveSubjects: true, Subjects: []string{"open"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	team, first := ConnectTLS(t, n, ca.Client("team")), wire.Start{From: wire.FromFirst}
@@ -84,7 +84,7 @@ func TestClientFollowsRemovedSubject(t *testing.T) {
 		}
 	}
 	publish("b", "a", 0)
-	if _, err := Operator(other).UpdateStream(t.Context(), "a", cluster.StreamUpdate{Subjects: []string{"a"}}, false); err != nil {
+	if _, err := Operator(other).UpdateStream(t.Context(), "a", cluster.StreamUpdate{RemoveSubjects: true, Subjects: []string{"a"}}, false); err != nil {
 		t.Fatal(err)
 	}
 	sub, err := connect().Subscribe(t.Context(), "b", client.FromFirst()) // at a node without a replica

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -47,6 +48,9 @@ func (l natsLog) Bounds() (start, end uint64, bytes int64) {
 func (l natsLog) OffsetAt(ms int64) (uint64, error) {
 	return l.p.Resolve(wire.Start{From: wire.FromTime, Value: uint64(max(ms, 0))})
 }
+
+// CommittedBefore is replica.Commits.Before.
+func (l natsLog) CommittedBefore(t time.Time) uint64 { return l.p.Commits.Before(t) }
 
 // At implements nats.Log.
 func (l natsLog) At(offset uint64, visit func(*nats.Record)) (found bool, err error) {

@@ -29,6 +29,7 @@ type Partition struct {
 	Written  atomic.Int64 // bytes appended to the log since the partition was opened
 	Traffic  Traffic
 
+	Commits   Commits
 	Followers Followers
 	Attached  Attachment // its consumers
 	Erasures  Erasures
@@ -65,6 +66,7 @@ func (p *Partition) Tombstone() *Partition {
 // Advanced tells all readers that the high watermark has risen. Raft calls it once for each commit, on the goroutine of
 // the state machine.
 func (p *Partition) Advanced() {
+	p.Commits.note(p.replicas.Config().Clock(), p.High())
 	p.Attached.Advanced()
 	p.Followers.wake()
 	for _, w := range p.Wakers {

@@ -7,15 +7,14 @@
 package adminv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -1009,14 +1008,16 @@ type UpdateStreamRequest struct {
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
 	// tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects. Without a mask, all fields that are set in
-	// stream, except the last three. Partitions can be added, but not removed. If a subject is removed, its records stay.
+	// stream, except the last three. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
-	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Allows a list of subjects that lacks some of the stream's. Their records stay.
+	RemoveSubjects bool `protobuf:"varint,5,opt,name=remove_subjects,json=removeSubjects,proto3" json:"remove_subjects,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UpdateStreamRequest) Reset() {
@@ -1075,6 +1076,13 @@ func (x *UpdateStreamRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *UpdateStreamRequest) GetRemoveSubjects() bool {
+	if x != nil {
+		return x.RemoveSubjects
+	}
+	return false
 }
 
 type UpdateStreamResponse struct {
@@ -2209,14 +2217,15 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x13ListStreamsResponse\x123\n" +
 	"\astreams\x18\x01 \x03(\v2\x19.tidewire.admin.v1.StreamR\astreams\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
-	"\apartial\x18\x03 \x01(\bR\apartial\"\xc9\x01\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\"\xf2\x01\n" +
 	"\x13UpdateStreamRequest\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
 	"updateMask\x12#\n" +
 	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"v\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x12'\n" +
+	"\x0fremove_subjects\x18\x05 \x01(\bR\x0eremoveSubjects\"v\n" +
 	"\x14UpdateStreamResponse\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12+\n" +
 	"\x04work\x18\x02 \x01(\v2\x17.tidewire.admin.v1.WorkR\x04work\"\x81\x01\n" +
