@@ -94,7 +94,8 @@ func TestRestoreContinues(t *testing.T) {
 	}
 }
 
-// A stream that refuses new messages when it is full must not come back as one that deletes its oldest.
+// A stream that refuses new messages when it is full must not come back as one that deletes its oldest. One that keeps messages by interest
+// comes back without consumers, and must not remove all.
 func TestRestoreKeepsNATSSettings(t *testing.T) {
 	node := startNode(t, t.TempDir(), false)
 	conn, err := grpc.NewClient(node.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -107,7 +108,7 @@ func TestRestoreKeepsNATSSettings(t *testing.T) {
 	if _, err := streams.CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: stream}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("wrong settings: %v", err)
 	}
-	stream.NatsSettings = `{"name":"files","discard":"new"}`
+	stream.NatsSettings = `{"name":"files","discard":"new","retention":"interest"}`
 	_, err = streams.CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: stream})
 	if err == nil {
 		_, err = streams.UpdateStream(t.Context(), &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "files"}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}})
@@ -118,7 +119,8 @@ func TestRestoreKeepsNATSSettings(t *testing.T) {
 	c, store := newCLI(t, node), t.TempDir()
 	c.ok("backup", "create", store)
 	c.ok("backup", "restore", store, "--stream", "files", "--as", "copy")
-	if got, err := streams.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "copy"}); err != nil || !got.Stream.KeepsWhenFull {
+	if got, err := streams.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "copy"}); err != nil || !got.Stream.KeepsWhenFull ||
+		!strings.Contains(got.Stream.NatsSettings, `"retention":"limits"`) {
 		t.Errorf("%v, %v", got, err)
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -265,6 +266,18 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 		Todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
 }
 
+// withoutInterest returns the settings of a NATS stream with retention by limits in the place of interest. Otherwise the restored stream would
+// remove all its records, since no consumer wants them.
+func withoutInterest(settings string) (_ string, changed bool) {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal([]byte(settings), &fields) != nil || string(fields["retention"]) != `"interest"` {
+		return settings, false
+	}
+	fields["retention"] = json.RawMessage(`"limits"`)
+	b, _ := json.Marshal(fields) // it was decoded from JSON
+	return string(b), true
+}
+
 // create creates the stream, unless an interrupted command has done that. In the result, Sealed says whether finish is to seal the stream.
 func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restoration, note func(string, ...any)) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
@@ -287,6 +300,10 @@ func (t *restoreTarget) create(ctx context.Context, st *backup.Stream, f *restor
 	}
 	if f.keepAll {
 		want.Retention = nil
+	}
+	if settings, changed := withoutInterest(want.NatsSettings); changed {
+		want.NatsSettings = settings
+		note("stream %s keeps its records by limits now, because a backup has no consumers: create them, and then update its retention to interest", want.Name)
 	}
 	var out *adminv1.Stream
 	what := "stream " + want.Name + " was not restored"

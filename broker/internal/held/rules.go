@@ -74,14 +74,21 @@ func (r *Rules) exceeds(records, bytes uint64) bool {
 	return r.limits.MaxRecords > 0 && records > r.limits.MaxRecords || r.limits.MaxBytes > 0 && bytes > r.limits.MaxBytes
 }
 
-// Raises reports whether an update gives the stream room for records that its limits have dropped.
+// Raises reports whether an update may give the stream room for records that its rules have dropped.
 func Raises(st *cluster.Stream, u *cluster.StreamUpdate) bool {
 	above := func(next, was uint64) bool { return was > 0 && (next == 0 || next > was) }
 	if to, was := u.Retention, st.Retention; to != nil &&
 		(above(to.MaxRecords, was.MaxRecords) || above(to.MaxBytes, was.MaxBytes) || above(uint64(to.MaxAge), uint64(was.MaxAge))) {
 		return true
 	}
-	return u.KeepLatest != nil && *u.KeepLatest > st.KeepLatest
+	if note := u.Notes[Note]; note != "" {
+		var was, next Rules
+		_, _ = json.Unmarshal([]byte(st.Notes[Note]), &was), json.Unmarshal([]byte(note), &next) // the door has checked them
+		if was != next {
+			return true
+		}
+	}
+	return u.Seal || u.KeepLatest != nil && *u.KeepLatest > st.KeepLatest
 }
 
 // Size returns how many bytes a message counts against the limits, as in the files of nats-server. headers is the sum of HeaderSize.

@@ -88,7 +88,7 @@ func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *clust
 	}
 	if err := kp.replicas.AtLeader(ctx, st, 0, peer.AskSettle, st.ID, nil); err != nil && held.Raises(st, u) {
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-			Message: "the limits were not raised, because the leader of the stream could not store what they have dropped: " + err.Error()}
+			Message: "the stream was not changed, because its leader could not store what its rules have dropped: " + err.Error()}
 	}
 	return nil
 }
