@@ -2,11 +2,14 @@ package replica
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 // Commits has the times of the last commits of a partition, which are finer than those of its records.
 type Commits struct {
+	started atomic.Bool // Partition.Raft is set; Raft applies old entries before that
+
 	mu   sync.Mutex
 	last []commit // a ring
 	next int

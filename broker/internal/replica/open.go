@@ -193,6 +193,7 @@ func (rs *Replicas) startPartition(ctx context.Context, st *cluster.Stream, numb
 		rs.Metrics.Release(p.Count)
 		return nil, errors.Join(err, data.Close())
 	}
+	p.Commits.started.Store(true)
 	if st.KeepLatest > 0 {
 		if p.Latest, err = rs.newKeeper(p, st); err != nil {
 			rs.Metrics.Release(p.Count)

@@ -66,7 +66,9 @@ func (p *Partition) Tombstone() *Partition {
 // Advanced tells all readers that the high watermark has risen. Raft calls it once for each commit, on the goroutine of
 // the state machine.
 func (p *Partition) Advanced() {
-	p.Commits.note(p.replicas.Config().Clock(), p.High())
+	if p.Commits.started.Load() {
+		p.Commits.note(p.replicas.Config().Clock(), p.High())
+	}
 	p.Attached.Advanced()
 	p.Followers.wake()
 	for _, w := range p.Wakers {
