@@ -117,14 +117,14 @@ func (s *Stream) Acknowledged(consumer string, records []uint64, save func() err
 	if !r.Consumed() || s.store == nil || len(records) == 0 {
 		return save()
 	}
-	records = slices.Sorted(slices.Values(records))
-	if err := s.release(r, consumer, records); err != nil {
+	if r.Policy == Interest { // otherwise two consumers could each leave a record to the other
+		s.acking.Lock()
+		defer s.acking.Unlock()
+	}
+	if err := s.release(r, consumer, slices.Sorted(slices.Values(records))); err != nil {
 		return err
 	}
-	if err := save(); err != nil || r.Policy == WorkQueue {
-		return err
-	}
-	return s.release(r, consumer, records) // another consumer may have finished them at the same time
+	return save()
 }
 
 // release removes those of the records that no other consumer needs.
