@@ -337,11 +337,14 @@ func TestNATSLimitWithoutMemory(t *testing.T) {
 	st := holderAt(t, n).create(n, `"max_msgs":10`)
 	n.Memory.Index.Add(1 << 40)
 	defer n.Memory.Index.Add(-1 << 40)
-	for range 5 {
-		Publish(t, n, st, Values("s.a", 20, "%d"+strings.Repeat("x", 4<<10))...)
-	}
+	Publish(t, n, st, Message{Subject: "s.a"}, Message{Subject: "s.b"})
+	holderAt(t, n).try("$JS.API.STREAM.INFO.s", "") // a small index always has room
+	Publish(t, n, st, Message{Subject: "s.c"})
 	if refusal := holderAt(t, n).try("$JS.API.STREAM.INFO.s", ""); !strings.Contains(refusal, "memory") {
 		t.Errorf("the info is refused with %q", refusal)
+	}
+	for range 5 {
+		Publish(t, n, st, Values("s.a", 20, "%d"+strings.Repeat("x", 4<<10))...)
 	}
 	Eventually(t, "the old segments are deleted", func() bool { return ReplicaOn(t, n, st).Start() >= 60 })
 }
