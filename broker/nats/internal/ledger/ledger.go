@@ -372,7 +372,7 @@ func (l *Ledger) Follow() {
 	l.followRetentionLocked()
 }
 
-// sweepLocked stops waiting for the acks of records that the stream no longer has.
+// sweepLocked stops waiting for the acks of records that the stream has removed.
 func (l *Ledger) sweepLocked() {
 	x := l.index
 	if l.hidden == x.Next-x.Seen {
