@@ -262,7 +262,7 @@ func (kv *KV) pages(ctx context.Context, st *stream, m wire.Fetch) (all []KVEntr
 // stream returns the stream, which must have the records whose subject is its name.
 func (kv *KV) stream(ctx context.Context) (*stream, error) {
 	st, err := kv.c.streamByName(ctx, kv.name)
-	if err == nil && !slices.ContainsFunc(st.filters, func(f string) bool { return wire.Match(f, kv.name) }) {
+	if err == nil && !kv.c.topology.captures(st, kv.name) {
 		return nil, &Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %s does not capture the subject %s, which a key-value store needs", kv.name, kv.name)}
 	}
 	return st, err

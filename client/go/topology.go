@@ -42,8 +42,8 @@ type route struct {
 type stream struct {
 	id       uint64
 	name     string
-	filters  []string
-	namedFor []string      // see learnNamed
+	filters  []string      // guarded by topology.mu
+	namedFor []string      // see learnNamed; guarded by topology.mu
 	deleted  atomic.Bool   // deleted: the client must ask the cluster again
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
@@ -236,14 +236,22 @@ func (t *topology) drain(st *stream) {
 // and whose producers still have records. These records must go first.
 func (t *topology) drainingLocked(subject string) *stream {
 	for _, st := range t.draining {
-		if st.captures(subject) {
+		if st.capturesLocked(subject) {
 			return st
 		}
 	}
 	return nil
 }
 
-func (st *stream) captures(subject string) bool {
+// captures reports whether a stream captures a subject, as far as the client knows.
+func (t *topology) captures(st *stream, subject string) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return st.capturesLocked(subject)
+}
+
+// capturesLocked is topology.captures. The caller holds topology.mu.
+func (st *stream) capturesLocked(subject string) bool {
 	return slices.ContainsFunc(st.filters, func(f string) bool { return wire.Match(f, subject) })
 }
 
@@ -256,7 +264,7 @@ func (t *topology) capturing(subject string) *stream {
 
 func (t *topology) capturingLocked(subject string) *stream {
 	for _, st := range t.streams {
-		if st.captures(subject) {
+		if st.capturesLocked(subject) {
 			return st
 		}
 	}
