@@ -179,6 +179,14 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 			return nil, badField("stream.nats_settings", "%v", err)
 		}
 	}
+	if r.JetstreamConfig != "" {
+		if in.Mirror == nil {
+			return nil, badField("jetstream_config", "is only for a mirror")
+		}
+		if err := nats.Adopt(&spec, r.JetstreamConfig); err != nil {
+			return nil, badField("jetstream_config", "%v", err)
+		}
+	}
 	st, err := s.once(r, func(options []cluster.Option) (*cluster.Stream, error) {
 		return s.cfg.Node.CreateStream(ctx, spec, r.ValidateOnly, options...)
 	})

@@ -15,7 +15,7 @@ import (
 // or if the last one is a deletion. With needed, it is an error if a later one may be lost.
 func (s *stream) lastOf(subject string, needed bool) (last, end uint64, err error) {
 	var lost index.Loss
-	err = s.look(func(x *index.Index) {
+	err = s.held.Look(func(x *index.Index) {
 		end = x.Next
 		if id := x.ByName[subject]; id != 0 {
 			last = sequence(x.Names[id].Last)

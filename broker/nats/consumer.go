@@ -185,7 +185,7 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if !k.retry.After(now) {
 		k.retry = time.Time{}
-		k.backOff(k.stream.look(func(*index.Index) {}))
+		k.backOff(k.stream.held.Look(func(*index.Index) {}))
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/foreign"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -37,7 +38,7 @@ var consumerFunctions = []function{
 // describe asks the consumer how it stands.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	var info *jsapi.ConsumerInfo
-	if err := k.stream.look(func(*index.Index) {}); err != nil {
+	if err := k.stream.held.Look(func(*index.Index) {}); err != nil {
 		return nil, err
 	}
 	nodes := k.stream.replicas()
@@ -133,12 +134,12 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	all := opened.allRunning()
 	opened.making.Unlock()
 	for _, k := range all {
-		if k.id.Load() != 0 && jsapi.KeptName(opened.log.Stream().Name, k.name) == name {
+		if k.id.Load() != 0 && foreign.ConsumerName(opened.log.Stream().Name, k.name) == name {
 			k.inbox.Do(func() { k.over = true })
 			<-k.stopped
 		}
 	}
-	_ = opened.settle() // tendStreams tries again
+	_ = opened.held.ConsumersChange() // tendStreams tries again
 }
 
 // purged tells the consumers that run of a purge, which the index knows.
@@ -166,7 +167,7 @@ func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool) (_ *c
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
-		err = s.look(func(x *index.Index) {
+		err = s.held.Look(func(x *index.Index) {
 			if k.pace.Replayed = x.Next; state == nil {
 				k.ledger.BeginLocked(x, timed, int(s.log.Stream().KeepLatest))
 			} else {
@@ -269,7 +270,7 @@ func (s *stream) make(known *jsapi.Kept) (*consumer, error) {
 	}
 	keep, err := s.kept().Keeps(known.Config, s.config())
 	if err == nil {
-		err = s.settle()
+		err = s.held.ConsumersChange()
 	}
 	if err != nil {
 		return nil, err
@@ -308,7 +309,7 @@ func (q *call) changed(k *consumer, what string, err error) error {
 
 // change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
 func (k *consumer) change(f func() error) error {
-	err := k.stream.settle()
+	err := k.stream.held.ConsumersChange()
 	if err == nil && !k.inbox.Ask(func() {
 		if err = ErrMoved; !k.over {
 			err = f()
@@ -443,7 +444,7 @@ func (k *consumer) remove() error {
 	k.removed.Store(true)
 	k.inbox.Do(func() { k.over = true })
 	<-k.stopped // a request after this one finds no consumer
-	return s.settle()
+	return s.held.ConsumersChange()
 }
 
 // names returns the consumers of a stream, in order. The caller holds mu.

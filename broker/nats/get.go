@@ -71,7 +71,7 @@ func (s *stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err er
 		}
 	}
 	var lost index.Loss
-	err = s.look(func(x *index.Index) {
+	err = s.held.Look(func(x *index.Index) {
 		to := x.Next
 		switch {
 		case r.Last != "":

@@ -15,15 +15,7 @@ import (
 
 // KeepsWhenFull reports whether the limits by size and number delete none of the oldest records of a stream. That holds if the stream refuses
 // new records when it is full. It also holds if the stream keeps the newest records of each key: the oldest record may be the value of a key.
-func KeepsWhenFull(st *cluster.Stream) bool { return jsapi.ConfigOf(st).KeepsWhenFull() }
-
-// acknowledged is held.Stream.Acknowledged. name is that of the consumer in the cluster.
-func (s *stream) acknowledged(name string, offsets []uint64, store func() error) error {
-	return s.held.Acknowledged(name, offsets, store)
-}
-
-// settle is held.Stream.ConsumersChange.
-func (s *stream) settle() error { return s.held.ConsumersChange() }
+func KeepsWhenFull(st *cluster.Stream) bool { return held.RulesOf(st).KeepsWhenFull() }
 
 // admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
 func (s *stream) admit(m *client.Message) (release func(), err error) {

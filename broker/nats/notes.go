@@ -24,3 +24,14 @@ func RestoredNotes(settings string) (cluster.Notes, error) {
 	}
 	return c.NotesAfter(settings)
 }
+
+// Adopt gives a new stream the settings of a stream of JetStream, whose configuration is in JSON. It refuses what the door refuses.
+func Adopt(spec *cluster.StreamSpec, config string) error {
+	c, err := jsapi.ParseStreamConfig([]byte(config))
+	if err != nil {
+		return err
+	}
+	spec.Retention, spec.KeepLatest = c.NativeRetention(), uint32(jsapi.Positive(c.MaxPer))
+	spec.Notes, err = c.Notes()
+	return err
+}

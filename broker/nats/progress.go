@@ -108,7 +108,7 @@ func (k *consumer) store() {
 	k.progress = progress{storing: end}
 	k.stream.server.done.Go(func() {
 		cs := k.stream.kept()
-		err := k.stream.acknowledged(cs.Name(k.name), u.Acked, func() error { return cs.Store(k.name, id, u) })
+		err := k.stream.held.Acknowledged(cs.Name(k.name), u.Acked, func() error { return cs.Store(k.name, id, u) })
 		if err == nil {
 			for _, f := range answers {
 				f()

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/foreign"
 )
 
 // publishing is what a connection has for its messages to streams.
@@ -113,7 +114,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		conn: c, target: t, reply: string(o.Reply), head: o.Head}
 	e, err := p.read(o)
 	if t.passesFirst(o) {
-		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: protocol.PassedHeader})
+		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: foreign.PassedHeader})
 	}
 	if err == nil && c.server.cutOff.Load() {
 		if _, here := c.server.node.Leader(t.stream.ID); !here {

@@ -203,7 +203,7 @@ func (s *Server) closeStreams(over func(Log) bool) {
 	}
 	s.mu.Unlock()
 	for _, one := range all {
-		one.close()
+		one.held.Close()
 	}
 }
 

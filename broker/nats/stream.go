@@ -82,7 +82,7 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 		return other, nil
 	}
 	if known != nil {
-		s.done.Go(known.close)
+		s.done.Go(known.held.Close)
 	}
 	store, _ := log.(held.Store)
 	now := &stream{server: s, log: log, held: held.Open(heldLog{log}, store, s.memory.Index.Open())}
@@ -91,12 +91,6 @@ func (s *Server) openStream(st *cluster.Stream) (*stream, error) {
 	s.streams[st.ID] = now
 	return now, nil
 }
-
-// close releases what the stream holds.
-func (s *stream) close() { s.held.Close() }
-
-// look is held.Stream.Look.
-func (s *stream) look(f func(*index.Index)) error { return s.held.Look(f) }
 
 // offsetAt returns the first record that may have come at a time or later. Records have whole milliseconds, so it can be an earlier one of that
 // millisecond, unless the node remembers when it was committed.
@@ -149,7 +143,7 @@ func (s *stream) state(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) 
 		out.Bytes = uint64(float64(bytes) * float64(out.Messages) / float64(end-start))
 	}
 	if rules := s.held.Rules(); s.held.Looked() || *r != (jsapi.InfoRequest{}) || s.log.Stream().KeepLatest > 0 || rules.Tended() || rules.Rollups || end-first <= cheapIndex {
-		err := s.look(func(x *index.Index) {
+		err := s.held.Look(func(x *index.Index) {
 			out.Messages, out.Bytes, first, end = x.Seen, x.Bytes, x.Oldest(), x.Next
 			out.Subjects = len(x.ByName)
 			out.NumDeleted = int(end - first - x.Seen)

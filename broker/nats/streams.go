@@ -142,7 +142,7 @@ func (q *call) updateStream() (any, error) {
 	q.server.StreamsChanged()
 	q.server.node.Spread(ctx)
 	if s, err := q.server.openStream(st); err == nil {
-		_ = s.settle() // the stream may keep messages by interest from now on; after an error, tend does this
+		_ = s.held.ConsumersChange() // the stream may keep messages by interest from now on; after an error, tend does this
 	}
 	return q.server.describe(st, jsapi.InfoRequest{})
 }

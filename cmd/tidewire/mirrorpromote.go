@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
+	"github.com/tidewire/tidewire/internal/mirror"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 )
@@ -96,7 +97,11 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes answer) (out 
 	catchUp := func() error {
 		unreached, err := m.CatchUp(ctx)
 		if err != nil {
-			return &problem.Error{ID: mirrorID(err), What: failed, Err: errors.New(err.Error()), Todo: "correct that, or leave out --from to promote what the target has"}
+			first := "correct that"
+			if errors.Is(err, mirror.ErrDropped) {
+				first = "delete the stream at the target and mirror it again"
+			}
+			return &problem.Error{ID: mirrorID(err), What: failed, Err: errors.New(err.Error()), Todo: first + ", or leave out --from to promote what the target has"}
 		}
 		if why := cmp.Or(unconnected, unreached); why != nil && out.Unknown == "" {
 			out.Unknown = why.Error()

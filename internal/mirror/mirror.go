@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -127,8 +128,6 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	case missing != nil && status.Code(missing) != codes.NotFound && status.Code(missing) != codes.PermissionDenied:
 		// A user with rights to only some subjects is not told that a stream does not exist. CreateStream then decides.
 		return false, missing
-	case missing != nil && st.Refused != nil:
-		return false, fmt.Errorf("a setting of the stream: %w: %v", ErrRefused, st.Refused)
 	}
 	if m.TargetNATS == nil && !m.SkipConsumers {
 		consumers, err := m.Source.Consumers(ctx)
@@ -146,14 +145,14 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	want.Name, want.Partitions, want.Replicas, want.Sealed, want.Restoring = m.Name, uint32(len(st.Ranges)), uint32(replicas), false, true
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
 	// An older node ignores the field mirror, and would create a stream that waits for a backup.
-	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, ValidateOnly: true})
+	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), ValidateOnly: true})
 	if err != nil {
 		return false, atTarget(err)
 	}
 	if trial.Stream.Mirror == nil {
 		return false, fmt.Errorf("%w: its version of Tidewire has no mirrors: upgrade it first", ErrRefused)
 	}
-	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, RequestId: rand.Text()})
+	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), RequestId: rand.Text()})
 	m.target = made.GetStream()
 	return err == nil, atTarget(err)
 }
@@ -162,7 +161,7 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 func digest(st *Stream) string {
 	s := st.Settings
 	sum := sha256.Sum256(fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(), s.Retention.GetMaxRecords(), s.KeepLatest,
-		withoutField(s.NatsSettings, "subjects")))
+		withoutField(cmp.Or(string(st.JetStream), s.NatsSettings), "subjects")))
 	return fmt.Sprintf("%x", sum[:8])
 }
 

@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/tidewire/tidewire/broker/nats/adopt"
+	"github.com/tidewire/tidewire/internal/foreign"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -50,7 +49,8 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		Subjects     []string
 		Sealed       bool
 		Retention    string
-		MaxConsumers int `json:"max_consumers"`
+		MaxConsumers int   `json:"max_consumers"`
+		MaxPer       int64 `json:"max_msgs_per_subject"`
 	}
 	if err := json.Unmarshal(info.Config, &given); err != nil {
 		return nil, err
@@ -63,13 +63,8 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	}
 	st := &Stream{Origin: "JetStream, created " + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
 		Ranges:   []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
-		Settings: &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed}}
+		Settings: &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))}, JetStream: config}
 	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
-	var own adopt.Stream
-	if own, st.Refused = adopt.StreamOf(config); st.Refused == nil {
-		st.Settings.KeepLatest, st.Settings.NatsSettings = own.KeepLatest, own.Settings
-		st.Settings.Retention = &adminv1.Retention{MaxAge: durationpb.New(own.Retention.MaxAge), MaxBytes: own.Retention.MaxBytes, MaxRecords: own.Retention.MaxRecords}
-	}
 	return st, nil
 }
 
@@ -172,7 +167,11 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 			l.next = min(m.Seq-1, end)
 			return nil
 		}
-		run, err := runOf(m.Seq, m.Time, m.Subject, adopt.Headers(m.Hdrs), m.Data)
+		var headers []wire.Header
+		for _, h := range foreign.NATSHeaders(m.Hdrs) {
+			headers = append(headers, wire.Header{Name: []byte(h.Name), Value: h.Value})
+		}
+		run, err := runOf(m.Seq, m.Time, m.Subject, headers, m.Data)
 		if err != nil {
 			return err
 		}
@@ -221,7 +220,7 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, Consumer{Name: adopt.ConsumerName(s.name, given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
+			all = append(all, Consumer{Name: foreign.ConsumerName(s.name, given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
 		}
 		if offset += len(page.Consumers); offset >= page.Total || len(page.Consumers) == 0 {
 			return all, nil

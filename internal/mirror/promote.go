@@ -69,8 +69,8 @@ func (m *Mirror) compare(ctx context.Context) error {
 			m.note("start", "the source has removed all records below offset %d of partition %d, and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
 		}
 	}
-	if m.SkipConsumers {
-		return nil
+	if err := m.checkDropped(ctx); err != nil || m.SkipConsumers {
+		return err
 	}
 	return m.compareConsumers(ctx)
 }

@@ -41,9 +41,10 @@ type Stream struct {
 	Ranges  []Range
 	// Consumed says that the source removes the records that consumers have finished. The target then begins where the source does.
 	Consumed bool
-	// Settings are those for the target. If Refused is set, Tidewire cannot have such a stream, and they have only subjects and the seal.
+	// Settings are those for the target.
 	Settings *adminv1.Stream
-	Refused  error
+	// JetStream is the configuration of a stream of JetStream, from which the target takes its limits. It is nil for other sources.
+	JetStream json.RawMessage
 }
 
 // Range has the offsets of a partition: [Start, End).
@@ -80,7 +81,7 @@ func lasting(err error) bool {
 	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument, codes.FailedPrecondition, codes.NotFound, codes.Unimplemented:
 		return true
 	}
-	for _, e := range []error{ErrAnew, ErrDiverged, ErrRefused, errDenied, client.ErrDenied, client.ErrAuth, client.ErrDataLoss} {
+	for _, e := range []error{ErrAnew, ErrDiverged, ErrDropped, ErrRefused, errDenied, client.ErrDenied, client.ErrAuth, client.ErrDataLoss} {
 		if errors.Is(err, e) {
 			return true
 		}

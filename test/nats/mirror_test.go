@@ -325,6 +325,30 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 	}
 }
 
+// Messages that only the source has deleted count for the limits of the target.
+func TestClusterMirrorNoticesDropped(t *testing.T) {
+	m, ctx := newMoving(t, 1), limited(t)
+	const sides = " --from nats://old:4222 --to new:7420"
+	for _, config := range []jetstream.StreamConfig{{Name: "COUNT", MaxMsgs: 3}, {Name: "EACH", MaxMsgsPerSubject: 3}} {
+		name := config.Name
+		config.Subjects = []string{name + ".*"}
+		s, err := m.from.CreateStream(ctx, config)
+		must(t, err)
+		m.publish(name+".other", 1)
+		m.publish(name+".a", 3)
+		m.ends(m.start("tidewire mirror "+name+" --once"+sides), 0, "up to date")
+		must(t, s.DeleteMsg(ctx, 4))
+		m.publish(name+".a", 1)
+		m.ends(m.start("tidewire mirror promote "+name+" --yes"+sides), 1, "has dropped records that the source holds: 1 message, from sequence 2 on")
+
+		m.ends(m.start("tidewire stream rm "+name+" --yes --server new:7420"), 0, name)
+		m.ends(m.start("tidewire mirror "+name+" --once"+sides), 0, "up to date")
+		m.publish(name+".a", 1) // both sides drop a message
+		m.ends(m.start("tidewire mirror promote "+name+" --yes"+sides), 0, "no record is missing")
+		m.same(name)
+	}
+}
+
 // The source loses its newest messages, as after a power cut, and gives their sequences to others.
 func TestClusterMirrorNoticesLoss(t *testing.T) {
 	m, ctx := newMoving(t, 1), limited(t)

@@ -3,7 +3,6 @@ package base
 import (
 	"slices"
 
-	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -48,6 +47,3 @@ func Matches(filters []string, subject []byte) bool {
 	}
 	return false
 }
-
-// RollupHeader has a record replace older ones for clients of NATS: those of its subject ("sub"), or all.
-const RollupHeader = held.RollupHeader

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
@@ -26,7 +27,7 @@ const (
 
 // letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its subject may lack the right to it.
 var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, base.RollupHeader: true}
+	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, held.RollupHeader: true}
 
 // A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all of them and half of the value.
 // If its key and its own headers are too large even for that, the parts have halves of a batch with the record.

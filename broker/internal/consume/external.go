@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/foreign"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -85,12 +86,12 @@ func (a *Partition) Notes() map[string]string {
 // ofDoor reports whether a door has made the consumer.
 func ofDoor(st *cluster.Stream, c *consumers.Consumer) bool {
 	_, name, dotted := strings.Cut(c.Name, ".")
-	if c.Note != "" || st.Notes[external.NotePrefix+name] != "" && external.Name(st.Name, name) == c.Name {
+	if c.Note != "" || st.Notes[external.NotePrefix+name] != "" && foreign.ConsumerName(st.Name, name) == c.Name {
 		return true
 	}
 	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
 		for note := range st.Notes {
-			if name, ok := strings.CutPrefix(note, external.NotePrefix); ok && external.Name(st.Name, name) == c.Name {
+			if name, ok := strings.CutPrefix(note, external.NotePrefix); ok && foreign.ConsumerName(st.Name, name) == c.Name {
 				return true
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -69,9 +70,9 @@ func (g *gate) pass(w *Workspace, st *cluster.Stream, b *wire.Batch) (raw []byte
 			return nil, err
 		}
 	}
-	if b.Headers() && bytes.Contains(raw, []byte(base.RollupHeader)) && has(b.Iterate(raw), removesAll) {
+	if b.Headers() && bytes.Contains(raw, []byte(held.RollupHeader)) && has(b.Iterate(raw), removesAll) {
 		if g.caller == nil {
-			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + base.RollupHeader}
+			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + held.RollupHeader}
 		}
 		if err := g.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...); err != nil {
 			return nil, err
@@ -100,7 +101,7 @@ func has(it wire.Iterator, is func(*wire.Record) bool) bool {
 // which is how these clients remove a key.
 func removesAll(r *wire.Record) bool {
 	for h := range r.Headers {
-		if string(h.Name) == base.RollupHeader && string(h.Value) != "sub" {
+		if string(h.Name) == held.RollupHeader && string(h.Value) != "sub" {
 			return true
 		}
 	}

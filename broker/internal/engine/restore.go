@@ -89,6 +89,11 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	if err := en.writable(p); err != nil {
 		return 0, err
 	}
+	if st.Mirror != nil && len(r.Runs) == 0 && r.End == 0 && r.Start == 0 {
+		if err := en.keeper.SettleHere(st); err != nil {
+			return 0, err
+		}
+	}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		if p.Erasures.Expire.Load() {
 			return nil

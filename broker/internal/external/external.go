@@ -3,7 +3,6 @@
 package external
 
 import (
-	"encoding/hex"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -63,13 +62,3 @@ var ErrMoved = errors.New("nats: the consumer was moved")
 // NotePrefix begins the names of the notes of a stream that have the settings of a door's consumers. The door writes them only while some node does
 // not read cluster.FormatConsumerNotes.
 const NotePrefix = "nats.consumer."
-
-// Name returns the name under which a partition has a consumer of a door.
-func Name(stream, name string) string {
-	name = stream + "." + name
-	if wire.ValidConsumerName(name) == nil {
-		return name
-	}
-	id := wire.IDOf(name)
-	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
-}

@@ -93,7 +93,7 @@ func (kp *Keeper) eraseIn(ctx context.Context, p *replica.Partition, r *admin.Er
 	}
 	whole := r.Subject == "" && len(r.Key) == 0
 	if !whole {
-		if err := kp.settleHere(p.Stream()); err != nil {
+		if err := kp.SettleHere(p.Stream()); err != nil {
 			return out, err
 		}
 	}

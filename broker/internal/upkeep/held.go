@@ -61,8 +61,8 @@ func (kp *Keeper) RetainOnDisk(p *replica.Partition) {
 	}
 }
 
-// settleHere has package held store what it has dropped in a stream that this node leads.
-func (kp *Keeper) settleHere(st *cluster.Stream) error {
+// SettleHere has package held store what it has dropped in a stream that this node leads.
+func (kp *Keeper) SettleHere(st *cluster.Stream) error {
 	if st == nil || !held.RulesOf(st).Stores() {
 		return nil
 	}

@@ -42,7 +42,7 @@ func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, cs 
 		return a, nil
 	})
 	peer.Handle(kp.peers, peer.AskSettle, func(_ context.Context, stream uint64) (peer.Nothing, error) {
-		return peer.Nothing{}, kp.settleHere(kp.Catalog.State().Streams[stream])
+		return peer.Nothing{}, kp.SettleHere(kp.Catalog.State().Streams[stream])
 	})
 	return kp
 }

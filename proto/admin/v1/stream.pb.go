@@ -7,15 +7,14 @@
 package adminv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	fieldmaskpb "google.golang.org/protobuf/types/known/fieldmaskpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -648,9 +647,12 @@ type CreateStreamRequest struct {
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	// Makes the call safe to repeat. At most 64 bytes, chosen by the caller, for example a UUID.
-	RequestId     string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// For a mirror of a stream of JetStream: its configuration, as JSON. The node takes retention, keep_latest and nats_settings from it,
+	// and refuses what it refuses to a NATS client.
+	JetstreamConfig string `protobuf:"bytes,4,opt,name=jetstream_config,json=jetstreamConfig,proto3" json:"jetstream_config,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CreateStreamRequest) Reset() {
@@ -700,6 +702,13 @@ func (x *CreateStreamRequest) GetValidateOnly() bool {
 func (x *CreateStreamRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
+	}
+	return ""
+}
+
+func (x *CreateStreamRequest) GetJetstreamConfig() string {
+	if x != nil {
+		return x.JetstreamConfig
 	}
 	return ""
 }
@@ -2010,7 +2019,8 @@ type RestoreRecordsRequest struct {
 	// Number of the partition.
 	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
 	// Runs of records in the order of their offsets, as RECORDS of the native protocol carries them, at most 1 MiB. The first may begin
-	// before the end of the partition; what the partition has is skipped. Offsets between the runs stay free.
+	// before the end of the partition; what the partition has is skipped. Offsets between the runs stay free. A call without runs and
+	// offsets makes a mirror store what its limits have dropped, so that readers see what it holds.
 	Runs []byte `protobuf:"bytes,3,opt,name=runs,proto3" json:"runs,omitempty"`
 	// Offsets below this one that have no record stay free. 0: the partition ends after the last record. One call can move the end
 	// of the partition by at most 2^48 offsets, with this field or with runs.
@@ -2193,12 +2203,13 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\treachable\x18\x03 \x01(\bR\treachable\x12\x1d\n" +
 	"\n" +
 	"end_offset\x18\x04 \x01(\x04R\tendOffset\x12\x10\n" +
-	"\x03lag\x18\x05 \x01(\x04R\x03lag\"\x8c\x01\n" +
+	"\x03lag\x18\x05 \x01(\x04R\x03lag\"\xb7\x01\n" +
 	"\x13CreateStreamRequest\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\x12#\n" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\tR\trequestId\"I\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\x12)\n" +
+	"\x10jetstream_config\x18\x04 \x01(\tR\x0fjetstreamConfig\"I\n" +
 	"\x14CreateStreamResponse\x121\n" +
 	"\x06stream\x18\x01 \x01(\v2\x19.tidewire.admin.v1.StreamR\x06stream\"6\n" +
 	"\x10GetStreamRequest\x12\x12\n" +

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
@@ -174,7 +175,7 @@ func (b *Batch) add(memory *quota.Account, m client.Message, e jsapi.Expectation
 
 // check returns an error if a message cannot follow those that the batch has. All expectations are about the stream before the batch.
 func (b *Batch) check(m *client.Message, e jsapi.Expectations) error {
-	rollup, _ := protocol.HeaderOf(m.Headers, protocol.RollupHeader)
+	rollup, _ := protocol.HeaderOf(m.Headers, held.RollupHeader)
 	switch first := len(b.Messages) == 0; {
 	case b.bytes > wire.MaxBatch:
 		return ErrBytes

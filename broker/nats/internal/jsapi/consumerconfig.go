@@ -345,9 +345,6 @@ func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
 	return c.AckWait
 }
 
-// KeptName is the name of a NATS consumer among those of the cluster, where `tidewire consumer ls` shows it.
-func KeptName(stream, name string) string { return external.Name(stream, name) }
-
 func SameJSON(a, b any) bool {
 	one, _ := json.Marshal(a)
 	other, _ := json.Marshal(b)

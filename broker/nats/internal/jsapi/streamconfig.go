@@ -285,8 +285,6 @@ func (c *StreamConfig) RefusesNew() bool {
 	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0 || c.DiscardPer)
 }
 
-func (c *StreamConfig) KeepsWhenFull() bool { return c.MaxPer > 0 || c.RefusesNew() }
-
 // Narrowed returns the subjects for which a client needs a right if it gives filters: those, or the stream's if a filter has them all.
 func Narrowed(st *cluster.Stream, filters ...string) []string {
 	all := func(f string) bool {

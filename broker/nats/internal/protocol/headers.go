@@ -6,24 +6,12 @@ import (
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/foreign"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // HeadLine begins the headers of a message. A message from the server may have a status after it.
 const HeadLine = "NATS/1.0"
-
-// ParseHead returns the headers of a message. It leaves out lines that are no headers, and PassedHeader.
-func ParseHead(head []byte) (all []client.Header) {
-	_, rest, _ := bytes.Cut(head, []byte("\r\n"))
-	for len(rest) > 0 {
-		var line []byte
-		line, rest, _ = bytes.Cut(rest, []byte("\r\n"))
-		if name, value, ok := bytes.Cut(line, []byte(":")); ok && len(name) > 0 && string(name) != PassedHeader {
-			all = append(all, client.Header{Name: string(name), Value: bytes.TrimSpace(value)})
-		}
-	}
-	return all
-}
 
 // HeaderOf returns the value of the first header with this name.
 func HeaderOf(all []client.Header, name string) (value string, ok bool) {
@@ -35,13 +23,10 @@ func HeaderOf(all []client.Header, name string) (value string, ok bool) {
 	return "", false
 }
 
-// PassedHeader marks a record that plain subscribers have got before it was stored. NATS clients neither see nor set it.
-const PassedHeader = "Tidewire-Passed"
-
-// Passed reports whether a record has PassedHeader.
+// Passed reports whether a record has foreign.PassedHeader.
 func Passed(r *wire.Record) bool {
 	for h := range r.Headers {
-		if string(h.Name) == PassedHeader {
+		if string(h.Name) == foreign.PassedHeader {
 			return true
 		}
 	}
@@ -55,7 +40,7 @@ const keyHeader = "Tidewire-Key"
 // like other headers.
 func RecordHead(r *wire.Record) (head []byte) {
 	add := func(name, value []byte) {
-		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") || string(name) == PassedHeader {
+		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") || string(name) == foreign.PassedHeader {
 			return
 		}
 		if head == nil {
@@ -136,6 +121,3 @@ func SizeOf(r *wire.Record) uint32 {
 	}
 	return uint32(size)
 }
-
-// RollupHeader has a message replace the older ones: those of its subject (sub), or all.
-const RollupHeader = "Nats-Rollup"

@@ -1,0 +1,111 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// The limits of a stream that a NATS client has set count the messages that it holds. A message that only the source has deleted still counts
+// at the target. So the target can drop an older one that the source holds. The same happens if the source gets higher limits.
+
+// ErrDropped means that the target had records, and has dropped them while the source holds them.
+var ErrDropped = errors.New("the target has dropped records that the source holds")
+
+// expirySlack is how much later than the target the source may remove a record whose time is over.
+const expirySlack = 2 * time.Second
+
+// checkDropped compares both sides after a round. Errors: ErrDropped.
+func (m *Mirror) checkDropped(ctx context.Context) error {
+	if m.target.NatsSettings == "" || len(m.source.Ranges) > 1 {
+		return nil
+	}
+	theirs := func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := m.Source.Read(ctx, m.source, 0, from, end)
+		return runs, next, atSource(err)
+	}
+	lacks, err := m.lacking(ctx)
+	if err == nil {
+		lacks, err = present(lacks, theirs)
+	}
+	if err != nil || len(lacks) == 0 {
+		return err
+	}
+	if m.source.JetStream == nil { // the log of a cluster has records that its limits have dropped
+		m.note("dropped", "the limits of the target have dropped records that the log of the source still has; "+
+			"they count as missing only if the source has deleted single messages or has higher limits, and the command cannot tell that")
+		return nil
+	}
+	time.Sleep(expirySlack)
+	if lacks, err = present(lacks, theirs); err != nil || len(lacks) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %s, from sequence %d on. Its limits also count the messages that only the source has deleted",
+		ErrDropped, prose.Plural(lacks.Count(), "message"), lacks[0].Start+1)
+}
+
+// lacking returns the offsets in the range of the source at which the target may have dropped a record.
+func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
+	c := &copier{Mirror: m, id: m.target.Id}
+	if err := c.send(ctx, nil, 0, 0); err != nil { // then its log shows what it holds
+		return nil, err
+	}
+	ranges, _, err := m.Target.ranges(ctx, m.target)
+	if err != nil {
+		return nil, atTarget(err)
+	}
+	want := m.source.Ranges[0]
+	at := min(max(want.Start, ranges[0].Start), want.End)
+	lacks.Append(offsets.Range{Start: want.Start, End: at})
+	if max(m.target.KeepLatest, m.source.Settings.KeepLatest) < 2 { // no limit drops a record after the oldest one, unless both sides do
+		return lacks, nil
+	}
+	has, err := present(offsets.Set{{Start: at, End: want.End}}, func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := m.Target.read(ctx, m.Name, c.id, 0, from, end)
+		return runs, next, atTarget(err)
+	})
+	for _, r := range has {
+		lacks.Append(offsets.Range{Start: at, End: r.Start})
+		at = r.End
+	}
+	lacks.Append(offsets.Range{Start: at, End: want.End})
+	return lacks, err
+}
+
+// present returns those offsets of a set at which read finds a record. read is Source.Read.
+func present(among offsets.Set, read func(from, end uint64) ([]wire.Run, uint64, error)) (found offsets.Set, err error) {
+	at, end := uint64(0), among.End()
+	for _, r := range among {
+		for at = max(at, r.Start); at < r.End; {
+			runs, next, err := read(at, end)
+			if err != nil {
+				return nil, err
+			}
+			if err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
+				raw, err := b.Raw(nil)
+				if err != nil {
+					return err
+				}
+				it := b.Iterate(raw)
+				for rec := (wire.Record{}); it.Next(&rec); {
+					if offset := one.Base + uint64(rec.OffsetDelta); at <= offset && offset < next && among.Has(offset) {
+						found.Append(offsets.Range{Start: offset, End: offset + 1})
+					}
+				}
+				return it.Err()
+			}); err != nil {
+				return nil, err
+			}
+			if next <= at {
+				return nil, fmt.Errorf("reading does not get beyond offset %d", at)
+			}
+			at = next
+		}
+	}
+	return found, nil
+}
