@@ -224,6 +224,9 @@ func (j *job) reuse(ctx context.Context) error {
 	if j.stream.KeepLatest > 0 && (before == nil || j.Began.Sub(before.began) > thinsAfter) {
 		return nil
 	}
+	if before == nil && j.stream.Removals > 0 || before != nil && before.stream.Removals != j.stream.Removals { // older objects have removed records
+		return nil
+	}
 	var chunks []Chunk
 	if before != nil && j.number < len(before.stream.Partitions) {
 		chunks = before.stream.Partitions[j.number].Chunks
@@ -238,7 +241,7 @@ func (j *job) reuse(ctx context.Context) error {
 		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again", j.where(), chunks[n].name(j.prefix)))
 		p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return n == 0 || r.First >= chunks[n-1].End })
 		chunks = chunks[:n]
-	} else if j.stream.KeepLatest == 0 {
+	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 { // an object does not say how many removals came before it
 		if chunks, err = j.leftOver(ctx, chunks, sizes); err != nil {
 			return err
 		}

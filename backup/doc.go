@@ -76,6 +76,8 @@ type Stream struct {
 	Former     []string    `json:"former_subjects,omitempty"` // filters that the stream has captured before; it may have such records
 	KeepLatest uint32      `json:"keep_latest,omitempty"`
 	Partitions []Partition `json:"partitions"`
+	// Removals is that of ListErasures in the admin API, before the records were read. A backup with another number cannot use the objects of this one.
+	Removals uint64 `json:"removals,omitempty"`
 }
 
 // Partition has the records of a partition with offsets in [Start, End). Its first chunk may begin before Start.

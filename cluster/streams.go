@@ -293,8 +293,9 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		}
 	}
 	sameSubjects := len(st.Subjects) == len(old.Subjects) && len(old.lost(st.Subjects)) == 0
-	if old.Sealed && (!sameSubjects || st.Retention != old.Retention || st.KeepLatest != old.KeepLatest) {
-		return nil, nil, old.SealedError("keeps its subjects and limits")
+	grows := cmd.Update.Partitions != nil && int(*cmd.Update.Partitions) != len(old.Partitions)
+	if old.Sealed && (!sameSubjects || st.Retention != old.Retention || st.KeepLatest != old.KeepLatest || grows) {
+		return nil, nil, old.SealedError("keeps its subjects, limits and partitions")
 	}
 	st.Sealed = old.Sealed || cmd.Update.Seal
 	if cmd.Update.Restored {

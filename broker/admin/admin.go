@@ -113,6 +113,8 @@ type Config struct {
 	Activity func(context.Context) *adminv1.GetActivityResponse
 	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys.
 	MayRead func(id *auth.Identity, filters []string) bool
+	// Removals returns how often single records of a stream were removed by their offsets. nil: never.
+	Removals func(context.Context, *cluster.Stream) (uint64, error)
 	// ArchivedBytes returns what each partition of a stream has in the object store. nil: nothing.
 	ArchivedBytes func(*cluster.Stream) []uint64
 	Erasures      Erasures // nil: StreamService erases no records

@@ -189,6 +189,13 @@ func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresReques
 	if err != nil {
 		return nil, err
 	}
+	if r.RemovalsOnly {
+		out := new(adminv1.ListErasuresResponse)
+		if s.cfg.Removals != nil {
+			out.Removals, err = s.cfg.Removals(ctx, st)
+		}
+		return out, err
+	}
 	found, unknown := all.Erasures(ctx, st)
 	return &adminv1.ListErasuresResponse{Erasures: erasuresToProto(found), UnknownPartitions: unknown}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -77,5 +78,9 @@ func TestState(t *testing.T) {
 	}
 	if err := s.Restore(nil); err != nil || len(s.Erasures()) != 0 {
 		t.Errorf("%v, %+v", err, s)
+	}
+	err := errors.Join(s.Apply(Remove(offsets.Of(7), false)[0]), s.Apply(Collect("c", 1)), s.Apply(End("c")), again.Restore(s.Snapshot()))
+	if err != nil || again.Removals() != 1 {
+		t.Errorf("after its erasure, a snapshot counts %d removals: %v", again.Removals(), err)
 	}
 }

@@ -81,7 +81,11 @@ type State struct {
 	expire   bool
 	removed  offsets.Set
 	soon     bool
+	removals uint64
 }
+
+// Removals returns how many commands have removed records by their offsets. A copy that was made before it last rose may have removed records.
+func (s *State) Removals() uint64 { return s.removals }
 
 // Removed returns the removed records that no erasure has yet, and whether they have to leave the disks without delay.
 func (s *State) Removed() (records offsets.Set, soon bool) { return s.removed, s.soon }
@@ -128,6 +132,7 @@ func (s *State) Change(data []byte) (Change, error) {
 		s.erasures = slices.Concat(s.erasures[:at(c.End)], s.erasures[at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
+		s.removals++
 	case c.Collect != nil && at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]
@@ -141,14 +146,15 @@ type snapshot struct {
 	Expire   bool        `json:"expire,omitempty"`
 	Removed  offsets.Set `json:"removed,omitempty"`
 	Soon     bool        `json:"soon,omitempty"`
+	Removals uint64      `json:"removals,omitempty"`
 }
 
 // Snapshot returns the encoded state in one line, or nothing if there is nothing to say.
 func (s *State) Snapshot() []byte {
-	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 {
+	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 && s.removals == 0 {
 		return nil
 	}
-	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon})
+	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.removals})
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat.
@@ -159,6 +165,6 @@ func (s *State) Restore(data []byte) error {
 			return err
 		}
 	}
-	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon}
+	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Removals}
 	return nil
 }

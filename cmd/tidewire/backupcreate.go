@@ -237,7 +237,7 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 				if out[i].Settings, err = protojson.Marshal(st); err != nil {
 					return err
 				}
-				if out[i].Partitions, err = cn.marks(ctx, cl, st); errors.Is(err, client.ErrUnknownStream) {
+				if out[i].Partitions, out[i].Removals, err = cn.marks(ctx, cl, st); errors.Is(err, client.ErrUnknownStream) {
 					note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", st.Name))
 					return nil
 				}
@@ -249,35 +249,50 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 	return slices.DeleteFunc(out, func(st backup.Stream) bool { return st.Partitions == nil }), err
 }
 
-// marks asks the leaders of a stream where its partitions end. It waits for elections.
-func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv1.Stream) (marks []backup.Partition, err error) {
+// marks asks the leaders of a stream where its partitions end, and for backup.Stream.Removals. It waits for elections.
+func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv1.Stream) (marks []backup.Partition, removals uint64, err error) {
 	for began := time.Now(); ; {
 		asking, cancel := cn.request(ctx)
 		st, err := cl.Stream(asking, want.Name)
 		cancel()
 		switch leaderless := slices.IndexFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 }); {
 		case errors.Is(err, client.ErrUnknownStream), st.ID > want.Id:
-			return nil, client.ErrUnknownStream
+			return nil, 0, client.ErrUnknownStream
 		case leaderless >= 0:
 			err = fmt.Errorf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, leaderless)
 		case err != nil:
 		case st.ID != want.Id || len(st.Partitions) < int(want.Partitions):
 			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)
 		default:
+			if removals, err = cn.removals(ctx, want.Name); err != nil {
+				break
+			}
 			for _, p := range st.Partitions[:want.Partitions] { // a newer partition has no record from before the backup began
 				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark})
 			}
-			return marks, nil
+			return marks, removals, nil
 		}
 		if time.Since(began) > max(cn.timeout, 10*time.Second) {
-			return nil, err
+			return nil, 0, err
 		}
 		select {
 		case <-time.After(200 * time.Millisecond):
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, 0, ctx.Err()
 		}
 	}
+}
+
+// removals returns backup.Stream.Removals.
+func (cn *connection) removals(ctx context.Context, stream string) (count uint64, err error) {
+	err = cn.admin(ctx, "stream "+stream+" does not say whether it has removed records", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+		got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: stream, RemovalsOnly: true})
+		if count = got.GetRemovals(); status.Code(err) == codes.Unimplemented {
+			return nil
+		}
+		return err
+	})
+	return count, err
 }
 
 // rules returns the access rules, or nothing if the user may not see them or the node has none.

@@ -46,6 +46,7 @@ type streamJSON struct {
 	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
+	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have finished, and the field records counts them until their segment is deleted"`
 	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
 	Sealed     bool            `json:"sealed,omitempty" doc:"the stream takes no more records, and its subjects and limits cannot change"`
 	Former     []string        `json:"former_subjects,omitempty" doc:"subject filters that the stream has captured before; it may still have such records"`
@@ -116,6 +117,11 @@ func keepsOf(st *client.Stream, latest uint32) string {
 		text += ", also beyond its limit of " + strings.Join(limits, " or ") + " a partition"
 	}
 	return text
+}
+
+// untilFinished follows keepsOf. policy is RemovesFinished of the admin API.
+func untilFinished(policy string) string {
+	return map[string]string{"workqueue": ", until a consumer has finished it", "interest": ", until all its consumers have finished it"}[policy]
 }
 
 func newestOfKey(latest uint32) string {
@@ -211,17 +217,14 @@ func (a *app) streamLsCommand() *cobra.Command {
 	return c
 }
 
-// latest returns how many of the newest records of each key the streams keep, by the number of the stream. The native protocol does not tell
-// that. Without the admin API there is no answer.
-func (cn *connection) latest(ctx context.Context) map[uint64]uint32 {
-	out := make(map[uint64]uint32)
+// described returns the streams by their numbers, with what the native protocol does not tell. Without the admin API there is no answer.
+func (cn *connection) described(ctx context.Context) map[uint64]*adminv1.Stream {
+	out := make(map[uint64]*adminv1.Stream)
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		for token := ""; ; {
 			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token})
 			for _, st := range page.GetStreams() {
-				if st.KeepLatest > 0 {
-					out[st.Id] = st.KeepLatest
-				}
+				out[st.Id] = st
 			}
 			if token = page.GetNextPageToken(); err != nil || token == "" {
 				return err
@@ -233,10 +236,10 @@ func (cn *connection) latest(ctx context.Context) map[uint64]uint32 {
 
 func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams []client.Stream, names bool) error {
 	out := []streamJSON{}
-	latest := cn.latest(ctx)
+	described := cn.described(ctx)
 	for i := range streams {
 		st := toJSON(&streams[i])
-		st.KeepLatest = latest[st.ID]
+		st.KeepLatest, st.Finished = described[st.ID].GetKeepLatest(), described[st.ID].GetRemovesFinished()
 		out = append(out, st)
 	}
 	return v.print(out, func() {
@@ -255,19 +258,20 @@ func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams
 				fmt.Fprintf(a.err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", prose.Numbered(n, "stream is", "streams are"))
 			}
 		default:
-			a.headed(streamRows(streams, latest, v.wide()))
+			a.headed(streamRows(streams, described, v.wide()))
 		}
 	})
 }
 
-func streamRows(streams []client.Stream, latest map[uint64]uint32, wide bool) [][]string {
+func streamRows(streams []client.Stream, described map[uint64]*adminv1.Stream, wide bool) [][]string {
 	rows := [][]string{{"NAME", "SUBJECTS", "PARTITIONS", "RECORDS", "ON DISK", "KEEPS"}}
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
 	}
 	for i := range streams {
-		st := &streams[i]
-		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st), keepsOf(st, latest[st.ID])}
+		st, more := &streams[i], described[streams[i].ID]
+		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st), bytesOf(st),
+			keepsOf(st, more.GetKeepLatest()) + untilFinished(more.GetRemovesFinished())}
 		if wide {
 			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))
 		}

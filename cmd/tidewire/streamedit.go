@@ -157,7 +157,7 @@ for both ends that.`,
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
-				fmt.Fprintf(a.out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, keepsOf(&st, now.KeepLatest), tierText(now.Tiering, "; "))
+				fmt.Fprintf(a.out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, keepsOf(&st, now.KeepLatest)+untilFinished(now.RemovesFinished), tierText(now.Tiering, "; "))
 				if now.Sealed {
 					fmt.Fprintln(a.out, "it is sealed, and takes no more records")
 				}

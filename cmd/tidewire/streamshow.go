@@ -73,7 +73,7 @@ func (cn *connection) addDetails(ctx context.Context, st *streamJSON) {
 	_ = cn.admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
 		st.KeepLatest, st.Restoring = got.GetStream().GetKeepLatest(), got.GetStream().GetRestoring()
-		st.Sealed, st.Former = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects()
+		st.Sealed, st.Former, st.Finished = got.GetStream().GetSealed(), got.GetStream().GetFormerSubjects(), got.GetStream().GetRemovesFinished()
 		if m := got.GetStream().GetMirror(); m != nil {
 			st.MirrorOf, st.Restoring = m.Source, false
 		}
@@ -148,7 +148,7 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 		{"name", name},
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
-		{"keeps", keepsOf(st, j.KeepLatest)},
+		{"keeps", keepsOf(st, j.KeepLatest) + untilFinished(j.Finished)},
 		{"records", recordsOf(st)},
 		{"on disk", bytesOf(st)},
 		{"acks", fmt.Sprintf("after fsync on %d of %d", st.Replicas/2+1, max(st.Replicas, 1))},

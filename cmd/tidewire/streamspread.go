@@ -91,6 +91,10 @@ func spreadText(now *adminv1.Stream, s *spread, mask *fieldmaskpb.FieldMask, wor
 		} else {
 			fmt.Fprintf(&b, "stream %s gets %s instead of %s, and can never have fewer again\n", now.Name, prose.Plural(s.partitions, "partition"), prose.Count(now.Partitions))
 		}
+		if now.NatsSettings != "" && now.Partitions == 1 && s.partitions > 1 {
+			danger = true
+			b.WriteString("A NATS client has set this stream. NATS clients cannot use a stream with several partitions.\n")
+		}
 		if hasRecords && s.partitions > uint64(now.Partitions) {
 			danger = true
 			b.WriteString("A key can belong to another partition from now on. Its old and new records are then in two partitions,\n" +

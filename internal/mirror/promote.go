@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
@@ -30,10 +29,10 @@ const (
 // which may be nil. After err, the source may have records that another attempt can copy.
 func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	m.note("removals", RemovalsStay)
-	if strings.Contains(m.target.NatsSettings, `"retention":"interest"`) {
+	if m.target.RemovesFinished == "interest" {
 		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits")
 	}
-	if strings.Contains(m.target.NatsSettings, `"retention":"workqueue"`) {
+	if m.target.RemovesFinished == "workqueue" {
 		m.note("workqueue", "the stream is a work queue: records that were finished after its oldest unfinished one stay at the target until you purge them")
 	}
 	if m.Source == nil {

@@ -294,6 +294,18 @@ func TestNATSTTLForAllReaders(t *testing.T) {
 	h.holds(1)
 }
 
+// A rollup takes the older messages from all readers, also if no NATS client reads the stream.
+func TestNATSRollupForAllReaders(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	st := holderAt(t, n).create(n, `"allow_rollup_hdrs":true`)
+	Publish(t, n, st, Values("s.a", 3, "%d")...)
+	h, head := holderAt(t, n), "NATS/1.0\r\nNats-Rollup: sub\r\n\r\n"
+	h.Say(fmt.Sprintf("HPUB s.a %s %d %d\r\n%ssum\r\n", h.Inbox, len(head), len(head+"sum"), head))
+	h.Message()
+	Eventually(t, "the older messages are removed", func() bool { return slices.Equal(FetchAll(t, n, st), []string{"sum"}) })
+}
+
 // While a node is too old, nothing is removed by its offset, and clients are told. Purges work as erasures.
 func TestNATSRemovalsWithOlderNode(t *testing.T) {
 	t.Parallel()
@@ -325,6 +337,9 @@ func TestSealedStreamKeepsRecords(t *testing.T) {
 	}
 	if _, err := Operator(n).Erase(t.Context(), admin.Erase{Stream: st.ID}); n.CodeOf(err) != wire.CodeUnsupported {
 		t.Errorf("a purge: %v", err)
+	}
+	if _, err := Operator(n).UpdateStream(t.Context(), "s", cluster.StreamUpdate{Partitions: new(uint32(2))}, false); n.CodeOf(err) != wire.CodeUnsupported {
+		t.Errorf("a second partition: %v", err)
 	}
 	n.Keeper.Retain(time.Now().Add(2*time.Hour), true)
 	holderAt(t, n).holds(3)

@@ -66,7 +66,7 @@ func (r *Rules) KeepsWhenFull() bool { return r.stream.KeepLatest > 0 || r.Disca
 
 // Tended reports whether the stream needs Stream.Tend even if no client uses it. Tend then applies the limits by size and number to the disk.
 func (r *Rules) Tended() bool {
-	return r.Stores() && (r.TTL || r.Consumed() || r.limited() && r.stream.KeepLatest == 0)
+	return r.Stores() && (r.TTL || r.Rollups || r.Consumed() || r.limited() && r.stream.KeepLatest == 0)
 }
 
 // exceeds reports whether so many records and bytes are beyond a limit.

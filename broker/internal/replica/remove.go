@@ -48,6 +48,13 @@ func (p *Partition) FollowRemovals(tell func(offsets.Set)) (stop func()) {
 	}
 }
 
+// Removals is erase.State.Removals.
+func (e *Erasures) Removals() uint64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.state.Removals()
+}
+
 // Unfinished reports whether a replica may have erased or removed records on its disk.
 func (e *Erasures) Unfinished() bool { return e.end.Load() > 0 }
 

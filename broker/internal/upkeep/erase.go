@@ -24,17 +24,26 @@ import (
 type eraseRequest struct {
 	Stream uint64       `json:"stream"`
 	Begin  *admin.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
+	Count  bool         `json:"count,omitempty"` // only tell Removals
 }
 
 // eraseAnswer is what a node says about the partitions that it leads.
 type eraseAnswer struct {
 	Led      []uint32        `json:"led"`
 	Erasures []admin.Erasure `json:"erasures,omitempty"`
-	Refused  *wire.Error     `json:"refused,omitempty"` // why the node did not do all; nil: it did
+	Removals uint64          `json:"removals,omitempty"` // of the first partition, the only one in which records are removed by their offsets
+	Refused  *wire.Error     `json:"refused,omitempty"`  // why the node did not do all; nil: it did
 }
 
 // eraseHere answers for the partitions that this node leads.
 func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
+	if r.Count {
+		p, err := kp.replicas.FindLed(r.Stream, 0)
+		if err == nil {
+			a.Removals = p.Erasures.Removals()
+		}
+		return a, err
+	}
 	var parts []*replica.Partition
 	for key, p := range kp.replicas.Partitions.All() {
 		if key.Stream == r.Stream && !p.Gone.Load() && p.Raft.IsLeader() && (r.Begin == nil || r.Begin.Partition == nil || *r.Begin.Partition == p.Number) {
@@ -210,6 +219,19 @@ func (kp *Keeper) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, er
 	}
 	all, err := kp.everywhere(ctx, request)
 	return all.Erasures, err
+}
+
+// Removals returns erase.State.Removals of a stream, as its leader knows it.
+func (kp *Keeper) Removals(ctx context.Context, st *cluster.Stream) (uint64, error) {
+	if kp.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
+		return 0, nil
+	}
+	var a eraseAnswer
+	err := kp.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Count: true}, &a)
+	if err == nil && a.Refused != nil {
+		err = a.Refused
+	}
+	return a.Removals, err
 }
 
 // Erasures returns the erasures of a stream that are not finished; see admin.Erasures.

@@ -81,9 +81,11 @@ type Stream struct {
 	FormerSubjects []string `protobuf:"bytes,20,rep,name=former_subjects,json=formerSubjects,proto3" json:"former_subjects,omitempty"`
 	// Present while the stream is a mirror: `tidewire mirror` copies the records of another stream into it with RestoreRecords. A mirror has
 	// restoring, but retention runs. It can be set only for a new stream, and ends with restoring.
-	Mirror        *Mirror `protobuf:"bytes,21,opt,name=mirror,proto3" json:"mirror,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Mirror *Mirror `protobuf:"bytes,21,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// "workqueue" or "interest" if the stream removes the records that one or all of its consumers have finished; otherwise empty. Set by the node.
+	RemovesFinished string `protobuf:"bytes,22,opt,name=removes_finished,json=removesFinished,proto3" json:"removes_finished,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -261,6 +263,13 @@ func (x *Stream) GetMirror() *Mirror {
 		return x.Mirror
 	}
 	return nil
+}
+
+func (x *Stream) GetRemovesFinished() string {
+	if x != nil {
+		return x.RemovesFinished
+	}
+	return ""
 }
 
 // Mirror says which stream a mirror follows. The node does not read these texts.
@@ -1916,7 +1925,9 @@ func (x *ErasingReplica) GetReason() string {
 type ListErasuresRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
-	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Return removals, and nothing else.
+	RemovalsOnly  bool `protobuf:"varint,2,opt,name=removals_only,json=removalsOnly,proto3" json:"removals_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1958,14 +1969,24 @@ func (x *ListErasuresRequest) GetName() string {
 	return ""
 }
 
+func (x *ListErasuresRequest) GetRemovalsOnly() bool {
+	if x != nil {
+		return x.RemovalsOnly
+	}
+	return false
+}
+
 type ListErasuresResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The erasures that are not finished, by partition.
 	Erasures []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
 	// Partitions that have no leader at present. They may have erasures that are not listed.
 	UnknownPartitions []uint32 `protobuf:"varint,2,rep,packed,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// With removals_only: a number that rises when the deletes, purges, acks or rules of NATS clients remove single records. A copy that was
+	// made at another number may have records that the stream has removed.
+	Removals      uint64 `protobuf:"varint,3,opt,name=removals,proto3" json:"removals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListErasuresResponse) Reset() {
@@ -2010,6 +2031,13 @@ func (x *ListErasuresResponse) GetUnknownPartitions() []uint32 {
 		return x.UnknownPartitions
 	}
 	return nil
+}
+
+func (x *ListErasuresResponse) GetRemovals() uint64 {
+	if x != nil {
+		return x.Removals
+	}
+	return 0
 }
 
 type RestoreRecordsRequest struct {
@@ -2145,7 +2173,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe3\x06\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\a\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2174,7 +2202,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\rnats_settings\x18\x12 \x01(\tR\fnatsSettings\x12\x16\n" +
 	"\x06sealed\x18\x13 \x01(\bR\x06sealed\x12'\n" +
 	"\x0fformer_subjects\x18\x14 \x03(\tR\x0eformerSubjects\x121\n" +
-	"\x06mirror\x18\x15 \x01(\v2\x19.tidewire.admin.v1.MirrorR\x06mirror\"T\n" +
+	"\x06mirror\x18\x15 \x01(\v2\x19.tidewire.admin.v1.MirrorR\x06mirror\x12)\n" +
+	"\x10removes_finished\x18\x16 \x01(\tR\x0fremovesFinished\"T\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
@@ -2299,12 +2328,14 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\treachable\x18\x02 \x01(\bR\treachable\x12\x1d\n" +
 	"\n" +
 	"bytes_left\x18\x03 \x01(\x04R\tbytesLeft\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\")\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"N\n" +
 	"\x13ListErasuresRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"}\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rremovals_only\x18\x02 \x01(\bR\fremovalsOnly\"\x99\x01\n" +
 	"\x14ListErasuresResponse\x126\n" +
 	"\berasures\x18\x01 \x03(\v2\x1a.tidewire.admin.v1.ErasureR\berasures\x12-\n" +
-	"\x12unknown_partitions\x18\x02 \x03(\rR\x11unknownPartitions\"\x9b\x01\n" +
+	"\x12unknown_partitions\x18\x02 \x03(\rR\x11unknownPartitions\x12\x1a\n" +
+	"\bremovals\x18\x03 \x01(\x04R\bremovals\"\x9b\x01\n" +
 	"\x15RestoreRecordsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12\x12\n" +
