@@ -355,7 +355,7 @@ func (c *conn) recheck() {
 	}
 	c.mu.Unlock()
 	for _, s := range subs {
-		if protocol.Private(s.filter) {
+		if protocol.Private(s.filter) || protocol.ShortInbox(s.filter) {
 			continue
 		}
 		if err := c.may(auth.Read, "", s.filter); err != nil {

@@ -102,7 +102,7 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if known == nil {
 		return nil, jsapi.ErrNoConsumer
 	}
-	return s.start(known, state, false)
+	return s.start(known, state, false, nil)
 }
 
 // resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
@@ -157,8 +157,9 @@ func (s *stream) startOffset(c *jsapi.ConsumerConfig) (uint64, error) {
 	return s.offsetAt(*c.StartTime)
 }
 
-// start runs a consumer. It continues where state says; without one it is new. With keep, the cluster first gets its settings.
-func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool) (_ *consumer, err error) {
+// start runs a consumer. It continues where state says; without one it is new, and begins at position unless that is nil. With keep,
+// the cluster first gets its settings.
+func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
 	k, timed := newConsumer(s, known), uint64(0)
 	if state == nil {
 		timed, err = s.startOffset(k.config)
@@ -175,6 +176,9 @@ func (s *stream) start(known *jsapi.Kept, state *external.Kept, keep bool) (_ *c
 				k.ledger.RestoreLocked(x, state)
 			}
 		})
+	}
+	if err == nil && state == nil && position != nil {
+		k.ledger.Reset(*position)
 	}
 	if err == nil && keep {
 		err = k.keep(known)
@@ -228,6 +232,9 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.Position != nil && st.Mirror == nil {
+		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", st.Name)
+	}
 	if other := q.server.node.Catalog().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
 		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
 	}
@@ -245,7 +252,7 @@ func (q *call) createConsumer() (any, error) {
 		err = q.update(k, &r, k.shown.Load().MadeBy(maker, c))
 	} else if err == jsapi.ErrNoConsumer {
 		if err = r.Allows(nil, c); err == nil {
-			k, err = s.make(jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c))
+			k, err = s.make(jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
 		}
 	}
 	if err != nil {
@@ -259,7 +266,7 @@ func (q *call) createConsumer() (any, error) {
 const mostConsumers = 10_000
 
 // make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over.
-func (s *stream) make(known *jsapi.Kept) (*consumer, error) {
+func (s *stream) make(known *jsapi.Kept, position *uint64) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
 	s.mu.Lock()
@@ -281,7 +288,7 @@ func (s *stream) make(known *jsapi.Kept) (*consumer, error) {
 	} else if state != nil && state.Kind != wire.KindQueue {
 		return nil, jsapi.Refuse(400, 10013, "consumer name already in use")
 	}
-	return s.start(known, state, keep)
+	return s.start(known, state, keep, position)
 }
 
 // update gives a consumer the settings of a request.

@@ -2,6 +2,7 @@ package nats
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
@@ -22,17 +23,21 @@ func (c *conn) mayNameReply(reply []byte) error {
 }
 
 // mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request
-// to JetStream or an ack tells of the records of its stream.
+// to JetStream or an ack tells of the records of its stream. In a short inbox, only the answers to the client itself need no right.
 func (s *subscription) mayGet(m *message) bool {
 	c, subjects := s.conn, []string(nil)
 	switch {
 	case c.open && s.rights == nil:
+		return true
 	case m.shown != nil:
 		subjects = []string{string(m.shown)}
 	case protocol.ForJetStream(m.subject):
 		if st := c.server.node.Catalog().Stream(streamOf(m.subject)); st != nil {
 			subjects = st.AllSubjects()
 		}
+	}
+	if m.only == nil && protocol.ShortInbox(s.filter) {
+		subjects = append(slices.Clip(subjects), s.filter)
 	}
 	if subjects == nil {
 		return true

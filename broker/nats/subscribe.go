@@ -34,7 +34,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		err = errFilter
 	case count >= mostSubscriptions && c.route == nil:
 		err = errSubscriptions
-	case !protocol.Private(s.filter):
+	case !protocol.Private(s.filter) && !protocol.ShortInbox(s.filter): // see mayGet
 		err = c.may(auth.Read, "", s.filter)
 	}
 	if err == nil {

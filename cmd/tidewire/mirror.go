@@ -124,7 +124,7 @@ func (v *mirroring) run(c *cobra.Command, stream string) (err error) {
 	var reporter sync.WaitGroup
 	reporter.Go(func() { v.reportUntil(reporting) })
 	if v.once {
-		err = v.mirror.Round(ctx)
+		err = v.mirror.Once(ctx)
 	} else {
 		err = v.mirror.Run(ctx, v.interval, func() { v.report(false) })
 	}

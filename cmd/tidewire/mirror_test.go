@@ -16,7 +16,7 @@ func TestMirrorOfCluster(t *testing.T) {
 	to.ok("context", "add", "production", "--server", source.Addr().String())
 	publish := func(first, end int) {
 		for i := first; i < end; i++ {
-			from.ok("pub", "events."+strconv.Itoa(i), strconv.Itoa(i))
+			from.ok("pub", "events."+strconv.Itoa(i), strconv.Itoa(i), "--ttl", "1h") // each partition first has to note that
 		}
 	}
 	same := func(args ...string) {

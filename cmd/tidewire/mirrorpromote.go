@@ -99,7 +99,7 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes answer) (out 
 		if err != nil {
 			first := "correct that"
 			if errors.Is(err, mirror.ErrDropped) {
-				first = "delete the stream at the target and mirror it again"
+				first = "give the stream more room at the source, delete it at the target and mirror it again"
 			}
 			return &problem.Error{ID: mirrorID(err), What: failed, Err: errors.New(err.Error()), Todo: first + ", or leave out --from to promote what the target has"}
 		}

@@ -34,8 +34,8 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 	return nil
 }
 
-// copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves only a new consumer back: a
-// program may already use the target.
+// copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves none back: a program may
+// already use the target.
 func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	has, err := m.Target.consumer(ctx, m.Name, c.Name)
 	if err != nil {
@@ -56,18 +56,11 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 		if !exists || number >= len(m.partitions) {
 			return fmt.Errorf("it does not exist in partition %d yet", number)
 		}
-		if m.source.Consumed { // trim must not look like a loss
-			position = max(position, m.partitions[number].want.Start)
+		to := max(m.positionOf(c, number), has.startOf(m.Name, number))
+		if to < at && position < at {
+			m.note("ahead "+c.Name, "consumer %s is further at the target than at the source, and stays there; `tidewire consumer seek` moves it back", c.Name)
 		}
-		to := min(position, m.partitions[number].at)
-		first := has.startOf(m.Name, number)
-		if to = max(to, first); to < at && !isNew {
-			if position < at {
-				m.note("ahead "+c.Name, "consumer %s is further at the target than at the source, and stays there; `tidewire consumer seek` moves it back", c.Name)
-			}
-			continue
-		}
-		if to == at {
+		if to <= at {
 			continue
 		}
 		partition := uint32(number)
@@ -77,6 +70,15 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 		}
 	}
 	return stale
+}
+
+// positionOf returns where a consumer of the source belongs in a partition of the target.
+func (m *Mirror) positionOf(c *Consumer, number int) uint64 {
+	position, part := c.Positions[number], &m.partitions[number]
+	if m.source.Consumed { // trim must not look like a loss
+		position = max(position, part.want.Start)
+	}
+	return min(position, part.at)
 }
 
 // covers reports whether c exists in all partitions in which other does.
@@ -99,7 +101,7 @@ func (c *Consumer) startOf(stream string, number int) uint64 {
 	return 0
 }
 
-// createConsumer creates a consumer at the target as its programs would.
+// createConsumer creates a consumer at the target as its programs would, but never beyond its position: a kill may come before it is moved.
 func (m *Mirror) createConsumer(ctx context.Context, c *Consumer) error {
 	switch {
 	case c.Native != nil:
@@ -115,7 +117,8 @@ func (m *Mirror) createConsumer(ctx context.Context, c *Consumer) error {
 	if err := json.Unmarshal(c.NATS, &given); err != nil {
 		return err
 	}
-	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.Name+"."+given.Durable, map[string]any{"stream_name": m.Name, "config": c.NATS}, new(struct{}))
+	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.Name+"."+given.Durable,
+		map[string]any{"stream_name": m.Name, "config": c.NATS, "tidewire_position": m.positionOf(c, 0)}, new(struct{}))
 	if e, ok := errors.AsType[*apiError](err); ok && e.Status != http.StatusServiceUnavailable {
 		return fmt.Errorf("%w with its present settings: %v", errNotCopied, err)
 	} else if err != nil {

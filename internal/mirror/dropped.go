@@ -45,11 +45,12 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 	if lacks, err = present(lacks, theirs); err != nil || len(lacks) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: %s, from sequence %d on. Its limits also count the messages that only the source has deleted",
+	return fmt.Errorf("%w: %s, from sequence %d on. Its limits also count the messages that only the source has deleted, and they may differ",
 		ErrDropped, prose.Plural(lacks.Count(), "message"), lacks[0].Start+1)
 }
 
-// lacking returns the offsets in the range of the source at which the target may have dropped a record.
+// lacking returns the offsets in the range of the source at which the target may have dropped a record. It also notes if a key-value
+// store has more records at the target.
 func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	c := &copier{Mirror: m, id: m.target.Id}
 	if err := c.send(ctx, nil, 0, 0); err != nil { // then its log shows what it holds
@@ -59,22 +60,24 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	if err != nil {
 		return nil, atTarget(err)
 	}
-	want := m.source.Ranges[0]
-	at := min(max(want.Start, ranges[0].Start), want.End)
-	lacks.Append(offsets.Range{Start: want.Start, End: at})
-	if max(m.target.KeepLatest, m.source.Settings.KeepLatest) < 2 { // no limit drops a record after the oldest one, unless both sides do
-		return lacks, nil
+	want, has := m.source.Ranges[0], offsets.Set{offsets.Range(ranges[0])}
+	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 {
+		found, err := present(has, func(from, end uint64) ([]wire.Run, uint64, error) {
+			runs, next, err := m.Target.read(ctx, m.Name, c.id, 0, from, end)
+			return runs, next, atTarget(err)
+		})
+		if err != nil {
+			return nil, err
+		}
+		if count := found.Count(); m.source.JetStream != nil && count > m.source.Messages {
+			m.note("more", "the target holds %s more than the source, so deleted keys or values come back; to be without them, delete the stream at the target and mirror it again",
+				prose.Plural(count-m.source.Messages, "message"))
+		}
+		if latest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too
+			has = found
+		}
 	}
-	has, err := present(offsets.Set{{Start: at, End: want.End}}, func(from, end uint64) ([]wire.Run, uint64, error) {
-		runs, next, err := m.Target.read(ctx, m.Name, c.id, 0, from, end)
-		return runs, next, atTarget(err)
-	})
-	for _, r := range has {
-		lacks.Append(offsets.Range{Start: at, End: r.Start})
-		at = r.End
-	}
-	lacks.Append(offsets.Range{Start: at, End: want.End})
-	return lacks, err
+	return offsets.Set{offsets.Range(want)}.Without(has), nil
 }
 
 // present returns those offsets of a set at which read finds a record. read is Source.Read.

@@ -198,6 +198,22 @@ func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) err
 	}
 }
 
+// Once makes so many rounds at most, because a leader may change, or another mirror may write at the same time.
+const (
+	onceRounds = 10
+	oncePause  = 500 * time.Millisecond
+)
+
+// Once makes rounds until one succeeds.
+func (m *Mirror) Once(ctx context.Context) error {
+	for round := 1; ; round++ {
+		if err := m.Round(ctx); err == nil || lasting(err) || errors.Is(err, ErrNoMirror) || round == onceRounds || ctx.Err() != nil {
+			return err
+		}
+		time.Sleep(oncePause)
+	}
+}
+
 // parallel is how many partitions are copied at a time.
 const parallel = 4
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -38,11 +39,15 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		Created time.Time
 		Cluster struct{ Leader string }
 		State   struct {
-			First uint64 `json:"first_seq"`
-			Last  uint64 `json:"last_seq"`
+			Messages uint64
+			First    uint64 `json:"first_seq"`
+			Last     uint64 `json:"last_seq"`
 		}
 	}
 	if err := s.ask(ctx, "STREAM.INFO."+s.name, nil, &info); err != nil {
+		if e, ok := errors.AsType[*apiError](err); ok && e.Status == http.StatusNotFound {
+			return nil, errNoStream
+		}
 		return nil, err
 	}
 	var given struct {
@@ -62,8 +67,9 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		return nil, err
 	}
 	st := &Stream{Origin: "JetStream, created " + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
-		Ranges:   []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
-		Settings: &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))}, JetStream: config}
+		Ranges:    []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
+		Settings:  &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))},
+		JetStream: config, Messages: info.State.Messages}
 	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
 	return st, nil
 }
@@ -204,6 +210,7 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 		for _, info := range page.Consumers {
 			var given struct {
 				Durable string `json:"durable_name"`
+				Start   uint64 `json:"opt_start_seq"`
 			}
 			if err := json.Unmarshal(info.Config, &given); err != nil {
 				return nil, err
@@ -213,7 +220,7 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			}
 			position, above := info.Delivered.Stream, uint64(0) // the floor stays behind skipped messages and those that were given up
 			if info.Pending > 0 {
-				position = min(info.Floor.Stream, position)
+				position = min(max(info.Floor.Stream, max(given.Start, 1)-1), position) // with replicas, the floor is 0 until the first ack
 				above = max(info.Delivered.Stream-position, info.Pending) - info.Pending
 			}
 			config, err := portable(info.Config, "num_replicas")

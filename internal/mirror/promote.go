@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -19,18 +18,12 @@ type Promotion struct {
 
 var errNoSource = errors.New("no source was given")
 
-// A promotion tries so often to copy the rest, because a leader may change, or another mirror may write at the same time.
-const (
-	catchUpRounds = 10
-	catchUpPause  = 500 * time.Millisecond
-)
-
 // CatchUp makes a last round before a promotion, and notes what the target will lack. unreached says why it could not ask the source,
 // which may be nil. After err, the source may have records that another attempt can copy.
 func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	m.note("removals", RemovalsStay)
 	if m.target.RemovesFinished == "interest" {
-		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits")
+		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits, also those that have used up max_deliver")
 	}
 	if m.target.RemovesFinished == "workqueue" {
 		m.note("workqueue", "the stream is a work queue: records that were finished after its oldest unfinished one stay at the target until you purge them")
@@ -38,20 +31,15 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	if m.Source == nil {
 		return errNoSource, nil
 	}
-	if _, err := m.Source.Describe(ctx); lasting(err) {
+	if _, err := m.Source.Describe(ctx); lasting(err) || errors.Is(err, errNoStream) { // it may be the wrong server
 		return nil, atSource(err)
 	} else if err != nil {
 		return atSource(err), nil
 	}
-	for round := 1; ; round++ {
-		if err = m.Round(ctx); err == nil {
-			return nil, m.compare(ctx)
-		}
-		if lasting(err) || errors.Is(err, ErrNoMirror) || round == catchUpRounds {
-			return nil, err
-		}
-		time.Sleep(catchUpPause)
+	if err := m.Once(ctx); err != nil {
+		return nil, err
 	}
+	return nil, m.compare(ctx)
 }
 
 // RemovalsStay says what no mirror carries over.
@@ -82,7 +70,7 @@ func (m *Mirror) compareConsumers(ctx context.Context) error {
 	}
 	for _, c := range theirs {
 		if c.Above > 0 {
-			m.note("above "+c.Name, "consumer %s has finished up to %s after its first unfinished one, and gets them again", c.Name, prose.Plural(c.Above, "record"))
+			m.note("above "+c.Name, "consumer %s gets up to %s that it has finished or skipped at the source", c.Name, prose.Plural(c.Above, "record"))
 		}
 	}
 	ours, err := m.Target.consumerNames(ctx, m.Name)

@@ -50,6 +50,20 @@ func Union(a, b Set) (all Set) {
 	return all
 }
 
+// Without returns the offsets of s that other lacks.
+func (s Set) Without(other Set) (rest Set) {
+	for _, r := range s {
+		for ; len(other) > 0 && other[0].Start < r.End; other = other[1:] {
+			rest.Append(Range{r.Start, other[0].Start})
+			if r.Start = max(r.Start, other[0].End); r.Start >= r.End { // it may reach into the next range too
+				break
+			}
+		}
+		rest.Append(r)
+	}
+	return rest
+}
+
 // Overlaps reports whether the set has an offset of [from, to).
 func (s Set) Overlaps(from, to uint64) bool {
 	i := sort.Search(len(s), func(i int) bool { return s[i].End > from })

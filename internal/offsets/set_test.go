@@ -35,6 +35,24 @@ func TestUnion(t *testing.T) {
 	}
 }
 
+func TestWithout(t *testing.T) {
+	of := func(bits int) (s Set) {
+		for o := range uint64(7) {
+			if bits>>o&1 == 1 {
+				s.Append(Range{o, o + 1})
+			}
+		}
+		return s
+	}
+	for a := range 1 << 7 {
+		for b := range 1 << 7 {
+			if got := of(a).Without(of(b)); !slices.Equal(got, of(a&^b)) {
+				t.Fatalf("%v without %v is %v", of(a), of(b), got)
+			}
+		}
+	}
+}
+
 func TestText(t *testing.T) {
 	if text, _ := (Set{{0, 1}, {300, 302}}).MarshalText(); string(text) != "AAGrAgI" {
 		t.Errorf("got %s", text)

@@ -82,6 +82,23 @@ func TestConsumeKeepsExhausted(t *testing.T) {
 	}
 }
 
+// With interest, a dead letter also stays if another consumer acknowledges it or is removed.
+func TestConsumeKeepsExhaustedForOthers(t *testing.T) {
+	s := stream(t, func(c *jetstream.StreamConfig) { c.Retention = jetstream.InterestPolicy })
+	worker := s.consumer(jetstream.ConsumerConfig{Durable: "w", AckPolicy: jetstream.AckExplicitPolicy, MaxDeliver: 1})
+	other := s.consumer(jetstream.ConsumerConfig{Durable: "other", AckPolicy: jetstream.AckExplicitPolicy})
+	s.fill("job", 2)
+	must(t, next(t, worker).Nak())
+	must(t, next(t, worker).DoubleAck(s.ctx))
+	for range 2 {
+		must(t, next(t, other).DoubleAck(s.ctx))
+	}
+	soon(t, "the finished job has gone", func() bool { return s.state().Msgs < 2 })
+	must(t, s.DeleteConsumer(s.ctx, "other"))
+	_, err := s.GetMsg(s.ctx, 1)
+	must(t, err)
+}
+
 // After the last message of a subject is deleted, the one before it is the last.
 func TestPublishExpectsAfterDelete(t *testing.T) {
 	s := stream(t, func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 5 })

@@ -311,16 +311,19 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 	next(t, fresh)
 	_, err = done.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "later", DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: 5})
 	must(t, err)
+	_, err = done.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "last", DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, FilterSubject: "DONE"})
+	must(t, err)
+	m.publish("DONE", 2)
 	config.Sealed = true
 	_, err = m.from.UpdateStream(ctx, config)
 	must(t, err)
-	m.ends(m.start("tidewire mirror DONE --once"+sides), 0, "5 records and 2 consumers")
+	m.ends(m.start("tidewire mirror DONE --once"+sides), 0, "7 records and 3 consumers")
 	m.ends(m.start("tidewire mirror promote DONE --yes"+sides), 0, "is sealed")
-	for name, want := range map[string]uint64{"fresh": 4, "later": 5} {
+	for name, want := range map[string]uint64{"fresh": 4, "later": 5, "last": 5} {
 		c, err := m.to.Consumer(ctx, "DONE", name)
 		must(t, err)
-		if at := meta(t, next(t, c)); at.Sequence.Stream != want {
-			t.Errorf("%s goes on at %d, want %d", name, at.Sequence.Stream, want)
+		if at := meta(t, next(t, c)); at.Sequence.Stream != want || at.NumPending != 7-want {
+			t.Errorf("%s goes on with %+v, want sequence %d", name, at, want)
 		}
 	}
 }
@@ -347,6 +350,23 @@ func TestClusterMirrorNoticesDropped(t *testing.T) {
 		m.ends(m.start("tidewire mirror promote "+name+" --yes"+sides), 0, "no record is missing")
 		m.same(name)
 	}
+}
+
+// A key whose deletion the source has removed before the mirror saw it comes back, and the user is told. A wrong source promotes nothing.
+func TestClusterMirrorNoticesDeletedKey(t *testing.T) {
+	m, ctx := newMoving(t, 1), limited(t)
+	const sides = " --from nats://old:4222 --to new:7420"
+	kv, err := m.from.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "b"})
+	must(t, err)
+	for _, key := range []string{"stays", "goes"} {
+		_, err = kv.PutString(ctx, key, "a value")
+		must(t, err)
+	}
+	m.ends(m.start("tidewire mirror KV_b --once"+sides), 0, "up to date")
+	other := newMoving(t, 1).old.nodes[0].url()
+	m.ends(m.start("tidewire mirror promote KV_b --yes --to new:7420 --from "+other), 1, "there is no such stream")
+	must(t, errors.Join(kv.Delete(ctx, "goes"), kv.PurgeDeletes(ctx, jetstream.DeleteMarkersOlderThan(-1))))
+	m.ends(m.start("tidewire mirror promote KV_b --yes"+sides), 0, "the target holds 1 message more than the source")
 }
 
 // The source loses its newest messages, as after a power cut, and gives their sequences to others.

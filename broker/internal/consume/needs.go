@@ -3,6 +3,7 @@ package consume
 import (
 	"math"
 
+	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/held"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/offsets"
@@ -14,9 +15,12 @@ func (a *Partition) Needs() (all []held.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range a.state.Consumers() {
-		one := held.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters, Tells: c.Note != ""}
+		one := held.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters}
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
+		}
+		if mark, ok := external.DecodeMark(c.Mark); ok { // a program may still fetch its dead letters
+			one.Left = offsets.Union(one.Left, mark.GivenUp())
 		}
 		all = append(all, one)
 	}

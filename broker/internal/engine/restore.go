@@ -102,7 +102,10 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 		if err != nil {
 			return base.BadBatch(err)
 		}
-		return expectExpiry(p, raw)
+		if wire.MayExpire(raw) {
+			return p.NoteExpiry()
+		}
+		return nil
 	}); err != nil {
 		return 0, err
 	}

@@ -1,5 +1,5 @@
-// Package external is what package consume and a door that delivers records by itself say to each other about a consumer. It has only types
-// and names.
+// Package external is what package consume and a door that delivers records by itself say to each other about a consumer. It has only types,
+// names and the encoding of Mark.
 package external
 
 import (

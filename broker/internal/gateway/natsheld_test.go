@@ -269,6 +269,18 @@ func TestNATSInterestOfOtherDoors(t *testing.T) {
 	Eventually(t, "the finished record is removed", func() bool { return len(FetchAll(t, n, st)) == 0 })
 }
 
+// The records go that an operator has moved a NATS consumer past.
+func TestNATSInterestAfterSeek(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), ServeNATS)
+	h := holderAt(t, n)
+	st := h.create(n, `"retention":"interest"`)
+	h.do("$JS.API.CONSUMER.CREATE.s.c", `{"config":{"durable_name":"c","ack_policy":"explicit"}}`)
+	Publish(t, n, st, Values("s.a", 3, "%d")...)
+	h.do("$JS.API.CONSUMER.RESET.s.c", `{"seq":3}`)
+	Eventually(t, "the skipped records are removed", func() bool { return slices.Equal(FetchAll(t, n, st), []string{"2"}) })
+}
+
 // A message expires for all readers. While the clock is in doubt, the node only hides it.
 func TestNATSTTLForAllReaders(t *testing.T) {
 	t.Parallel()
@@ -279,6 +291,9 @@ func TestNATSTTLForAllReaders(t *testing.T) {
 	n := StartNode(t, t.TempDir(), ServeNATS, clock)
 	h := holderAt(t, n)
 	st := h.create(n, `"allow_msg_ttl":true`)
+	if err := n.Keeper.BeforeUpdate(t.Context(), st, &cluster.StreamUpdate{Tiering: &cluster.Tiering{Bytes: 1 << 30}}, true); n.CodeOf(err) != wire.CodeUnsupported {
+		t.Errorf("tiering: %v", err)
+	}
 	for _, ttl := range []string{"20s", "1h"} {
 		head := "NATS/1.0\r\nNats-TTL: " + ttl + "\r\n\r\n"
 		h.Say(fmt.Sprintf("HPUB s.a %s %d %d\r\n%s%s\r\n", h.Inbox, len(head), len(head+ttl), head, ttl))
@@ -314,7 +329,8 @@ func TestNATSRemovalsWithOlderNode(t *testing.T) {
 	st := holderAt(t, nodes[0]).create(nodes[0], `"num_replicas":3`)
 	h := holderAt(t, LeaderOf(t, nodes, st))
 	h.do("s.a", "x")
-	for _, request := range [][2]string{{"STREAM.MSG.DELETE.s", `{"seq":1}`}, {"STREAM.CREATE.q", `{"name":"q","retention":"workqueue"}`}} {
+	for _, request := range [][2]string{{"STREAM.MSG.DELETE.s", `{"seq":1}`}, {"STREAM.CREATE.q", `{"name":"q","retention":"workqueue"}`},
+		{"STREAM.CREATE.q", `{"name":"q","no_ack":true}`}} {
 		if refusal := h.try("$JS.API."+request[0], request[1]); !strings.Contains(refusal, "too old") {
 			t.Errorf("%s: %q", request[0], refusal)
 		}

@@ -191,15 +191,15 @@ func TestNATSStopUnderLoad(t *testing.T) {
 	<-stopped
 }
 
-// A long window needs all nodes. While one is older, a message with an id is refused.
+// A long window needs all nodes. While one is older, such a stream is refused.
 func TestNATSLongWindowWithOlderNode(t *testing.T) {
 	t.Parallel()
 	nodes := StartCluster(t, 2, ServeNATS)
 	c := ConnectNATS(t, nodes[0], "", nil)
 	c.Expect("PONG")
 	Announce(t, nodes, cluster.FormatIDWindow-1)
-	c.Ask("$JS.API.STREAM.CREATE.s", fmt.Sprintf(`{"name":"s","duplicate_window":%d}`, time.Hour), new(NatsInfo))
-	if got := publishWithID(c, "s", "a"); !strings.Contains(got, "too old") {
-		t.Errorf("the answer is %s", got)
+	var answer NatsError
+	if c.Ask("$JS.API.STREAM.CREATE.s", fmt.Sprintf(`{"name":"s","duplicate_window":%d}`, time.Hour), &answer); !strings.Contains(answer.Error.Description, "too old") {
+		t.Errorf("the answer is %+v", answer)
 	}
 }

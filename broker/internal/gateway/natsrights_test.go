@@ -40,11 +40,12 @@ func TestNATSRightsOfOthers(t *testing.T) {
 	nodes := StartSecureCluster(t, ca, 3, ServeNATS)
 	denied := Allow("app", auth.RightRead, "cfg.password")
 	denied.Effect = auth.Deny
-	AddRules(t, nodes[0], Allow("app", auth.RightRead, ">"), denied, Allow("app", auth.RightPublish, "svc.>"), Allow("other", auth.RightRead, "other"))
+	AddRules(t, nodes[0], Allow("app", auth.RightRead, ">"), denied, Allow("app", auth.RightPublish, "svc.>"), Allow("other", auth.RightRead, "other"),
+		Allow("async", auth.RightRead, "other"), Allow("async", auth.RightPublish, "open"))
 	for _, n := range nodes {
-		Eventually(t, "the nodes have routes, and the rules", func() bool { return n.Gateways.Nats().Server().Routes() == 2 && len(n.Guard.Rules().Rules) == 5 })
+		Eventually(t, "the nodes have routes, and the rules", func() bool { return n.Gateways.Nats().Server().Routes() == 2 && len(n.Guard.Rules().Rules) == 7 })
 	}
-	certs := map[string]string{"admin": ca.Client("admin"), "app": ca.Client("app"), "other": ca.Client("other")}
+	certs := map[string]string{"admin": ca.Client("admin"), "app": ca.Client("app"), "other": ca.Client("other"), "async": ca.Client("async")}
 	as := func(t *testing.T, n *node.Node, who string, filters ...string) *NatsClient {
 		c := ConnectNATS(t, n, "", NatsTLS(t, certs[who]))
 		c.Expect("PONG")
@@ -73,6 +74,21 @@ func TestNATSRightsOfOthers(t *testing.T) {
 				if got, _ := service.Message(); got != reply {
 					t.Fatalf("the service shall answer to %s, want %s", got, reply)
 				}
+			}
+		})
+		t.Run(fmt.Sprint("a short inbox at node ", i+1), func(t *testing.T) {
+			const inbox = "_INBOX.bv3SeK."
+			other, app := as(t, n, "async", inbox+"*", "other"), as(t, n, "app", inbox+"*")
+			as(t, nodes[(i+1)%3], "admin").Say("PUB " + inbox + "1 0\r\n\r\nPUB other 0\r\n\r\n")
+			if got := app.Line(); got != "MSG "+inbox+"1 2 0" {
+				t.Errorf("a client with the right gets %s", got)
+			}
+			if got := heardUntil(other, "MSG other") + heardSoFar(other); strings.Contains(got, inbox) {
+				t.Errorf("a client without the right gets %s", got)
+			}
+			other.Say("PUB open " + inbox + "2 0\r\n\r\n")
+			if _, ack := other.Message(); !strings.Contains(ack, `"stream":"open"`) {
+				t.Errorf("the publisher gets %s", ack)
 			}
 		})
 		for j, at := range nodes {

@@ -8,9 +8,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A record that a consumer has given up stays, so that a program can fetch it as a dead letter. The log does not tell it from an acknowledged one.
-// So the Stream looks at a record only when something happens to it: it is new, it is acknowledged, or a consumer that wanted it has gone.
-
 // interest is what a Stream with the policy Interest knows of the consumers.
 type interest struct {
 	present  []Consumer
@@ -58,7 +55,7 @@ func (s *Stream) learnInterest(r *Rules) {
 	}
 }
 
-// reviewInterest drops the records that no consumer needs since one has gone or changed, or since one of another protocol has finished them.
+// reviewInterest drops the records that no consumer needs since one has gone or changed, or has finished them.
 func (s *Stream) reviewInterest() error {
 	r := s.Rules()
 	if !s.heeds(r) {
@@ -78,9 +75,12 @@ func (s *Stream) reviewInterest() error {
 		}
 		seen := make(map[uint64]Consumer, len(now))
 		for _, c := range now {
-			if seen[c.ID] = c; !c.Tells {
-				before := i.reviewed[c.ID]
-				review(before.floor(), c.floor(), &c)
+			before := i.reviewed[c.ID].Left
+			if seen[c.ID] = c; before == nil {
+				before = offsets.Set{{End: x.Next}}
+			}
+			for _, finished := range before.Without(c.Left) {
+				review(finished.Start, finished.End, &c)
 			}
 		}
 		for id, before := range i.reviewed {
@@ -90,13 +90,6 @@ func (s *Stream) reviewInterest() error {
 		}
 		i.reviewed, i.late = seen, false
 	})
-}
-
-func (c *Consumer) floor() uint64 {
-	if len(c.Left) == 0 {
-		return 0
-	}
-	return c.Left[0].Start
 }
 
 // ConsumersChange has to be called before and after a consumer is made, changed or removed.
@@ -111,15 +104,11 @@ func (s *Stream) ConsumersChange() error {
 }
 
 // Acknowledged calls save, which stores that a consumer has finished records. If they go then, it removes them first: after a crash between
-// the two, nobody would look at them again.
+// the two, nobody would look at the records of a work queue again. If two consumers each leave a record to the other, Tend removes it.
 func (s *Stream) Acknowledged(consumer string, records []uint64, save func() error) error {
 	r := s.Rules()
 	if !r.Consumed() || s.store == nil || len(records) == 0 {
 		return save()
-	}
-	if r.Policy == Interest { // otherwise two consumers could each leave a record to the other
-		s.acking.Lock()
-		defer s.acking.Unlock()
 	}
 	if err := s.release(r, consumer, slices.Sorted(slices.Values(records))); err != nil {
 		return err

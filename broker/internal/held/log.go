@@ -53,8 +53,7 @@ type Consumer struct {
 	ID      uint64
 	Name    string
 	Filters []string
-	Tells   bool        // its door calls Stream.Acknowledged
-	Left    offsets.Set // it has not finished these records; the last range has no end
+	Left    offsets.Set // it has not finished these records, or has given them up; the last range has no end
 }
 
 // Reader is what nats.Reader is.

@@ -25,8 +25,6 @@ type Stream struct {
 	// Deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
 	Deleting atomic.Bool
 
-	acking sync.Mutex // held while the acks of one consumer are stored; taken first
-
 	reading  sync.Mutex // held while the index is brought up to date; taken before Mu; guards the fields below
 	reader   Reader     // nil: the index was never needed
 	stop     func()     // ends FollowRemovals

@@ -20,10 +20,7 @@ const expiryNote = 20 * time.Millisecond
 // of them. It runs on a loop.
 func (p *Partition) ExpectExpiry() error {
 	e := &p.Erasures
-	if p.Tiered() {
-		return errNoExpiry(p.Stream())
-	}
-	if err := e.replicas.AllRead(cluster.FormatErasures); err != nil {
+	if err := p.mayExpire(); err != nil {
 		return err
 	}
 	if e.asking.CompareAndSwap(false, true) && !e.replicas.Requests.Go(func() {
@@ -36,6 +33,21 @@ func (p *Partition) ExpectExpiry() error {
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: expiryNote,
 		Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
+}
+
+// NoteExpiry does what ExpectExpiry does, and waits until it is committed.
+func (p *Partition) NoteExpiry() error {
+	if err := p.mayExpire(); err != nil {
+		return err
+	}
+	return p.Raft.Control(erase.Expire())
+}
+
+func (p *Partition) mayExpire() error {
+	if p.Tiered() {
+		return errNoExpiry(p.Stream())
+	}
+	return p.Erasures.replicas.AllRead(cluster.FormatErasures)
 }
 
 const (

@@ -83,6 +83,9 @@ func (kp *Keeper) BeforeUpdate(ctx context.Context, st *cluster.Stream, u *clust
 	if rules.Consumed() && (u.Tiering.Moves() || u.Partitions != nil && *u.Partitions > 1) {
 		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the records that consumers have finished, so it can have neither tiering nor more partitions"}
 	}
+	if rules.TTL && u.Tiering.Moves() {
+		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiering"}
+	}
 	if check || !rules.Stores() || kp.Catalog.State().AllRead(cluster.FormatRemovals) != nil {
 		return nil
 	}

@@ -13,6 +13,8 @@ type ConsumerRequest struct {
 	Config   json.RawMessage `json:"config"`
 	Action   string          `json:"action"`
 	Pedantic bool            `json:"pedantic"`
+	// Position is the offset at which a new consumer begins, whatever its deliver_policy says. `tidewire mirror` sends it, and only a mirror takes it.
+	Position *uint64 `json:"tidewire_position"`
 }
 
 // Parse returns the settings. subject is what the subject of the request has after the stream: nothing, a name, or a name and a filter. durable

@@ -51,14 +51,14 @@ func (c *StreamConfig) Changes(next *StreamConfig) error {
 	)
 }
 
-// Possible returns an error if the settings have single messages removed, and the cluster or the stream cannot do that. st is nil for a new stream.
+// Possible returns an error if the settings need something that an older node or the stream cannot do. st is nil for a new stream.
 func (c *StreamConfig) Possible(catalog *cluster.State, st *cluster.Stream) error {
-	switch {
+	switch removes := c.AllowTTL || c.Retention != "limits"; {
 	case c.Sealed && st == nil:
 		return Refuse(500, 10052, "stream configuration for create can not be sealed")
-	case !c.AllowTTL && c.Retention == "limits":
+	case !removes && !c.NoAck && c.Duplicates <= LongestWindow:
 		return nil
-	case st != nil && st.Tiering != nil:
+	case removes && st != nil && st.Tiering != nil:
 		return Refuse(400, 10052, "a stream with tiering removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", held.WorkQueue, held.Interest)
 	}
 	return catalog.AllRead(cluster.FormatRemovals)

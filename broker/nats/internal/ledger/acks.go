@@ -127,7 +127,7 @@ func (l *Ledger) Terminate(a *jsapi.Ack, now time.Time) bool {
 		l.unqueue(d)
 		d.leaving = true
 	}
-	return d != nil || l.unspend(a.Offset)
+	return d != nil || l.config.MaxDeliver != 1 && l.unspend(a.Offset)
 }
 
 // Leaving reports whether a record waits until its advisory is stored.

@@ -2,7 +2,8 @@
 // It uses no goroutine, disk, network or clock.
 //
 // The partition stores the records that are done as ranges, and a failure for each record that waits for an ack. The ranges include the records
-// that the filters leave out, so there is at most one more range than there are open records. The consumer's Mark has the rest, as uvarints:
+// that the filters leave out, so there is at most one more range than there are open records. The consumer's external.Mark has the rest. Its
+// positions are:
 //
-//	delivered: consumer, stream | ack floor: consumer, stream | floor of the partition | offsets that have used up max_deliver, each minus the one before
+//	delivered: consumer, stream | ack floor: consumer, stream | floor of the partition
 package ledger

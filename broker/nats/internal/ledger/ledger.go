@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/index"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -27,12 +28,13 @@ type Ledger struct {
 	hidden uint64 // how many offsets of the index had no record at the last sweep
 	config *jsapi.ConsumerConfig
 
-	pending []*delivery // ascending
-	again   []*delivery // those to be delivered again, in order
-	due     time.Time   // no pending record is due before
-	spent   []uint64    // the newest records that have used up max_deliver, and that the stream still has; ascending
-	resumed uint64      // an earlier leader may have delivered the records below this offset
-	untold  index.Loss  // no client knows of it yet
+	pending []*delivery   // ascending
+	again   []*delivery   // those to be delivered again, in order
+	due     time.Time     // no pending record is due before
+	spent   []uint64      // the newest records that have used up max_deliver, and that the stream still has; ascending
+	older   offsets.Range // has those that spent has no room for
+	resumed uint64        // an earlier leader may have delivered the records below this offset
+	untold  index.Loss    // no client knows of it yet
 
 	unsaved
 }
@@ -132,6 +134,7 @@ func (l *Ledger) Reset(offset uint64) {
 	l.index.Open(&l.cursor)
 	l.Delivered, l.floor = jsapi.Place{Stream: offset}, jsapi.Place{Stream: offset}
 	l.pending, l.again, l.spent, l.due, l.resumed, l.untold = nil, nil, nil, time.Time{}, 0, index.Loss{}
+	l.older = offsets.Range{}
 	l.unsaved = unsaved{saves: l.saves, from: l.cursor.Next, changed: true}
 }
 
@@ -353,10 +356,21 @@ func (l *Ledger) GiveUp(offset uint64) {
 		return
 	}
 	l.drop(d)
-	if at, found := slices.BinarySearch(l.spent, offset); !found && l.config.MaxDeliver != 1 {
+	if at, found := slices.BinarySearch(l.spent, offset); !found {
 		l.spent = slices.Insert(l.spent, at, offset)
-		l.spent = l.spent[max(len(l.spent)-mostSpent, 0):]
+		l.retire(len(l.spent) - mostSpent)
 	}
+}
+
+// retire moves the oldest count records of spent to older.
+func (l *Ledger) retire(count int) {
+	if count <= 0 {
+		return
+	}
+	if l.older.End == 0 || l.spent[0] < l.older.Start {
+		l.older.Start = l.spent[0]
+	}
+	l.older.End, l.spent = max(l.older.End, l.spent[count-1]+1), l.spent[count:]
 }
 
 // cheapSweep is up to how many pending records Follow looks for deleted ones each time.
@@ -389,6 +403,9 @@ func (l *Ledger) sweepLocked() {
 		l.finish(d)
 	}
 	l.spent = slices.DeleteFunc(l.spent, func(offset uint64) bool { return x.At(offset) == 0 })
+	if l.older.End <= x.Oldest() {
+		l.older = offsets.Range{}
+	}
 }
 
 // Purged moves the positions past what a purge has deleted, as nats-server does. filter is that of the purge, or empty.
@@ -409,7 +426,8 @@ func (l *Ledger) Purged(filter string) {
 	l.untold.Add(x.LostIn(l.cursor.Next, to))
 	l.cursor.Next, l.Delivered.Stream, l.changed = max(l.cursor.Next, to), max(l.Delivered.Stream, to), true
 	if len(l.pending) == 0 {
-		l.floor.Consumer, l.floor.Stream, l.spent = l.Delivered.Consumer, l.Delivered.Stream, nil
+		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
+		l.retire(len(l.spent))
 	} else if l.floor.Stream < to {
 		l.floor.Consumer, l.floor.Stream = max(l.floor.Consumer, l.pending[0].number-1), to
 	}
@@ -431,7 +449,9 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 	info.Delivered, info.Floor, info.Pending = l.Delivered, l.floor, l.cursor.Left
 	info.Delivered.Active, info.Floor.Active = info.Delivered.Active.UTC(), info.Floor.Active.UTC()
 	info.Floor.Stream = min(l.floor.Stream, max(l.from, l.openFromLocked(0)))
-	info.AckPending, info.Redelivered = len(l.pending), len(l.spent)
+	if info.AckPending = len(l.pending); l.config.MaxDeliver != 1 {
+		info.Redelivered = len(l.spent)
+	}
 	for _, d := range l.pending {
 		if d.count > 1 {
 			info.Redelivered++

@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/offsets"
 )
 
 // world is a stream with one consumer, and the state of their partition.
@@ -222,13 +223,18 @@ func TestPace(t *testing.T) {
 	}
 }
 
-func FuzzMark(f *testing.F) {
-	f.Add(mark{from: 300, spent: []uint64{1, 200}}.encode())
-	f.Fuzz(func(t *testing.T, s string) {
-		if m, ok := decodeMark(s); ok {
-			if again, _ := decodeMark(m.encode()); fmt.Sprint(again) != fmt.Sprint(m) {
-				t.Fatalf("%v is read again as %v", m, again)
-			}
-		}
-	})
+// The mark has every record that was given up, also beyond mostSpent and after a restart.
+func TestMarkHasAllGivenUp(t *testing.T) {
+	const count = mostSpent + 5
+	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Second, MaxDeliver: 1}, slices.Repeat([]string{"a"}, count+1)...)
+	for range count {
+		o, _ := w.Next(func() bool { return true })
+		w.Hand(o.Offset, w.now)
+	}
+	w.TakeBack(w.now.Add(time.Minute))
+	w.save()
+	w.restart()
+	if m, _ := external.DecodeMark(w.save().Mark); !slices.Equal(m.GivenUp(), offsets.Set{{End: count}}) || len(m.Spent) != mostSpent {
+		t.Errorf("the mark has %v, and lists %d records", m.GivenUp(), len(m.Spent))
+	}
 }

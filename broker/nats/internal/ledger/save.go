@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"encoding/binary"
 	"slices"
 	"time"
 
@@ -35,6 +34,7 @@ func (l *Ledger) done(offset uint64) {
 }
 
 func (l *Ledger) acked(offset uint64) {
+	l.unspend(offset)
 	if l.changed = true; l.saves {
 		l.update.Acked = append(l.update.Acked, offset)
 	}
@@ -130,7 +130,7 @@ func (l *Ledger) Take() *Update {
 			u.Failures = append(u.Failures, consumers.Failure{Offset: d.offset, Count: 1, Deliveries: uint32(d.count), Due: max(due, 0), Reason: d.why, Number: d.number})
 		}
 	}
-	u.Mark = mark{l.Delivered, l.floor, l.from, l.spent}.encode()
+	u.Mark = external.Mark{Positions: [5]uint64{l.Delivered.Consumer, l.Delivered.Stream, l.floor.Consumer, l.floor.Stream, l.from}, Older: l.older, Spent: l.spent}.Encode()
 	l.unsaved = unsaved{saves: l.saves, from: l.from, through: l.cursor.Next}
 	return &u
 }
@@ -175,15 +175,17 @@ func (l *Ledger) RestoreLocked(x *index.Index, k *external.Kept) {
 	}
 	x.Open(c)
 
-	m, marked := decodeMark(k.Mark)
+	m, marked := external.DecodeMark(k.Mark)
+	at := m.Positions
 	switch {
 	case marked:
-		l.Delivered, l.floor, l.spent = m.delivered, m.floor, m.spent
+		l.Delivered, l.floor = jsapi.Place{Consumer: at[0], Stream: at[1]}, jsapi.Place{Consumer: at[2], Stream: at[3]}
+		l.older, l.spent = m.Older, m.Spent
 	case k.Note == "": // an older version has stored it, and has not counted
 		l.Delivered = jsapi.Place{Consumer: x.Count(x.First, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer
 	}
-	if k.From > m.from { // the consumer has not finished these records itself
+	if k.From > at[4] { // the consumer has not finished these records itself
 		if !marked || k.From > x.Oldest() { // an operator has, and not retention
 			l.Delivered.Stream = max(l.Delivered.Stream, k.From)
 		}
@@ -193,42 +195,4 @@ func (l *Ledger) RestoreLocked(x *index.Index, k *external.Kept) {
 	}
 	l.hidden = x.Next - x.Seen + 1 // so that it sweeps
 	l.sweepLocked()
-}
-
-// mark is what the partition keeps of a ledger beside ranges and failures.
-type mark struct {
-	delivered, floor jsapi.Place
-	from             uint64
-	spent            []uint64
-}
-
-func (m mark) encode() string {
-	var b []byte
-	for _, n := range []uint64{m.delivered.Consumer, m.delivered.Stream, m.floor.Consumer, m.floor.Stream, m.from} {
-		b = binary.AppendUvarint(b, n)
-	}
-	before := uint64(0)
-	for _, offset := range m.spent {
-		b, before = binary.AppendUvarint(b, offset-before), offset
-	}
-	return string(b)
-}
-
-func decodeMark(s string) (m mark, ok bool) {
-	var all []uint64
-	for b := []byte(s); len(b) > 0; {
-		n, size := binary.Uvarint(b)
-		if size <= 0 {
-			return m, false
-		}
-		all, b = append(all, n), b[size:]
-	}
-	if len(all) < 5 {
-		return m, false
-	}
-	m = mark{jsapi.Place{Consumer: all[0], Stream: all[1]}, jsapi.Place{Consumer: all[2], Stream: all[3]}, all[4], all[5:]}
-	for i := 1; i < len(m.spent); i++ {
-		m.spent[i] += m.spent[i-1]
-	}
-	return m, true
 }

@@ -89,5 +89,13 @@ func Private[S ~string | ~[]byte](filter S) bool {
 	return true
 }
 
+// ShortInbox reports whether a filter has the form in which nats.go awaits the acks of asynchronous publishes, such as "_INBOX.bv3SeK.*".
+// Such a name can be guessed, or be one that a person has chosen.
+func ShortInbox(filter string) bool {
+	const length = 6
+	name, inbox := strings.CutPrefix(filter, "_INBOX.")
+	return inbox && len(name) == length+len(".*") && name[length:] == ".*" && !strings.ContainsAny(name[:length], ".*>")
+}
+
 // Inbox reports whether a subject is meant for answers. Clients that do not use "_INBOX." by itself add their name, as in "_INBOX_shop.".
 func Inbox(subject []byte) bool { return bytes.HasPrefix(subject, []byte("_INBOX")) }
