@@ -100,6 +100,9 @@ func (s *stream) offsetAt(t time.Time) (uint64, error) {
 	if err != nil || !remembers {
 		return offset, err
 	}
+	if t.UnixNano()%int64(time.Millisecond) == 1 { // programs ask so for what follows a record of that millisecond, which is at least its first one
+		offset++
+	}
 	later, err := s.log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
 	return min(max(offset, log.CommittedBefore(t)), later), err
 }

@@ -163,3 +163,15 @@ func TestConsumeStartWithinMillisecond(t *testing.T) {
 		}
 	}
 }
+
+// Programs add a nanosecond to the time of a message, to get those after it.
+func TestConsumeStartAfterMessage(t *testing.T) {
+	s := stream(t)
+	s.fill("a", 1)
+	after := s.state().LastTime.Add(time.Nanosecond)
+	s.fill("a", 1)
+	c := s.consumer(jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartTimePolicy, OptStartTime: &after})
+	if at := meta(t, next(t, c)); at.Sequence.Stream != 2 {
+		t.Errorf("the consumer begins with sequence %d", at.Sequence.Stream)
+	}
+}
