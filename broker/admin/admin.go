@@ -113,7 +113,7 @@ type Config struct {
 	Activity func(context.Context) *adminv1.GetActivityResponse
 	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys.
 	MayRead func(id *auth.Identity, filters []string) bool
-	// Removals returns how often single records of a stream were removed by their offsets. nil: never.
+	// Removals returns a number that changes when single records of a stream are removed by their offsets. nil: none are.
 	Removals func(context.Context, *cluster.Stream) (uint64, error)
 	// ArchivedBytes returns what each partition of a stream has in the object store. nil: nothing.
 	ArchivedBytes func(*cluster.Stream) []uint64

@@ -26,7 +26,7 @@
 //
 // # Snapshot
 //
-//	{"erasures": [{"id": …}, …], "expire": true, "removed": "…", "soon": true, "removals": 3}
+//	{"erasures": [{"id": …}, …], "expire": true, "removed": "…", "soon": true, "removals": 4711}
 //
 // There is no snapshot if all fields are empty.
 package erase

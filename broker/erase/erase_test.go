@@ -80,7 +80,8 @@ func TestState(t *testing.T) {
 		t.Errorf("%v, %+v", err, s)
 	}
 	err := errors.Join(s.Apply(Remove(offsets.Of(7), false)[0]), s.Apply(Collect("c", 1)), s.Apply(End("c")), again.Restore(s.Snapshot()))
-	if err != nil || again.Removals() != 1 {
-		t.Errorf("after its erasure, a snapshot counts %d removals: %v", again.Removals(), err)
+	var other State
+	if err := errors.Join(err, other.Apply(Remove(offsets.Of(8), false)[0])); err != nil || again.Removals() == 0 || again.Removals() == other.Removals() {
+		t.Errorf("after its erasure, a snapshot has the removals %d, and another removal gives %d: %v", again.Removals(), other.Removals(), err)
 	}
 }

@@ -2,6 +2,8 @@ package erase
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -84,7 +86,8 @@ type State struct {
 	removals uint64
 }
 
-// Removals returns how many commands have removed records by their offsets. A copy that was made before it last rose may have removed records.
+// Removals returns a digest of all commands that have removed records by their offsets; 0 if there were none. A count would not do: after a
+// recovery, other commands can reach the same one.
 func (s *State) Removals() uint64 { return s.removals }
 
 // Removed returns the removed records that no erasure has yet, and whether they have to leave the disks without delay.
@@ -132,7 +135,8 @@ func (s *State) Change(data []byte) (Change, error) {
 		s.erasures = slices.Concat(s.erasures[:at(c.End)], s.erasures[at(c.End)+1:]) // others may be reading the old slice
 	case len(c.Remove) > 0:
 		s.removed, s.soon = offsets.Union(s.removed, c.Remove), s.soon || c.Soon
-		s.removals++
+		sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, s.removals), data...))
+		s.removals = binary.BigEndian.Uint64(sum[:])
 	case c.Collect != nil && at(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]

@@ -223,7 +223,7 @@ func (l *link) endPulls() {
 	}
 	l.mu.Unlock()
 	for _, m := range pulling {
-		m.deliver(&message{subject: []byte(m.pulled), head: protocol.Status(leaderChanged)})
+		m.deliver(&message{subject: []byte(m.pulled), head: protocol.Status(leaderChanged), only: m.conn})
 	}
 }
 
@@ -255,7 +255,7 @@ func (c *conn) relay(l *link) error {
 			to := l.bySID[string(o.SID)]
 			l.mu.Unlock()
 			if to != nil {
-				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, answer: true})
+				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, answer: true, only: c})
 			}
 		}
 	}

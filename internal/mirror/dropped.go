@@ -49,8 +49,8 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 		ErrDropped, prose.Plural(lacks.Count(), "message"), lacks[0].Start+1)
 }
 
-// lacking returns the offsets in the range of the source at which the target may have dropped a record. It also notes if a key-value
-// store has more records at the target.
+// lacking returns the offsets in the range of the source at which the target may have dropped a record. It also notes if a store of keys
+// or objects has more records at the target.
 func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	c := &copier{Mirror: m, id: m.target.Id}
 	if err := c.send(ctx, nil, 0, 0); err != nil { // then its log shows what it holds
@@ -61,7 +61,7 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 		return nil, atTarget(err)
 	}
 	want, has := m.source.Ranges[0], offsets.Set{offsets.Range(ranges[0])}
-	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 {
+	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 || m.source.Rollups {
 		found, err := present(has, func(from, end uint64) ([]wire.Run, uint64, error) {
 			runs, next, err := m.Target.read(ctx, m.Name, c.id, 0, from, end)
 			return runs, next, atTarget(err)
@@ -70,7 +70,7 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 			return nil, err
 		}
 		if count := found.Count(); m.source.JetStream != nil && count > m.source.Messages {
-			m.note("more", "the target holds %s more than the source, so deleted keys or values come back; to be without them, delete the stream at the target and mirror it again",
+			m.note("more", "the target holds %s more than the source, so deleted keys or objects, or the old names of objects, come back; to be without them, delete the stream at the target and mirror it again",
 				prose.Plural(count-m.source.Messages, "message"))
 		}
 		if latest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too

@@ -53,6 +53,7 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	var given struct {
 		Subjects     []string
 		Sealed       bool
+		Rollups      bool `json:"allow_rollup_hdrs"`
 		Retention    string
 		MaxConsumers int   `json:"max_consumers"`
 		MaxPer       int64 `json:"max_msgs_per_subject"`
@@ -69,7 +70,7 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	st := &Stream{Origin: "JetStream, created " + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
 		Ranges:    []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
 		Settings:  &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))},
-		JetStream: config, Messages: info.State.Messages}
+		JetStream: config, Rollups: given.Rollups, Messages: info.State.Messages}
 	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
 	return st, nil
 }

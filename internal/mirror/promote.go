@@ -47,17 +47,20 @@ const RemovalsStay = "records that the source deletes, purges or erases after th
 
 // compare notes how the target differs from the source after a round.
 func (m *Mirror) compare(ctx context.Context) error {
+	if err := m.checkDropped(ctx); err != nil {
+		return err
+	}
 	ranges, _, err := m.Target.ranges(ctx, m.target)
 	if err != nil {
 		return atTarget(err)
 	}
 	for i, r := range m.source.Ranges {
-		if i < len(ranges) && ranges[i].Start < r.Start {
+		if i < len(ranges) && ranges[i].Start < r.Start && !m.source.Rollups { // otherwise checkDropped has counted
 			m.note("start", "the source has removed all records below offset %d of partition %d, and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
 		}
 	}
-	if err := m.checkDropped(ctx); err != nil || m.SkipConsumers {
-		return err
+	if m.SkipConsumers {
+		return nil
 	}
 	return m.compareConsumers(ctx)
 }

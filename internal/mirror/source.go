@@ -45,6 +45,7 @@ type Stream struct {
 	Settings *adminv1.Stream
 	// JetStream is the configuration of a stream of JetStream, from which the target takes its limits. It is nil for other sources.
 	JetStream json.RawMessage
+	Rollups   bool   // it allows rollups, as key-value stores and object stores do; only with JetStream
 	Messages  uint64 // how many it holds; only with JetStream
 }
 

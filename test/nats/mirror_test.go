@@ -174,7 +174,7 @@ func TestClusterMirrorGuide(t *testing.T) {
 				t.Errorf("%s\ndoes not print %q:\n%s", block[1], want, said)
 			}
 		}
-		if strings.Contains(block[1], "promote") && !strings.Contains(said, "ORDERS.billing has finished up to 1 record after") {
+		if strings.Contains(block[1], "promote") && !strings.Contains(said, "consumer ORDERS.billing gets up to 1 record that it has finished") {
 			t.Errorf("promote is silent about the ack above the floor:\n%s", said)
 		}
 	}
@@ -256,9 +256,11 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 	_, err = files.PutBytes(ctx, "large", content)
 	must(t, err)
 	m.ends(m.start("tidewire mirror OBJ_files --once"+sides), 0, "up to date")
+	must(t, files.UpdateMeta(ctx, "large", jetstream.ObjectMeta{Name: "renamed"}))
+	m.ends(m.start("tidewire mirror promote OBJ_files --yes"+sides), 0, "the target holds 1 message more than the source")
 	files, err = m.to.ObjectStore(ctx, "files")
 	must(t, err)
-	if got, err := files.GetBytes(ctx, "large"); err != nil || !bytes.Equal(got, content) {
+	if got, err := files.GetBytes(ctx, "renamed"); err != nil || !bytes.Equal(got, content) {
 		t.Errorf("the object has %d bytes: %v", len(got), err)
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -93,6 +94,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 		if err := en.keeper.SettleHere(st); err != nil {
 			return 0, err
 		}
+		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		if p.Erasures.Expire.Load() {

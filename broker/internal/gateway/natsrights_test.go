@@ -90,6 +90,10 @@ func TestNATSRightsOfOthers(t *testing.T) {
 			if _, ack := other.Message(); !strings.Contains(ack, `"stream":"open"`) {
 				t.Errorf("the publisher gets %s", ack)
 			}
+			other.Say("PUB $JS.API.CONSUMER.INFO.open.none " + inbox + "3 0\r\n\r\n") // the leader answers
+			if _, answer := other.Message(); !strings.Contains(answer, "consumer_info_response") {
+				t.Errorf("a request gets %s", answer)
+			}
 		})
 		for j, at := range nodes {
 			t.Run(fmt.Sprintf("answers through node %d, watched through %d", i+1, j+1), func(t *testing.T) {

@@ -24,7 +24,7 @@ import (
 type eraseRequest struct {
 	Stream uint64       `json:"stream"`
 	Begin  *admin.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
-	Count  bool         `json:"count,omitempty"` // only tell Removals
+	Sum    bool         `json:"sum,omitempty"`   // only tell Removals
 }
 
 // eraseAnswer is what a node says about the partitions that it leads.
@@ -37,12 +37,15 @@ type eraseAnswer struct {
 
 // eraseHere answers for the partitions that this node leads.
 func (kp *Keeper) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
-	if r.Count {
+	if r.Sum {
 		p, err := kp.replicas.FindLed(r.Stream, 0)
-		if err == nil {
-			a.Removals = p.Erasures.Removals()
+		if err != nil {
+			return a, err
 		}
-		return a, err
+		if a.Removals = p.Erasures.Removals(); a.Removals != 0 {
+			kp.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup reads there
+		}
+		return a, nil
 	}
 	var parts []*replica.Partition
 	for key, p := range kp.replicas.Partitions.All() {
@@ -227,7 +230,7 @@ func (kp *Keeper) Removals(ctx context.Context, st *cluster.Stream) (uint64, err
 		return 0, nil
 	}
 	var a eraseAnswer
-	err := kp.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Count: true}, &a)
+	err := kp.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Sum: true}, &a)
 	if err == nil && a.Refused != nil {
 		err = a.Refused
 	}

@@ -1982,7 +1982,7 @@ type ListErasuresResponse struct {
 	Erasures []*Erasure `protobuf:"bytes,1,rep,name=erasures,proto3" json:"erasures,omitempty"`
 	// Partitions that have no leader at present. They may have erasures that are not listed.
 	UnknownPartitions []uint32 `protobuf:"varint,2,rep,packed,name=unknown_partitions,json=unknownPartitions,proto3" json:"unknown_partitions,omitempty"`
-	// With removals_only: a number that rises when the deletes, purges, acks or rules of NATS clients remove single records. A copy that was
+	// With removals_only: a number that changes when the deletes, purges, acks or rules of NATS clients remove single records. A copy that was
 	// made at another number may have records that the stream has removed.
 	Removals      uint64 `protobuf:"varint,3,opt,name=removals,proto3" json:"removals,omitempty"`
 	unknownFields protoimpl.UnknownFields
