@@ -122,6 +122,9 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		if err != nil {
 			return err
 		}
+		if err := cn.addRemovals(ctx, streams); err != nil {
+			return err
+		}
 		rules, err := cn.rules(ctx)
 		if err != nil {
 			return err
@@ -237,7 +240,7 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 				if out[i].Settings, err = protojson.Marshal(st); err != nil {
 					return err
 				}
-				if out[i].Partitions, out[i].Removals, err = cn.marks(ctx, cl, st); errors.Is(err, client.ErrUnknownStream) {
+				if out[i].Partitions, err = cn.marks(ctx, cl, st); errors.Is(err, client.ErrUnknownStream) {
 					note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", st.Name))
 					return nil
 				}
@@ -249,50 +252,58 @@ func (cn *connection) marked(ctx context.Context, cl *client.Client, all []*admi
 	return slices.DeleteFunc(out, func(st backup.Stream) bool { return st.Partitions == nil }), err
 }
 
-// marks asks the leaders of a stream where its partitions end, and for backup.Stream.Removals. It waits for elections.
-func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv1.Stream) (marks []backup.Partition, removals uint64, err error) {
+// marks asks the leaders of a stream where its partitions end. It waits for elections.
+func (cn *connection) marks(ctx context.Context, cl *client.Client, want *adminv1.Stream) (marks []backup.Partition, err error) {
 	for began := time.Now(); ; {
 		asking, cancel := cn.request(ctx)
 		st, err := cl.Stream(asking, want.Name)
 		cancel()
 		switch leaderless := slices.IndexFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 }); {
 		case errors.Is(err, client.ErrUnknownStream), st.ID > want.Id:
-			return nil, 0, client.ErrUnknownStream
+			return nil, client.ErrUnknownStream
 		case leaderless >= 0:
 			err = fmt.Errorf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, leaderless)
 		case err != nil:
 		case st.ID != want.Id || len(st.Partitions) < int(want.Partitions):
 			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)
 		default:
-			if removals, err = cn.removals(ctx, want.Name); err != nil {
-				break
-			}
 			for _, p := range st.Partitions[:want.Partitions] { // a newer partition has no record from before the backup began
 				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark})
 			}
-			return marks, removals, nil
+			return marks, nil
 		}
 		if time.Since(began) > max(cn.timeout, 10*time.Second) {
-			return nil, 0, err
+			return nil, err
 		}
 		select {
 		case <-time.After(200 * time.Millisecond):
 		case <-ctx.Done():
-			return nil, 0, ctx.Err()
+			return nil, ctx.Err()
 		}
 	}
 }
 
-// removals returns backup.Stream.Removals.
-func (cn *connection) removals(ctx context.Context, stream string) (count uint64, err error) {
-	err = cn.admin(ctx, "stream "+stream+" does not say whether it has removed records", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: stream, RemovalsOnly: true})
-		if count = got.GetRemovals(); status.Code(err) == codes.Unimplemented {
-			return nil
+// addRemovals sets backup.Stream.Removals. Several streams share a connection, and each may wait for a replica that does not answer.
+func (cn *connection) addRemovals(ctx context.Context, streams []backup.Stream) error {
+	for some := range slices.Chunk(streams, 16) {
+		if err := cn.admin(ctx, "it is not known which streams have removed records", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+			var asking errgroup.Group
+			for i := range some {
+				asking.Go(func() error {
+					got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: some[i].Name, RemovalsOnly: true})
+					if code := status.Code(err); code == codes.Unimplemented || code == codes.NotFound { // the backup leaves out a deleted stream
+						return nil
+					}
+					some[i].Removals = got.GetRemovals()
+					return err
+				})
+			}
+			return asking.Wait()
+		}); err != nil {
+			return err
 		}
-		return err
-	})
-	return count, err
+	}
+	return nil
 }
 
 // rules returns the access rules, or nothing if the user may not see them or the node has none.

@@ -194,7 +194,7 @@ func TestControlCharactersInTheLog(t *testing.T) {
 		dir := t.TempDir() + "/a\u202e"
 		node := c.onTerminal("server", "--dev", "--listen", "127.0.0.1:0", "--data", dir, "--log-format", format)
 		waitFor(t, "the node", func() bool { return strings.Contains(node.screen.String(), "ready 127.") })
-		fmt.Fprint(node.keys, "\x03")
+		_ = node.cmd.Process.Signal(os.Interrupt) // at Ctrl-C, the terminal would discard the lines that are not read yet
 		got := node.all()
 		if wantHarmless(t, format, got); !strings.Contains(got, `/a\u202e"`) {
 			t.Errorf("the log lacks the data directory: %q", got)
