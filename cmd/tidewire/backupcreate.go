@@ -53,7 +53,8 @@ func (a *app) backupCreateCommand() *cobra.Command {
 		Use:   "create STORE",
 		Short: "Back up the streams of a running cluster",
 		Long: `Back up the streams of a running cluster. The backup has every record that was
-acknowledged before it began. Only records that the store does not have yet are read.
+acknowledged before it began. Only records that the store does not have yet are read, except
+in a stream from which NATS clients have removed messages since the last backup.
 
 If it is interrupted, there is no new backup. Run the command again: it continues.
 

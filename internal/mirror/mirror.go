@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -146,7 +147,9 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
 	// An older node ignores the field mirror, and would create a stream that waits for a backup.
 	trial, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), ValidateOnly: true})
-	if err != nil {
+	if why, refused := strings.CutPrefix(status.Convert(err).Message(), "jetstream_config: "); refused {
+		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, why)
+	} else if err != nil {
 		return false, atTarget(err)
 	}
 	if trial.Stream.Mirror == nil {

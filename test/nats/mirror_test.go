@@ -245,7 +245,7 @@ func TestClusterMirrorKindsOfStreams(t *testing.T) {
 	const sides = " --from nats://old:4222 --to new:7420 --to-nats new:4222"
 	_, err := m.from.CreateStream(ctx, jetstream.StreamConfig{Name: "ECHO", RePublish: &jetstream.RePublish{Source: "ECHO", Destination: "again"}})
 	must(t, err)
-	m.ends(m.start("tidewire mirror ECHO"+sides), 1, "does not republish")
+	m.ends(m.start("tidewire mirror ECHO"+sides), 1, "a setting of the stream: the target cannot have it: Tidewire does not republish")
 	if _, err := m.to.Stream(ctx, "ECHO"); err == nil {
 		t.Error("a refused stream was created")
 	}
