@@ -26,6 +26,8 @@ type Access struct {
 	NextRule uint64      `json:"next_rule"`
 	Rules    []auth.Rule `json:"rules"` // sorted by id
 	Tokens   []Token     `json:"tokens,omitempty"`
+
+	Quotas []auth.Quota `json:"quotas,omitempty"` // sorted by Who. Since format 11
 }
 
 // Token is what the catalog knows of a token (creds.Token). It does not know the secret.
@@ -99,6 +101,8 @@ func changeAccess(s *State, cmd *command) (*State, result) {
 		r, changed = a.addToken(cmd)
 	case opRevokeToken:
 		r, changed = a.revokeToken(cmd)
+	case opSetQuota:
+		r, changed = a.setQuota(cmd)
 	}
 	if r.err != nil || !changed {
 		return s, r

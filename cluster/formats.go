@@ -27,6 +27,8 @@ const (
 	FormatRemovals      = 10 // records that are removed by their offsets
 	FormatConsumerNotes = 10 // what a door notes with a consumer
 	FormatIDWindow      = 10 // partitions that remember ids for longer than usual
+
+	FormatTeams = 11 // quotas, revoked certificates, and rules for a subject with all below it
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

@@ -23,12 +23,13 @@ import (
 //   - 8: streams that are being restored from a backup, notes on streams
 //   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
 //   - 10: sealed streams, streams that lose subjects, mirrors; what formats.go lists
+//   - 11: quotas; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 10 // the newest
+	commandFormat = 11 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
@@ -60,12 +61,15 @@ const (
 	opReplicaRemoved op = "removed-replica"
 
 	opRecover op = "recover"
+
+	opSetQuota op = "set-quota"
 )
 
 // opFormat is the format that introduced each operation.
 var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUpdate: 2, opUndelete: 2, opRemoved: 3, opSkip: 3,
 	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
-	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9}
+	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
+	opSetQuota: FormatTeams}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -108,6 +112,9 @@ type command struct {
 	// Since format 9.
 	Down []uint64 `json:"down,omitempty"` // nodes that do not answer: new partitions avoid them
 	Held []uint64 `json:"held,omitempty"` // groups of which the survivor of a recovery has a log
+
+	// Since format 11.
+	Quota *auth.Quota `json:"quota,omitempty"` // without limits: to remove
 
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
@@ -160,6 +167,7 @@ type result struct {
 	first  uint64 // first producer id of a lease
 	rules  []auth.Rule
 	token  *Token
+	quota  *auth.Quota
 	err    error
 }
 
@@ -266,7 +274,7 @@ func step(s *State, cmd *command) (*State, result) {
 		return s.dataRemoved(cmd.ID, cmd.Node), result{}
 	case opSkip:
 		return skip(s, cmd), result{}
-	case opAddRules, opRemoveRules, opAddToken, opRevokeToken: // clients ask for them, but a repetition changes nothing
+	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota: // clients ask for them, but a repetition changes nothing
 		return changeAccess(s, cmd)
 	}
 	if st, found, err := s.replay(cmd.Request, cmd.Now); found || err != nil {

@@ -72,6 +72,10 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.AccessService/ListTokens":  auth.DescribeAccess,
 	"/tidewire.admin.v1.AccessService/RevokeToken": auth.ChangeAccess,
 
+	"/tidewire.admin.v1.QuotaService/ListQuotas":  auth.DescribeNode, // the method leaves out the quotas of others
+	"/tidewire.admin.v1.QuotaService/SetQuota":    auth.ChangeAccess,
+	"/tidewire.admin.v1.QuotaService/RemoveQuota": auth.ChangeAccess,
+
 	// Every client that is known may call these. What it may publish and read is decided when its records get to the node's event loops, as
 	// for clients of the native protocol.
 	"/tidewire.log.v1.LogService/Produce":       auth.DescribeNode,

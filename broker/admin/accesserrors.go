@@ -19,7 +19,7 @@ var ErrNoCA = errors.New("no node that can be reached has ca.key, so nodes would
 // accessFailure returns the failure for an error about rules or tokens that has no code in the wire protocol, or nil.
 func accessFailure(err error) *failure {
 	switch {
-	case errors.Is(err, auth.ErrRule):
+	case errors.Is(err, auth.ErrRule), errors.Is(err, auth.ErrQuota):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "rule", err.Error()}
 	case errors.Is(err, cluster.ErrToken):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "token", err.Error()}

@@ -101,6 +101,7 @@ type Config struct {
 	Settings Settings                    // nil: the node was not started from a configuration
 	Cluster  Cluster                     // nil: ClusterService refuses its calls, and streams come without replicas
 	Access   adminv1.AccessServiceServer // nil: AccessService refuses its calls
+	Quotas   adminv1.QuotaServiceServer  // nil: QuotaService refuses its calls
 	Callers  Access                      // nil: Node.Authorize decides, tokens are ignored, and there is no audit log
 	Metrics  Metrics
 
@@ -155,6 +156,9 @@ func New(cfg Config) *Server {
 	if cfg.Access == nil {
 		cfg.Access = adminv1.UnimplementedAccessServiceServer{}
 	}
+	if cfg.Quotas == nil {
+		cfg.Quotas = adminv1.UnimplementedQuotaServiceServer{}
+	}
 	if cfg.Callers == nil {
 		cfg.Callers = byNode{cfg.Node}
 	}
@@ -183,6 +187,7 @@ func New(cfg Config) *Server {
 	}
 	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)
+	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), cfg.Quotas)
 	if cfg.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)
 	}
