@@ -8,11 +8,11 @@ package admin
 import (
 	"context"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -146,9 +146,8 @@ type Server struct {
 	reading  atomic.Int32    // goroutines that read the disk for a look at the cluster
 	ending   context.Context // ends streams that only watch
 	end      context.CancelFunc
-	calls    *rate.Limiter
-	checks   *rate.Limiter // for health checks
-	records  *rate.Limiter // for LogService
+	lane              // of the callers that have none of their own
+	lanes    sync.Map // of the others, see laneOf
 }
 
 // New makes a server, which Serve starts.
@@ -162,8 +161,7 @@ func New(cfg Config) *Server {
 	if cfg.Callers == nil {
 		cfg.Callers = byNode{cfg.Node}
 	}
-	s := &Server{cfg: cfg, roster: roster.Of(cfg.Node), health: health.NewServer(), calls: rate.NewLimiter(callRate, callBurst), checks: rate.NewLimiter(callRate, callBurst),
-		records: rate.NewLimiter(recordRate, recordRate/10)}
+	s := &Server{cfg: cfg, roster: roster.Of(cfg.Node), health: health.NewServer(), lane: newLane()}
 	s.ending, s.end = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
 		grpc.Creds(callers{quota.Of(cfg.Node)}),

@@ -19,7 +19,7 @@ func (s *Server) Intercept(ctx context.Context, c net.Conn, authorization, metho
 	if authorization != "" {
 		ctx = metadata.NewIncomingContext(ctx, metadata.Pairs("authorization", authorization))
 	}
-	if !s.turn(s.calls) {
+	if !s.turn(s.laneOf(c, []string{authorization}).calls) {
 		s.observe(ctx, method, began, errOverloaded)
 		return nil, errOverloaded
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -21,6 +22,7 @@ import (
 type logClient struct {
 	*roster.Client
 	connected context.Context // ends when an operator disconnects the client
+	uncount   func()          // takes the connection off the client's quotas
 }
 
 // logClients are the callers of LogService on one connection. Each call has its own token, so there may be several.
@@ -62,17 +64,17 @@ func (s *Server) serveStream(srv any, method string, id *auth.Identity, w *watch
 // asLogClient calls serve with the client that makes a call, and with a context that ends when an operator disconnects the client.
 func (s *Server) asLogClient(ctx context.Context, id *auth.Identity, serve func(context.Context, *roster.Client) error) error {
 	m := callerOf(ctx).meter
-	c, open := m.clients.find(id, func() logClient { return s.addLogClient(ctx, m.Conn, id) })
+	c, err := m.clients.find(id, func() (logClient, error) { return s.addLogClient(ctx, m.Conn, id) })
 	switch {
-	case !open:
-		return context.Canceled
+	case err != nil:
+		return err
 	case c.connected.Err() != nil:
 		return roster.Disconnected
 	}
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	defer context.AfterFunc(c.connected, func() { end(roster.Disconnected) })()
-	err := serve(ctx, c.Client)
+	err = serve(ctx, c.Client)
 	if err != nil && c.connected.Err() != nil {
 		return roster.Disconnected
 	}
@@ -83,29 +85,38 @@ func isLogService(method string) bool {
 	return strings.HasPrefix(method, "/"+logv1.LogService_ServiceDesc.ServiceName+"/")
 }
 
-func (s *Server) addLogClient(ctx context.Context, conn net.Conn, id *auth.Identity) logClient {
+func (s *Server) addLogClient(ctx context.Context, conn net.Conn, id *auth.Identity) (logClient, error) {
+	uncount, err := usage.Of(s.cfg.Node).Meter(id.Name).Open(auth.Connections)
+	if err != nil {
+		return logClient{}, err
+	}
 	connected, end := context.WithCancel(context.Background())
 	name, who := strings.Join(metadata.ValueFromIncomingContext(ctx, "user-agent"), " "), *id
 	return logClient{s.roster.Add(roster.GRPC, who, name, func() {
 		s.cfg.Logger.Info("connection closed: an operator has disconnected the client", zap.Stringer("client", &who))
 		end()
 		time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })
-	}), connected}
+	}), connected, uncount}, nil
 }
 
-// find returns the client with an identity, and calls add if there is none yet. open is false if the connection has ended.
-func (cs *logClients) find(id *auth.Identity, add func() logClient) (c logClient, open bool) {
+// find returns the client with an identity, and calls add if there is none yet. Error: context.Canceled if the connection has ended.
+func (cs *logClients) find(id *auth.Identity, add func() (logClient, error)) (c logClient, err error) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if cs.closed {
+		return c, context.Canceled
+	}
 	c, known := cs.byToken[id.Token]
-	if !known && !cs.closed {
+	if !known {
+		if c, err = add(); err != nil {
+			return c, err
+		}
 		if cs.byToken == nil {
 			cs.byToken = make(map[string]logClient)
 		}
-		c = add()
 		cs.byToken[id.Token] = c
 	}
-	return c, !cs.closed
+	return c, nil
 }
 
 // close takes the clients off the roster.
@@ -115,6 +126,7 @@ func (cs *logClients) close() {
 	cs.closed = true
 	for _, c := range cs.byToken {
 		c.Remove()
+		c.uncount()
 	}
 }
 

@@ -19,12 +19,14 @@ import (
 	"google.golang.org/grpc/tap"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A call costs far more than a publish, even if the client cancels it at once (CVE-2023-44487). So all calls together get callRate a
+// A call costs far more than a publish, even if the client cancels it at once (CVE-2023-44487). So all calls of a lane get callRate a
 // second, after a burst. Health checks have the same rate for themselves, so that other calls cannot block them. Above the rate, the
 // connections wait, each with its next call, in the order in which the calls came. A call that would have to wait longer than callMaxWait
 // is refused.
@@ -42,12 +44,49 @@ const (
 // publishes more needs ProduceStream, where a record costs much less.
 const recordRate = 10_000
 
+// lane has the rates that some callers share. Callers without an identity have a lane, the clients of each quota have one, and all others
+// have one. So none of these can use up the rates of another.
+type lane struct{ calls, checks, records *rate.Limiter }
+
+func newLane() lane {
+	return lane{rate.NewLimiter(callRate, callBurst), rate.NewLimiter(callRate, callBurst), rate.NewLimiter(recordRate, recordRate/10)}
+}
+
+// strangers is the key of the lane for callers without an identity. No quota has this name.
+const strangers = auth.Everyone
+
+// laneOf returns the lane of a call. It does not wait.
+func (s *Server) laneOf(conn net.Conn, authorization []string) lane {
+	callers, knows := s.cfg.Callers.(interface {
+		Claimed(id auth.Identity, header string) (name string, needed bool)
+	})
+	if !knows {
+		return s.lane
+	}
+	var id auth.Identity
+	if known, ok := conn.(interface{ Identity() auth.Identity }); ok {
+		id = known.Identity()
+	}
+	name, needed := callers.Claimed(id, strings.Join(authorization, ","))
+	key := strangers
+	if tabs := usage.Of(s.cfg.Node).Meter(name).Tabs(); len(tabs) > 0 {
+		key = tabs[0].Who
+	} else if name != "" || !needed {
+		return s.lane
+	}
+	own, ok := s.lanes.Load(key)
+	if !ok {
+		own, _ = s.lanes.LoadOrStore(key, newLane())
+	}
+	return own.(lane)
+}
+
 // The refusals of calls above the rates.
 var errOverloaded, errRecordsOverloaded = overloaded(callRate), overloaded(recordRate)
 
 func overloaded(limit int) error {
 	id := explain.Wire(uint16(wire.CodeOverloaded))
-	return build(codes.ResourceExhausted, fmt.Sprintf("more than %d calls a second, over all clients of this node: call less often", limit),
+	return build(codes.ResourceExhausted, fmt.Sprintf("more than %d calls a second, over all clients of this node that share this rate: call less often", limit),
 		&errdetails.ErrorInfo{Reason: wire.CodeOverloaded.String(), Domain: domain,
 			Metadata: map[string]string{"id": id.String(), "limit": strconv.Itoa(limit)}},
 		&errdetails.RetryInfo{RetryDelay: durationpb.New(callMaxWait)}, help(id))
@@ -71,13 +110,14 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 	if from.closed() { // gRPC had read this call before the connection was closed
 		return nil, errOverloaded
 	}
-	calls, refusal := s.calls, errOverloaded
+	lane := s.laneOf(from.conn, info.Header.Get("authorization"))
+	calls, refusal := lane.calls, errOverloaded
 	if isLogService(info.FullMethodName) {
-		calls, refusal = s.records, errRecordsOverloaded
+		calls, refusal = lane.records, errRecordsOverloaded
 	} else if at := from.adminElsewhere(); at != "" {
 		calls, refusal = nil, build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at))
 	} else if strings.HasPrefix(info.FullMethodName, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
-		calls = s.checks
+		calls = lane.checks
 	}
 	if calls != nil && s.turn(calls) {
 		from.admitted++

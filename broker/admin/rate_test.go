@@ -31,7 +31,7 @@ func (pausing) AdminElsewhere() string {
 func TestPauseIsNoOverload(t *testing.T) {
 	cfg := Config{Logger: zap.NewNop(), Node: &broken{}, Metrics: telemetry.New(telemetry.Config{})}
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{cfg: cfg, calls: rate.NewLimiter(callRate, callBurst), ending: t.Context()} // New would wait for a goroutine outside the bubble
+		s := &Server{cfg: cfg, lane: newLane(), ending: t.Context()} // New would wait for a goroutine outside the bubble
 		from := &peer.Peer{Addr: &net.TCPAddr{}, AuthInfo: &caller{conn: pausing{}, meter: newMeter(pausing{}, quota.Of(nil))}}
 		if _, err := s.admit(peer.NewContext(t.Context(), from), &tap.Info{FullMethodName: adminv1.NodeService_GetNode_FullMethodName}); err != nil {
 			t.Errorf("the first call is refused: %v", err)

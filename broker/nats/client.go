@@ -34,7 +34,9 @@ func (s *subscription) count(m *message) {
 	if client == nil || !m.isRecord() {
 		return
 	}
-	client.Read(1, len(m.name())+len(m.head)+len(m.data))
+	size := len(m.name()) + len(m.head) + len(m.data)
+	client.Read(1, size)
+	s.conn.paced.Queued(size)
 	names, consumed := bytes.CutPrefix(m.reply, []byte(ackPrefix))
 	if noted := s.noted.Load(); !consumed || noted != nil && bytes.HasPrefix(names, *noted) {
 		return

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
@@ -46,6 +47,7 @@ type conn struct {
 	unheard   bool // the same, of a subscription that may get records of streams
 
 	publishing
+	metering
 	news news
 
 	deciding sync.Mutex // guards rights, rules and identity
@@ -245,6 +247,9 @@ func (c *conn) publish(o *protocol.Operation) {
 		return
 	}
 	t := c.target(o.Subject)
+	if t == nil && c.charge(usage.Pass, o) != nil { // the node stops
+		return
+	}
 	if t == nil || t.passesFirst(o) && !c.inside {
 		if err := c.mayNameReply(o.Reply); err != nil {
 			c.violates("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
@@ -292,6 +297,9 @@ func (c *conn) may(action auth.Action, resource string, subjects ...string) erro
 // end releases everything after the connection has ended.
 func (c *conn) end() {
 	c.client.Remove()
+	if c.disconnect != nil {
+		c.disconnect()
+	}
 	if c.server.stopping() { // a client that has gone needs no answers
 		c.awaitStored(lastWrites)
 		<-c.server.quiet.Done()
@@ -306,6 +314,7 @@ func (c *conn) end() {
 	for _, s := range subs {
 		c.server.drop(s)
 		c.state.Add(-s.size())
+		s.uncount()
 	}
 	c.countUnserved(0)
 	c.eachLink((*link).finish)

@@ -252,7 +252,7 @@ func (q *call) createConsumer() (any, error) {
 		err = q.update(k, &r, k.shown.Load().MadeBy(maker, c))
 	} else if err == jsapi.ErrNoConsumer {
 		if err = r.Allows(nil, c); err == nil {
-			k, err = s.make(jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
+			k, err = q.make(s, jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
 		}
 	}
 	if err != nil {
@@ -266,7 +266,7 @@ func (q *call) createConsumer() (any, error) {
 const mostConsumers = 10_000
 
 // make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over.
-func (s *stream) make(known *jsapi.Kept, position *uint64) (*consumer, error) {
+func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
 	s.mu.Lock()
@@ -288,7 +288,22 @@ func (s *stream) make(known *jsapi.Kept, position *uint64) (*consumer, error) {
 	} else if state != nil && state.Kind != wire.KindQueue {
 		return nil, jsapi.Refuse(400, 10013, "consumer name already in use")
 	}
-	return s.start(known, state, keep, position)
+	var made func()
+	if keep {
+		made, err = q.reserveConsumer(foreign.ConsumerName(s.log.Stream().Name, known.Config.Name))
+	} else { // only this node knows it, and it ends soon after its client
+		made, err = q.server.usage.Meter(q.identity.Name).Open(auth.Subscriptions)
+	}
+	if err != nil {
+		return nil, err
+	}
+	k, err := s.start(known, state, keep, position)
+	if err != nil || keep {
+		made()
+	} else {
+		q.server.done.Go(func() { <-k.stopped; made() })
+	}
+	return k, err
 }
 
 // update gives a consumer the settings of a request.

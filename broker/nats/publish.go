@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
@@ -113,6 +114,7 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	p := &publication{Message: client.Message{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2"},
 		conn: c, target: t, reply: string(o.Reply), head: o.Head}
 	e, err := p.read(o)
+	err = cmp.Or(err, c.charge(usage.Store, o))
 	if t.passesFirst(o) {
 		p.reply, p.passed, p.Headers = "", true, append(p.Headers, client.Header{Name: foreign.PassedHeader})
 	}

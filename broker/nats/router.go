@@ -15,16 +15,17 @@ type router struct {
 
 // subscription is one SUB of a client.
 type subscription struct {
-	conn   *conn
-	sid    string
-	filter string
-	queue  string // name of its group; empty: none
-	max    atomic.Int64
-	got    atomic.Int64            // messages that were delivered
-	begins atomic.Pointer[[]begin] // for records of streams; replaced as a whole
-	noted  atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
-	rights Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
-	told   atomic.Bool             // see withheld
+	uncount func() // takes it off the client's quotas
+	conn    *conn
+	sid     string
+	filter  string
+	queue   string // name of its group; empty: none
+	max     atomic.Int64
+	got     atomic.Int64            // messages that were delivered
+	begins  atomic.Pointer[[]begin] // for records of streams; replaced as a whole
+	noted   atomic.Pointer[[]byte]  // "STREAM.CONSUMER." of the consumer that the roster has last been told of
+	rights  Rights                  // of the client of another node, guarded by conn.deciding; nil: that node alone decides
+	told    atomic.Bool             // see withheld
 }
 
 // find appends the subscriptions that want a message to found.

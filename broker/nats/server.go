@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats/internal/batches"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/broker/nats/internal/publishers"
@@ -32,6 +33,7 @@ type Server struct {
 	cutOff atomic.Bool // see SetCutOff
 	router router
 	roster *roster.Roster
+	usage  *usage.Book
 	done   sync.WaitGroup
 
 	memory    *quota.Memory
@@ -58,7 +60,7 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s := &Server{node: node, log: log, name: name, conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream),
 		pushing: make(map[*consumer]struct{})}
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
-	s.memory, s.roster = quota.Of(node), roster.Of(node)
+	s.memory, s.roster, s.usage = quota.Of(node), roster.Of(node), usage.Of(node)
 	s.consumers = s.memory.State.Open()
 	s.publishers.Connect, s.publishers.Memory = node.Connect, s.memory
 	s.mesh.init(s)
@@ -152,6 +154,9 @@ func (c *conn) connect(given []byte) error {
 			return errAuthorization
 		}
 		c.rights = c.server.node.Rights(c.identity)
+		if err := c.countConnection(); err != nil {
+			return err
+		}
 	}
 	if !c.connected.Swap(true) {
 		c.enroll()

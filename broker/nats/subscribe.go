@@ -38,7 +38,12 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		err = c.may(auth.Read, "", s.filter)
 	}
 	if err == nil {
-		err = c.state.Take(s.size())
+		s.uncount, err = c.paced.Meter.Load().Open(auth.Subscriptions)
+	}
+	if err == nil {
+		if err = c.state.Take(s.size()); err != nil {
+			s.uncount()
+		}
 		if err != nil && c.route != nil && !c.route.full {
 			c.route.full = true
 			c.log.Warn("subscribers of another node miss messages: give all nodes the same memory.limit", zap.Error(err))
@@ -107,6 +112,7 @@ func (c *conn) unsubscribe(s *subscription) {
 	if known {
 		c.server.drop(s)
 		c.state.Add(-s.size())
+		s.uncount()
 		c.eachLink(func(l *link) { l.forget(s) })
 	}
 }

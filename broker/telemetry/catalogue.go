@@ -60,6 +60,9 @@ var (
 	droppedConns     = define("tidewire_dropped_connections_total", counter, "connections", "Connections that the node closed because the client was late, slow or gone, by reason.", "reason")
 	tlsHandshakes    = define("tidewire_tls_handshakes_total", counter, "handshakes", "TLS handshakes, by result. plain: the client did not use TLS. certificate: the client's certificate is not valid here. silent: the client took too long. failed: anything else, such as a client that does not accept the node's certificate. Only nodes with certificates have this metric.", "result")
 	certExpiry       = define("tidewire_certificate_expiry_timestamp_seconds", gauge, "seconds", "When a certificate of the node expires, in Unix time. node: its own. ca: that of the cluster's CA. Only nodes with certificates have this metric.", "certificate")
+	quotaLimit       = define("tidewire_quota_limit", gauge, "", "A limit of the quota of a client or role. Its unit follows from the label limit.", "who", "limit")
+	quotaUsed        = define("tidewire_quota_used", gauge, "", "How much of a limit is in use: at this node for rates, connections and subscriptions, and in the cluster for stored_bytes. tidewire quota ls also counts streams and consumers.", "who", "limit")
+	quotaReached     = define("tidewire_quota_reached_total", counter, "times", "How often this node has refused a client for a limit of a quota, or has found that the client has to wait.", "who", "limit")
 	refusedRequests  = define("tidewire_refused_requests_total", counter, "requests", "Requests, other than publishes, that the node answered with an error, by code.", "code")
 	panics           = define("tidewire_panics_total", counter, "panics", "Panics while the node served a connection. The node closed the connection. Each panic is a bug.")
 

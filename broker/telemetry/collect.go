@@ -143,6 +143,13 @@ func (c *collector) collectState(emit emitter, s *State) {
 	for _, h := range s.Handshakes {
 		emit(tlsHandshakes, float64(h.Count), h.Reason)
 	}
+	for _, q := range s.Quotas {
+		emit(quotaLimit, float64(q.Most), q.Who, q.Limit)
+		emit(quotaReached, float64(q.Reached), q.Who, q.Limit)
+		if q.Used != nil {
+			emit(quotaUsed, float64(*q.Used), q.Who, q.Limit)
+		}
+	}
 	for _, cert := range s.Certificates {
 		emit(certExpiry, float64(cert.Expires.Unix()), cert.Name)
 	}

@@ -35,6 +35,7 @@ type State struct {
 	Dropped                                     []Tally
 	Handshakes                                  []Tally // TLS handshakes by result; nil in a node without certificates
 	Certificates                                []Certificate
+	Quotas                                      []Quota
 	Memory                                      []Budget
 
 	DiskFree, DiskTotal, DiskFloor int64
@@ -83,6 +84,13 @@ type Dropped = Tally
 type Tally struct {
 	Reason string
 	Count  int64
+}
+
+// Quota is one limit of the quota of a client or role.
+type Quota struct {
+	Who, Limit    string
+	Most, Reached uint64
+	Used          *uint64 // nil: the node does not count it all the time
 }
 
 // Certificate is when a certificate expires.

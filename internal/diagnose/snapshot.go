@@ -51,6 +51,7 @@ type NodeFacts struct {
 	DiskFloor    uint64    // bytes that it keeps free
 	Clock        time.Time // zero: not known
 	Certificates []Certificate
+	Reached      []Reached
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out
 	Unmoved      string // why old records do not move to the object store

@@ -43,6 +43,7 @@ func (s *Snapshot) examine(t Target) *Report {
 		s.whyCluster(r)
 	}
 	s.examineShared(found)
+	s.examineQuotas(found)
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
 	return r
 }

@@ -66,6 +66,9 @@ func (gd *Guard) AccessChanged() {
 		who := auth.Administrators(now.Rules)
 		gd.Log.Info("rules are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
 	}
+	if gd.ByRules() {
+		gd.Usage.Set(now.Quotas, now.Rules, len(gd.Catalog.State().Nodes))
+	}
 	gd.access.Store(a)
 }
 

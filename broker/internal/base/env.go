@@ -11,6 +11,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
@@ -54,6 +55,7 @@ type Env struct {
 
 	// What the clients of all protocols take.
 	Clients     roster.Roster
+	Usage       usage.Book
 	Connections atomic.Int64
 	Closures    Closures
 	Outbound    atomic.Int64 // bytes that clients have not taken, and that reads for them may take

@@ -25,11 +25,14 @@ type Engine struct {
 
 	roomMu  sync.Mutex // guards pending
 	pending int        // replicas of streams that are being created or undeleted
+
+	writables sync.Map // by the name of a quota, see writableBy
 }
 
 // New returns the Engine of a node. It starts nothing.
 func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
 	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, keeper: kp, placer: pl}
+	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {
 		return peer.Nothing{}, en.forwardHere(ctx, r)

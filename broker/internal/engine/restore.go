@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -47,8 +49,13 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	if err := c.May(auth.CreateStream, st.Name, st.AllSubjects()...); err != nil {
 		return 0, err
 	}
+	meter := c.Meter()
+	if err := cmp.Or(meter.Await(ctx, usage.Store, nil), meter.MayStore()); err != nil {
+		return 0, err
+	}
 	g, w := gate{caller: c, restores: true}, &Workspace{patient: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
+		meter.Charge(usage.Store, int(b.Count), len(b.Bytes))
 		_, err := g.pass(w, st, b)
 		return err
 	}); err != nil {

@@ -62,7 +62,7 @@ func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details st
 	if err := c.May(auth.CreateStream, spec.Name, slices.Concat(access.NewSubjects(spec.Name, spec.Subjects), spec.Former)...); err != nil {
 		return nil, err
 	}
-	st, err := c.engine.create(ctx, spec, check, options)
+	st, err := c.reserved(ctx, spec.Name, func() (*cluster.Stream, error) { return c.engine.create(ctx, spec, check, options) })
 	if !check {
 		c.Acted(auth.CreateStream, spec.Name, details, err)
 	}
@@ -241,14 +241,17 @@ func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options
 func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	en := c.engine
 	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func() (*cluster.Stream, error) {
-		known := func() {}
+		known, name := func() {}, ""
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
+			name = st.Name
 			if known, err = en.roomFor(cluster.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
 				return nil, err
 			}
 		}
-		st, err := en.Catalog.UndeleteStream(ctx, id, withCheck(check, options)...)
+		st, err := c.reserved(ctx, name, func() (*cluster.Stream, error) {
+			return en.Catalog.UndeleteStream(ctx, id, withCheck(check, options)...)
+		})
 		known()
 		if err != nil || check {
 			return st, err

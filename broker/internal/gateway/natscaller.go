@@ -37,6 +37,11 @@ func (a natsCaller) DeleteStream(ctx context.Context, name string) error {
 	return err
 }
 
+// Reserve finds room in the client's quotas.
+func (a natsCaller) Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error) {
+	return a.caller().Reserve(ctx, l, name)
+}
+
 // Acted writes an act of the client to the audit log.
 func (a natsCaller) Acted(action auth.Action, resource, details string, err error) {
 	a.caller().Acted(action, resource, details, err)

@@ -19,6 +19,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/nats"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
@@ -195,6 +196,9 @@ func (a natsNode) Unserved(more int64) (fits bool) {
 
 // Memory implements quota.Node.
 func (a natsNode) Memory() *quota.Memory { return a.gateways.Memory }
+
+// Usage is for usage.Of.
+func (a natsNode) Usage() *usage.Book { return &a.gateways.Usage }
 
 // Roster is for roster.Of.
 func (a natsNode) Roster() *roster.Roster { return &a.gateways.Clients }

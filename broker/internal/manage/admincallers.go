@@ -25,6 +25,14 @@ func (a *adminCallers) Identify(ctx context.Context, id *auth.Identity, header s
 	return a.manager.guard.Bearer(ctx, id, header)
 }
 
+// Claimed returns the name that a call proves, or "". needed says that the node serves only callers with a name.
+func (a *adminCallers) Claimed(id auth.Identity, header string) (name string, needed bool) {
+	if a.manager.Certs == nil {
+		return "", false
+	}
+	return a.manager.guard.Claimed(id, header), true
+}
+
 // Sees implements admin.Access.
 func (a *adminCallers) Sees(id *auth.Identity) func(*cluster.Stream) bool {
 	return a.manager.guard.Sees(id)

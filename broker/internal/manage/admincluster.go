@@ -21,6 +21,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		leaf, ca := mg.Certs.Leaf(), mg.Certs.CA()
 		s.CertEnds = min(leaf.NotAfter.UnixMilli(), ca.NotAfter.UnixMilli())
 		s.Certificates = []diagnose.Certificate{{Begins: leaf.NotBefore, Ends: leaf.NotAfter}, {Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true}}
+		s.Reached = mg.reachedQuotas()
 	}
 	s.Reaches = []uint64{mg.Identity.Node}
 	for _, l := range mg.peers.Links() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -17,6 +18,9 @@ import (
 func (mg *Manager) answerClients(_ context.Context, q roster.Query) (roster.Answer, error) {
 	return mg.Clients.Answer(mg.Identity.Node, &q, time.Now()), nil
 }
+
+// Usage is for usage.Of.
+func (a *adminNode) Usage() *usage.Book { return &a.manager.Usage }
 
 // Roster is for roster.Of.
 func (a *adminNode) Roster() *roster.Roster { return &a.manager.Clients }

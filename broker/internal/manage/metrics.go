@@ -123,6 +123,7 @@ func (mg *Manager) Measure() telemetry.State {
 		}
 	}
 	mg.measureForecast(&s)
+	s.Quotas = mg.measureQuotas()
 	if j := mg.judged.Load(); j != nil {
 		s.Findings, s.AtRisk = j.findings, j.atRisk
 	}

@@ -3,10 +3,14 @@ package manage
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -41,11 +45,22 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	m, caller := s.manager, admin.Caller(ctx)
 	now := m.Catalog.State().CurrentAccess()
 	seesAll := m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
-	out := &adminv1.ListQuotasResponse{Enforced: m.Certs != nil}
+	out := &adminv1.ListQuotasResponse{Enforced: m.guard.ByRules()}
+	var uses map[string]engine.Use
+	if r.Usage && len(now.Quotas) > 0 {
+		uses = m.engine.Uses(ctx)
+	}
 	for _, q := range now.Quotas {
 		holders := auth.Holders(now.Rules, q.Who)
 		if (r.Who == "" || slices.Contains(holders, r.Who)) && (seesAll || slices.Contains(holders, caller.Name)) {
-			out.Quotas = append(out.Quotas, quotaToProto(&q))
+			one := quotaToProto(&q)
+			if u, known := uses[q.Who]; known {
+				one.Used = amountsToProto(u.Used)
+				for _, l := range u.Reached {
+					one.Reached = append(one.Reached, l.String())
+				}
+			}
+			out.Quotas = append(out.Quotas, one)
 		}
 	}
 	return out, nil
@@ -62,11 +77,40 @@ func (s *quotaService) SetQuota(ctx context.Context, r *adminv1.SetQuotaRequest)
 	if err := s.manager.Catalog.SetQuota(ctx, q); err != nil {
 		return nil, err
 	}
-	return &adminv1.SetQuotaResponse{Quota: quotaToProto(&q), Enforced: s.manager.Certs != nil}, nil
+	s.manager.engine.Spread(ctx)
+	return &adminv1.SetQuotaResponse{Quota: quotaToProto(&q), Enforced: s.manager.guard.ByRules()}, nil
 }
 
 // RemoveQuota implements adminv1.QuotaServiceServer.
 func (s *quotaService) RemoveQuota(ctx context.Context, r *adminv1.RemoveQuotaRequest) (*adminv1.RemoveQuotaResponse, error) {
 	removed, err := s.manager.Catalog.RemoveQuota(ctx, r.Who)
 	return &adminv1.RemoveQuotaResponse{Quota: quotaToProto(removed)}, err
+}
+
+// measureQuotas returns the limits of all quotas, for the metrics.
+func (mg *Manager) measureQuotas() (all []telemetry.Quota) {
+	for _, t := range mg.Usage.Tabs() {
+		r := mg.Usage.Report(t, time.Now())
+		r.Used[auth.StoredBytes] = r.Stored
+		for i, most := range t.Terms().Limits {
+			if l := auth.Limit(i); most > 0 {
+				q := telemetry.Quota{Who: t.Who, Limit: l.String(), Most: most, Reached: r.Hits[l]}
+				if l != auth.Streams && l != auth.Consumers {
+					q.Used = &r.Used[l]
+				}
+				all = append(all, q)
+			}
+		}
+	}
+	return all
+}
+
+// reachedQuotas returns the limits that have held a client back at this node in the last minute.
+func (mg *Manager) reachedQuotas() (all []diagnose.Reached) {
+	for _, t := range mg.Usage.Tabs() {
+		for _, l := range mg.Usage.Report(t, time.Now()).Reached {
+			all = append(all, diagnose.Reached{Who: t.Who, Limit: l.String(), Most: t.Terms().Limits[l], Rate: l < auth.Connections})
+		}
+	}
+	return all
 }

@@ -52,7 +52,7 @@ var repairs = map[replica.RepairState]diagnose.Repair{replica.RepairWaits: diagn
 
 func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 	facts := diagnose.NodeFacts{Reaches: s.Reaches, Hears: s.Hears, Starting: s.Starting, Stopping: s.Stopping, DiskFloor: s.DiskFloor, Clock: time.UnixMilli(s.Now),
-		Certificates: s.Certificates, MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread}
+		Certificates: s.Certificates, Reached: s.Reached, MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread}
 	if s.Certificates == nil && s.CertEnds != 0 { // an older version
 		facts.Certificates = []diagnose.Certificate{{Ends: time.UnixMilli(s.CertEnds)}}
 	}

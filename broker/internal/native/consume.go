@@ -28,6 +28,7 @@ type consumption struct {
 	credit     int64          // bytes that may still be sent; the last frame may exceed them
 	catalog    *cluster.State // the streams when the members' shares were last looked at
 	parked     bool           // the queue waits until the client has read
+	uncount    func()         // takes it off the client's quotas
 	positionsReader
 }
 
@@ -58,8 +59,15 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if err := s.mayConsume(q); err != nil { // with the settings that the consumer keeps
 		return err
 	}
-	return s.later(corr, func(context.Context) error {
+	return s.later(corr, func(ctx context.Context) error {
 		_, exists := a.Stored(q.Consumer)
+		if !exists {
+			made, err := s.offLoop().Reserve(ctx, auth.Consumers, q.Consumer)
+			if err != nil {
+				return err
+			}
+			defer made()
+		}
 		err := a.Configure(q)
 		if exists {
 			s.offLoop().Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("consumer %q in partition %d gets the filters %q and the dead letters %q",
@@ -103,7 +111,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	}
 	m := &consumption{session: s, corr: corr, part: p, deadLetter: q.Config.DeadLetter, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0}
-	if err := s.converse(corr, m); err != nil {
+	if err := s.converseCounted(corr, m, &m.uncount); err != nil {
 		s.spend(m.credit)
 		return err
 	}
@@ -158,7 +166,7 @@ func (m *consumption) Deliver(frame []byte, records uint64) {
 		m.spend(len(frame))
 		s.account()
 		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
-		s.client.Read(int(records), len(frame))
+		s.countRead(int(records), len(frame))
 		m.part.Count.Delivered.Add(1, records, uint64(len(frame)))
 		if !m.parked && !s.mayRead() {
 			m.park()
@@ -186,6 +194,7 @@ func (m *consumption) park() {
 func (m *consumption) end() {
 	s := m.session
 	s.members--
+	m.uncount()
 	s.loop.count.Subscriptions.Add(-1)
 	if m.credit > 0 {
 		s.spend(m.credit)

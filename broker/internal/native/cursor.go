@@ -7,6 +7,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -209,14 +210,14 @@ const (
 	littleAhead = 64 << 10
 )
 
-// mayRead reports whether more may be read for the client: little waits for it, and the node has memory.
+// mayRead reports whether more may be read for the client: little waits for it, the node has memory, and the client is below its rates.
 func (s *session) mayRead() bool {
 	unsent, cfg := int64(s.backlog()), s.server.Config()
 	all, most := unsent+s.held, cfg.OutboundMemory
 	if all <= littleAhead {
 		most += most / 2 // clients that read go on while the node waits for those that do not
 	}
-	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.Backlog()) && s.server.Outbound.Load() <= most
+	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.Backlog()) && s.server.Outbound.Load() <= most && s.meter.Delay(usage.Read) == 0
 }
 
 // ahead is how many unsent bytes stop the client's cursors.
@@ -254,7 +255,7 @@ func (c *cursor) count(size int) {
 		f.span = nil
 	}
 	flow.Add(c.batches, c.records, uint64(size))
-	c.session.client.Read(int(c.records), size)
+	c.session.countRead(int(c.records), size)
 	c.part.Count.Delivered.Add(c.batches, c.records, uint64(size))
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -47,6 +48,8 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	p.Traffic.Read()
 	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
 	switch {
+	case (q.Latest > 0 || q.Newest) && s.meter.Delay(usage.Read) > 0: // these have no cursor that could wait
+		return s.fetchLater(corr, *q)
 	case q.Latest > 0:
 		return s.fetchLatest(corr, q, p)
 	case q.Newest:

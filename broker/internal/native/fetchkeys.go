@@ -128,7 +128,7 @@ func (s *session) appendRun(out []byte, run *wire.Run) []byte {
 		if err != nil { // the client reports it
 			break
 		}
-		s.client.Read(int(b.Count), len(b.Bytes))
+		s.countRead(int(b.Count), len(b.Bytes))
 		rest = rest[len(b.Bytes):]
 	}
 	return run.AppendTo(out)

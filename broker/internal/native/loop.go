@@ -2,6 +2,7 @@ package native
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -256,6 +257,9 @@ func (l *Loop) unpark() {
 	}
 	parked := l.parked
 	l.parked, l.unparked = l.unparked, nil
+	if len(l.server.Usage.Tabs()) > 0 { // otherwise the same reader would always take the whole rate of its quota
+		rand.Shuffle(len(parked), func(i, j int) { parked[i], parked[j] = parked[j], parked[i] })
+	}
 	l.began = time.Now() // parked cursors have a turn of their own, however long the loop took until now
 	for i, s := range parked {
 		if l.over() {

@@ -7,6 +7,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -20,6 +21,7 @@ type producer struct {
 
 	closing bool // CLOSE came: OK follows the last answer
 	waiting int  // batches not yet answered
+	overrun bool // a batch had no room to wait for the rate of a quota
 	ack     wire.Ack
 	gather  bool // ack holds a range that is not written yet
 
@@ -48,6 +50,9 @@ func (p *producer) done(pub *publication) {
 	s.inFlight -= pub.bytes
 	p.waiting--
 	p.count(pub)
+	if pub.Err != nil {
+		s.meter.Charge(usage.Store, -int(pub.Count), -int(pub.bytes))
+	}
 	if s.state != stateClosed && s.conversations[p.corr] == conversation(p) {
 		if pub.Err != nil {
 			p.flushAck()
@@ -158,19 +163,37 @@ func (s *session) publish(f wire.Frame) error {
 		return err
 	}
 	s.client.Published(int(b.Count), len(f.Body))
+	if size := int64(len(f.Body)); !s.slowDown(p, f, &b) {
+		p.store(&b, conditions, size, p.takes(size))
+	}
+	return nil
+}
+
+// refuseBatch answers a batch that does not get to the log.
+func (p *producer) refuseBatch(b *wire.Batch, size int64, err error) {
+	s := p.session
+	s.costly = true
+	s.loop.count.RefusedBatch(s.server.CodeOf(err), size)
+	p.flushAck() // the answers keep the order of the sequences
+	p.refuse(b.Sequence, err)
+}
+
+// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine.
+func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64, refusal error) {
+	s := p.session
 	pub := s.server.publications.Get().(*publication)
-	if err := p.admit(&b, conditions, int64(len(f.Body)), &pub.Batch); err != nil {
+	if refusal == nil {
+		refusal = p.admit(b, conditions, &pub.Batch)
+	}
+	if refusal != nil {
 		*pub = publication{}
 		s.server.publications.Put(pub)
-		code := s.server.CodeOf(err)
-		s.costly = true
-		s.loop.count.RefusedBatch(code, int64(len(f.Body)))
-		p.flushAck() // the answers keep the order of the sequences
-		p.refuse(b.Sequence, err)
-		return nil
+		p.refuseBatch(b, size, refusal)
+		return
 	}
+	s.meter.Charge(usage.Store, int(b.Count), int(size))
 	s.costly = b.Compressed() || b.Mixed() || conditions != nil
-	pub.Owner, pub.producer, pub.bytes = pub, p, int64(len(f.Body))
+	pub.Owner, pub.producer, pub.bytes = pub, p, size
 	if s.server.Tracer.Sample() {
 		pub.span = s.server.Tracer.Publish(p.Partition().Stream().Name, p.Partition().Number, b.Count, len(b.Bytes))
 		pub.Times = &pub.span.Times
@@ -178,16 +201,14 @@ func (s *session) publish(f wire.Frame) error {
 	s.inFlight += pub.bytes
 	p.waiting++
 	s.loop.shared = true
-	err = p.Append(&pub.Batch, b.Bytes)
+	err := p.Append(&pub.Batch, b.Bytes)
 	s.loop.shared = false
 	if err != nil {
-
 		pub.Err = err
 		p.done(pub)
-		return nil
+		return
 	}
 	s.loop.enqueued(p.Partition())
-	return nil
 }
 
 // parsePublish decodes a PUBLISH. A batch of version 0 has no conditions.
@@ -200,8 +221,8 @@ func parsePublish(f wire.Frame) (wire.Batch, *wire.Conditions, error) {
 	return b, &conditions, err
 }
 
-// admit decides whether the connection takes the batch. The engine decides whether it may be stored.
-func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, size int64, into *engine.Batch) error {
+// takes returns an error unless the connection takes one more batch.
+func (p *producer) takes(size int64) error {
 	s := p.session
 	switch {
 	case p.closing:
@@ -215,6 +236,15 @@ func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, size int64,
 	case s.inFlight+size > s.inFlightLimit():
 		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: uint64(s.inFlightLimit()),
 			Message: fmt.Sprintf("%d bytes of batches in flight on this connection, limit %d: wait for an ACK", s.inFlight, s.inFlightLimit())}
+	}
+	return nil
+}
+
+// admit has the engine decide whether the batch may be stored.
+func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, into *engine.Batch) error {
+	s := p.session
+	if err := s.meter.MayStore(); err != nil {
+		return err
 	}
 	if err := p.Admit(&s.loop.workspace, b, conditions, into); err != nil || !p.StreamIDs || conditions == nil || len(conditions.IDs) == 0 {
 		return err

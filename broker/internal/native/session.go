@@ -79,6 +79,7 @@ type session struct {
 	inbound
 	outbound
 	reading
+	metering
 	progress progress
 }
 
@@ -151,8 +152,7 @@ func (s *session) hello(f wire.Frame) error {
 	if err != nil {
 		return s.unknown(err)
 	}
-	s.welcome(&h)
-	return nil
+	return s.welcome(&h)
 }
 
 // authenticate finds out who the client is. A certificate has said it before HELLO.
@@ -188,8 +188,8 @@ func (s *session) authenticateLater(h wire.Hello) error {
 				s.fatal(access.ErrUnchecked)
 			} else if err := s.authenticate(&h); err != nil {
 				s.fatal(s.unknown(err))
-			} else {
-				s.welcome(&h)
+			} else if err := s.welcome(&h); err != nil {
+				s.fatal(err)
 			}
 		})
 	})
@@ -203,9 +203,17 @@ func (s *session) authenticateLater(h wire.Hello) error {
 func (s *session) unknown(err error) error { return s.server.guard.Unknown(&s.identity, err) }
 
 // welcome answers HELLO.
-func (s *session) welcome(h *wire.Hello) {
+func (s *session) welcome(h *wire.Hello) (err error) {
 	srv := s.server
 	s.caller, s.checked = srv.engine.As(s.identity), srv.guard.Rules()
+	if s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" "); !s.forNATS {
+		s.meter = s.caller.Meter()
+	}
+	if !s.gateway {
+		if s.disconnect, err = s.meter.Open(auth.Connections); err != nil {
+			return err
+		}
+	}
 	s.frameLimit = int(h.FrameLimit)
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
 		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices)
@@ -220,7 +228,6 @@ func (s *session) welcome(h *wire.Hello) {
 	s.out = w.AppendTo(s.output(), 0)
 	s.state = stateReady
 	s.welcomed = true
-	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" ")
 	if !s.gateway {
 		s.client = srv.Clients.Add(roster.Native, s.identity, h.Client, func() {
 			s.loop.post(func() { s.contained(func(s *session) { s.fatal(roster.Disconnected) }) })
@@ -234,6 +241,7 @@ func (s *session) welcome(h *wire.Hello) {
 	case srv.Stalled.Load():
 		s.sendAway(stallDrain, stallReason)
 	}
+	return nil
 }
 
 // knowsReplicas reports whether the client can read partitions from other nodes if this node has no replica of them.
@@ -359,6 +367,9 @@ func (s *session) closed(err error) {
 	delete(s.loop.sessions, s)
 	s.uncount()
 	s.client.Remove()
+	if s.disconnect != nil {
+		s.disconnect()
+	}
 	s.charge(0)
 	s.server.Inbound.Add(-s.partial)
 	s.endConversations()

@@ -20,9 +20,10 @@ type subscription struct {
 	session  *session
 	corr     uint32
 	pattern  string
-	fixed    bool  // it reads only the partitions that it named
-	credit   int64 // bytes that may still be pushed; the last frame may exceed them
-	reserved int64 // bytes that reads under way may return
+	fixed    bool   // it reads only the partitions that it named
+	credit   int64  // bytes that may still be pushed; the last frame may exceed them
+	reserved int64  // bytes that reads under way may return
+	uncount  func() // takes it off the client's quotas
 	cursors  map[replica.Key]*cursor
 	waiting  []*cursor                  // cursors that wait for credit, in the order in which they will be fed
 	resumeAt map[replica.Key]wire.Start // where to go on in partitions that do not exist at present: their streams may be undeleted
@@ -100,7 +101,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe) error {
 		return errIncomplete(incomplete[0])
 	}
 	sub := &subscription{session: s, corr: corr, pattern: q.Filter, fixed: len(q.Partitions) > 0, credit: int64(q.Credit), cursors: make(map[replica.Key]*cursor)}
-	if err := s.converse(corr, sub); err != nil {
+	if err := s.converseCounted(corr, sub, &sub.uncount); err != nil {
 		s.spend(sub.credit)
 		return err
 	}
@@ -261,6 +262,7 @@ func (sub *subscription) end() {
 		sub.session.spend(sub.credit)
 	}
 	sub.session.loop.count.Subscriptions.Add(-1)
+	sub.uncount()
 	sub.session.remembered -= len(sub.resumeAt)
 	sub.waiting, sub.resumeAt = nil, nil
 	for _, c := range sub.cursors {

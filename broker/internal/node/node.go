@@ -146,6 +146,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	n.keeping.Go(n.Disk.NoteCatalog)
 	n.keeping.Go(n.Replicas.RepairDamage)
 	n.keeping.Go(n.Keeper.Scrub)
+	n.keeping.Go(n.Engine.SettleQuotas)
 	if n.Clustered {
 		n.keeping.Go(n.Peers.WatchElections)
 	}

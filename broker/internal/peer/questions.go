@@ -36,6 +36,7 @@ const (
 	AskPulse     Question = 30 // nothing; the node's figures for the console
 	AskReached   Question = 35 // nothing; the servers that the node reaches
 	AskClients   Question = 45 // roster.Query; roster.Answer
+	AskUsage     Question = 50 // a quota, or all; what their clients use at the node
 )
 
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.

@@ -33,6 +33,7 @@ type NodeStatus struct {
 	Stopping     bool                   `json:"stopping,omitempty"`
 	DiskFloor    uint64                 `json:"disk_floor,omitempty"`
 	Certificates []diagnose.Certificate `json:"certificates,omitempty"`
+	Reached      []diagnose.Reached     `json:"reached,omitempty"`
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 }

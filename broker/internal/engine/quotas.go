@@ -1,0 +1,240 @@
+package engine
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// usageRequest asks a node what the clients of quotas use.
+type usageRequest struct {
+	Who   string `json:"who,omitempty"`   // of the one quota; empty: all
+	Names bool   `json:"names,omitempty"` // the answer has the consumers, and what is being made
+}
+
+// usageReport is what a node knows of one quota.
+type usageReport struct {
+	usage.Report
+	Streams   map[uint64]led `json:"streams,omitempty"` // by id, if the quota limits stored bytes
+	Making    *usage.Making  `json:"making,omitempty"`
+	Consumers []string       `json:"consumers,omitempty"` // in the partitions that the node leads
+}
+
+// led are the partitions of a stream that one node leads.
+type led struct {
+	Partitions int    `json:"partitions"`
+	Bytes      uint64 `json:"bytes"`
+}
+
+// usageHere answers a usageRequest, by the names of the quotas.
+func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usageReport, error) {
+	reports := make(map[string]usageReport)
+	for _, t := range en.Usage.Tabs() {
+		if r.Who != "" && r.Who != t.Who {
+			continue
+		}
+		report, terms := usageReport{Report: en.Usage.Report(t, time.Now())}, t.Terms()
+		if r.Names {
+			report.Making = t.Making.Load() // first: a consumer is in its partition before it leaves Making
+		}
+		if r.Names && terms.Limits[auth.Consumers] > 0 {
+			report.Consumers = en.consumersOf(terms)
+		}
+		if terms.Limits[auth.StoredBytes] > 0 {
+			report.Streams = en.storedOf(t)
+		}
+		reports[t.Who] = report
+	}
+	return reports, nil
+}
+
+// consumersOf returns the names of the consumers that a client of a quota may use, in the partitions that this node leads.
+func (en *Engine) consumersOf(terms *usage.Terms) (names []string) {
+	may := en.guard.AnyOf(terms.Holders)
+	for _, p := range en.replicas.Partitions.All() {
+		if p.Gone.Load() || !p.Leads() {
+			continue
+		}
+		for _, s := range consume.Of(p).States("") {
+			if may(auth.Read, s.Config.Filters) || may(auth.Read, p.Stream().AllSubjects()) { // a filter can be wider than the stream
+				names = append(names, s.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// streamsOf returns the names of the streams that a client of a quota has the right to create.
+func (en *Engine) streamsOf(terms *usage.Terms) (names []string) {
+	may := en.guard.AnyOf(terms.Holders)
+	for _, st := range en.Catalog.State().Living() {
+		if may(auth.CreateStream, st.AllSubjects()) {
+			names = append(names, st.Name)
+		}
+	}
+	return names
+}
+
+// writable are the ids of the streams that the clients of a quota may publish to, as they were with these terms and streams.
+type writable struct {
+	terms   *usage.Terms
+	version uint64 // cluster.State.MapVersion
+	streams map[uint64]bool
+}
+
+// writableBy returns the ids of the streams that a client of a quota may publish to. The caller must not change the map.
+func (en *Engine) writableBy(t *usage.Tab) map[uint64]bool {
+	state, terms := en.Catalog.State(), t.Terms()
+	if known, ok := en.writables.Load(t.Who); ok && known.(writable).terms == terms && known.(writable).version == state.MapVersion {
+		return known.(writable).streams
+	}
+	streams, publishes := make(map[uint64]bool), auth.Publishes(state.CurrentAccess().Rules, terms.Holders)
+	for id, st := range state.Streams {
+		if slices.ContainsFunc(st.Subjects, publishes) {
+			streams[id] = true
+		}
+	}
+	en.writables.Store(t.Who, writable{terms, state.MapVersion, streams})
+	return streams
+}
+
+func (en *Engine) storedOf(t *usage.Tab) map[uint64]led {
+	streams, found := en.writableBy(t), make(map[uint64]led)
+	for _, p := range en.replicas.Partitions.All() {
+		if id := p.Stream().ID; streams[id] && !p.Gone.Load() && p.Leads() {
+			found[id] = led{found[id].Partitions + 1, found[id].Bytes + uint64(p.Bytes())}
+		}
+	}
+	return found
+}
+
+// askUsage returns the reports of the nodes that answer, by their numbers.
+func (en *Engine) askUsage(ctx context.Context, r usageRequest, within time.Duration) map[uint64]map[string]usageReport {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	all := make(map[uint64]map[string]usageReport)
+	all[en.Identity.Node], _ = en.usageHere(ctx, r)
+	for a := range peer.AskAll[map[string]usageReport](ctx, en.peers, en.peers.LinkedServers(), peer.AskUsage, r) {
+		if a.Err == nil {
+			all[a.Node] = a.Reply
+		}
+	}
+	return all
+}
+
+const (
+	// settleEvery is how often the nodes divide the rates and the room of the quotas anew. Each asks all others, so a large cluster takes
+	// settlePerNode for each node.
+	settleEvery   = 200 * time.Millisecond
+	settlePerNode = 20 * time.Millisecond
+	// reportLasts is for how many settlements the last report of a node counts. Then the others take its share.
+	reportLasts = 10
+)
+
+// SettleQuotas divides the rates and the room of the quotas among the nodes, until the node stops.
+func (en *Engine) SettleQuotas() {
+	type aged struct {
+		reports map[string]usageReport
+		round   int
+	}
+	last, sizes, round := make(map[uint64]aged), make(map[uint64]uint64), 0
+	var settled time.Time
+	for range en.Every(settleEvery) {
+		state := en.Catalog.State()
+		if len(en.Usage.Tabs()) == 0 || len(state.Nodes) > int(settleEvery/settlePerNode) && time.Since(settled) < time.Duration(len(state.Nodes))*settlePerNode {
+			continue
+		}
+		round, settled = round+1, time.Now()
+		fresh := en.askUsage(en.Ctx, usageRequest{}, settleEvery)
+		for node, reports := range fresh {
+			last[node] = aged{reports, round}
+		}
+		for _, t := range en.Usage.Tabs() {
+			var others []usage.Report
+			for node, a := range last {
+				if node != en.Identity.Node && round-a.round < reportLasts {
+					others = append(others, a.reports[t.Who].Report)
+				}
+			}
+			var stored uint64
+			if t.Terms().Limits[auth.StoredBytes] > 0 {
+				for id := range en.writableBy(t) {
+					sizes[id] = sizeOf(state.Streams[id], sizes[id], t.Who, fresh)
+					stored += sizes[id]
+				}
+			}
+			t.Settle(others, stored, time.Now())
+		}
+		maps.DeleteFunc(sizes, func(id, _ uint64) bool { return state.Streams[id] == nil })
+	}
+}
+
+// sizeOf returns the bytes of a stream. While a partition has no leader or two, and while the stream is deleted, that is what it had before.
+func sizeOf(st *cluster.Stream, before uint64, who string, reports map[uint64]map[string]usageReport) uint64 {
+	if st == nil {
+		return 0
+	}
+	var all led
+	for _, r := range reports {
+		l := r[who].Streams[st.ID]
+		all.Partitions, all.Bytes = all.Partitions+l.Partitions, all.Bytes+l.Bytes
+	}
+	switch {
+	case all.Partitions < len(st.Partitions):
+		return max(before, all.Bytes)
+	case all.Partitions > len(st.Partitions):
+		return before
+	}
+	return all.Bytes
+}
+
+// Use is what the clients of a quota use in the cluster. Of connections and subscriptions, it has the highest number at one node.
+type Use struct {
+	Used    auth.Amounts
+	Reached []auth.Limit
+}
+
+// Uses asks all nodes what the clients of the quotas use. It returns that by the names of the quotas.
+func (en *Engine) Uses(ctx context.Context) map[string]Use {
+	reports, uses := en.askUsage(ctx, usageRequest{Names: true}, peer.StatusTime), make(map[string]Use)
+	for _, t := range en.Usage.Tabs() {
+		var u Use
+		for _, of := range reports {
+			r := of[t.Who]
+			for l, n := range r.Used {
+				if auth.Limit(l) < auth.Connections {
+					n += u.Used[l]
+				}
+				u.Used[l] = max(u.Used[l], n)
+			}
+			u.Reached = append(u.Reached, r.Reached...)
+		}
+		slices.Sort(u.Reached)
+		u.Reached = slices.Compact(u.Reached)
+		u.Used[auth.Streams] = uint64(len(en.existing(t, auth.Streams, reports)))
+		u.Used[auth.Consumers] = uint64(len(en.existing(t, auth.Consumers, reports)))
+		u.Used[auth.StoredBytes] = reports[en.Identity.Node][t.Who].Stored
+		uses[t.Who] = u
+	}
+	return uses
+}
+
+// existing returns the names of the streams or consumers that count for a quota.
+func (en *Engine) existing(t *usage.Tab, l auth.Limit, reports map[uint64]map[string]usageReport) (names []string) {
+	if l == auth.Streams {
+		return en.streamsOf(t.Terms())
+	}
+	for _, of := range reports {
+		names = append(names, of[t.Who].Consumers...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

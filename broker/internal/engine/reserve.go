@@ -1,0 +1,89 @@
+package engine
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/cluster"
+)
+
+// Meter returns what holds the client to its quotas.
+func (c *Caller) Meter() *usage.Meter { return c.engine.Usage.Meter(c.id.Name) }
+
+// Reserve returns an error unless the client's quotas have room for a stream or a consumer with this name. The caller calls made when that exists, or
+// never will. Until then, other clients of the quota wait at this node, and other nodes count the name. So no race takes a quota past its limit.
+func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error) {
+	var held []*usage.Tab
+	made = func() {
+		for _, t := range held {
+			t.Making.Store(nil)
+			<-t.Turn
+		}
+	}
+	for _, t := range c.Meter().Tabs() {
+		if t.Terms().Limits[l] == 0 {
+			continue
+		}
+		select {
+		case t.Turn <- struct{}{}:
+			held = append(held, t)
+			err = c.engine.reserve(ctx, t, usage.Making{Limit: l, Name: name})
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+		if err != nil {
+			made()
+			return nil, err
+		}
+	}
+	return made, nil
+}
+
+// reserve does that for one quota, whose turn it has. If nodes race for the last room, each steps back for a moment.
+func (en *Engine) reserve(ctx context.Context, t *usage.Tab, wanted usage.Making) error {
+	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+		t.Making.Store(&wanted)
+		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
+		if wanted.Limit == auth.Streams { // after the reports: a stream is in the catalog before it leaves Making
+			if err := en.Catalog.Confirm(ctx); err != nil {
+				return err
+			}
+		}
+		names, most := en.existing(t, wanted.Limit, reports), t.Terms().Limits[wanted.Limit]
+		if most == 0 || slices.Contains(names, wanted.Name) {
+			return nil
+		}
+		if uint64(len(names)) >= most {
+			return t.Refuse(wanted.Limit, uint64(len(names)))
+		}
+		for _, of := range reports {
+			if m := of[t.Who].Making; m != nil && m.Limit == wanted.Limit && !slices.Contains(names, m.Name) {
+				names = append(names, m.Name)
+			}
+		}
+		if uint64(len(names)) <= most {
+			return nil
+		}
+		t.Making.Store(nil)
+		select {
+		case <-time.After(rand.N(pause)):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// reserved calls add if the client's quotas have room for a stream with this name.
+func (c *Caller) reserved(ctx context.Context, name string, add func() (*cluster.Stream, error)) (*cluster.Stream, error) {
+	made, err := c.Reserve(ctx, auth.Streams, name)
+	if err != nil {
+		return nil, err
+	}
+	defer made()
+	return add()
+}

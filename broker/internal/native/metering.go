@@ -1,0 +1,128 @@
+package native
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// metering is what a session knows of its client's quotas.
+//
+// gnet reads whatever a client sends, and the client's pings and acks must not wait. So a batch that is above the rate waits in a queue of the
+// session. If too much waits, the node refuses batches, and the client sends them again after the others have their answers.
+type metering struct {
+	meter      *usage.Meter // nil for the gateway of NATS, which charges its clients itself
+	disconnect func()       // ends the count of the connection; nil for a gateway
+	slowed     []slowed     // oldest first
+}
+
+// slowed is a PUBLISH that waits for the rate of a quota.
+type slowed struct {
+	producer *producer
+	frame    wire.Frame
+	left     func() // see usage.Meter.Keep
+}
+
+// errSlowDown refuses a batch that has no room to wait.
+var errSlowDown = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
+	Message: "this client publishes faster than its quota allows, and many batches wait: send this one again later; `tidewire quota ls` shows the quota"}
+
+// slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now.
+func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
+	if len(s.slowed) == 0 && s.meter.Delay(usage.Store) == 0 {
+		return false
+	}
+	size := int64(len(f.Body))
+	err := p.takes(size)
+	var left func()
+	if err == nil {
+		// After a refusal, later batches of the producer would overtake the refused one.
+		if p.overrun = p.overrun && p.waiting > 0; !p.overrun {
+			var kept bool
+			left, kept = s.meter.Keep(size, s.server.Config().InFlightBytes/2)
+			p.overrun = !kept
+		}
+		if p.overrun {
+			err = errSlowDown
+		}
+	}
+	if err != nil {
+		p.refuseBatch(b, size, err)
+		return true
+	}
+	f.Body = bytes.Clone(f.Body)
+	s.inFlight += size
+	p.waiting++
+	if s.slowed = append(s.slowed, slowed{p, f, left}); len(s.slowed) == 1 {
+		s.serveSlowedAfter(s.meter.Delay(usage.Store))
+	}
+	return true
+}
+
+func (s *session) serveSlowedAfter(delay time.Duration) {
+	time.AfterFunc(delay, func() { s.loop.post(func() { s.contained((*session).serveSlowed) }) })
+}
+
+// serveSlowed serves the batches that wait, as far as the rate allows. It drops those of a connection or a producer that has ended.
+func (s *session) serveSlowed() {
+	for len(s.slowed) > 0 {
+		w := s.slowed[0]
+		p := w.producer
+		open := s.state < stateClosing && s.conversations[p.corr] == conversation(p)
+		if open && s.state != stateDraining {
+			if delay := s.meter.Delay(usage.Store); delay > 0 || s.loop.over() {
+				s.serveSlowedAfter(delay)
+				return
+			}
+		}
+		s.slowed[0] = slowed{}
+		s.slowed = s.slowed[1:]
+		w.left()
+		s.inFlight -= int64(len(w.frame.Body))
+		p.waiting--
+		if open {
+			b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
+			var refusal error
+			if s.state == stateDraining {
+				refusal = base.ErrDraining
+			}
+			p.store(&b, conditions, int64(len(w.frame.Body)), refusal)
+			if p.closing && p.waiting == 0 {
+				p.finish()
+			}
+		}
+	}
+	s.slowed = nil
+}
+
+// countRead counts records that the node sends to the client.
+func (s *session) countRead(records, bytes int) {
+	s.client.Read(records, bytes)
+	if records > 0 {
+		s.meter.Charge(usage.Read, records, bytes)
+	}
+}
+
+// fetchLater serves a FETCH when the client is below its rates again.
+func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
+	return s.later(corr, func(ctx context.Context) error { return s.meter.Await(ctx, usage.Read, nil) }, func() {
+		if err := s.fetch(corr, &q); err != nil {
+			s.refuseRequest(corr, err)
+		}
+	})
+}
+
+// converseCounted is converse for a conversation that counts as a subscription in the client's quotas, until it calls uncount.
+func (s *session) converseCounted(corr uint32, c conversation, uncount *func()) (err error) {
+	if *uncount, err = s.meter.Open(auth.Subscriptions); err == nil {
+		if err = s.converse(corr, c); err != nil {
+			(*uncount)()
+		}
+	}
+	return err
+}

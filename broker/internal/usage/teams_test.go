@@ -1,0 +1,379 @@
+package usage_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// team is a role with a quota, a stream of its name, and one member that uses all doors.
+type team struct {
+	t     *testing.T
+	nodes []*node.Node
+	name  string
+	certs string
+}
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+var teams atomic.Int64
+
+func newTeam(t *testing.T, ca *TestCA, nodes []*node.Node, limits auth.Amounts) *team {
+	m := &team{t: t, nodes: nodes, name: fmt.Sprint("team", teams.Add(1))}
+	m.certs = ca.Client("of-" + m.name)
+	AddRules(t, nodes[0], auth.Rule{Effect: auth.Member, Who: "of-" + m.name, Role: m.name},
+		auth.Rule{Effect: auth.Allow, Who: m.name, Rights: []auth.Right{auth.RightPublish, auth.RightRead, auth.RightCreate}, Subject: m.name + ".>"})
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: m.name, Subjects: []string{m.subject()}})
+	m.limit(limits)
+	return m
+}
+
+func (m *team) subject() string { return m.name + ".x" }
+
+func (m *team) limit(limits auth.Amounts) {
+	if err := m.nodes[0].Catalog.SetQuota(m.t.Context(), auth.Quota{Who: m.name, Limits: limits}); err != nil {
+		m.t.Fatal(err)
+	}
+	for _, n := range m.nodes {
+		Eventually(m.t, "the node knows the quota", func() bool {
+			tabs := n.Usage.Meter("of-" + m.name).Tabs()
+			return len(tabs) == 1 && tabs[0].Terms().Limits == limits
+		})
+	}
+}
+
+func (m *team) native(at int) (*client.Client, error) {
+	c, err := client.Connect(m.t.Context(), m.nodes[at].Address, client.WithCertificates(m.certs), client.WithMaxBatchBytes(16<<10))
+	if err == nil {
+		m.t.Cleanup(func() { _ = c.Close() })
+	}
+	return c, err
+}
+
+func (m *team) nats(at int) (*nats.Conn, error) {
+	config := must(creds.Open(m.certs, creds.Client))(m.t).ClientConfig("127.0.0.1", creds.ProtocolClient)
+	config.NextProtos = nil
+	c, err := nats.Connect(m.nodes[at].Gateways.NATSAddr().String(), nats.Secure(config), nats.Timeout(Patience), nats.NoReconnect(), nats.IgnoreDiscoveredServers(),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+	if err == nil {
+		m.t.Cleanup(c.Close)
+	}
+	return c, err
+}
+
+func (m *team) jetStream(at int) nats.JetStreamContext {
+	return must(must(m.nats(at))(m.t).JetStream(nats.MaxWait(Patience)))(m.t)
+}
+
+func (m *team) grpc(at int) *grpc.ClientConn {
+	config := must(creds.Open(m.certs, creds.Client))(m.t).ClientConfig("127.0.0.1", "h2")
+	c := must(grpc.NewClient(m.nodes[at].Address, grpc.WithTransportCredentials(credentials.NewTLS(config))))(m.t)
+	m.t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func (m *team) produce(c *grpc.ClientConn, value []byte) error {
+	_, err := logv1.NewLogServiceClient(c).Produce(m.t.Context(), &logv1.ProduceRequest{Message: &logv1.Message{Subject: m.subject(), Value: value}})
+	return err
+}
+
+// refused fails the test unless err names the team and the limit.
+func (m *team) refused(what string, err error, limit auth.Limit) {
+	m.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), m.name+" has ") || !strings.Contains(err.Error(), "its quota "+limit.String()) {
+		m.t.Errorf("%s: got %v, want an error that names the quota %s", what, err, limit)
+	}
+}
+
+// reached fails the test unless the admin API tells the team that it has reached the limit, and nothing of other teams.
+func (m *team) reached(limit auth.Limit) *adminv1.QuotaAmounts {
+	m.t.Helper()
+	got := must(adminv1.NewQuotaServiceClient(m.grpc(0)).ListQuotas(m.t.Context(), &adminv1.ListQuotasRequest{Usage: true}))(m.t).Quotas
+	if len(got) != 1 || got[0].Who != m.name || !slices.Contains(got[0].Reached, limit.String()) {
+		m.t.Fatalf("the quotas are %v, want that of %s, which has reached %s", got, m.name, limit)
+	}
+	return got[0].Used
+}
+
+// A test of a rate moves records of recordBytes, with a quota that lets them pass in a second. The nodes have saved up half of them.
+const (
+	records     = 60
+	recordBytes = 16<<10 - 100
+)
+
+var value = make([]byte, recordBytes)
+
+// slowed fails the test if move is faster than the quota allows. A slow machine cannot make it fail.
+func (m *team) slowed(limit auth.Limit, move func()) {
+	m.t.Helper()
+	var limits auth.Amounts
+	if limits[limit] = records; limit == auth.PublishBytes || limit == auth.ReadBytes {
+		limits[limit] *= recordBytes
+	}
+	m.limit(limits)
+	began := time.Now()
+	move()
+	if took := time.Since(began); took < 400*time.Millisecond {
+		m.t.Errorf("a second's worth of %s took %s", limit, took)
+	}
+	m.reached(limit)
+}
+
+func (m *team) publishAll(c *client.Client) {
+	var next uint64
+	for range records {
+		if err := c.PublishAsync(m.t.Context(), client.Message{Subject: m.subject(), Value: value}, func(a client.Ack, err error) {
+			if next++; err != nil || a.Offset != next-1 {
+				m.t.Errorf("record %d: offset %d, %v", next-1, a.Offset, err)
+			}
+		}); err != nil {
+			m.t.Fatal(err)
+		}
+	}
+	if err := c.Flush(m.t.Context()); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// rates has for each door a way to publish all records, or to read them.
+var rates = map[string]func(m *team){
+	"native publishes": func(m *team) { m.slowed(auth.PublishBytes, func() { m.publishAll(must(m.native(0))(m.t)) }) },
+	"gRPC publishes": func(m *team) {
+		c := m.grpc(1)
+		m.slowed(auth.PublishRecords, func() {
+			for range records {
+				if err := m.produce(c, nil); err != nil {
+					m.t.Fatal(err)
+				}
+			}
+		})
+	},
+	"NATS publishes": func(m *team) {
+		js := m.jetStream(2)
+		m.slowed(auth.PublishRecords, func() {
+			for range records {
+				must(js.Publish(m.subject(), nil))(m.t)
+			}
+		})
+	},
+	"NATS passes on": func(m *team) {
+		c := must(m.nats(1))(m.t)
+		sub := must(c.SubscribeSync(m.name + ".plain"))(m.t)
+		m.slowed(auth.ReadBytes, func() {
+			for range records {
+				_ = c.Publish(m.name+".plain", value)
+			}
+			for range records {
+				must(sub.NextMsg(Patience))(m.t)
+			}
+		})
+	},
+	"native fetches": func(m *team) {
+		c := must(m.native(0))(m.t)
+		for range records { // a fetch returns at least one entry of the log
+			must(c.Publish(m.t.Context(), client.Message{Subject: m.subject()}))(m.t)
+		}
+		m.slowed(auth.ReadRecords, func() {
+			for at := uint64(0); at < records; {
+				at = must(c.Fetch(m.t.Context(), m.name, 0, client.FromOffset(at), client.MaxBytes(1)))(m.t).Next
+			}
+		})
+	},
+	"NATS pulls": func(m *team) {
+		m.publishAll(must(m.native(0))(m.t))
+		sub := must(m.jetStream(1).PullSubscribe(m.subject(), "puller"))(m.t)
+		m.slowed(auth.ReadBytes, func() {
+			for got := 0; got < records; {
+				got += len(must(sub.Fetch(records-got, nats.MaxWait(Patience)))(m.t))
+			}
+		})
+	},
+}
+
+// race tries at all nodes and doors at once, and returns how many tries have succeeded.
+func (m *team) race(limit auth.Limit, tries ...func(at int, name string) error) (made int64) {
+	var all sync.WaitGroup
+	for i := range 12 {
+		all.Go(func() {
+			if err := tries[i%len(tries)](i%3, fmt.Sprintf("%s-%d", m.name, i)); err != nil {
+				m.refused(fmt.Sprint("try ", i), err, limit)
+			} else {
+				atomic.AddInt64(&made, 1)
+			}
+		})
+	}
+	all.Wait()
+	return made
+}
+
+var counts = map[string]func(m *team){
+	"connections": func(m *team) {
+		first, c := must(m.nats(0))(m.t), m.grpc(0) // they count although the quota comes later
+		if err := m.produce(c, nil); err != nil {
+			m.t.Fatal(err)
+		}
+		m.limit(auth.Amounts{auth.Connections: 2})
+		_, err := m.native(0)
+		m.refused("native", err, auth.Connections)
+		_, err = m.nats(0)
+		m.refused("NATS", err, auth.Connections)
+		m.refused("gRPC", m.produce(m.grpc(0), nil), auth.Connections)
+		if used := m.reached(auth.Connections).Connections; used != 2 {
+			m.t.Errorf("%d connections are in use, want 2", used)
+		}
+		first.Close()
+		Eventually(m.t, "a closed connection makes room", func() bool { _, err := m.nats(0); return err == nil })
+	},
+	"subscriptions": func(m *team) {
+		m.limit(auth.Amounts{auth.Subscriptions: 1})
+		var conns []*nats.Conn
+		for at := range m.nodes {
+			c := must(m.nats(at))(m.t)
+			must(c.SubscribeSync(m.subject()))(m.t)
+			must(c.SubscribeSync(m.subject()))(m.t)
+			_ = c.FlushTimeout(Patience)
+			m.refused("NATS", c.LastError(), auth.Subscriptions)
+			conns = append(conns, c)
+		}
+		c := must(m.native(0))(m.t)
+		_, err := c.Subscribe(m.t.Context(), m.subject())
+		m.refused("native", err, auth.Subscriptions)
+		_, err = c.Queue(m.t.Context(), "workers", m.subject())
+		m.refused("a worker", err, auth.Subscriptions)
+		for _, c := range conns {
+			c.Close()
+		}
+		Eventually(m.t, "ended subscriptions make room", func() bool { _, err := c.Subscribe(m.t.Context(), m.subject()); return err == nil })
+	},
+	"streams": func(m *team) {
+		m.limit(auth.Amounts{auth.Streams: 3})
+		c, js := must(m.native(0))(m.t), []nats.JetStreamContext{m.jetStream(0), m.jetStream(1), m.jetStream(2)}
+		create := func(_ int, name string) error {
+			_, err := c.CreateStream(m.t.Context(), client.StreamConfig{Name: name, Subjects: []string{m.name + "." + name}})
+			return err
+		}
+		if made := m.race(auth.Streams, create, func(at int, name string) error {
+			_, err := js[at].AddStream(&nats.StreamConfig{Name: name, Subjects: []string{m.name + "." + name}})
+			return err
+		}); made != 2 || m.reached(auth.Streams).Streams != 3 {
+			m.t.Errorf("the team has made %d streams beside its first, want 2", made)
+		}
+		if err := errors.Join(c.DeleteStream(m.t.Context(), m.name, false), create(0, m.name+"-again")); err != nil {
+			m.t.Errorf("a deleted stream makes no room: %v", err)
+		}
+		_, err := adminv1.NewStreamServiceClient(m.grpc(1)).UndeleteStream(m.t.Context(), &adminv1.UndeleteStreamRequest{Name: m.name})
+		m.refused("undelete", err, auth.Streams)
+	},
+	"consumers": func(m *team) {
+		m.limit(auth.Amounts{auth.Consumers: 3})
+		c, js := must(m.native(0))(m.t), []nats.JetStreamContext{m.jetStream(0), m.jetStream(1), m.jetStream(2)}
+		if made := m.race(auth.Consumers, func(_ int, name string) error {
+			_, err := c.Queue(m.t.Context(), name, m.subject())
+			return err
+		}, func(at int, name string) error {
+			_, err := js[at].AddConsumer(m.name, &nats.ConsumerConfig{Durable: name, AckPolicy: nats.AckExplicitPolicy})
+			return err
+		}); made != 3 || m.reached(auth.Consumers).Consumers != 3 {
+			m.t.Errorf("the team has made %d consumers, want 3", made)
+		}
+	},
+	"stored bytes": func(m *team) {
+		const most = 1 << 20
+		m.limit(auth.Amounts{auth.StoredBytes: most})
+		c := must(m.native(0))(m.t)
+		var err error
+		for i := 0; err == nil && i < 2*most/recordBytes; i++ {
+			_, err = c.Publish(m.t.Context(), client.Message{Subject: m.subject(), Value: value})
+		}
+		m.refused("native", err, auth.StoredBytes)
+		for _, n := range m.nodes {
+			Eventually(m.t, "the node knows it", func() bool { return n.Usage.Meter(m.name).MayStore() != nil })
+		}
+		_, err = m.jetStream(1).Publish(m.subject(), value)
+		m.refused("NATS", err, auth.StoredBytes)
+		m.refused("gRPC", m.produce(m.grpc(2), value), auth.StoredBytes)
+		if used := m.reached(auth.StoredBytes).StoredBytes; used < most || used > most*11/10 {
+			m.t.Errorf("%d bytes are stored, want %d or up to a tenth more", used, most)
+		}
+		if err := c.DeleteStream(m.t.Context(), m.name, true); err != nil {
+			m.t.Fatal(err)
+		}
+		Eventually(m.t, "a purged stream makes room", func() bool { return m.nodes[0].Usage.Meter(m.name).MayStore() == nil })
+	},
+}
+
+func TestQuotasHoldOnEveryDoor(t *testing.T) {
+	ca := NewCA(t)
+	nodes := StartSecureCluster(t, ca, 3, ServeNATS)
+	var all sync.WaitGroup // the tests wait most of the time, so more of them run at once than there are processors
+	for _, tests := range []map[string]func(*team){rates, counts} {
+		for name, test := range tests {
+			all.Go(func() {
+				t.Run(name, func(t *testing.T) { test(newTeam(t, ca, nodes, auth.Amounts{auth.Streams: 100})) })
+			})
+		}
+	}
+	all.Wait()
+}
+
+// A flood of calls gets refusals. Other callers get none, whether the flood has no identity or that of a team.
+func TestFloodsLeaveTheAdminRateToOthers(t *testing.T) {
+	ca := NewCA(t)
+	nodes := []*node.Node{StartSecure(t, ca)}
+	stranger := &team{t: t, nodes: nodes, certs: t.TempDir()}
+	ca.Write(stranger.certs, creds.CAFile, "CERTIFICATE", ca.Cert.Raw)
+	admin := adminv1.NewNodeServiceClient((&team{t: t, nodes: nodes, certs: ca.Client("admin")}).grpc(0))
+	for _, flooder := range []*team{stranger, newTeam(t, ca, nodes, auth.Amounts{auth.Streams: 1})} {
+		ctx, stop := context.WithCancel(t.Context())
+		var flood sync.WaitGroup
+		flooded, overflow := context.WithTimeout(ctx, 2*time.Second) // a machine that is too slow for a flood makes the test weaker, not wrong
+		for range 100 {
+			c := adminv1.NewNodeServiceClient(flooder.grpc(0))
+			flood.Go(func() {
+				for ctx.Err() == nil {
+					if _, err := c.GetNode(ctx, &adminv1.GetNodeRequest{}, grpc.WaitForReady(true)); status.Code(err) == codes.ResourceExhausted {
+						overflow()
+					}
+				}
+			})
+		}
+		<-flooded.Done()
+		overflow()
+		for call := range 20 {
+			if _, err := admin.GetNode(ctx, &adminv1.GetNodeRequest{}); err != nil {
+				t.Errorf("call %d of the administrator: %v", call, err)
+			}
+		}
+		stop()
+		flood.Wait()
+	}
+}

@@ -1,0 +1,34 @@
+package diagnose
+
+import (
+	"slices"
+	"strings"
+)
+
+// Reached is a limit of a quota that has slowed down or refused a client in the last minute.
+type Reached struct {
+	Who   string `json:"who"`
+	Limit string `json:"limit"`
+	Most  uint64 `json:"most"`
+	Rate  bool   `json:"rate,omitempty"`
+}
+
+// examineQuotas finds the quotas that hold their clients back. That is what they are for, so it is a note.
+func (s *Snapshot) examineQuotas(found *Findings) {
+	var told []Reached
+	for _, n := range s.Nodes {
+		for _, r := range n.Reached {
+			if slices.Contains(told, r) {
+				continue
+			}
+			told = append(told, r)
+			what := "The cluster has refused requests of %s in the last minute: its quota %s is %d."
+			if r.Rate {
+				what = "The cluster has slowed %s down in the last minute: its quota %s is %d a second."
+			}
+			found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
+				do("See what it uses:", "quota", "ls", r.Who).
+				do("If it needs more, raise the quota:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), "AMOUNT")
+		}
+	}
+}
