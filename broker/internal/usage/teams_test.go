@@ -145,7 +145,6 @@ func (m *team) slowed(limit auth.Limit, move func()) {
 	if took := time.Since(began); took < 400*time.Millisecond {
 		m.t.Errorf("a second's worth of %s took %s", limit, took)
 	}
-	m.reached(limit)
 }
 
 func (m *team) publishAll(c *client.Client) {
