@@ -62,7 +62,15 @@ type Manifest struct {
 	Ended   time.Time `json:"ended"`
 	Streams []Stream  `json:"streams"`
 
-	Rules []Rule `json:"rules,omitempty"` // who may do what; empty if the backup could not see them
+	Rules  []Rule  `json:"rules,omitempty"`  // who may do what; empty if the backup could not see them
+	Quotas []Quota `json:"quotas,omitempty"` // empty if Rules is
+}
+
+// Quota has the limits of a client or role.
+type Quota struct {
+	Who string `json:"who"`
+	// Limits is an object with a number for each limit, by its name in the admin API. It may have limits of a later version.
+	Limits json.RawMessage `json:"limits"`
 }
 
 // Stream is a stream with all its settings.

@@ -179,6 +179,7 @@ type backupShownJSON struct {
 	backupJSON
 	Details []backupStreamJSON `json:"stream_details" doc:"the streams"`
 	Rules   int                `json:"rules" doc:"number of access rules in the backup"`
+	Quotas  int                `json:"quotas" doc:"number of quotas in the backup"`
 }
 
 type backupStreamJSON struct {
@@ -214,7 +215,7 @@ func (a *app) backupShowCommand() *cobra.Command {
 			if err != nil {
 				return backupProblem("the backup cannot be shown", err)
 			}
-			out := backupShownJSON{backupJSON: toBackupJSON(m), Details: []backupStreamJSON{}, Rules: len(m.Rules)}
+			out := backupShownJSON{backupJSON: toBackupJSON(m), Details: []backupStreamJSON{}, Rules: len(m.Rules), Quotas: len(m.Quotas)}
 			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD"}}
 			for i := range m.Streams {
 				st := &m.Streams[i]
@@ -238,7 +239,11 @@ func (a *app) backupShowCommand() *cobra.Command {
 				out.Details = append(out.Details, j)
 			}
 			return v.print(out, func() {
-				a.details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster}, {"access", prose.Plural(len(m.Rules), "rule")}})
+				access := prose.Plural(len(m.Rules), "rule")
+				if len(m.Quotas) > 0 {
+					access += ", " + prose.Plural(len(m.Quotas), "quota")
+				}
+				a.details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster}, {"access", access}})
 				fmt.Fprintln(a.out)
 				a.headed(rows)
 			})

@@ -61,7 +61,7 @@ If it is interrupted, there is no new backup. Run the command again: it continue
 With --stream, --keep neither counts nor removes backups that have other streams.
 
 A user with access rules needs the right to read the subjects of the streams. With the right
-admin, the backup also has the access rules.`,
+admin, the backup also has the access rules and the quotas.`,
 		Example: "  tidewire backup create /var/backups/tidewire --keep 30\n  tidewire backup create 's3://backups/tidewire?region=eu-central-1' --stream orders --rate 50MB",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -130,6 +130,12 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 		if err != nil {
 			return err
 		}
+		var quotas []backup.Quota
+		if len(rules) > 0 { // a user that may not see the rules sees only its own quotas
+			if quotas, err = cn.backupQuotas(ctx); err != nil {
+				return err
+			}
+		}
 		var done backup.Progress
 		bar := a.progress("backing up", 0, func() (int64, string) {
 			text := prose.Plural(done.Done.Load(), "record")
@@ -138,7 +144,7 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 			}
 			return done.Done.Load(), text
 		})
-		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: rules,
+		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: rules, Quotas: quotas,
 			Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done}
 		got, err := work.Create(ctx, store)
 		bar.stop()

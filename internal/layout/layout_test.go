@@ -46,6 +46,7 @@ var rooms = map[string][]string{
 	"internal/problem":      {},
 	"internal/localcluster": {"proto/admin/v1"},
 	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/foreign"},
+	"internal/plan":         {"auth", "broker", "consumers", "proto/admin/v1", "proto/wire"}, // of broker, only the parsers in broker/config
 	"internal/foreign":      {"client/go", "proto/wire"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},
