@@ -1,42 +1,130 @@
 package auth
 
-import "sync"
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
 
-const (
-	// fewRules is how many rules Casbin looks at for every decision. It takes 1 to 2 µs for each, and a node decides on its event loops.
-	fewRules = 4
-	// mostParts is how many clients' parts of a policy are kept. Each takes some 20 KB, and 50 µs to make.
-	mostParts = 256
+	"github.com/casbin/casbin/v2"
+	"github.com/casbin/casbin/v2/model"
+
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// parts are smaller policies, each with only the rules that can concern one client.
-type parts struct {
-	mu sync.Mutex
-	of map[string]*Policy // by the name of the client
+// mostParts is how many clients' parts of a policy are kept. Each takes some 20 KB, and 50 µs to make.
+const mostParts = 256
+
+// part is the rules that allow or deny something to one client. Casbin takes 1 to 2 µs for each rule in every decision, and a node decides on its
+// event loops, so Casbin gets only these. It gets no roles, because it follows only 10 in a row: Concerning resolves them.
+type part struct {
+	rules    []Rule
+	enforcer *casbin.Enforcer
 }
 
-// about returns a policy that decides about who as p does, and has only the rules that concern who.
-func (p *Policy) about(who string) *Policy {
-	if len(p.all) <= fewRules {
-		return p
-	}
+// parts are the parts of a policy that are in use.
+type parts struct {
+	mu sync.Mutex
+	of map[string]*part // by the name of the client
+}
+
+// partModel is the model for Casbin. meets compares rights and subjects, as wildcards need more than its own functions. at is the place of a
+// rule in part.rules.
+const partModel = `
+[request_definition]
+r = right, subject
+[policy_definition]
+p = right, subject, eft, at
+[policy_effect]
+e = some(where (p.eft == allow)) && !some(where (p.eft == deny))
+[matchers]
+m = meets(r.right, r.subject, p.right, p.subject, p.eft)
+`
+
+// about returns the part of the policy that concerns who.
+func (p *Policy) about(who string) *part {
 	p.parts.mu.Lock()
 	defer p.parts.mu.Unlock()
-	if part := p.parts.of[who]; part != nil {
-		return part
+	if known := p.parts.of[who]; known != nil {
+		return known
 	}
-	rules := Concerning(p.all, who)
-	if len(rules) == len(p.all) {
-		return p
-	}
-	part, err := NewPolicy(p.Version, rules)
+	made, err := newPart(Concerning(p.all, who))
 	if err != nil {
-		return p // cannot happen, as p has the same rules
+		panic(fmt.Sprintf("auth: Casbin refuses the model or the checked rules of %s: %v", who, err))
 	}
-	part.all = nil // it is small enough
 	if p.parts.of == nil || len(p.parts.of) >= mostParts {
-		p.parts.of = make(map[string]*Policy)
+		p.parts.of = make(map[string]*part)
 	}
-	p.parts.of[who] = part
-	return part
+	p.parts.of[who] = made
+	return made
+}
+
+func newPart(rules []Rule) (*part, error) {
+	p := &part{rules: slices.DeleteFunc(rules, func(r Rule) bool { return r.Effect == Member })}
+	if len(p.rules) == 0 {
+		return p, nil
+	}
+	m, err := model.NewModelFromString(partModel)
+	if err != nil {
+		return nil, err
+	}
+	if p.enforcer, err = casbin.NewEnforcer(m); err != nil {
+		return nil, err
+	}
+	p.enforcer.AddFunction("meets", func(args ...any) (any, error) {
+		var a [5]string
+		for i := range a {
+			a[i], _ = args[i].(string)
+		}
+		return meets(Right(a[0]), a[1], Right(a[2]), a[3], Effect(a[4])), nil
+	})
+	var lines [][]string
+	for i, r := range p.rules {
+		for _, right := range r.Normal().Rights {
+			for _, filter := range r.Filters() {
+				lines = append(lines, []string{string(right), filter, string(r.Effect), strconv.Itoa(i)})
+			}
+		}
+	}
+	_, err = p.enforcer.AddPolicies(lines)
+	return p, err
+}
+
+// includes reports whether a rule that names the right named concerns the right asked. This is the same for rules that allow and that deny.
+func includes(named, asked Right) bool { return named == asked || named == RightAdmin }
+
+// meets reports whether a rule concerns a request. subject and its filter in the rule are filters; a subject is a filter without wildcards.
+func meets(right Right, subject string, ruleRight Right, ruleSubject string, effect Effect) bool {
+	if effect == Allow {
+		return includes(ruleRight, right) && wire.Covers(ruleSubject, subject)
+	}
+	return includes(ruleRight, right) && wire.Overlap(ruleSubject, subject)
+}
+
+func (p *part) decide(right Right, subject string) (d Decision) {
+	if p.enforcer == nil {
+		return d
+	}
+	ok, why, err := p.enforcer.EnforceEx(string(right), subject)
+	if d.Allowed = ok && err == nil; len(why) == 4 {
+		at, _ := strconv.Atoi(why[3]) // newPart has written it
+		d.Rule = &p.rules[at]
+	}
+	return d
+}
+
+// filters returns the filters of the rules that have this effect on a right, and that overlap with the filter within.
+func (p *part) filters(effect Effect, right Right, within string) (found []string) {
+	for i := range p.rules {
+		r := &p.rules[i]
+		if r.Effect != effect || !slices.ContainsFunc(r.Rights, func(named Right) bool { return includes(named, right) }) {
+			continue
+		}
+		for _, f := range r.Filters() {
+			if wire.Overlap(f, within) {
+				found = append(found, f)
+			}
+		}
+	}
+	return found
 }

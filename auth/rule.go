@@ -1,12 +1,14 @@
 package auth
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -18,7 +20,7 @@ const (
 	RightPublish Right = "publish"
 	RightRead    Right = "read"
 	RightCreate  Right = "create" // create, change and delete streams whose subjects are all in the rule's
-	RightAdmin   Right = "admin"  // everything; with subject > also nodes, settings, rules and tokens
+	RightAdmin   Right = "admin"  // everything, also in a rule that denies; with subject > also nodes, settings, rules and tokens
 )
 
 // Rights lists all rights.
@@ -43,7 +45,7 @@ type Rule struct {
 	Effect Effect  `json:"effect"`
 	Who    string  `json:"who"` // a client, a role, or Everyone
 	Rights []Right `json:"rights,omitempty"`
-	// Subject is a filter. Allow concerns requests that it covers, Deny also those that it only meets.
+	// Subject is a filter, or a.** for both a and a.>. Allow concerns requests that it covers, Deny also those that it only meets.
 	Subject string `json:"subject,omitempty"`
 	Role    string `json:"role,omitempty"` // only for Member
 }
@@ -79,8 +81,16 @@ func DefaultRules() []Rule {
 // ErrRule means that a rule cannot be in a policy.
 var ErrRule = errors.New("invalid rule")
 
-// Check returns an error that unwraps to ErrRule if the rule cannot be in a policy.
+// Check returns an error that unwraps to ErrRule if the rule cannot be added to a policy. The error repeats no token.
 func (r *Rule) Check() error {
+	if err := creds.NoToken(string(r.Effect), r.Who, r.Role, JoinRights(r.Rights), r.Subject); err != nil {
+		return fmt.Errorf("%w: %w", ErrRule, err)
+	}
+	return r.checkForm()
+}
+
+// checkForm is Check for a rule that is stored already.
+func (r *Rule) checkForm() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s", ErrRule, fmt.Sprintf(format, args...))
 	}
@@ -88,7 +98,7 @@ func (r *Rule) Check() error {
 		return bad("it does not say whom it concerns: name a client, a role, or * for every client")
 	}
 	if r.Who != Everyone {
-		if err := checkName(r.Who); err != nil {
+		if err := checkSpelling(r.Who); err != nil {
 			return bad("%v", err)
 		}
 	}
@@ -100,7 +110,7 @@ func (r *Rule) Check() error {
 		if r.Role == r.Who {
 			return bad("%q cannot be a member of itself", r.Who)
 		}
-		if err := checkName(r.Role); err != nil {
+		if err := checkSpelling(r.Role); err != nil {
 			return bad("the role: %v", err)
 		}
 		return nil
@@ -116,14 +126,22 @@ func (r *Rule) Check() error {
 			return bad("%q is not a right: give publish, read, create or admin", right)
 		}
 	}
-	if err := wire.ValidFilter(r.Subject); err != nil {
-		return bad("%v", err)
+	if strings.HasSuffix(r.Subject, ">"+andBelow) {
+		return bad("subject %q has something after >: end it with either > or **", r.Subject)
+	}
+	for _, filter := range r.Filters() {
+		if err := wire.ValidFilter(filter); err != nil {
+			return bad("%v", err)
+		}
 	}
 	return nil
 }
 
-// checkName accepts every name that a certificate can have (creds.HolderOf), except those with a *.
-func checkName(name string) error {
+// checkName returns an error if a client or role cannot get this name. The error repeats no token.
+func checkName(name string) error { return cmp.Or(creds.NoToken(name), checkSpelling(name)) }
+
+// checkSpelling accepts every name that a certificate can have (creds.HolderOf), except those with a *.
+func checkSpelling(name string) error {
 	switch {
 	case name == "":
 		return errors.New("a name is empty")

@@ -250,7 +250,7 @@ func (c *Catalog) AddToken(ctx context.Context, t Token, lifetime time.Duration,
 	case len(t.ID) != tokenIDLength || len(t.Hash) == 0:
 		return bad("the token has no id or no secret")
 	case t.Node && t.Name != "":
-		return bad("a token that lets nodes join is for no client: leave out the name %q", t.Name)
+		return bad("a token that lets nodes join is for no client: leave out the name")
 	case lifetime < time.Millisecond || lifetime > MaxTokenLifetime:
 		return bad("a token cannot be valid for %s: use up to 10 years", lifetime)
 	}

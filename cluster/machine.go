@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/tidewire/tidewire/auth"
@@ -147,6 +148,9 @@ func (c *command) format() int {
 	}
 	if c.Create != nil && c.Create.Mirror != nil {
 		format = max(format, FormatMirror)
+	}
+	if slices.ContainsFunc(c.Rules, func(r auth.Rule) bool { return len(r.Filters()) > 1 }) {
+		format = max(format, FormatTeams)
 	}
 	if len(c.Down) > 0 {
 		format = max(format, formatDown)

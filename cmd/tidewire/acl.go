@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 const aclLong = `Rules say who may do what. What no rule allows is denied. A rule that denies goes before all
@@ -25,16 +26,18 @@ RIGHTS are one or more of these, separated by commas:
   publish  publish records
   read     read records
   create   create, change and delete streams
-  admin    everything; on '>' also nodes, settings, rules and tokens
+  admin    everything, also in a rule that denies; on '>' also nodes, settings, rules and tokens
 
-SUBJECT is a subject or a filter, such as 'orders.eu.>'. Put it in quotes, because * and >
-mean something to the shell.
+SUBJECT is a subject or a filter, such as 'orders.eu.>'. 'orders.**' stands for both orders
+and 'orders.>', which is what a stream named orders captures by default. Put SUBJECT in
+quotes, because * and > mean something to the shell.
 
 A change holds on all nodes within seconds, also for clients that are connected. A change
 after which you could not change the rules any more is refused.`
 
 const aclExample = `  tidewire acl allow billing read 'orders.eu.>'
   tidewire acl allow shop publish,read 'orders.>'
+  tidewire acl allow sales admin 'orders.**'      # orders and all below it
   tidewire acl deny '*' read 'orders.secret.>'
   tidewire acl member alice ops                   # alice has all rules of the role ops
   tidewire acl test billing read orders.eu.7 && echo yes
@@ -86,6 +89,9 @@ func (a *app) noteOpen(enforced bool) {
 // ruleOf makes a rule of the arguments WHO RIGHTS SUBJECT.
 func ruleOf(c *cobra.Command, effect auth.Effect, args []string) (auth.Rule, error) {
 	r := auth.Rule{Effect: effect, Who: args[0], Subject: args[2]}
+	if err := creds.NoToken(args...); err != nil { // before the rights lose their capitals
+		return r, usage(c, err)
+	}
 	for right := range strings.SplitSeq(args[1], ",") {
 		r.Rights = append(r.Rights, auth.Right(strings.ToLower(strings.TrimSpace(right))))
 	}
@@ -150,7 +156,7 @@ func (a *app) aclMemberCommand() *cobra.Command {
 		Short: "Give a client a role",
 		Long: `Give a client a role. The client then has all rules of the role, in addition to its own. A role
 is a name like that of a client, and exists as soon as a rule names it. A role can be a
-member of another role.`,
+member of another role, to any depth.`,
 		Example: "  tidewire acl allow ops read '>'\n  tidewire acl member alice ops",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -183,6 +189,9 @@ func (a *app) aclLsCommand() *cobra.Command {
 		Example: "  tidewire acl ls\n  tidewire acl ls billing",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
+			if err := creds.NoToken(args...); err != nil {
+				return usage(c, err)
+			}
 			request := &adminv1.ListRulesRequest{Who: strings.Join(args, "")}
 			var got *adminv1.ListRulesResponse
 			err := cn.access(c.Context(), "cannot list the rules", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
@@ -232,7 +241,7 @@ func (a *app) aclRmCommand() *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 64)
 			if err != nil {
-				return usage(c, fmt.Errorf("%q is not the number of a rule: see tidewire acl ls", args[0]))
+				return usage(c, fmt.Errorf("%q is not the number of a rule: see tidewire acl ls", creds.HideTokens(args[0])))
 			}
 			var got *adminv1.RemoveRuleResponse
 			err = cn.access(c.Context(), fmt.Sprintf("rule %d was not removed", id), func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {

@@ -84,6 +84,9 @@ func TestSecretsStaySecret(t *testing.T) {
 		{damaged, "context add b --server x --token-file " + text},
 		{server, "config show --origin -o json"}, {server, "config check"}, {server, "config show --origin --config " + in("good.yaml")},
 		{server, "config check " + in("good.yaml")}, {server, "config check " + in("bad.yaml")}, {server, "config check " + in("misplaced.yaml")}, {server, "config check " + in("list.yaml")},
+		{admin, "acl allow " + text + " read a"}, {admin, "acl deny shop " + text + " a"}, {admin, "acl member shop " + text}, {admin, "acl explain " + text + " read a"},
+		{admin, "acl ls " + text}, {admin, "acl rm " + text}, {admin, "token create " + text}, {admin, "cert client " + text},
+		{admin, "acl allow shop read a " + text}, {admin, "token create shop " + text},
 		{admin, "token revoke " + token.ID}, {shop, "stream ls"},
 	} {
 		r := x.c.run(strings.Fields(x.args)...)

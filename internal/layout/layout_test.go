@@ -26,7 +26,7 @@ var rooms = map[string][]string{
 	"storage":               {},
 	"objects":               {},
 	"backup":                {"archive", "objects", "client/go", "proto/wire"},
-	"auth":                  {"proto/wire"},
+	"auth":                  {"proto/wire", "proto/creds"},
 	"auth/ca":               {"proto/creds"},
 	"raft":                  {"storage", "proto/wire"},
 	"cluster":               {"raft", "storage", "proto/wire", "proto/creds", "auth"},

@@ -50,6 +50,9 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,63}$`)
 
 // ValidName returns an error if no holder and no role can have this name.
 func ValidName(name string) error {
+	if err := NoToken(name); err != nil {
+		return err
+	}
 	if validName.MatchString(name) {
 		return nil
 	}

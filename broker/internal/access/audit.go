@@ -16,6 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // AuditEntry is one line of the audit log: an administrative act, or a refusal.
@@ -144,10 +145,10 @@ func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 	return e
 }
 
-// shorten cuts a text that a client has chosen, so that the size of the queue has a bound.
+// shorten cuts a text that a client has chosen, so that the size of the queue has a bound. It also hides the tokens in it.
 func shorten(s string) string {
 	const most = 1 << 10
-	if len(s) <= most {
+	if s = creds.HideTokens(s[:min(len(s), 2*most)]); len(s) <= most {
 		return s
 	}
 	return strings.ToValidUTF8(s[:most], "") + "…"

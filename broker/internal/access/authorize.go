@@ -13,6 +13,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -64,6 +65,9 @@ func (gd *Guard) AccessChanged() {
 	}
 	if old := gd.access.Load(); old == nil || !slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
 		who := auth.Administrators(now.Rules)
+		for i := range who {
+			who[i] = creds.HideTokens(who[i]) // a stored rule may have one as a name
+		}
 		gd.Log.Info("rules are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
 	}
 	gd.access.Store(a)
@@ -183,7 +187,7 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		case action == auth.Publish || action == auth.Read:
 			return denied(id, action, resource, fmt.Sprintf("the right %s", need))
 		case named || resource == "":
-			return denied(id, action, resource, fmt.Sprintf("the right %s on %s", need, subject))
+			return denied(id, action, resource, fmt.Sprintf("the right %s on %s", need, auth.SubjectFor(subject, subjects)))
 		}
 		return denied(id, action, resource, fmt.Sprintf("the right %s on all its subjects", need))
 	}
@@ -247,10 +251,15 @@ func (a *Answers) ask(right auth.Right, subject string) bool {
 	return a.decision(right, subject).Allowed
 }
 
-// decision answers as ask does, with the rule that decided. Rules tell two subjects apart only if one of their filters does. So a question
-// consists of the right, and of how each filter meets the subject. A client that publishes to thousands of subjects asks few different questions.
-func (a *Answers) decision(right auth.Right, subject string) auth.Decision {
+// questionFor returns the key of an answer, which is valid until the next call. Rules tell two subjects apart only if one of their filters does.
+// So a question consists of the right, and of how each filter meets the subject. A client that publishes to thousands of subjects asks few
+// different questions.
+func (a *Answers) questionFor(right auth.Right, subject string) []byte {
 	q := append(a.question[:0], right...)
+	if right == anyRight { // the answer also depends on which part of the subject each filter meets
+		a.question = append(append(q, ' '), subject...)
+		return a.question
+	}
 	for _, f := range a.Filters {
 		switch {
 		case wire.Covers(f, subject):
@@ -262,6 +271,12 @@ func (a *Answers) decision(right auth.Right, subject string) auth.Decision {
 		}
 	}
 	a.question = q
+	return q
+}
+
+// decision answers as ask does, with the rule that decided.
+func (a *Answers) decision(right auth.Right, subject string) auth.Decision {
+	q := a.questionFor(right, subject)
 	if d, known := a.known[string(q)]; known {
 		return d
 	}

@@ -41,6 +41,16 @@ func TestRefusalNamesTheRule(t *testing.T) {
 	}
 }
 
+func TestRefusalNamesOneRuleForAStream(t *testing.T) {
+	policy, _ := auth.NewPolicy(1, nil)
+	known := new(Answers)
+	known.renew(&Rules{policy: policy}, "ann")
+	err := known.decide(&auth.Identity{Name: "ann"}, auth.CreateStream, "orders", NewSubjects("orders", nil))
+	if err == nil || !strings.Contains(err.Error(), "the right create on orders.**,") {
+		t.Error(err)
+	}
+}
+
 // The remembered answers are those of the policy, whatever the rules are.
 func TestAnswersAreThoseOfThePolicy(t *testing.T) {
 	random := rand.New(rand.NewPCG(27, 2))

@@ -1,6 +1,8 @@
 package access_test
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -9,6 +11,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/broker/internal/base"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
@@ -40,6 +43,30 @@ func TestAccessServiceErrors(t *testing.T) {
 	}
 	if r, err := access.ListRules(a.Ctx, &adminv1.ListRulesRequest{}); err != nil || len(r.Rules) != 1 || r.Enforced {
 		t.Errorf("after refused changes: %v, %v", r, err)
+	}
+}
+
+func TestTokenInPlaceOfAName(t *testing.T) {
+	audit := filepath.Join(t.TempDir(), "audit")
+	a := Administer(t, StartNode(t, t.TempDir(), func(c *base.Config) { c.AuditLog = audit }))
+	access, quotas, token := adminv1.NewAccessServiceClient(a.Conn), adminv1.NewQuotaServiceClient(a.Conn), creds.NewToken(creds.Fingerprint{})
+	refused := func(_ any, err error) {
+		t.Helper()
+		if status.Code(err) != codes.InvalidArgument || strings.Contains(status.Convert(err).String(), token.Secret) {
+			t.Errorf("got %v; want a refusal without the token", err)
+		}
+	}
+	who := token.String()
+	refused(access.AddRule(a.Ctx, &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: "member", Who: who, Role: "ops"}}))
+	refused(access.Explain(a.Ctx, &adminv1.ExplainRequest{Who: who, Right: "read", Subject: "x"}))
+	refused(access.ListRules(a.Ctx, &adminv1.ListRulesRequest{Who: who}))
+	refused(quotas.SetQuota(a.Ctx, &adminv1.SetQuotaRequest{Quota: &adminv1.Quota{Who: who, Limits: &adminv1.QuotaAmounts{Streams: 1}}}))
+	refused(quotas.ListQuotas(a.Ctx, &adminv1.ListQuotasRequest{Who: who}))
+	refused(quotas.RemoveQuota(a.Ctx, &adminv1.RemoveQuotaRequest{Who: who}))
+	var log []byte
+	Eventually(t, "the audit log is written", func() bool { log, _ = os.ReadFile(audit); return strings.Contains(string(log), "RemoveQuota") })
+	if strings.Contains(string(log), token.Secret) {
+		t.Errorf("the audit log has the token:\n%s", log)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // accessService implements AccessService of the admin API. The API has authorized a call before the call comes here.
@@ -33,8 +34,19 @@ func ruleToProto(r *auth.Rule) *adminv1.Rule {
 	return out
 }
 
+// noToken refuses a token in place of the name of a client or role.
+func noToken(who string) error {
+	if err := creds.NoToken(who); err != nil {
+		return &wire.NameError{Kind: "name", Name: creds.HideTokens(who), Reason: err.Error()}
+	}
+	return nil
+}
+
 // ListRules implements adminv1.AccessServiceServer.
 func (a *accessService) ListRules(_ context.Context, r *adminv1.ListRulesRequest) (*adminv1.ListRulesResponse, error) {
+	if err := noToken(r.Who); err != nil {
+		return nil, err
+	}
 	rules := a.manager.Catalog.State().CurrentAccess().Rules
 	if r.Who != "" {
 		rules = auth.Concerning(rules, r.Who)
@@ -89,7 +101,7 @@ func (a *accessService) Explain(_ context.Context, r *adminv1.ExplainRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	d := policy.Decide(r.Who, asked.Rights[0], r.Subject)
+	d := policy.Explain(r.Who, asked.Rights[0], r.Subject)
 	out := &adminv1.ExplainResponse{Allowed: d.Allowed, Enforced: a.manager.guard.ByRules()}
 	if d.Rule != nil {
 		out.Rule = ruleToProto(d.Rule)

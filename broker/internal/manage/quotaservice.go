@@ -38,6 +38,9 @@ func quotaToProto(q *auth.Quota) *adminv1.Quota {
 
 // ListQuotas implements adminv1.QuotaServiceServer.
 func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequest) (*adminv1.ListQuotasResponse, error) {
+	if err := noToken(r.Who); err != nil {
+		return nil, err
+	}
 	m, caller := s.manager, admin.Caller(ctx)
 	now := m.Catalog.State().CurrentAccess()
 	seesAll := m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
@@ -67,6 +70,9 @@ func (s *quotaService) SetQuota(ctx context.Context, r *adminv1.SetQuotaRequest)
 
 // RemoveQuota implements adminv1.QuotaServiceServer.
 func (s *quotaService) RemoveQuota(ctx context.Context, r *adminv1.RemoveQuotaRequest) (*adminv1.RemoveQuotaResponse, error) {
+	if err := noToken(r.Who); err != nil {
+		return nil, err
+	}
 	removed, err := s.manager.Catalog.RemoveQuota(ctx, r.Who)
 	return &adminv1.RemoveQuotaResponse{Quota: quotaToProto(removed)}, err
 }

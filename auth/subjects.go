@@ -1,0 +1,62 @@
+package auth
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// andBelow ends the subject of a rule that concerns a subject and all below it: a.** stands for a and a.>. No filter ends like this.
+const andBelow = ".**"
+
+// filtersOf returns the filters that the subject of a rule stands for.
+func filtersOf(subject string) []string {
+	if top, ok := strings.CutSuffix(subject, andBelow); ok {
+		return []string{top, top + ".>"}
+	}
+	return []string{subject}
+}
+
+// Filters returns the filters that the rule concerns: one, or two if its subject ends with .**. A rule for a member has none.
+func (r *Rule) Filters() []string {
+	if r.Effect == Member {
+		return nil
+	}
+	return filtersOf(r.Subject)
+}
+
+// SubjectFor returns the subject for a rule that covers filter, which is one of all. If all has both a and a.>, it returns a.** for either.
+func SubjectFor(filter string, all []string) string {
+	if top := strings.TrimSuffix(filter, ".>"); slices.Contains(all, top) && slices.Contains(all, top+".>") {
+		return top + andBelow
+	}
+	return filter
+}
+
+// intersection returns the filter for the subjects that both filters match. They must overlap.
+func intersection(a, b string) string {
+	x, y := strings.Split(a, "."), strings.Split(b, ".")
+	for i := range min(len(x), len(y)) {
+		switch {
+		case x[i] == ">":
+			return strings.Join(append(x[:i], y[i:]...), ".")
+		case y[i] == ">":
+			return strings.Join(x, ".")
+		case x[i] == "*":
+			x[i] = y[i]
+		}
+	}
+	return strings.Join(x, ".")
+}
+
+// covered reports whether each subject that filter matches is matched by one of the others.
+func covered(filter string, others []string) bool {
+	if slices.ContainsFunc(others, func(other string) bool { return wire.Covers(other, filter) }) {
+		return true
+	}
+	// Longer filters can cover it together, as a.* and a.*.> cover a.>.
+	begin, open := strings.CutSuffix(filter, ">")
+	longer := func(other string) bool { return strings.Count(other, ".") > strings.Count(filter, ".") }
+	return open && slices.ContainsFunc(others, longer) && covered(begin+"*", others) && covered(begin+"*.>", others)
+}
