@@ -43,16 +43,16 @@ func (p *Policy) Explain(who string, right Right, subject string) Decision {
 
 // Sees reports whether the named client has any right to a subject that the filter matches. A right that a rule denies does not count.
 func (p *Policy) Sees(who, filter string) bool {
+	return slices.ContainsFunc(Rights, func(right Right) bool { return p.HasSome(who, right, filter) })
+}
+
+// HasSome reports whether the named client has the right to at least one subject that the filter matches.
+func (p *Policy) HasSome(who string, right Right, filter string) bool {
 	part := p.about(who)
-	for _, right := range Rights {
-		denied := part.filters(Deny, right, filter)
-		for _, allowed := range part.filters(Allow, right, filter) {
-			if len(denied) == 0 || !covered(intersection(allowed, filter), denied) {
-				return true
-			}
-		}
-	}
-	return false
+	denied := part.filters(Deny, right, filter)
+	return slices.ContainsFunc(part.filters(Allow, right, filter), func(allowed string) bool {
+		return len(denied) == 0 || !covered(intersection(allowed, filter), denied)
+	})
 }
 
 // Filters returns the filters of all rules about the client, each once. Two subjects that match the same of these filters get the same

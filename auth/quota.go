@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Limit is one thing that a quota limits.
@@ -99,20 +97,4 @@ func Holders(rules []Rule, who string) []string {
 		}
 	}
 	return slices.DeleteFunc(members.of(who), func(name string) bool { return name == Everyone })
-}
-
-// Publishes returns a function that reports whether a rule lets one of these clients publish a subject that a filter matches.
-func Publishes(rules []Rule, names []string) func(filter string) bool {
-	policies := make([][]Rule, len(names))
-	for i, name := range names {
-		policies[i] = slices.DeleteFunc(Concerning(rules, name), func(r Rule) bool {
-			return !slices.Contains(r.Rights, RightPublish) && !slices.Contains(r.Rights, RightAdmin)
-		})
-	}
-	return func(filter string) bool {
-		return slices.ContainsFunc(policies, func(rules []Rule) bool {
-			return slices.ContainsFunc(rules, func(r Rule) bool { return r.Effect == Allow && wire.Overlap(r.Subject, filter) }) &&
-				!slices.ContainsFunc(rules, func(r Rule) bool { return r.Effect == Deny && wire.Covers(r.Subject, filter) })
-		})
-	}
 }

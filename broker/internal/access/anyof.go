@@ -1,6 +1,7 @@
 package access
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +21,13 @@ func (gd *Guard) AnyOf(names []string) func(action auth.Action, subjects []strin
 		}
 		return false
 	}
+}
+
+// AnyPublishes reports whether one of these clients may publish a subject that one of the filters matches.
+func (a *Rules) AnyPublishes(names, filters []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
+		return slices.ContainsFunc(filters, func(filter string) bool { return a.policy.HasSome(name, auth.RightPublish, filter) })
+	})
 }
 
 // Claimed returns the name that a call proves with its connection and its Authorization header, or "". Unlike Bearer, it asks no other node and audits

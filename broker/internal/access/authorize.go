@@ -70,10 +70,10 @@ func (gd *Guard) AccessChanged() {
 		}
 		gd.Log.Info("rules are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
 	}
-	if gd.ByRules() {
+	gd.access.Store(a)
+	if gd.ByRules() { // after the rules: the engine finds the streams of a quota by them when its terms are new
 		gd.Usage.Set(now.Quotas, now.Rules, len(gd.Catalog.State().Nodes))
 	}
-	gd.access.Store(a)
 }
 
 // mostAdministrators is how many names of administrators the log shows. If no administrator is left, a new certificate for one of these names

@@ -96,9 +96,9 @@ func (en *Engine) writableBy(t *usage.Tab) map[uint64]bool {
 	if known, ok := en.writables.Load(t.Who); ok && known.(writable).terms == terms && known.(writable).version == state.MapVersion {
 		return known.(writable).streams
 	}
-	streams, publishes := make(map[uint64]bool), auth.Publishes(state.CurrentAccess().Rules, terms.Holders)
+	streams := make(map[uint64]bool)
 	for id, st := range state.Streams {
-		if slices.ContainsFunc(st.Subjects, publishes) {
+		if en.guard.Rules().AnyPublishes(terms.Holders, st.AllSubjects()) {
 			streams[id] = true
 		}
 	}

@@ -25,7 +25,7 @@ type metering struct {
 type slowed struct {
 	producer *producer
 	frame    wire.Frame
-	left     func() // see usage.Meter.Keep
+	left     func() // gives its room back
 }
 
 // errSlowDown refuses a batch that has no room to wait.
@@ -43,9 +43,8 @@ func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
 	if err == nil {
 		// After a refusal, later batches of the producer would overtake the refused one.
 		if p.overrun = p.overrun && p.waiting > 0; !p.overrun {
-			var kept bool
-			left, kept = s.meter.Keep(size, s.server.Config().InFlightBytes/2)
-			p.overrun = !kept
+			left = s.roomToWait(size)
+			p.overrun = left == nil
 		}
 		if p.overrun {
 			err = errSlowDown
@@ -62,6 +61,23 @@ func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {
 		s.serveSlowedAfter(s.meter.Delay(usage.Store))
 	}
 	return true
+}
+
+// roomToWait counts a batch that waits, in the client's quotas and in the node's memory, until the caller calls left. left is nil if there is no room.
+func (s *session) roomToWait(size int64) (left func()) {
+	memory := s.server.Memory.Transit.Open()
+	if !memory.TakeSpare(size) {
+		return nil
+	}
+	end, kept := s.meter.Keep(size, min(s.server.Config().InFlightBytes/2, s.server.Memory.Transit.Limit()/16))
+	if !kept {
+		memory.Close()
+		return nil
+	}
+	return func() {
+		end()
+		memory.Close()
+	}
 }
 
 func (s *session) serveSlowedAfter(delay time.Duration) {

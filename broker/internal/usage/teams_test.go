@@ -72,7 +72,7 @@ func (m *team) limit(limits auth.Amounts) {
 }
 
 func (m *team) native(at int) (*client.Client, error) {
-	c, err := client.Connect(m.t.Context(), m.nodes[at].Address, client.WithCertificates(m.certs), client.WithMaxBatchBytes(16<<10))
+	c, err := client.Connect(m.t.Context(), m.nodes[at].Address, client.WithCertificates(m.certs), client.WithMaxBatchBytes(16<<10), client.WithCloseTimeout(0))
 	if err == nil {
 		m.t.Cleanup(func() { _ = c.Close() })
 	}
@@ -114,12 +114,12 @@ func (m *team) refused(what string, err error, limit auth.Limit) {
 	}
 }
 
-// reached fails the test unless the admin API tells the team that it has reached the limit, and nothing of other teams.
-func (m *team) reached(limit auth.Limit) *adminv1.QuotaAmounts {
+// used returns what the team uses. It fails the test unless the admin API says that it has reached these limits, and nothing of other teams.
+func (m *team) used(reached ...auth.Limit) *adminv1.QuotaAmounts {
 	m.t.Helper()
 	got := must(adminv1.NewQuotaServiceClient(m.grpc(0)).ListQuotas(m.t.Context(), &adminv1.ListQuotasRequest{Usage: true}))(m.t).Quotas
-	if len(got) != 1 || got[0].Who != m.name || !slices.Contains(got[0].Reached, limit.String()) {
-		m.t.Fatalf("the quotas are %v, want that of %s, which has reached %s", got, m.name, limit)
+	if len(got) != 1 || got[0].Who != m.name || slices.ContainsFunc(reached, func(l auth.Limit) bool { return !slices.Contains(got[0].Reached, l.String()) }) {
+		m.t.Fatalf("the quotas are %v, want that of %s, which has reached %s", got, m.name, reached)
 	}
 	return got[0].Used
 }
@@ -246,7 +246,7 @@ var counts = map[string]func(m *team){
 		_, err = m.nats(0)
 		m.refused("NATS", err, auth.Connections)
 		m.refused("gRPC", m.produce(m.grpc(0), nil), auth.Connections)
-		if used := m.reached(auth.Connections).Connections; used != 2 {
+		if used := m.used(auth.Connections).Connections; used != 2 {
 			m.t.Errorf("%d connections are in use, want 2", used)
 		}
 		first.Close()
@@ -283,7 +283,7 @@ var counts = map[string]func(m *team){
 		if made := m.race(auth.Streams, create, func(at int, name string) error {
 			_, err := js[at].AddStream(&nats.StreamConfig{Name: name, Subjects: []string{m.name + "." + name}})
 			return err
-		}); made != 2 || m.reached(auth.Streams).Streams != 3 {
+		}); made != 2 || m.used(auth.Streams).Streams != 3 {
 			m.t.Errorf("the team has made %d streams beside its first, want 2", made)
 		}
 		if err := errors.Join(c.DeleteStream(m.t.Context(), m.name, false), create(0, m.name+"-again")); err != nil {
@@ -301,7 +301,7 @@ var counts = map[string]func(m *team){
 		}, func(at int, name string) error {
 			_, err := js[at].AddConsumer(m.name, &nats.ConsumerConfig{Durable: name, AckPolicy: nats.AckExplicitPolicy})
 			return err
-		}); made != 3 || m.reached(auth.Consumers).Consumers != 3 {
+		}); made != 3 || m.used(auth.Consumers).Consumers != 3 {
 			m.t.Errorf("the team has made %d consumers, want 3", made)
 		}
 	},
@@ -320,7 +320,7 @@ var counts = map[string]func(m *team){
 		_, err = m.jetStream(1).Publish(m.subject(), value)
 		m.refused("NATS", err, auth.StoredBytes)
 		m.refused("gRPC", m.produce(m.grpc(2), value), auth.StoredBytes)
-		if used := m.reached(auth.StoredBytes).StoredBytes; used < most || used > most*11/10 {
+		if used := m.used(auth.StoredBytes).StoredBytes; used < most || used > most*11/10 {
 			m.t.Errorf("%d bytes are stored, want %d or up to a tenth more", used, most)
 		}
 		if err := c.DeleteStream(m.t.Context(), m.name, true); err != nil {
