@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -42,6 +43,9 @@ type ConsumerChange struct {
 	Check     bool     // change nothing
 	Streams   []uint64 // only in these streams
 	Partition *uint32  // only in this partition of the streams; nil: in all
+	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
+	// by now. Older nodes send none.
+	Authorized []scope.Consumer `json:",omitempty"`
 }
 
 // SilentPartition is a partition without a leader that answers.
@@ -85,6 +89,13 @@ type ConsumerState struct {
 	Rejoining    bool              `json:",omitempty"`
 	PausedUntil  int64             `json:",omitempty"` // Unix ms
 	Halted       string            `json:",omitempty"`
+
+	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
+}
+
+// Scope returns what the consumer reads and writes.
+func (c *ConsumerState) Scope() scope.Consumer {
+	return scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
 }
 
 // UnfinishedRecord is adminv1.UnfinishedRecord.
@@ -284,8 +295,16 @@ func unanswered(silent []SilentPartition, sees func(*cluster.Stream) bool) (out 
 	return out
 }
 
-// find returns the states of one consumer. The caller must be allowed to read what the consumer reads.
-func (s *Server) find(ctx context.Context, name string) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
+// purpose is why a caller asks for a consumer.
+type purpose int
+
+const (
+	toLook purpose = iota
+	toChange
+)
+
+// find returns the states of one consumer in the streams in which the caller may use it.
+func (s *Server) find(ctx context.Context, name string, why purpose) (all Consumers, found []ConsumerState, silent []SilentPartition, err error) {
 	if all, err = s.consumers(); err != nil {
 		return nil, nil, nil, err
 	}
@@ -294,32 +313,53 @@ func (s *Server) find(ctx context.Context, name string) (all Consumers, found []
 	}
 	found, silent = all.Consumers(ctx, name)
 	if len(found) == 0 {
-		why := "there is no consumer " + name
+		said := "there is no consumer " + name
 		if len(silent) > 0 {
-			why += ", or only in partitions that do not answer"
+			said += ", or only in partitions that do not answer"
 		}
-		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", why}
+		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
 	}
-	// Consumers of several programs may have the same name, in different streams.
-	may := make(map[string]bool)
-	found = slices.DeleteFunc(found, func(c ConsumerState) bool {
-		filters := strings.Join(c.Config.Filters, " ")
-		if _, asked := may[filters]; !asked {
-			may[filters] = s.cfg.Callers.Authorize(Caller(ctx), auth.Read, "", c.Config.Filters...) == nil
+	if found = s.usable(Caller(ctx), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
+		denied := &auth.DeniedError{Identity: Caller(ctx).String(), Action: auth.Read, Resource: name, Advice: "it needs the right read on all that the consumer reads"}
+		if why == toChange {
+			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the right publish on all that it writes"
 		}
-		return !may[filters]
-	})
-	if len(found) == 0 {
-		return nil, nil, nil, &auth.DeniedError{Identity: Caller(ctx).String(), Action: auth.Read, Resource: name,
-			Advice: "it needs the right read on all that the consumer reads, which an administrator can give with `tidewire acl allow`"}
+		denied.Advice += ", which an administrator can give with `tidewire acl allow`"
+		return nil, nil, nil, denied
 	}
 	slices.SortFunc(found, byPartition)
 	return all, found, silent, nil
 }
 
+func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
+	return func(action auth.Action, resource string, subjects ...string) error {
+		return s.cfg.Callers.Authorize(id, action, resource, subjects...)
+	}
+}
+
+// usable removes the states of the streams in which a client may not use the consumer in every partition. Consumers of several programs may have the
+// same name, in different streams.
+func (s *Server) usable(id *auth.Identity, states []ConsumerState, why purpose) []ConsumerState {
+	allowed, closed := make(map[string]bool), make(map[uint64]bool) // by scope, and by stream
+	for i := range states {
+		has := states[i].Scope()
+		if why == toLook {
+			has = has.ToLook()
+		}
+		key := fmt.Sprintf("%q", has)
+		if _, asked := allowed[key]; !asked {
+			allowed[key] = scope.Authorize(s.rightsOf(id), states[i].Name, &has, nil) == nil
+		}
+		if !allowed[key] {
+			closed[states[i].Stream.ID] = true
+		}
+	}
+	return slices.DeleteFunc(states, func(c ConsumerState) bool { return closed[c.Stream.ID] })
+}
+
 // GetConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) GetConsumer(ctx context.Context, r *adminv1.GetConsumerRequest) (*adminv1.GetConsumerResponse, error) {
-	_, found, silent, err := s.find(ctx, r.Consumer)
+	_, found, silent, err := s.find(ctx, r.Consumer, toLook)
 	if err != nil {
 		return nil, err
 	}
@@ -332,7 +372,7 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	if err != nil {
 		return nil, err
 	}
-	all, found, silent, err := s.find(ctx, r.Consumer)
+	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
 	if err != nil {
 		return nil, err
 	}
@@ -353,11 +393,10 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	case start.From == wire.FromOffset && start.Value > found[0].High: // another node's refusal would come without its code
 		return nil, &wire.Error{Code: wire.CodeOffsetRange, Value: found[0].High, Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, found[0].High)}
 	}
-	change.Streams = streamsOf(found)
-	moved, err := changeAll(ctx, all, change, len(found)) // nothing moves if the place does not exist in one of the partitions
+	moved, err := changeAll(ctx, all, change, found) // nothing moves if the place does not exist in one of the partitions
 	if err == nil && !r.ValidateOnly {
 		change.Check = false
-		moved, err = changeAll(ctx, all, change, len(found))
+		moved, err = changeAll(ctx, all, change, found)
 	}
 	if err != nil {
 		return nil, err
@@ -369,25 +408,24 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 	return out, nil
 }
 
-// streamsOf returns the numbers of the streams that states belong to.
-func streamsOf(states []ConsumerState) (ids []uint64) {
-	for _, c := range states {
-		if !slices.Contains(ids, c.Stream.ID) {
-			ids = append(ids, c.Stream.ID)
+// changeAll changes a consumer in the partitions of found, for which the caller is authorized.
+func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found []ConsumerState) ([]ConsumerState, error) {
+	partitions := len(found)
+	for _, c := range found {
+		if !slices.Contains(change.Streams, c.Stream.ID) {
+			change.Streams = append(change.Streams, c.Stream.ID)
+		}
+		if !slices.ContainsFunc(change.Authorized, c.Scope().Equal) {
+			change.Authorized = append(change.Authorized, c.Scope())
 		}
 	}
-	return ids
-}
-
-// changeAll changes a consumer in this number of partitions.
-func changeAll(ctx context.Context, all Consumers, change ConsumerChange, partitions int) ([]ConsumerState, error) {
 	changed, err := all.ChangeConsumer(ctx, change)
 	slices.SortFunc(changed, byPartition)
 	switch {
 	case len(changed) >= partitions: // a node that does not answer leads none of them
 		return changed, nil
 	case err == nil:
-		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has changed its leader"}
+		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "a partition has changed its leader, or another client has changed the consumer"}
 	}
 	if change.Check {
 		return nil, err
@@ -444,12 +482,12 @@ func seekOf(c *ConsumerState) *adminv1.Seek {
 
 // DeleteConsumer implements adminv1.ConsumerServiceServer.
 func (s *Server) DeleteConsumer(ctx context.Context, r *adminv1.DeleteConsumerRequest) (*adminv1.DeleteConsumerResponse, error) {
-	all, found, silent, err := s.find(ctx, r.Consumer)
+	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
 	if err == nil {
 		err = s.allAnswer(ctx, found, silent)
 	}
 	if err == nil {
-		_, err = changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Remove: true, Streams: streamsOf(found)}, len(found))
+		_, err = changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Remove: true}, found)
 	}
 	if err != nil {
 		return nil, err

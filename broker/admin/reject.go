@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/tidewire/tidewire/auth"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -28,7 +27,7 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 	if len(r.Reason) > wire.MaxReason {
 		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
 	}
-	all, found, silent, err := s.find(ctx, r.Consumer)
+	all, found, silent, err := s.find(ctx, r.Consumer, toChange)
 	if err != nil {
 		return nil, err
 	}
@@ -49,13 +48,8 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 		return nil, badField("offset", "the queue reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
 	}
 	at := &found[0]
-	if dead := at.Config.DeadLetter; dead != "" {
-		if err := s.cfg.Callers.Authorize(Caller(ctx), auth.Publish, "", dead); err != nil {
-			return nil, err
-		}
-	}
 	changed, err := changeAll(ctx, all, ConsumerChange{Name: r.Consumer, Reject: &Reject{r.Offset, cmp.Or(r.Reason, "rejected by an operator")},
-		Check: r.ValidateOnly, Streams: streamsOf(found), Partition: &at.Partition}, 1)
+		Check: r.ValidateOnly, Partition: &at.Partition}, found)
 	if err != nil {
 		return nil, err
 	}

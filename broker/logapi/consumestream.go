@@ -5,9 +5,12 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
+
+	"google.golang.org/grpc/metadata"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -97,7 +100,7 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 	if err != nil {
 		return err
 	}
-	if err := stream.SendHeader(nil); err != nil { // the client knows that it misses nothing from now on
+	if err := stream.SendHeader(headerOf(from)); err != nil { // the client knows that it misses nothing from now on
 		return err
 	}
 	reading.Go(func() { from.read(ctx, f) })
@@ -214,6 +217,31 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 
 // closed does nothing: the client only reads from now on.
 func (*inOrder) closed(context.Context) (done bool, err error) { return false, nil }
+
+// changedHeader says how a call has changed the consumer or queue that it joins.
+const changedHeader = "tidewire-consumer-changed"
+
+// headerOf returns the header of the answers to a call that reads from a source.
+func headerOf(from source) metadata.MD {
+	var changed string
+	switch s := from.(type) {
+	case *worker:
+		changed = s.queue.Changed()
+	case *inOrder:
+		if s.committer != nil {
+			changed = s.committer.consumer.Changed()
+		}
+	}
+	if changed == "" {
+		return nil
+	}
+	return metadata.Pairs(changedHeader, strings.Map(func(r rune) rune {
+		if r > '~' { // a header has only ASCII
+			return '?'
+		}
+		return r
+	}, changed))
+}
 
 // onlyFirst refuses a later request that says what to read.
 func onlyFirst(r *logv1.ConsumeStreamRequest) error {

@@ -19,7 +19,7 @@ func (c *conn) ack(o *protocol.Operation) error {
 	if err != nil {
 		return err
 	}
-	if err := c.mayConsume(k.stream.log.Stream(), k.shown.Load().Config); err != nil {
+	if err := c.mayConsume(k); err != nil {
 		c.violates("Publish", string(o.Subject), err)
 		return err
 	}

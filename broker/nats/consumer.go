@@ -178,6 +178,8 @@ func (k *consumer) serve() (next time.Time) {
 	if k.expired(now) {
 		k.used = now
 		k.stream.server.done.Go(func() {
+			k.stream.creating.Lock()
+			defer k.stream.creating.Unlock()
 			if err := k.remove(); err != nil {
 				k.log.Warn("a consumer that nobody uses could not be removed", zap.Error(err))
 			}

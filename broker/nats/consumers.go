@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
@@ -27,9 +28,9 @@ var consumerFunctions = []function{
 	{name: "CONSUMER.CREATE", args: 1, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
 	{name: "CONSUMER.DURABLE.CREATE", args: 2, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
 	{name: "CONSUMER.INFO", args: 2, answer: "consumer_info_response", serve: (*call).consumerInfo},
-	{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: (*call).deleteConsumer},
-	{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: (*call).pauseConsumer},
-	{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: (*call).resetConsumer},
+	{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: changing((*call).deleteConsumer)},
+	{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: changing((*call).pauseConsumer)},
+	{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: changing((*call).resetConsumer)},
 	{name: "CONSUMER.LIST", args: 1, answer: "consumer_list_response", serve: (*call).listConsumers},
 	{name: "CONSUMER.NAMES", args: 1, answer: "consumer_names_response", serve: (*call).nameConsumers},
 	{name: "CONSUMER.MSG.NEXT", args: 2, quick: true, serve: (*call).next},
@@ -227,7 +228,7 @@ func (q *call) createConsumer() (any, error) {
 	}
 	c, err := r.Parse(rest, q.function.args > 1, jsapi.ConfigOf(st))
 	if err == nil {
-		err = mayPush(q.may, st, c)
+		err = scope.Authorize(q.may, c.Name, nil, c.Scope(st))
 	}
 	if err != nil {
 		return nil, err
@@ -252,7 +253,7 @@ func (q *call) createConsumer() (any, error) {
 		err = q.update(k, &r, k.shown.Load().MadeBy(maker, c))
 	} else if err == jsapi.ErrNoConsumer {
 		if err = r.Allows(nil, c); err == nil {
-			k, err = s.make(jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
+			k, err = q.make(s, jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
 		}
 	}
 	if err != nil {
@@ -265,8 +266,8 @@ func (q *call) createConsumer() (any, error) {
 // mostConsumers is how many consumers a stream has at most.
 const mostConsumers = 10_000
 
-// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over.
-func (s *stream) make(known *jsapi.Kept, position *uint64) (*consumer, error) {
+// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over if the client may use it.
+func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
 	s.mu.Lock()
@@ -282,26 +283,36 @@ func (s *stream) make(known *jsapi.Kept, position *uint64) (*consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	state := s.kept().State(known.Config.Name)
-	if !keep {
-		state = nil
-	} else if state != nil && state.Kind != wire.KindQueue {
-		return nil, jsapi.Refuse(400, 10013, "consumer name already in use")
+	name := known.Config.Name
+	defer s.kept().Claim(name)()
+	state := s.kept().State(name)
+	if !keep || state == nil {
+		return s.start(known, nil, keep, position)
 	}
-	return s.start(known, state, keep, position)
+	if err := scope.Authorize(q.may, name, state.Scope, nil); err != nil {
+		return nil, err
+	}
+	if state.Kind != wire.KindQueue {
+		return nil, errNameInUse
+	}
+	k, err := s.start(known, state, keep, position)
+	q.acted(auth.ChangeConsumer, s.log.Stream().Name, fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name, known.Config.AllFilters()), err)
+	return k, err
 }
+
+var errNameInUse = jsapi.Refuse(400, 10013, "consumer name already in use")
 
 // update gives a consumer the settings of a request.
 func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) error {
 	has, c := k.shown.Load(), next.Config
-	if err := q.mayConsume(k.stream.log.Stream(), has.Config); err != nil {
+	if err := q.mayConsume(k); err != nil {
 		return err
 	}
 	if err := r.Allows(has.Config, c); err != nil || jsapi.SameJSON(has, next) {
 		return err
 	}
 	if to := has.Config.DeliverTo; to != c.DeliverTo && q.server.router.listens(&message{subject: []byte(to)}) {
-		return jsapi.Refuse(400, 10013, "consumer name already in use")
+		return errNameInUse
 	}
 	return q.changed(k, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()), k.reconfigure(next))
 }
@@ -334,58 +345,75 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 		return err
 	}
 	return k.change(func() error {
+		defer k.stream.kept().Claim(k.name)()
+		if keep && k.id.Load() == 0 && k.stream.kept().State(k.name) != nil { // it was only in memory, and another door has its name
+			return errNameInUse
+		}
 		err := k.state.Take(configSize(next.Config) - configSize(k.config))
 		if err == nil && (keep || k.id.Load() != 0) {
 			err = k.keep(next)
 		}
 		if err == nil {
 			k.configure(next)
+			k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return p.conn.mayConsume(k) != nil })
 		}
 		return err
 	})
 }
 
-// named returns the consumer that a request names, if the client may use it.
+// named returns the consumer that a request names. It does not authorize its use.
 func (q *call) named() (*consumer, error) {
 	st, err := q.known()
 	if err != nil {
 		return nil, err
 	}
-	k, err := q.server.consumer(st.Name, q.args[1])
-	if err != nil {
-		return nil, err
+	return q.server.consumer(st.Name, q.args[1])
+}
+
+// changing returns a function that serves a request with the consumer that it names, if the client may use that. It holds creating, so the consumer
+// gets no other settings in between.
+func changing(serve func(*call, *consumer) (any, error)) func(*call) (any, error) {
+	return func(q *call) (any, error) {
+		k, err := q.named()
+		if err != nil {
+			return nil, err
+		}
+		k.stream.creating.Lock()
+		defer k.stream.creating.Unlock()
+		if err := q.mayConsume(k); err != nil {
+			return nil, err
+		}
+		return serve(q, k)
 	}
-	return k, q.mayConsume(st, k.shown.Load().Config)
 }
 
 func (q *call) consumerInfo() (any, error) {
 	k, err := q.named()
+	if err == nil {
+		err = q.mayLookAt(k)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return k.describe()
 }
 
-func (q *call) pauseConsumer() (any, error) {
+func (q *call) pauseConsumer(k *consumer) (any, error) {
 	var r jsapi.Pause
-	k, err := q.named()
-	if err = cmp.Or(err, q.decode(&r)); err != nil {
+	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	k.stream.creating.Lock()
-	defer k.stream.creating.Unlock()
 	next := *k.shown.Load()
 	next.Config = next.Config.PausedUntil(r.Until)
-	err = q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.reconfigure(&next))
+	err := q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.reconfigure(&next))
 	return next.Config.Pause(time.Now()), err
 }
 
-func (q *call) resetConsumer() (any, error) {
+func (q *call) resetConsumer(k *consumer) (any, error) {
 	var r struct {
 		Seq uint64 `json:"seq"`
 	}
-	k, err := q.named()
-	if err = cmp.Or(err, q.decode(&r)); err != nil {
+	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
 	c := k.shown.Load().Config
@@ -421,19 +449,13 @@ func (k *consumer) reset(offset uint64) error {
 	return nil
 }
 
-func (q *call) deleteConsumer() (any, error) {
-	k, err := q.named()
-	if err != nil {
-		return nil, err
-	}
+func (q *call) deleteConsumer(k *consumer) (any, error) {
 	return jsapi.Success{Success: true}, q.changed(k, fmt.Sprintf("remove consumer %q", k.name), k.remove())
 }
 
-// remove ends a consumer for good.
+// remove ends a consumer for good. The caller holds creating.
 func (k *consumer) remove() error {
 	s := k.stream
-	s.creating.Lock()
-	defer s.creating.Unlock()
 	s.making.Lock()
 	defer s.making.Unlock()
 	if k.removed.Load() {
@@ -508,7 +530,7 @@ func (q *call) listConsumers() (any, error) {
 	for _, name := range names {
 		k, err := s.consumer(name)
 		var info *jsapi.ConsumerInfo
-		if err == nil && q.mayConsume(s.log.Stream(), k.shown.Load().Config) == nil { // otherwise it was just removed, or it is for others
+		if err == nil && q.mayLookAt(k) == nil { // otherwise it was just removed, or it is for others
 			info, err = k.describe()
 		}
 		if errors.Is(err, jsapi.ErrMoved) {

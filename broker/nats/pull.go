@@ -6,10 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
-	"github.com/tidewire/tidewire/cluster"
 )
 
 // pull is a client that waits for records of a consumer.
@@ -49,7 +47,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	}
 	k, err := c.server.consumer(stream, name)
 	if err == nil {
-		if err = c.mayConsume(k.stream.log.Stream(), k.shown.Load().Config); err != nil {
+		if err = c.mayConsume(k); err != nil {
 			c.violates("Publish", nextPrefix+stream+"."+name, err)
 		}
 	}
@@ -69,14 +67,6 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
 		k.release(p)
 	}
-}
-
-// mayConsume returns an error if the client may not read what a consumer delivers.
-func (c *conn) mayConsume(st *cluster.Stream, config *jsapi.ConsumerConfig) error {
-	if c.open {
-		return nil
-	}
-	return c.may(auth.Read, "", jsapi.Narrowed(st, config.AllFilters()...)...)
 }
 
 // wait takes a client that waits for records.

@@ -9,9 +9,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -54,20 +54,11 @@ func (s *Server) lastingRights(maker *auth.Identity) Rights {
 	return s.node.Rights(*maker)
 }
 
-// mayPush returns an error unless the rights let a consumer read its records and send them to its subject.
-func mayPush(may Rights, st *cluster.Stream, c *jsapi.ConsumerConfig) error {
-	err := may(auth.Read, "", jsapi.Narrowed(st, c.AllFilters()...)...)
-	if err == nil && c.DeliverTo != "" && !protocol.Private(c.DeliverTo) {
-		err = may(auth.Publish, "", c.DeliverTo)
-	}
-	return err
-}
-
 // halts reports whether the maker of the consumer lacks a right.
 func (k *consumer) halts() bool {
 	was := k.push.halted
 	if k.push.halted = ""; k.push.rights != nil {
-		if err := mayPush(k.push.rights, k.stream.log.Stream(), k.config); err != nil {
+		if err := scope.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
 			if k.push.halted = err.Error(); was == "" {
 				k.log.Warn("a push consumer delivers nothing, because the client that made it has lost a right", zap.Error(err))
 			}

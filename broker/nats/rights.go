@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -20,6 +21,19 @@ func (c *conn) mayNameReply(reply []byte) error {
 		return nil
 	}
 	return c.may(auth.Publish, "", string(reply))
+}
+
+// mayConsume returns an error if the client may not take or acknowledge the records of a consumer, or change it.
+func (c *conn) mayConsume(k *consumer) error {
+	if c.open {
+		return nil
+	}
+	return scope.Authorize(c.may, k.name, k.shown.Load().Config.Scope(k.stream.log.Stream()), nil)
+}
+
+// mayLookAt returns an error if the client may not see the settings and the progress of a consumer.
+func (c *conn) mayLookAt(k *consumer) error {
+	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
 // mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request

@@ -60,7 +60,7 @@ type consumerPart struct {
 
 // Consumer joins the consumer with this name, and creates it if there is none. It reads the records whose subject matches filter. A new
 // consumer begins with the oldest record that is still stored, or at the given Start. Otherwise reading continues where the members of the
-// consumer were. The filter belongs to the consumer. It can only change while no other program uses the consumer.
+// consumer were. The filter belongs to the consumer. It can only change while no other program uses the consumer, and Consumer.Changed tells of that.
 //
 // A record is finished when the loop over All asks for the next one. The client commits finished records by itself, within a fifth of a second and
 // when the program calls Close. So a program that crashes repeats a few records and misses none. With ManualCommit, only Commit does this.

@@ -47,6 +47,8 @@ type member struct {
 	wake    chan struct{}
 	done    chan struct{} // closed with err
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
+
+	reconfigured string // how joining has last changed the consumer, in the words of the node
 }
 
 // newMember returns a member that has not joined yet.

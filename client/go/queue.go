@@ -69,7 +69,8 @@ type queuePart struct {
 
 // Queue joins the work queue with this name, and creates it if there is none. It gets the records whose subject matches filter. A new queue
 // begins with the oldest record that is still stored, or at the given Start. The options belong to the queue, so all programs should give the
-// same ones: the last program decides. A program that gives none uses the queue as it is. The filter can only change while no other program uses the queue.
+// same ones: the last program decides, and Queue.Changed tells it what it has changed.
+// A program that gives none uses the queue as it is. The filter can only change while no other program uses the queue.
 //
 //	q, err := c.Queue(ctx, "workers", "jobs.>")
 //	defer q.Close()

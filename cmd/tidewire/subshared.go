@@ -51,15 +51,16 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 	}
 	var records iter.Seq2[client.Record, error]
 	var leave func() error
+	var changed string
 	if err == nil && v.queue != "" {
 		var q *client.Queue
 		if q, err = cl.Queue(asking, v.queue, filter, start); err == nil {
-			records, leave = v.worked(ctx, q), q.Close
+			records, leave, changed = v.worked(ctx, q), q.Close, q.Changed()
 		}
 	} else if err == nil {
 		var of *client.Consumer
 		if of, err = cl.Consumer(asking, v.as, filter, start); err == nil {
-			records, leave = v.consumed(ctx, of), of.Close
+			records, leave, changed = v.consumed(ctx, of), of.Close, of.Changed()
 		}
 	}
 	if _, worded := errors.AsType[*problem.Error](err); worded {
@@ -67,6 +68,9 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 	}
 	if err != nil {
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
+	}
+	if changed != "" { // checkFilter got no answer, or another program was faster
+		fmt.Fprintln(v.app.err, "note:", changed)
 	}
 	v.sayIfNone(asking, cl, filter)
 	err = v.read(ctx, filter, records, write)

@@ -43,6 +43,8 @@ const (
 	FeatureNotices Features = 512
 	// FeatureHistory lets a client read the records of a key that do not fit into one frame, with version 4 of FETCH.
 	FeatureHistory Features = 1024
+	// FeatureChanges tells a client that its CONSUME has changed a consumer, with a CodeConsumerExists that ends nothing.
+	FeatureChanges Features = 2048
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

@@ -70,19 +70,18 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		if p.Gone.Load() || !p.Raft.IsLeader() || r.Change != nil && !concerns(r.Change, p) {
 			continue
 		}
-		states := Of(p).States(r.Name)
-		if r.Change == nil {
-			Of(p).countLeft(states, r.Name == "", &budget, &forOldest)
-			Of(p).pace.addProgress(states, time.Now())
-			Of(p).lookAtLeft(states, &forOldest)
-		}
-		for i := range states {
-			if r.Change != nil {
-				if err := Of(p).change(&states[i], r.Change, &budget); err != nil {
-					return all, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
-				}
+		if r.Change != nil {
+			changed, err := Of(p).change(r.Change, &budget)
+			if err != nil {
+				return all, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
 			}
+			all = append(all, changed...)
+			continue
 		}
+		states := Of(p).States(r.Name)
+		Of(p).countLeft(states, r.Name == "", &budget, &forOldest)
+		Of(p).pace.addProgress(states, time.Now())
+		Of(p).lookAtLeft(states, &forOldest)
 		all = append(all, states...)
 	}
 	return all, nil
@@ -161,7 +160,7 @@ func (a *Partition) States(name string) (all []State) {
 			}
 		}
 		if ofDoor(p.Stream(), c) {
-			s.addDoor(p.Stream(), a.uses[c.Name])
+			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
 		}
 		all = append(all, s)
 	}

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/external"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/foreign"
@@ -66,7 +66,7 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	if c == nil {
 		return k, false
 	}
-	return external.Kept{Stored: storedOf(c), Kind: c.Config.Kind, Note: c.Note, Mark: c.Mark, Failures: c.Failures()}, true
+	return external.Kept{Stored: storedOf(c), Kind: c.Config.Kind, Scope: storedScope(a.part.Stream(), c), Note: c.Note, Mark: c.Mark, Failures: c.Failures()}, true
 }
 
 // Notes returns the Note of each consumer of the door, by the consumer's name. It is empty if the catalog has the settings.
@@ -84,19 +84,25 @@ func (a *Partition) Notes() map[string]string {
 }
 
 // ofDoor reports whether a door has made the consumer.
-func ofDoor(st *cluster.Stream, c *consumers.Consumer) bool {
+func ofDoor(st *cluster.Stream, c *consumers.Consumer) bool { return doorNote(st, c) != "" }
+
+// doorNote returns the note with the settings of a door's consumer, from the partition or from the catalog. It is empty for other consumers.
+func doorNote(st *cluster.Stream, c *consumers.Consumer) string {
+	if c.Note != "" {
+		return c.Note
+	}
 	_, name, dotted := strings.Cut(c.Name, ".")
-	if c.Note != "" || st.Notes[external.NotePrefix+name] != "" && foreign.ConsumerName(st.Name, name) == c.Name {
-		return true
+	if note := st.Notes[external.NotePrefix+name]; note != "" && foreign.ConsumerName(st.Name, name) == c.Name {
+		return note
 	}
 	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
-		for note := range st.Notes {
-			if name, ok := strings.CutPrefix(note, external.NotePrefix); ok && foreign.ConsumerName(st.Name, name) == c.Name {
-				return true
+		for key, note := range st.Notes {
+			if name, ok := strings.CutPrefix(key, external.NotePrefix); ok && foreign.ConsumerName(st.Name, name) == c.Name {
+				return note
 			}
 		}
 	}
-	return false
+	return ""
 }
 
 // CountOfDoor asks the leader of a stream with one partition how many consumers the door has stored there.
@@ -115,7 +121,7 @@ func CountOfDoor(ctx context.Context, replicas *replica.Replicas, st *cluster.St
 func (a *Partition) TakesNotes() error { return a.consumers.AllRead(cluster.FormatConsumerNotes) }
 
 // Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings change. If id is not 0,
-// there must be one with that ID. Error: external.ErrMoved.
+// there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
@@ -198,10 +204,8 @@ func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop 
 }
 
 // addDoor corrects the description of a consumer of a door. use is nil if the door does not run it.
-func (s *State) addDoor(st *cluster.Stream, use *atomic.Pointer[external.Use]) {
-	if base.CoversAll(st, s.Config.Filters) { // it reads only this stream, so rights on the stream's subjects suffice
-		s.Config.Filters = st.AllSubjects()
-	}
+func (s *State) addDoor(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
+	s.Config.Filters, s.DeliverTo = uses.Reads, uses.DeliverTo
 	if s.failure != nil && (s.failure.Reason == "" || use != nil) {
 		s.failure = nil
 	}

@@ -7,10 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/replica"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -104,10 +102,7 @@ func TestLogServiceTellsOfLoss(t *testing.T) {
 	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
 	Publish(t, n, st, Values("orders", 5, "%d")...)
 	for name, kind := range bothKinds {
-		q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: kind, Filters: []string{"orders"}}}
-		if err := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]).Configure(q); err != nil {
-			t.Fatal(err)
-		}
+		PutConsumer(t, n, st.ID, name, wire.ConsumerConfig{Kind: kind, Filters: []string{"orders"}})
 	}
 	DeleteBelow(t, n, st.ID, 3)
 	for _, first := range []*logv1.ConsumeStreamRequest{{Filter: "orders", Consumer: "positions"}, {Filter: "orders", Queue: "queue"}} {

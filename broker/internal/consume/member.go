@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -26,6 +27,8 @@ type Client interface {
 	Recall()
 	// Warn sends an error after which the member goes on.
 	Warn(err *wire.Error)
+	// Reconfigured says that the consumer has other settings. The client then calls Member.Authorize.
+	Reconfigured()
 	// Evict ends the member.
 	Evict(err error)
 }
@@ -57,41 +60,9 @@ type Member struct {
 	parked   bool  // its client has to read first
 }
 
-// Prepare decides whether a client can use a consumer as it asks. If q has no settings, it gets those of the consumer. Unless ready is true,
-// configure has to run before join. ByRules says that clients may have different rights.
-func (a *Partition) Prepare(q *wire.Consume, byRules bool) (ready bool, err error) {
-	if err := a.part.CheckLeads(); err != nil {
-		return false, err
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c, dead := a.state.Consumer(q.Consumer), q.Config.DeadLetter
-	if c != nil {
-		keepSettings(&q.Config, &c.Config)
-	}
-	switch other := a.otherFilterLocked(q); {
-	case c != nil && c.Config.Kind != q.Config.Kind:
-		return false, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[c.Config.Kind])}
-	case other != nil:
-		return false, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)}
-	case q.Config.DeadLetter != dead && byRules && !base.CoversFilters(c.Config.Filters, q.Config.Filters):
-		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
-		return false, &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)}
-	case c != nil && c.Config.DeadLetter == q.Config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again
-	case dead != "" && a.consumers.Catalog.State().StreamOf(dead) == nil:
-		return false, &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
-			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
-	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
-		return false, &raft.NotLeaderError{Group: a.part.Group}
-	}
-	return c != nil && sameConfig(&c.Config, &q.Config), nil
-}
-
-// Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before.
-func (a *Partition) Join(m *Member, q *wire.Consume) (lost bool, err error) {
+// Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It authorizes the
+// client again, because the consumer may have changed since Prepare.
+func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	m.of, m.budget = a, int64(q.Credit)
@@ -103,6 +74,8 @@ func (a *Partition) Join(m *Member, q *wire.Consume) (lost bool, err error) {
 		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
 	case !slices.Equal(c.Config.Filters, m.Filters):
 		err = filterChanged(c.Name)
+	default:
+		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
 	}
 	if m.gone = err != nil; m.gone {
 		return false, err
@@ -226,29 +199,6 @@ func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
 			"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", dead, q.Config.Filters[i])}
 	}
 	return p, nil
-}
-
-// keepSettings gives a consumer that exists its own settings if the client has set none.
-func keepSettings(asked, has *wire.ConsumerConfig) {
-	if asked.AckWait == 0 && asked.MaxDeliveries == 0 && len(asked.Backoff) == 0 && asked.DeadLetter == "" && asked.Expire == 0 && asked.Kind == has.Kind {
-		filters := asked.Filters
-		*asked = *has
-		asked.Filters = filters
-	}
-}
-
-func sameConfig(a, b *wire.ConsumerConfig) bool {
-	return a.Kind == b.Kind && slices.Equal(a.Filters, b.Filters) && a.AckWait == b.AckWait && a.MaxDeliveries == b.MaxDeliveries &&
-		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
-}
-
-// Configure makes the consumer, or changes its settings.
-func (a *Partition) Configure(q *wire.Consume) error {
-	at, err := a.part.Resolve(q.Start)
-	if err != nil {
-		return err
-	}
-	return a.Command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &q.Config) })
 }
 
 // leaveLocked takes a member out of the group. lost: its connection has ended, or it was silent for too long.

@@ -164,9 +164,7 @@ func TestQueueKeepsToTheFilterOfItsMembers(t *testing.T) {
 	guest.Refused(wire.CodeConsumerExists)
 
 	// Two programs may pass that check at the same time. Then the filter changes under a member.
-	if err := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]).Configure(q); err != nil {
-		t.Fatal(err)
-	}
+	PutConsumer(t, n, st.ID, "workers", narrow)
 	team.Answer(corr, st, 0, 0, 1, wire.OutcomeReject)
 	if e := team.Refused(wire.CodeFenced); !e.Retriable() {
 		t.Errorf("%+v", e)

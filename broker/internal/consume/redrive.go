@@ -24,7 +24,7 @@ import (
 // A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
 // ID, and does not publish it twice.
 const (
-	redriveSuffix = ".redrive"
+	redriveSuffix = admin.RedriveSuffix
 	// redriveNotes is how many letters are published before that is noted.
 	redriveNotes = 64
 	// redriveBytes is about how many bytes of records are read at a time.
@@ -112,7 +112,7 @@ func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Re
 	}
 	defer a.redriving.Unlock()
 	notes := redriveNote{Partition: a, name: r.Consumer + redriveSuffix, check: r.Check, from: a.part.Start()}
-	if err := notes.begin(r.DeadLetter); err != nil {
+	if err := notes.begin(r); err != nil {
 		return err
 	}
 	published := 0
@@ -267,22 +267,26 @@ type redriveNote struct {
 }
 
 // begin makes the queue that remembers, unless there is one.
-func (n *redriveNote) begin(subject string) error {
+func (n *redriveNote) begin(r *admin.Redrive) error {
+	defer n.Claim(n.name)()
 	n.mu.Lock()
 	c, used := n.state.Consumer(n.name), n.groups[n.name] != nil
 	isQueue := c == nil || c.Config.Kind == wire.KindQueue
+	authorized := c == nil || r.Authorized == nil || slices.ContainsFunc(r.Authorized, storedScope(n.part.Stream(), c).Equal)
 	if c != nil {
 		n.from = max(n.from, c.Floor)
 	}
 	n.mu.Unlock()
 	switch {
+	case !authorized:
+		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: "another client has just made or changed the queue " + n.name + ": repeat the redrive"}
 	case used:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: "programs read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
 	case !isQueue:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer, but the redrive needs a queue of this name: remove the consumer"}
 	case c == nil && !n.check:
 		return n.Command(func(out *consumers.Commands) {
-			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{subject}})
+			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})
 		})
 	}
 	return nil

@@ -2,6 +2,7 @@ package consume
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -13,9 +14,23 @@ import (
 // previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
 const previewBytes = 512 << 20
 
-// change moves or removes a consumer, or rejects one of its records. It notes the effect in s. With c.Check it does only that.
-func (a *Partition) change(s *State, c *admin.ConsumerChange, budget *int64) (err error) {
-	switch {
+// change moves or removes a consumer, or rejects one of its records. With c.Check it only works out the effect. It returns the state with the effect, or
+// none if the partition has no consumer that the change concerns.
+func (a *Partition) change(c *admin.ConsumerChange, budget *int64) ([]State, error) {
+	changed, err := a.changeClaimed(c, budget)
+	if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the door may wait for it
+		a.consumers.OnConsumerChange(changed[0].StreamID, c.Name)
+	}
+	return changed, err
+}
+
+func (a *Partition) changeClaimed(c *admin.ConsumerChange, budget *int64) (found []State, err error) {
+	defer a.Claim(c.Name)()
+	found = a.States(c.Name)
+	if len(found) == 0 || c.Authorized != nil && !slices.ContainsFunc(c.Authorized, found[0].Scope().Equal) {
+		return nil, nil
+	}
+	switch s := &found[0]; {
 	case c.Reject != nil:
 		err = a.reject(s, c)
 	case c.Remove && !c.Check:
@@ -23,10 +38,7 @@ func (a *Partition) change(s *State, c *admin.ConsumerChange, budget *int64) (er
 	case !c.Remove:
 		err = a.seek(s, c, budget)
 	}
-	if err == nil && !c.Check {
-		a.consumers.OnConsumerChange(s.StreamID, s.Name)
-	}
-	return err
+	return found, err
 }
 
 // edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is another one afterwards, its

@@ -1,6 +1,7 @@
 package doors_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,8 @@ type cell struct {
 	records []client.Message // with which the stream begins
 	rules   []auth.Rule      // of the user
 	record  client.Message   // that the user stores
+	wanted  string           // the filter with which the user reads; empty: all of the stream
+	theirs  string           // settings of a consumer of the administrator, whose name the user gives; empty: the user's consumer is new
 
 	stream  *cluster.Stream
 	end     uint64 // offset after the last record
@@ -81,11 +84,24 @@ func (c *cell) allow(rights []auth.Right, subjects ...string) (rules []auth.Rule
 	return rules
 }
 
-func (c *cell) filter() string   { return c.name + ".>" }
+func (c *cell) filter() string   { return cmp.Or(c.wanted, c.name+".>") }
 func (c *cell) other() string    { return c.name + "-other" }
 func (c *cell) consumer() string { return c.name + "." + durableName }
 
-func (c *cell) hasConsumer() bool { return c.op == seekConsumer || c.op == removeConsumer }
+func (c *cell) hasConsumer() bool {
+	return c.op == seekConsumer || c.op == removeConsumer || c.theirs != ""
+}
+
+// joins returns the name of the consumer with which the user reads.
+func (c *cell) joins() string {
+	switch {
+	case c.theirs == "":
+		return c.site.newName("c")
+	case c.door.describe().name == "NATS":
+		return durableName
+	}
+	return c.consumer()
+}
 
 // build makes what plan has described, and connects the user.
 func (c *cell) build() {
@@ -127,7 +143,9 @@ func (c *cell) buildStream() {
 		c.end++
 	}
 	if c.hasConsumer() {
-		c.must(c.persist(func(c *cell) ([]string, error) { return nil, dialNATS(admin).durable(c, durableName) }))
+		c.must(c.persist(func(c *cell) ([]string, error) {
+			return nil, dialNATS(admin).durableWith(c, durableName, cmp.Or(c.theirs, c.filtered()))
+		}))
 		s.confirm(t)
 	}
 	for _, n := range s.nodes {
@@ -246,8 +264,8 @@ func (c *cell) state() string {
 	found, err := c.persist(func(c *cell) ([]string, error) { return c.admin.get(c, true) })
 	c.must(nil, err)
 	p := ReplicaOn(c.t, c.leader(), st)
-	return fmt.Sprintf("%+v, offsets %d to %d, target %q, %d erasures, other stream %t, consumer %t with lag %d", st.Retention, p.Start(), p.Raft.Log().Bounds().End, found,
-		len(p.Erasures.All()), catalog.State().Stream(c.other()) != nil, consumer != nil, consumer.GetConsumer().GetLag().GetRecords())
+	return fmt.Sprintf("%+v, offsets %d to %d, target %q, %d erasures, other stream %t, consumer %t of %q with lag %d", st.Retention, p.Start(), p.Raft.Log().Bounds().End, found,
+		len(p.Erasures.All()), catalog.State().Stream(c.other()) != nil, consumer != nil, consumer.GetConsumer().GetFilters(), consumer.GetConsumer().GetLag().GetRecords())
 }
 
 // succeeds checks that the operation changes something, or reads all that it asks for.

@@ -45,6 +45,9 @@ var (
 	removals   = []operation{purge, erase}
 	changes    = []operation{createStream, updateStream, deleteStream, seekConsumer, removeConsumer}
 	operations = slices.Concat(writes, reads, removals, changes)
+
+	withConsumer    = []operation{consume, seekConsumer, removeConsumer}
+	withoutConsumer = slices.DeleteFunc(slices.Clone(operations), func(op operation) bool { return slices.Contains(withConsumer, op) })
 )
 
 // door is one protocol.

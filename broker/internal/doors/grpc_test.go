@@ -85,10 +85,10 @@ var grpcDoor = &adapter[*rpc]{
 			return values(got.GetEntry().GetValue()), err
 		}),
 		method(consume, "ConsumeStream consumer", func(r *rpc, c *cell) ([]string, error) {
-			return r.follow(c, &logv1.ConsumeStreamRequest{Filter: c.filter(), Consumer: c.site.newName("c")})
+			return r.follow(c, &logv1.ConsumeStreamRequest{Filter: c.filter(), Consumer: c.joins()})
 		}),
 		method(consume, "ConsumeStream queue", func(r *rpc, c *cell) ([]string, error) {
-			return r.follow(c, &logv1.ConsumeStreamRequest{Filter: c.filter(), Queue: c.site.newName("q")})
+			return r.follow(c, &logv1.ConsumeStreamRequest{Filter: c.filter(), Queue: c.joins()})
 		}),
 		method(createStream, "CreateStream", func(r *rpc, c *cell) ([]string, error) {
 			return failure(r.CreateStream(c.ctx, &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: c.other()}}))

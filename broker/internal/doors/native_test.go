@@ -60,7 +60,7 @@ var nativeDoor = &adapter[*native]{
 		})},
 		{route{newest, "Fetch", "FETCH"}, withID(func(n *native, c *cell) ([]string, error) { return n.fetch(c, client.Linearizable()) })},
 		{route{consume, "Consumer", "CONSUME CONSUMED OWNERSHIP"}, withID(func(n *native, c *cell) ([]string, error) {
-			consumer, err := n.Consumer(c.ctx, c.site.newName("c"), c.filter())
+			consumer, err := n.Consumer(c.ctx, c.joins(), c.filter())
 			if err != nil {
 				return nil, err
 			}
@@ -68,7 +68,7 @@ var nativeDoor = &adapter[*native]{
 			return untilLast(consumer.All(c.ctx), func(r client.Record) []byte { return r.Value })
 		})},
 		{route{consume, "Queue", "CONSUME CONSUMED"}, withID(func(n *native, c *cell) ([]string, error) {
-			queue, err := n.Queue(c.ctx, c.site.newName("q"), c.filter())
+			queue, err := n.Queue(c.ctx, c.joins(), c.filter())
 			if err != nil {
 				return nil, err
 			}

@@ -62,7 +62,7 @@ var natsDoor = &adapter[*natsConn]{
 			return direct(n.ask(c, "$JS.API.DIRECT.GET."+c.name+"."+c.subject, "", ""))
 		}},
 		{route{consume, "pull consumer", "CONSUMER.DURABLE.CREATE CONSUMER.MSG.NEXT"}, func(n *natsConn, c *cell) ([]string, error) {
-			name := c.site.newName("c")
+			name := c.joins()
 			if err := n.durable(c, name); err != nil {
 				return nil, err
 			}
@@ -174,9 +174,13 @@ func (n *natsConn) api(c *cell, subject, body string, args ...any) ([]string, er
 	return decode(n.ask(c, "$JS.API."+fmt.Sprintf(subject, c.name), "", fmt.Sprintf(body, args...)))
 }
 
-func (n *natsConn) durable(c *cell, name string) error {
-	_, err := n.api(c, "CONSUMER.DURABLE.CREATE.%s."+name,
-		`{"stream_name":%q,"config":{"durable_name":%q,"ack_policy":"explicit","filter_subject":%q}}`, c.name, name, c.filter())
+func (n *natsConn) durable(c *cell, name string) error { return n.durableWith(c, name, c.filtered()) }
+
+// filtered returns the setting for a consumer with the filter of the cell.
+func (c *cell) filtered() string { return fmt.Sprintf(`"filter_subject":%q`, c.filter()) }
+
+func (n *natsConn) durableWith(c *cell, name, settings string) error {
+	_, err := n.api(c, "CONSUMER.DURABLE.CREATE.%s."+name, `{"stream_name":%q,"config":{"durable_name":%q,"ack_policy":"explicit",%s}}`, c.name, name, settings)
 	return err
 }
 

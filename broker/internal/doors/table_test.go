@@ -39,9 +39,10 @@ func not(why string, ops ...[]operation) row { return row{ops: slices.Concat(ops
 func only(ops ...operation) []operation      { return ops }
 
 const (
-	readsNothing  = "it reads no stored record"
-	storesNothing = "it stores no record"
-	ownRecord     = "the door makes the record, with the subject of the store and without headers of the client"
+	readsNothing   = "it reads no stored record"
+	storesNothing  = "it stores no record"
+	usesNoConsumer = "it uses no stored consumer"
+	ownRecord      = "the door makes the record, with the subject of the store and without headers of the client"
 )
 
 var table = []behaviour{
@@ -59,6 +60,14 @@ var table = []behaviour{
 	}},
 	{"denied subject", "secure", []row{
 		on(isDenied, operations),
+	}},
+	{"consumer that reads more than the user may", "secure", []row{
+		on(keepsWiderConsumer, withConsumer),
+		not(usesNoConsumer, withoutConsumer),
+	}},
+	{"consumer that writes where the user may not", "secure", []row{
+		on(keepsPushingConsumer, withConsumer),
+		not(usesNoConsumer, withoutConsumer),
 	}},
 	{"subject of no stream", "secure", []row{
 		on(refusesForeignSubject, only(publish, restore)),
@@ -219,6 +228,23 @@ func isDenied(c *cell) {
 		denied = c.other()
 	}
 	c.rules = append(c.rules, auth.Rule{Effect: auth.Deny, Who: c.name, Rights: auth.Rights, Subject: denied})
+	c.build()
+	c.refusedWith(wire.CodeDenied)
+	c.audits("refused")
+}
+
+// The user may read a part of the stream, and gives the name of a consumer that reads all of it.
+func keepsWiderConsumer(c *cell) {
+	c.theirs, c.wanted = c.filtered(), c.name+".last"
+	c.rules = c.allow(auth.Rights, c.wanted)
+	c.build()
+	c.refusedWith(wire.CodeDenied)
+	c.audits("refused")
+}
+
+// The user may do everything with the stream, but may not publish where the consumer pushes its records.
+func keepsPushingConsumer(c *cell) {
+	c.theirs = c.filtered() + `,"deliver_subject":"elsewhere"`
 	c.build()
 	c.refusedWith(wire.CodeDenied)
 	c.audits("refused")

@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/index"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Keeper stores the consumers of a door in one partition. consume.Partition implements it, and describes the methods.
 type Keeper interface {
+	Claim(name string) (release func())
 	Kept(name string) (k Kept, ok bool)
 	Notes() map[string]string
 	TakesNotes() error
@@ -35,6 +37,7 @@ type Stored struct {
 type Kept struct {
 	Stored
 	Kind       wire.ConsumerKind
+	Scope      *scope.Consumer // nil if the log does not tell
 	Note, Mark string
 	Failures   []consumers.Failure // a door also stores one, without a Reason, for a record that a client holds
 }

@@ -13,11 +13,7 @@ type adminCallers struct{ manager *Manager }
 
 // Authorize implements admin.Access.
 func (a *adminCallers) Authorize(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
-	c := a.manager.engine.As(*id)
-	if action == auth.Publish { // the admin API publishes only dead letters, and records that were some
-		return c.MayForward(subjects...)
-	}
-	return c.May(action, stream, subjects...)
+	return a.manager.engine.As(*id).MayIndirectly(action, stream, subjects...) // the admin API publishes only through consumers
 }
 
 // Identify implements admin.Access.

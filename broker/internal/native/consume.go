@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
@@ -18,16 +19,15 @@ import (
 
 // consumption is a Corr that CONSUME made. It is the client of a member (consume.Client). Only its session's loop touches it.
 type consumption struct {
-	member     consume.Member
-	session    *session
-	corr       uint32
-	part       *replica.Partition
-	patience   time.Duration  // how long its connection may be silent
-	deadLetter string         // the subject that the client has chosen for dead letters; empty: none
-	leaving    bool           // the client has sent UNSUBSCRIBE
-	credit     int64          // bytes that may still be sent; the last frame may exceed them
-	catalog    *cluster.State // the streams when the members' shares were last looked at
-	parked     bool           // the queue waits until the client has read
+	member   consume.Member
+	session  *session
+	corr     uint32
+	part     *replica.Partition
+	patience time.Duration  // how long its connection may be silent
+	leaving  bool           // the client has sent UNSUBSCRIBE
+	credit   int64          // bytes that may still be sent; the last frame may exceed them
+	catalog  *cluster.State // the streams when the members' shares were last looked at
+	parked   bool           // the queue waits until the client has read
 	positionsReader
 }
 
@@ -40,7 +40,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if err != nil {
 		return err
 	}
-	if err := s.mayConsume(q); err != nil {
+	if err := s.mayKnow(q.Stream); err != nil {
 		return err
 	}
 	if err := s.grant(q.Credit); err != nil { // before the consumer is made; join grants it
@@ -48,33 +48,32 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	}
 	s.spend(int64(q.Credit))
 	a := consume.Of(p)
-	ready, err := a.Prepare(q, s.server.guard.ByRules())
+	ready, err := a.Prepare(q, s.applicant(s.caller))
 	if err != nil {
 		return err
 	}
 	if ready {
 		return s.join(corr, p, q)
 	}
-	if err := s.mayConsume(q); err != nil { // with the settings that the consumer keeps
-		return err
-	}
-	return s.later(corr, func(context.Context) error {
-		_, exists := a.Stored(q.Consumer)
-		err := a.Configure(q)
-		if exists {
-			s.offLoop().Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("consumer %q in partition %d gets the filters %q and the dead letters %q",
-				q.Consumer, p.Number, q.Config.Filters, q.Config.DeadLetter), err)
+	var changed string
+	return s.later(corr, func(context.Context) (err error) {
+		caller := s.offLoop()
+		if changed, err = a.Configure(q, s.applicant(caller)); changed != "" {
+			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
 		return err
 	}, func() {
-		err := s.mayConsume(q) // the rules may have changed
-		if err == nil {
-			err = s.join(corr, p, q)
+		if changed != "" && s.features&wire.FeatureChanges != 0 {
+			s.out = (&wire.Error{Code: wire.CodeConsumerExists, Message: changed}).AppendTo(s.output(), corr)
 		}
-		if err != nil {
+		if err := s.join(corr, p, q); err != nil {
 			s.refuseRequest(corr, err)
 		}
 	})
+}
+
+func (s *session) applicant(c *engine.Caller) consume.Applicant {
+	return consume.Applicant{May: c.MayIndirectly, ByRules: s.server.guard.ByRules()}
 }
 
 // errNoConsumers refuses the frames for consumers.
@@ -82,26 +81,12 @@ var errNoConsumers = &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEnd
 
 func (s *session) knowsConsumers() bool { return s.features&wire.FeatureConsumers != 0 }
 
-// mayConsume returns an error if the client may not read all that the consumer wants, or not publish its dead letters.
-func (s *session) mayConsume(q *wire.Consume) error {
-	if err := s.mayKnow(q.Stream); err != nil {
-		return err
-	}
-	if err := s.authorize(auth.Read, "", q.Config.Filters...); err != nil {
-		return err
-	}
-	if q.Config.DeadLetter != "" {
-		return s.caller.MayForward(q.Config.DeadLetter)
-	}
-	return nil
-}
-
 // join makes the client a member of a consumer that exists.
 func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error {
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
-	m := &consumption{session: s, corr: corr, part: p, deadLetter: q.Config.DeadLetter, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
+	m := &consumption{session: s, corr: corr, part: p, credit: int64(q.Credit), patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
 	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0}
 	if err := s.converse(corr, m); err != nil {
 		s.spend(m.credit)
@@ -110,7 +95,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	s.members++
 	s.loop.count.Subscriptions.Add(1)
 	s.loop.shared = true
-	lost, err := consume.Of(p).Join(&m.member, q)
+	lost, err := consume.Of(p).Join(&m.member, q, s.caller.MayIndirectly)
 	s.loop.shared = false
 	if err != nil {
 		s.finish(corr)
@@ -143,6 +128,9 @@ func (m *consumption) fail(err error) {
 	m.session.finish(m.corr)
 	m.session.refuseRequest(m.corr, err)
 }
+
+// Reconfigured implements Client.
+func (m *consumption) Reconfigured() { m.post(m.recheck) }
 
 // Warn implements Client.
 func (m *consumption) Warn(err *wire.Error) {
@@ -256,7 +244,7 @@ func (s *session) checkMembers(now time.Time) {
 		case m.catalog != catalog:
 			m.catalog = catalog
 			m.member.Balance()
-			m.recheckDeadLetters() // a key-value store may capture their subject now
+			m.recheck() // a key-value store may capture the subject of its dead letters now
 		}
 	}
 }

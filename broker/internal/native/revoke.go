@@ -42,8 +42,7 @@ func (s *session) recheckAll(corrs []uint32) {
 		case *subscription:
 			s.recheck(corr, conv.pattern)
 		case *consumption:
-			s.recheck(corr, conv.member.Filters...)
-			conv.recheckDeadLetters()
+			conv.recheck()
 		case *streamWatch:
 			s.recheck(corr, conv.filter)
 		case *fetch:
@@ -72,13 +71,13 @@ func (s *session) recheckFetches(parts []*replica.Partition, st *cluster.Stream)
 	}
 }
 
-// recheckDeadLetters ends the member if its client may no longer have dead letters published.
-func (m *consumption) recheckDeadLetters() {
+// recheck ends the member if its client may not use the consumer any more.
+func (m *consumption) recheck() {
 	s := m.session
-	if m.deadLetter == "" || !s.server.guard.ByRules() || s.conversations[m.corr] != conversation(m) {
+	if !s.server.guard.ByRules() || s.conversations[m.corr] != conversation(m) {
 		return
 	}
-	if err := s.caller.MayForward(m.deadLetter); err != nil {
+	if err := m.member.Authorize(s.caller.MayIndirectly); err != nil {
 		m.fail(err)
 	}
 }

@@ -6,10 +6,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
+
+// PutConsumer makes or changes a consumer in the first partition of a stream, without any check. n leads the partition.
+func PutConsumer(t testing.TB, n *node.Node, stream uint64, name string, config wire.ConsumerConfig) {
+	t.Helper()
+	part := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: stream}])
+	if err := part.Command(func(c *consumers.Commands) { c.Configure(name, 0, &config) }); err != nil {
+		t.Fatal(err)
+	}
+}
 
 // SeekTo moves a consumer to an offset, after a preview that must say the same. It returns how many records are repeated and skipped.
 func (a *Api) SeekTo(consumer string, offset uint64) string {

@@ -18,9 +18,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
-	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -205,10 +203,7 @@ func (m *Matrix) Consumer(stream string) string {
 	m.T.Helper()
 	m.Names++
 	name, st := fmt.Sprint("c", m.Names), m.Node.Catalog.State().Stream(stream)
-	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.Subjects}}
-	if err := consume.Of(m.Node.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]).Configure(q); err != nil {
-		m.T.Fatal(err)
-	}
+	PutConsumer(m.T, m.Node, st.ID, name, Positions(st.Subjects...))
 	return name
 }
 

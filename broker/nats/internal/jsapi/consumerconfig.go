@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/external"
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -266,6 +267,11 @@ func (c *ConsumerConfig) AllFilters() []string {
 		return []string{c.Filter}
 	}
 	return c.Filters
+}
+
+// Scope returns what a consumer of the stream reads and writes with these settings.
+func (c *ConsumerConfig) Scope(st *cluster.Stream) *scope.Consumer {
+	return &scope.Consumer{Reads: Narrowed(st, c.AllFilters()...), DeliverTo: c.DeliverTo}
 }
 
 // percent returns how many acks in a hundred are sampled; below 0 if Sample is not valid.

@@ -51,6 +51,14 @@ func (cs Consumers) TakesNotes() error {
 	return cs.Engine.TakesNotes()
 }
 
+// Claim keeps other doors from making, changing or removing the consumer with this name, until release.
+func (cs Consumers) Claim(name string) (release func()) {
+	if cs.Engine == nil {
+		return func() {}
+	}
+	return cs.Engine.Claim(cs.Name(name))
+}
+
 // State returns what the partition has under the name of a consumer, or nil.
 func (cs Consumers) State(name string) *external.Kept {
 	k, ok := external.Kept{Kind: wire.KindQueue}, false

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -74,20 +75,8 @@ func ValidFilter(filter string) bool {
 	return true
 }
 
-// Private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these: each has
-// a long random name, which only those know whom the client asks.
-func Private[S ~string | ~[]byte](filter S) bool {
-	const prefix, least = "_INBOX.", 20
-	if len(filter) < len(prefix)+least || string(filter[:len(prefix)]) != prefix {
-		return false
-	}
-	for _, c := range []byte(filter[len(prefix) : len(prefix)+least]) {
-		if c == '.' || c == '*' || c == '>' {
-			return false
-		}
-	}
-	return true
-}
+// Private reports whether a filter or subject is that of an inbox, on which one client gets its answers. Clients need no right for these.
+func Private[S ~string | ~[]byte](filter S) bool { return scope.PrivateInbox(filter) }
 
 // ShortInbox reports whether a filter has the form in which nats.go awaits the acks of asynchronous publishes, such as "_INBOX.bv3SeK.*".
 // Such a name can be guessed, or be one that a person has chosen.

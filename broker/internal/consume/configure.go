@@ -1,0 +1,126 @@
+package consume
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Applicant is a client that asks to join a consumer.
+type Applicant struct {
+	May     scope.Rights
+	ByRules bool // clients may have different rights
+}
+
+// joinPlan is what a CONSUME does to its consumer.
+type joinPlan struct {
+	config  wire.ConsumerConfig // that the consumer has afterwards
+	exists  bool
+	changes string // to a consumer that exists, in words; empty: none
+}
+
+func (p *joinPlan) ready() bool { return p.exists && p.changes == "" }
+
+// Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before Join.
+func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
+	p, err := a.plan(q, who)
+	return p.ready(), err
+}
+
+// Configure makes the consumer, or changes its settings. It decides again, because another client may have been faster since Prepare. If it has tried
+// to change a consumer that exists, changed says how, in words. It must not be called on a loop.
+func (a *Partition) Configure(q *wire.Consume, who Applicant) (changed string, err error) {
+	defer a.Claim(q.Consumer)()
+	p, err := a.plan(q, who)
+	if err != nil || p.ready() {
+		return "", err
+	}
+	at, err := a.part.Resolve(q.Start)
+	if err != nil {
+		return "", err
+	}
+	if p.exists {
+		changed = fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, p.changes)
+	}
+	if err = a.Command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &p.config) }); err != nil {
+		return changed, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if g := a.groups[q.Consumer]; g != nil {
+		for _, m := range g.members {
+			m.Client.Reconfigured()
+		}
+	}
+	return changed, nil
+}
+
+// plan decides about a CONSUME. If q has no settings, the consumer keeps its own.
+func (a *Partition) plan(q *wire.Consume, who Applicant) (p joinPlan, err error) {
+	if err := a.part.CheckLeads(); err != nil {
+		return p, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st, c, dead := a.part.Stream(), a.state.Consumer(q.Consumer), q.Config.DeadLetter
+	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
+		return p, err
+	}
+	if p.config, p.exists = q.Config, c != nil; p.exists {
+		keepSettings(&p.config, &c.Config)
+		p.changes = differences(&c.Config, &p.config)
+	}
+	taken := func(format string, args ...any) error {
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(format, args...)}
+	}
+	switch other := a.otherFilterLocked(q); {
+	case c != nil && c.Config.Kind != q.Config.Kind:
+		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[c.Config.Kind])
+	case other != nil:
+		err = taken("program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
+	case p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note
+		err = taken("NATS clients have made consumer %q, and joining would change %s: update it with a NATS client, or choose another name", q.Consumer, p.changes)
+	case p.config.DeadLetter != dead && who.ByRules && !base.CoversFilters(c.Config.Filters, q.Config.Filters):
+		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
+		err = taken("queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)
+	case c != nil && c.Config.DeadLetter == p.config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again
+	case dead != "" && a.consumers.Catalog.State().StreamOf(dead) == nil:
+		err = &wire.Error{Code: wire.CodeNoDeadLetters, Message: fmt.Sprintf(
+			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
+	case c == nil && a.inheriting: // the consumer may exist in other partitions, and then begins here with the first record
+		err = &raft.NotLeaderError{Group: a.part.Group}
+	}
+	return p, err
+}
+
+// keepSettings gives a consumer that exists its own settings if the client has set none.
+func keepSettings(asked, has *wire.ConsumerConfig) {
+	if asked.AckWait == 0 && asked.MaxDeliveries == 0 && len(asked.Backoff) == 0 && asked.DeadLetter == "" && asked.Expire == 0 && asked.Kind == has.Kind {
+		filters := asked.Filters
+		*asked = *has
+		asked.Filters = filters
+	}
+}
+
+// differences names the settings that differ, with both values. It returns "" if none does.
+func differences(from, to *wire.ConsumerConfig) string {
+	var all []string
+	note := func(differs bool, format string, was, is any) {
+		if differs {
+			all = append(all, fmt.Sprintf(format, was, is))
+		}
+	}
+	note(!slices.Equal(from.Filters, to.Filters), "the filter from %q to %q", from.Filters, to.Filters)
+	note(from.AckWait != to.AckWait, "AckWait from %v to %v", from.AckWait, to.AckWait)
+	note(from.MaxDeliveries != to.MaxDeliveries, "MaxDeliveries from %d to %d", from.MaxDeliveries, to.MaxDeliveries)
+	note(!slices.Equal(from.Backoff, to.Backoff), "Backoff from %v to %v", from.Backoff, to.Backoff)
+	note(from.DeadLetter != to.DeadLetter, "DeadLetter from %q to %q", from.DeadLetter, to.DeadLetter)
+	note(from.Expire != to.Expire, "Expire from %v to %v", from.Expire, to.Expire)
+	return strings.Join(all, ", ")
+}

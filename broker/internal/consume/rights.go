@@ -1,0 +1,84 @@
+package consume
+
+import (
+	"cmp"
+	"encoding/json"
+	"strings"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Claim waits until no other request makes, changes, moves or removes the consumer with this name, and keeps others from that until release. The
+// state has a command only after Raft has applied it. So without a claim, two requests could both be authorized against the state from before either.
+//
+// It must not be called on a loop.
+func (a *Partition) Claim(name string) (release func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for other := a.claims[name]; other != nil; other = a.claims[name] {
+		a.mu.Unlock()
+		<-other
+		a.mu.Lock()
+	}
+	if a.claims == nil {
+		a.claims = make(map[string]chan struct{})
+	}
+	released := make(chan struct{})
+	a.claims[name] = released
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.claims, name)
+		close(released)
+	}
+}
+
+// ScopeOf returns what a consumer with these settings reads and writes.
+func ScopeOf(c *wire.ConsumerConfig) *scope.Consumer {
+	return &scope.Consumer{Reads: c.Filters, DeadLetter: c.DeadLetter}
+}
+
+// storedScope returns what a stored consumer reads and writes; nil if c is nil.
+func storedScope(st *cluster.Stream, c *consumers.Consumer) *scope.Consumer {
+	if c == nil {
+		return nil
+	}
+	s := ScopeOf(&c.Config)
+	if note := doorNote(st, c); note != "" {
+		if base.CoversAll(st, s.Reads) { // it reads only this stream, so rights on the stream's subjects suffice
+			s.Reads = st.AllSubjects()
+		}
+		s.DeliverTo = deliverSubject(note)
+	}
+	return s
+}
+
+// deliverSubject returns the subject to which a consumer of a door pushes its records, or "". note ends with its settings, which are JSON.
+func deliverSubject(note string) string {
+	if !strings.Contains(note, `"deliver_subject"`) {
+		return ""
+	}
+	var settings struct {
+		Config struct {
+			DeliverTo string `json:"deliver_subject"`
+		} `json:"config"`
+	}
+	if json.Unmarshal([]byte(note), &settings) != nil { // the name of the consumer stands before them
+		_, note, _ = strings.Cut(note, " ")
+		_ = json.Unmarshal([]byte(note), &settings) // the door does not run a consumer whose settings it cannot read
+	}
+	return settings.Config.DeliverTo
+}
+
+// Authorize returns an error if the client of a member may not use the consumer any more.
+func (m *Member) Authorize(may scope.Rights) error {
+	a := m.of
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	name := m.group.consumer.Name
+	return scope.Authorize(may, name, storedScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
+}

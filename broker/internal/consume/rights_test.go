@@ -1,0 +1,245 @@
+package consume_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// teams is a node with the streams jobs and dead. The client team may do everything with them, reader may read all jobs, and guest may use the
+// public ones.
+type teams struct {
+	t     *testing.T
+	ca    *TestCA
+	node  *node.Node
+	jobs  *cluster.Stream
+	dead  *cluster.Stream
+	audit string
+}
+
+func startTeams(t *testing.T) *teams {
+	t.Parallel()
+	s := &teams{t: t, ca: NewCA(t), audit: filepath.Join(t.TempDir(), "audit")}
+	s.node = StartSecure(t, s.ca, ServeNATS, func(c *base.Config) { c.AuditLog = s.audit })
+	s.jobs, s.dead = CreateOn(t, s.node, cluster.StreamSpec{Name: "jobs"}), CreateOn(t, s.node, cluster.StreamSpec{Name: "dead"})
+	LeaderOf(t, []*node.Node{s.node}, s.jobs)
+	LeaderOf(t, []*node.Node{s.node}, s.dead)
+	AddRules(t, s.node, Allow("team", auth.RightAdmin, ">"), Allow("reader", auth.RightRead, "jobs.**"),
+		Allow("guest", auth.RightAdmin, "jobs.public"), Allow("guest", auth.RightAdmin, "dead.public"))
+	return s
+}
+
+func (s *teams) client(name string) *client.Client {
+	c, err := client.Connect(Short(s.t), s.node.Addr().String(), client.WithCertificates(s.ca.Client(name)))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { c.Close() })
+	return c
+}
+
+func (s *teams) grpc(name string) *grpc.ClientConn {
+	dir, err := creds.Open(s.ca.Client(name), creds.Client)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	conn, err := grpc.NewClient(s.node.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(dir.ClientConfig("127.0.0.1", "h2"))))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+func (s *teams) nats(name string) *NatsClient {
+	c := ConnectNATS(s.t, s.node, "", NatsTLS(s.t, s.ca.Client(name)))
+	c.Expect("PONG")
+	return c
+}
+
+// join joins the queue and leaves it. It returns what that has changed.
+func (s *teams) join(c *client.Client, name, filter string, options ...client.QueueOption) (string, error) {
+	q, err := c.Queue(Short(s.t), name, filter, options...)
+	if err != nil {
+		return "", err
+	}
+	return q.Changed(), q.Close()
+}
+
+func (s *teams) config(name string) wire.ConsumerConfig {
+	return consume.Of(ReplicaOn(s.t, s.node, s.jobs)).States(name)[0].Config
+}
+
+func (s *teams) audited(text string) {
+	s.t.Helper()
+	Eventually(s.t, "the audit log has: "+text, func() bool { log, _ := os.ReadFile(s.audit); return strings.Contains(string(log), text) })
+}
+
+func TestJoinTellsWhatItChanges(t *testing.T) {
+	s := startTeams(t)
+	team := s.client("team")
+	for _, step := range []struct {
+		filter  string
+		options []client.QueueOption
+		changed string
+	}{
+		{"jobs.>", []client.QueueOption{client.AckWait(time.Minute), client.DeadLetter("dead.jobs")}, ""},
+		{"jobs.>", nil, ""},
+		{"jobs.a", nil, `joining changes consumer "workers": the filter from ["jobs.>"] to ["jobs.a"]`},
+		{"jobs.a", []client.QueueOption{client.AckWait(5 * time.Minute)}, `joining changes consumer "workers": AckWait from 1m0s to 5m0s, DeadLetter from "dead.jobs" to ""`},
+	} {
+		if changed, err := s.join(team, "workers", step.filter, step.options...); err != nil || changed != step.changed {
+			t.Fatalf("the change is %q, %v; want %q", changed, err, step.changed)
+		}
+	}
+	s.audited("AckWait from 1m0s to 5m0s")
+
+	call, err := logv1.NewLogServiceClient(s.grpc("team")).ConsumeStream(Short(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = call.Send(&logv1.ConsumeStreamRequest{Queue: "workers", Filter: "jobs.é"}) // Header has the error
+	if header, err := call.Header(); err != nil || !strings.Contains(fmt.Sprint(header["tidewire-consumer-changed"]), `the filter from ["jobs.a"]`) {
+		t.Errorf("gRPC gets the header %v, %v", header, err)
+	}
+}
+
+func TestQueueNeedsTheRightToItsDeadLetters(t *testing.T) {
+	s := startTeams(t)
+	ctx, reader := Short(t), s.client("reader")
+	early, err := reader.Queue(ctx, "workers", "jobs.>")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer early.Close()
+	if _, err := s.join(s.client("team"), "workers", "jobs.>", client.DeadLetter("dead.jobs")); err != nil {
+		t.Fatal(err)
+	}
+	if err := early.Each(ctx, func(client.Delivery) error { return nil }); !errors.Is(err, client.ErrDenied) {
+		t.Errorf("a worker from before the dead letters ends with %v", err)
+	}
+	for _, options := range [][]client.QueueOption{nil, {client.AckWait(time.Hour)}} {
+		if _, err := s.join(reader, "workers", "jobs.>", options...); !errors.Is(err, client.ErrDenied) || !strings.Contains(err.Error(), `consumer "workers" exists`) {
+			t.Errorf("joining with %d options: %v", len(options), err)
+		}
+	}
+	api := adminv1.NewConsumerServiceClient(s.grpc("reader"))
+	if _, err := api.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: "workers"}); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("removing: %v", err)
+	}
+	if got, err := api.GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: "workers"}); err != nil || got.Consumer.Queue.DeadLetter != "dead.jobs" {
+		t.Errorf("looking: %v, %v", got, err)
+	}
+}
+
+// Clients ask for a new name at the same time, and each may read only its own filter. One gets the consumer.
+func TestOneOfManyMakesTheConsumer(t *testing.T) {
+	s := startTeams(t)
+	part := consume.Of(ReplicaOn(t, s.node, s.jobs))
+	var all sync.WaitGroup
+	made := make(chan string, 16)
+	for i := range cap(made) {
+		all.Go(func() {
+			own := fmt.Sprint("jobs.", i)
+			may := func(_ auth.Action, _ string, subjects ...string) error {
+				if subjects[0] != own {
+					return auth.ErrDenied
+				}
+				return nil
+			}
+			if _, err := part.Configure(&wire.Consume{Consumer: "billing", Config: Positions(own)}, consume.Applicant{May: may}); err == nil {
+				made <- own
+			}
+		})
+	}
+	all.Wait()
+	if len(made) != 1 || s.config("billing").Filters[0] != <-made {
+		t.Errorf("%d more clients have made the consumer, which reads %q", len(made), s.config("billing").Filters)
+	}
+}
+
+// The consumer gets a wider filter after the admin API has authorized its removal.
+func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
+	s := startTeams(t)
+	PutConsumer(t, s.node, s.jobs.ID, "billing", Positions("jobs.>"))
+	changed, err := s.node.Consumers.ChangeConsumer(context.Background(), admin.ConsumerChange{Name: "billing", Remove: true, Streams: []uint64{s.jobs.ID},
+		Authorized: []scope.Consumer{{Reads: []string{"jobs.public"}}}})
+	if _, exists := consume.Of(ReplicaOn(t, s.node, s.jobs)).Stored("billing"); err != nil || len(changed) > 0 || !exists {
+		t.Errorf("changed %v, %v; the consumer exists: %t", changed, err, exists)
+	}
+}
+
+// The queue of another team has the name under which a redrive notes its progress.
+func TestRedriveMovesNoQueueOfOthers(t *testing.T) {
+	s := startTeams(t)
+	PutConsumer(t, s.node, s.dead.ID, "workers.redrive", queueOf("dead.secret"))
+	if _, err := s.join(s.client("guest"), "workers", "jobs.public", client.DeadLetter("dead.public")); err != nil {
+		t.Fatal(err)
+	}
+	for who, want := range map[string]codes.Code{"guest": codes.PermissionDenied, "team": codes.OK} {
+		if _, err := adminv1.NewConsumerServiceClient(s.grpc(who)).RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); status.Code(err) != want {
+			t.Errorf("%s: %v", who, err)
+		}
+	}
+}
+
+func TestConsumersBetweenNATSAndOtherDoors(t *testing.T) {
+	s := startTeams(t)
+	ask := func(c *NatsClient, request, body string) (refused bool) {
+		var answer struct{ Error *struct{} }
+		c.Ask("$JS.API.CONSUMER."+request, body, &answer)
+		return answer.Error != nil
+	}
+	create := func(c *NatsClient, name, settings string) (refused bool) {
+		return ask(c, "DURABLE.CREATE.jobs."+name, fmt.Sprintf(`{"stream_name":"jobs","config":{"durable_name":%q,"ack_policy":"explicit",%s}}`, name, settings))
+	}
+	team := s.nats("team")
+
+	PutConsumer(t, s.node, s.jobs.ID, "jobs.workers", queueOf("jobs.>"))
+	if !create(s.nats("guest"), "workers", `"filter_subject":"jobs.public"`) || !slices.Equal(s.config("jobs.workers").Filters, []string{"jobs.>"}) {
+		t.Error("the guest takes over the queue")
+	}
+	if create(team, "workers", `"filter_subject":"jobs.a"`) {
+		t.Fatal("the team cannot take over its queue")
+	}
+	s.audited("takes over the queue")
+	if _, err := s.join(s.client("team"), "jobs.workers", "jobs.b"); !errors.Is(err, client.ErrConsumerExists) || !strings.Contains(err.Error(), `from ["jobs.a"] to ["jobs.b"]`) {
+		t.Errorf("joining a consumer of NATS with another filter: %v", err)
+	}
+
+	if create(team, "push", `"deliver_subject":"elsewhere"`) {
+		t.Fatal("the team cannot make a push consumer")
+	}
+	reader := s.nats("reader")
+	if ask(reader, "INFO.jobs.push", "") || !ask(reader, "PAUSE.jobs.push", "{}") {
+		t.Error("the reader cannot look at the push consumer, or can pause it")
+	}
+	reader.Say("PUB $JS.ACK.jobs.push.1.1.1.1.0 0\r\n\r\n")
+	reader.Violation("Publish")
+}
