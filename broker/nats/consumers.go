@@ -355,7 +355,7 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 		}
 		if err == nil {
 			k.configure(next)
-			k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return p.conn.mayConsume(k) != nil })
+			k.waiting = slices.DeleteFunc(k.waiting, k.shutsOut)
 		}
 		return err
 	})

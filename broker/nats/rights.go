@@ -31,6 +31,15 @@ func (c *conn) mayConsume(k *consumer) error {
 	return scope.Authorize(c.may, k.name, k.shown.Load().Config.Scope(k.stream.log.Stream()), nil)
 }
 
+// shutsOut ends a request for records if its client may not use the consumer with its new settings. It reports whether it did.
+func (k *consumer) shutsOut(p *pull) bool {
+	denied := p.conn.mayConsume(k) != nil
+	if denied {
+		p.end("409 Consumer has new settings, and the client lacks a right to them")
+	}
+	return denied
+}
+
 // mayLookAt returns an error if the client may not see the settings and the progress of a consumer.
 func (c *conn) mayLookAt(k *consumer) error {
 	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)

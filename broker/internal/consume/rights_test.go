@@ -26,6 +26,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -195,6 +196,22 @@ func TestLeaderChangesOnlyWhatWasAuthorized(t *testing.T) {
 	}
 }
 
+// The guest has the rights to the consumer in one partition only, so it changes nothing in that stream.
+func TestConsumerNeedsTheRightsInAllPartitions(t *testing.T) {
+	s := startTeams(t)
+	st := CreateOn(t, s.node, cluster.StreamSpec{Name: "two", Partitions: 2})
+	AddRules(t, s.node, Allow("guest", auth.RightRead, "two.public"))
+	for number, filter := range []string{"two.public", "two.>"} {
+		Eventually(t, "the partition has the consumer", func() bool {
+			p, err := s.node.Replicas.FindLed(st.ID, uint32(number))
+			return err == nil && consume.Of(p).Command(func(c *consumers.Commands) { c.Configure("billing", 0, new(Positions(filter))) }) == nil
+		})
+	}
+	if _, err := adminv1.NewConsumerServiceClient(s.grpc("guest")).DeleteConsumer(Short(t), &adminv1.DeleteConsumerRequest{Consumer: "billing"}); status.Code(err) != codes.PermissionDenied {
+		t.Error(err)
+	}
+}
+
 // The queue of another team has the name under which a redrive notes its progress.
 func TestRedriveMovesNoQueueOfOthers(t *testing.T) {
 	s := startTeams(t)
@@ -231,6 +248,23 @@ func TestConsumersBetweenNATSAndOtherDoors(t *testing.T) {
 	s.audited("takes over the queue")
 	if _, err := s.join(s.client("team"), "jobs.workers", "jobs.b"); !errors.Is(err, client.ErrConsumerExists) || !strings.Contains(err.Error(), `from ["jobs.a"] to ["jobs.b"]`) {
 		t.Errorf("joining a consumer of NATS with another filter: %v", err)
+	}
+
+	guest := s.nats("guest")
+	if create(guest, "pull", `"filter_subject":"jobs.public"`) {
+		t.Fatal("the guest cannot make a consumer")
+	}
+	guest.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.jobs.pull %s 0\r\n\r\n", guest.Inbox))
+	Eventually(t, "the guest waits", func() bool {
+		var info struct {
+			Waiting int `json:"num_waiting"`
+		}
+		team.Ask("$JS.API.CONSUMER.INFO.jobs.pull", "", &info)
+		return info.Waiting == 1
+	})
+	create(team, "pull", `"filter_subject":"jobs.>"`)
+	if _, text := guest.Message(); !strings.Contains(text, "409") {
+		t.Errorf("after a wider filter, the guest's request gets %q", text)
 	}
 
 	if create(team, "push", `"deliver_subject":"elsewhere"`) {
