@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/broker/nats/internal/jsapi"
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
@@ -53,4 +54,25 @@ func (c *conn) reserveConsumer(name string) (made func(), err error) {
 		return node.Reserve(ctx, auth.Consumers, name)
 	}
 	return func() {}, nil
+}
+
+// startCounted starts a new consumer. One that the cluster does not keep ends soon after its client, so it counts as a subscription.
+func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *uint64) (*consumer, error) {
+	if keep {
+		return s.start(known, nil, true, position)
+	}
+	uncount, err := q.server.usage.Meter(q.identity.Name).Open(auth.Subscriptions)
+	if err != nil {
+		return nil, err
+	}
+	k, err := s.start(known, nil, false, position)
+	if err != nil {
+		uncount()
+		return nil, err
+	}
+	q.server.done.Go(func() {
+		<-k.stopped
+		uncount()
+	})
+	return k, nil
 }
