@@ -248,18 +248,16 @@ func newKey() (crypto.Signer, []byte, error) {
 
 // parseKey never repeats the content in an error.
 func parseKey(b []byte) (crypto.Signer, error) {
+	if creds.HasPassword(b) {
+		return nil, creds.ErrPassword
+	}
 	for rest := b; ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {
 			return nil, errors.New("has no line BEGIN PRIVATE KEY")
 		}
 		switch block.Type {
-		case "ENCRYPTED PRIVATE KEY":
-			return nil, errPassword
 		case "PRIVATE KEY", "EC PRIVATE KEY", "RSA PRIVATE KEY":
-			if block.Headers["DEK-Info"] != "" {
-				return nil, errPassword
-			}
 			key, err := helpers.ParsePrivateKeyPEM(pem.EncodeToMemory(block))
 			if err != nil {
 				return nil, errors.New("is damaged: its private key cannot be read")
@@ -268,8 +266,6 @@ func parseKey(b []byte) (crypto.Signer, error) {
 		}
 	}
 }
-
-var errPassword = errors.New("has a password: remove it with `openssl pkey -in FILE -out NEWFILE`")
 
 func parseCertificates(b []byte) ([]*x509.Certificate, error) {
 	var all []*x509.Certificate

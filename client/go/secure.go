@@ -75,7 +75,7 @@ func (p *proof) configFor(host string) *tls.Config {
 	case p.certs != nil:
 		return p.certs.ClientConfig(host, creds.ProtocolClient)
 	case p.tls == nil:
-		return p.token.CA.ClientConfig(host, creds.ProtocolClient)
+		return p.token.ClientConfig(host, creds.ProtocolClient)
 	}
 	t := p.tls.Clone()
 	if t.ServerName == "" {

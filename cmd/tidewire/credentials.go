@@ -40,9 +40,9 @@ func (s proofSource) given() bool { return s.certs != "" || s.tokenFile != "" ||
 // proof is how a command encrypts its connections and proves who the user is. It is nil for nodes without TLS.
 type proof struct {
 	origin string
-	certs  *creds.Dir        // nil if there is only a token
-	token  string            // empty if there is only a certificate
-	ca     creds.Fingerprint // of the token
+	certs  *creds.Dir  // nil if there is only a token
+	token  string      // empty if there is only a certificate
+	parsed creds.Token // token, which names the CAs
 }
 
 // environmentProof returns what the environment gives.
@@ -114,7 +114,7 @@ func (s proofSource) open() (*proof, error) {
 	if err == nil && text != "" {
 		var token creds.Token
 		token, err = creds.ParseToken(text)
-		p.token, p.ca = token.String(), token.CA
+		p.token, p.parsed = token.String(), token
 	}
 	if err != nil {
 		return nil, bad("the token", err)
@@ -174,7 +174,7 @@ func (p *proof) tls(address, protocol string) *tls.Config {
 	if p.certs != nil {
 		return p.certs.ClientConfig(host, protocol)
 	}
-	return p.ca.ClientConfig(host, protocol)
+	return p.parsed.ClientConfig(host, protocol)
 }
 
 // bearer sends a token with each gRPC request.

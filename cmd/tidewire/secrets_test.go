@@ -101,7 +101,7 @@ func TestSecretsStaySecret(t *testing.T) {
 		}
 		said[path] = text
 	}
-	p.token, p.certs, p.ca = text, nil, token.CA // revoked
+	p.token, p.certs, p.parsed = text, nil, token // revoked
 	said["/metrics with a revoked token"], _, _ = p.get(t.Context(), address, "/metrics")
 
 	node.signal(syscall.SIGQUIT)

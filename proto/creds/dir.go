@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/tidewire/tidewire/internal/plaintext"
 )
@@ -47,6 +46,9 @@ type files struct {
 	own    *tls.Certificate // nil: a client without a certificate
 	holder Holder           // of own
 	stamp  string
+
+	ownCA   *x509.Certificate // the topmost CA above own; nil without own or without cas
+	otherCA *x509.Certificate // the last topmost CA in cas that is not ownCA; may be nil
 }
 
 // FileError says what is wrong with a directory of certificates.
@@ -159,6 +161,12 @@ func (d *Dir) readOwn(f *files) error {
 	at := filepath.Join(d.path, certFile)
 	own, err := tls.X509KeyPair(cert, key)
 	if err != nil {
+		if HasPassword(key) {
+			return &FileError{filepath.Join(d.path, keyFile), ErrPassword}
+		}
+		if err := misplaced(cert, key); err != nil {
+			return &FileError{at, err}
+		}
 		return &FileError{at, fmt.Errorf("with %s: %w", keyFile, err)}
 	}
 	if d.role == Node && !slices.ContainsFunc(own.Leaf.URIs, func(u *url.URL) bool { return u.Scheme == scheme }) {
@@ -170,42 +178,15 @@ func (d *Dir) readOwn(f *files) error {
 	if f.holder.Role != d.role {
 		return &FileError{at, fmt.Errorf("is the certificate of a %s, not of a %s", f.holder.Role, d.role)}
 	}
-	if f.roots != nil {
-		if err := verify(&own, f.roots); err != nil {
-			return &FileError{at, err}
-		}
-	}
-	for _, ca := range f.cas { // a client with a token recognizes the CA by its fingerprint, so the node has to send it
-		if ca.CheckSignatureFrom(ca) == nil && own.Leaf.CheckSignatureFrom(ca) == nil {
-			own.Certificate = append(own.Certificate, ca.Raw)
-			break
-		}
-	}
-	f.own = &own
-	return nil
-}
-
-// ErrExpired means that a certificate was valid, and is not any more.
-var ErrExpired = errors.New("the certificate expired")
-
-// verify returns an error if others will not accept the certificate.
-func verify(own *tls.Certificate, roots *x509.CertPool) error {
-	between := x509.NewCertPool()
-	for _, der := range own.Certificate[1:] {
-		if c, err := x509.ParseCertificate(der); err == nil {
-			between.AddCert(c)
-		}
-	}
-	_, err := own.Leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
-	switch now := time.Now(); {
-	case err == nil:
+	if f.own = &own; f.roots == nil {
 		return nil
-	case now.After(own.Leaf.NotAfter):
-		return fmt.Errorf("%w on %s: renew it with `tidewire cert renew`", ErrExpired, own.Leaf.NotAfter.UTC().Format(time.DateTime))
-	case now.Before(own.Leaf.NotBefore):
-		return fmt.Errorf("the certificate is valid only from %s UTC: check this machine's clock", own.Leaf.NotBefore.UTC().Format(time.DateTime))
 	}
-	return fmt.Errorf("%s does not vouch for the certificate: %w", CAFile, err)
+	chains, err := verify(&own, f.roots, d.role)
+	if err != nil {
+		return &FileError{at, err}
+	}
+	f.anchor(chains)
+	return nil
 }
 
 // load reads a text file, also one that an editor has saved with a byte-order mark or as UTF-16.
@@ -248,12 +229,25 @@ func (d *Dir) Path() string { return d.path }
 // Holder returns who the directory's own certificate belongs to; zero if it has none.
 func (d *Dir) Holder() Holder { return d.files.Load().holder }
 
-// CA returns the CA that new tokens name: the first in ca.crt.
+// CA returns the topmost CA in ca.crt that vouches for the directory's own certificate. Without such a certificate it returns the first in ca.crt.
 func (d *Dir) CA() *x509.Certificate {
-	if cas := d.files.Load().cas; len(cas) > 0 {
-		return cas[0]
+	f := d.files.Load()
+	if f.ownCA == nil && len(f.cas) > 0 {
+		return f.cas[0]
 	}
-	return nil
+	return f.ownCA
+}
+
+// NewToken makes a token for the cluster of the node that has this directory. The token names the node's own CA. If ca.crt has other CAs, the token
+// also names the last of them, so that it still works after the nodes have changed to that CA.
+func (d *Dir) NewToken() Token {
+	f := d.files.Load()
+	t := NewToken(FingerprintOf(f.ownCA))
+	if f.otherCA != nil {
+		other := FingerprintOf(f.otherCA)
+		t.Secret += encoding.EncodeToString(other[:])
+	}
+	return t
 }
 
 // Leaf returns the directory's own certificate, or nil.

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // ServerConfig configures a node that accepts connections. A client may come without a certificate; one that it shows must be valid. The
@@ -48,17 +49,23 @@ func (d *Dir) ClientConfig(host, protocol string) *tls.Config {
 	return c
 }
 
-// ClientConfig configures a connection to a node of the cluster that has made the token.
+// ClientConfig configures a connection to a node whose certificate is from this CA.
 func (f Fingerprint) ClientConfig(host, protocol string) *tls.Config {
+	return Token{CA: f}.ClientConfig(host, protocol)
+}
+
+// ClientConfig configures a connection to a node of the cluster that has made the token.
+func (t Token) ClientConfig(host, protocol string) *tls.Config {
+	cas := t.cas()
 	return clientConfig(host, protocol, func(chain []*x509.Certificate) (*x509.CertPool, error) {
+		roots, err := x509.NewCertPool(), ErrOtherCA
 		for _, c := range chain {
-			if c.IsCA && FingerprintOf(c) == f {
-				roots := x509.NewCertPool()
+			if c.IsCA && slices.Contains(cas, FingerprintOf(c)) {
 				roots.AddCert(c)
-				return roots, nil
+				err = nil
 			}
 		}
-		return nil, ErrOtherCA
+		return roots, err
 	})
 }
 

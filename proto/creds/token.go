@@ -12,6 +12,9 @@ import (
 
 // Token proves who a client is, or lets a node join. Its text is tw_ID_SECRET_CA. The last part lets the holder recognize the cluster
 // without a copy of its CA's certificate.
+//
+// A token can name a second CA. Its fingerprint is then the last 52 characters of SECRET, after the 26 random ones. A program that does not
+// know this still reads the token, and recognizes the first CA.
 type Token struct {
 	ID     string // names the token in lists; not secret
 	Secret string
@@ -28,6 +31,17 @@ var encoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
 // NewToken makes a token for the cluster with that CA.
 func NewToken(ca Fingerprint) Token { return Token{ID: rand.Text()[:8], Secret: rand.Text(), CA: ca} }
+
+// cas returns the fingerprints of the CAs that the token names.
+func (t Token) cas() []Fingerprint {
+	cas := []Fingerprint{t.CA}
+	if at := len(t.Secret) - encoding.EncodedLen(sha256.Size); at >= 26 {
+		if b, err := encoding.DecodeString(t.Secret[at:]); err == nil && len(b) == sha256.Size {
+			cas = append(cas, Fingerprint(b))
+		}
+	}
+	return cas
+}
 
 // String returns the text of the token, which is secret.
 func (t Token) String() string {

@@ -10,7 +10,6 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // accessService implements AccessService of the admin API. The API has authorized a call before the call comes here.
@@ -117,7 +116,7 @@ func (a *accessService) CreateToken(ctx context.Context, r *adminv1.CreateTokenR
 	if r.Lifetime != nil {
 		lifetime = r.Lifetime.AsDuration() // the catalog refuses what is out of range
 	}
-	secret := creds.NewToken(creds.FingerprintOf(a.manager.Certs.CA()))
+	secret := a.manager.Certs.NewToken()
 	hash := secret.Hash()
 	t, err := a.manager.Catalog.AddToken(ctx, cluster.Token{ID: secret.ID, Name: r.Who, Node: r.Node, Hash: hash[:]}, lifetime)
 	if err != nil {

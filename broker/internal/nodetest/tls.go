@@ -49,13 +49,26 @@ type TestCA struct {
 	key  *ecdsa.PrivateKey
 }
 
-func NewCA(t testing.TB) *TestCA {
+func NewCA(t testing.TB) *TestCA { return newCA(t, "test CA", nil) }
+
+// Intermediate makes a CA whose certificate ca signs.
+func (ca *TestCA) Intermediate() *TestCA { return newCA(ca.t, "intermediate CA", ca) }
+
+// PEM returns the certificate of the CA as ca.crt has it.
+func (ca *TestCA) PEM() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Cert.Raw})
+}
+
+// newCA makes a CA. Without an issuer it signs its own certificate.
+func newCA(t testing.TB, name string, issuer *TestCA) *TestCA {
 	t.Helper()
-	ca := &TestCA{t: t}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"}, NotBefore: time.Now().Add(-time.Hour),
+	ca := &TestCA{t: t, key: newKey(t)}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
-	ca.key = newKey(t)
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &ca.key.PublicKey, ca.key)
+	if issuer == nil {
+		issuer = &TestCA{Cert: template, key: ca.key}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, issuer.Cert, &ca.key.PublicKey, issuer.key)
 	if err != nil {
 		t.Fatal(err)
 	}
