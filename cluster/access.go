@@ -28,6 +28,8 @@ type Access struct {
 	Tokens   []Token     `json:"tokens,omitempty"`
 
 	Quotas []auth.Quota `json:"quotas,omitempty"` // sorted by Who. Since format 11
+
+	Revoked []Revocation `json:"revoked,omitempty"` // sorted by Key. Since format 11
 }
 
 // Token is what the catalog knows of a token (creds.Token). It does not know the secret.
@@ -103,6 +105,8 @@ func changeAccess(s *State, cmd *command) (*State, result) {
 		r, changed = a.revokeToken(cmd)
 	case opSetQuota:
 		r, changed = a.setQuota(cmd)
+	case opRevokeKey, opForgetNode:
+		r, changed = a.revoke(cmd)
 	}
 	if r.err != nil || !changed {
 		return s, r

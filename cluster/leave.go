@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
@@ -46,11 +47,16 @@ func (c *Catalog) KeepNode(ctx context.Context, id uint64, options ...Option) (*
 	return r.node, err
 }
 
-// ForgetNode ends the removal of a node that Plan has named. The cluster refuses the node from then on.
+// ForgetNode ends the removal of a node that Plan has named. The cluster refuses the node from then on. It also revokes the node's
+// certificate, unless State.KeepsCertificate gives a reason.
 //
 // Errors: *NodeError with ErrUnsafe if the node is still needed; errors of package raft.
 func (c *Catalog) ForgetNode(ctx context.Context, id uint64) error {
-	_, err := c.propose(ctx, command{Op: opForgetNode, Member: &Node{ID: id}})
+	cmd := command{Op: opForgetNode, Member: &Node{ID: id}}
+	if s := c.State(); s.KeepsCertificate(id) == "" {
+		cmd.Revoke = &Revocation{Key: s.Nodes[id].Key, Role: creds.Node, Node: id}
+	}
+	_, err := c.propose(ctx, cmd)
 	return err
 }
 
@@ -272,6 +278,9 @@ func forgetNode(s *State, cmd *command) (*State, *Node, error) {
 	})
 	for stream := range s.Purged {
 		next = next.dataRemoved(stream, id)
+	}
+	if cmd.Revoke != nil {
+		next, _ = changeAccess(next, cmd) // no client asks and no limit applies, so it cannot fail
 	}
 	left := *next
 	left.Nodes = maps.Clone(s.Nodes)

@@ -23,7 +23,7 @@ import (
 //   - 8: streams that are being restored from a backup, notes on streams
 //   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
 //   - 10: sealed streams, streams that lose subjects, mirrors; what formats.go lists
-//   - 11: quotas; what formats.go lists
+//   - 11: quotas, revoked certificates; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
@@ -62,14 +62,15 @@ const (
 
 	opRecover op = "recover"
 
-	opSetQuota op = "set-quota"
+	opSetQuota  op = "set-quota"
+	opRevokeKey op = "revoke-key"
 )
 
 // opFormat is the format that introduced each operation.
 var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUpdate: 2, opUndelete: 2, opRemoved: 3, opSkip: 3,
 	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
-	opSetQuota: FormatTeams}
+	opSetQuota: FormatTeams, opRevokeKey: FormatTeams}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -116,6 +117,9 @@ type command struct {
 	// Since format 11.
 	Quota *auth.Quota `json:"quota,omitempty"` // without limits: to remove
 
+	Revoke *Revocation `json:"revoke,omitempty"` // also with opForgetNode
+	ByKey  string      `json:"by_key,omitempty"` // the key of the client that revokes
+
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
 	uses      int     // the least format that the command gets, see Catalog.Use
@@ -148,6 +152,9 @@ func (c *command) format() int {
 	if c.Create != nil && c.Create.Mirror != nil {
 		format = max(format, FormatMirror)
 	}
+	if c.Revoke != nil {
+		format = max(format, FormatTeams)
+	}
 	if len(c.Down) > 0 {
 		format = max(format, formatDown)
 	}
@@ -162,13 +169,14 @@ func (c *command) concernsNodes() bool {
 
 // result is what Apply returns for a command.
 type result struct {
-	stream *Stream
-	node   *Node
-	first  uint64 // first producer id of a lease
-	rules  []auth.Rule
-	token  *Token
-	quota  *auth.Quota
-	err    error
+	stream  *Stream
+	node    *Node
+	first   uint64 // first producer id of a lease
+	rules   []auth.Rule
+	token   *Token
+	quota   *auth.Quota
+	revoked *Revocation
+	err     error
 }
 
 // machine is the catalog's state machine (raft.StateMachine).
@@ -274,7 +282,7 @@ func step(s *State, cmd *command) (*State, result) {
 		return s.dataRemoved(cmd.ID, cmd.Node), result{}
 	case opSkip:
 		return skip(s, cmd), result{}
-	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota: // clients ask for them, but a repetition changes nothing
+	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey: // clients ask for them, but a repetition changes nothing
 		return changeAccess(s, cmd)
 	}
 	if st, found, err := s.replay(cmd.Request, cmd.Now); found || err != nil {

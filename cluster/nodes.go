@@ -54,6 +54,10 @@ type Node struct {
 	Drained   bool   `json:"drained,omitempty"`   // leads nothing and gets no new replicas
 	Removing  bool   `json:"removing,omitempty"`  // its replicas move to other nodes, then it leaves the cluster
 	Successor uint64 `json:"successor,omitempty"` // of a node that is being removed: takes the replicas of which it has none yet
+
+	// Key is the id of the key in the node's certificate (creds.KeyID); empty if it is not known. Nodes announce it in every format, so that an
+	// upgrade alone does not raise the format. Older nodes drop it. So it may guide what a node proposes, and never the result of a command.
+	Key string `json:"key,omitempty"`
 }
 
 // Server returns the node's name in Raft groups.

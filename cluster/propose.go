@@ -73,7 +73,7 @@ const repeatPause = 50 * time.Millisecond
 // repeatable reports whether the command may be applied twice, because the second time changes nothing that matters.
 func (c *command) repeatable() bool {
 	switch c.Op {
-	case opLease, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken,
+	case opLease, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey,
 		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved: // after opMoveReplicas, the next plan decides
 		return true
 	}
