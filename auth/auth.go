@@ -20,6 +20,8 @@ type Identity struct {
 	// Expires is when the certificate expires, if that is the method. Then the node ends the connection.
 	Expires time.Time
 	Remote  netip.AddrPort
+	// Key is the id of the key in the certificate that the client has shown (creds.KeyID), also beside a token. Revocations name it.
+	Key string `json:",omitempty"`
 }
 
 // String returns the name, or the address of an anonymous client.

@@ -214,6 +214,17 @@ func ReplaceCert(dir string, cert []byte) error {
 	return replace(path, cert, 0o644)
 }
 
+// ReadCertificate returns the first certificate in a file.
+//
+// Errors: *creds.FileError.
+func ReadCertificate(path string) (*x509.Certificate, error) {
+	all, err := readCertificates(path)
+	if err != nil {
+		return nil, err
+	}
+	return all[0], nil
+}
+
 func readCertificates(path string) ([]*x509.Certificate, error) {
 	b, err := load(path)
 	if err != nil {

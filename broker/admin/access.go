@@ -72,6 +72,9 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.AccessService/ListTokens":  auth.DescribeAccess,
 	"/tidewire.admin.v1.AccessService/RevokeToken": auth.ChangeAccess,
 
+	"/tidewire.admin.v1.AccessService/RevokeCertificate": auth.ChangeAccess,
+	"/tidewire.admin.v1.AccessService/ListRevocations":   auth.DescribeAccess,
+
 	"/tidewire.admin.v1.QuotaService/ListQuotas":  auth.DescribeNode, // the method leaves out the quotas of others
 	"/tidewire.admin.v1.QuotaService/SetQuota":    auth.ChangeAccess,
 	"/tidewire.admin.v1.QuotaService/RemoveQuota": auth.ChangeAccess,

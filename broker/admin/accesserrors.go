@@ -16,6 +16,9 @@ var ErrNoTokens = errors.New("this node has no certificates, so it accepts no to
 // ErrNoCA refuses to make a token for nodes that could get no certificate with it.
 var ErrNoCA = errors.New("no node that can be reached has ca.key, so nodes would get no certificate with this token")
 
+// ErrNoCertificates refuses a revocation in a node that does not know who its callers are.
+var ErrNoCertificates = errors.New("this node has no certificates, so it has none to revoke")
+
 // accessFailure returns the failure for an error about rules or tokens that has no code in the wire protocol, or nil.
 func accessFailure(err error) *failure {
 	switch {
@@ -23,6 +26,8 @@ func accessFailure(err error) *failure {
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "rule", err.Error()}
 	case errors.Is(err, cluster.ErrToken):
 		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "token", err.Error()}
+	case errors.Is(err, cluster.ErrRevocation), errors.Is(err, ErrNoCertificates):
+		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "key_id", err.Error()}
 	case errors.Is(err, cluster.ErrUnknownRule):
 		return &failure{explain.UnknownRule, "UNKNOWN_RULE", codes.NotFound, "", err.Error()}
 	case errors.Is(err, cluster.ErrLockout):

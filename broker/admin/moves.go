@@ -115,6 +115,7 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 	if err != nil {
 		return nil, err
 	}
+	before := s.cfg.Node.State()
 	ahead, err := to.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
 	if errors.Is(err, cluster.ErrNodeRemoved) {
 		return left, nil
@@ -123,7 +124,12 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 		return nil, err
 	}
 	_, work := to.Moves(ctx, leaving(s.cfg.Node.State(), ahead, r.Node), r.Node)
-	return &adminv1.RemoveNodeResponse{Work: work.toProto()}, nil
+	out := &adminv1.RemoveNodeResponse{Work: work.toProto()}
+	if Caller(ctx).Method != "none" { // an open cluster has no certificates
+		out.CertificateKeptReason = before.KeepsCertificate(r.Node)
+		out.RevokesCertificate = out.CertificateKeptReason == ""
+	}
+	return out, nil
 }
 
 // KeepNode implements adminv1.ClusterServiceServer.

@@ -25,6 +25,7 @@ type Guard struct {
 	rulesMu      sync.Mutex // held while access is replaced
 	access       atomic.Pointer[Rules]
 	current      atomic.Bool // the catalog has been up to date since the node started
+	watched      watched
 	Audit        *Audit
 }
 
@@ -47,6 +48,7 @@ func (gd *Guard) AccessChanged() {
 	default:
 		return // open calls it when the catalog is open
 	}
+	gd.endRevoked()
 	if gd.Certs == nil || gd.Clustered && !gd.current.Load() {
 		return // RulesKnown calls it later
 	}
@@ -109,7 +111,7 @@ const actionConnect auth.Action = "connect"
 
 func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, resource string, subjects []string) error {
 	if gd.Certs != nil {
-		if err := Identified(id); err != nil {
+		if err := gd.Known(id); err != nil {
 			return err
 		}
 	}

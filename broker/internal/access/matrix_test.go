@@ -295,6 +295,8 @@ var grpcMatrix = map[string][]call{
 	"tidewire.admin.v1.AccessService/CreateToken":       {{"", Admins, static(&adminv1.CreateTokenRequest{Who: "nobody-else"})}},
 	"tidewire.admin.v1.AccessService/ListTokens":        {{"", Admins, static(&adminv1.ListTokensRequest{})}},
 	"tidewire.admin.v1.AccessService/RevokeToken":       {{"", Admins, static(&adminv1.RevokeTokenRequest{})}},
+	"tidewire.admin.v1.AccessService/RevokeCertificate": {{"", Admins, static(&adminv1.RevokeCertificateRequest{})}},
+	"tidewire.admin.v1.AccessService/ListRevocations":   {{"", Admins, static(&adminv1.ListRevocationsRequest{})}},
 	"tidewire.admin.v1.ClientService/ListClients":       {{"", Admins, static(&adminv1.ListClientsRequest{})}},
 	"tidewire.admin.v1.ClientService/GetClient":         {{"", Admins, static(&adminv1.GetClientRequest{ClientId: "1-aaaaaaaaaa"})}},
 	"tidewire.admin.v1.ClientService/DisconnectClients": {{"", Admins, static(&adminv1.DisconnectClientsRequest{User: "nobody-else"})}},

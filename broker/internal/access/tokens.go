@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"net"
 	"net/netip"
@@ -50,6 +51,9 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 	if id.Node {
 		return Identified(id)
 	}
+	if err := gd.Revoked(id); err != nil {
+		return err
+	}
 	t, err := gd.Token(credentials, false)
 	if err != nil {
 		return err
@@ -96,8 +100,11 @@ func (gd *Guard) bearer(ctx context.Context, id *auth.Identity, header string) e
 var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
 	Message: "this node cannot check the token at present, as most other nodes do not answer: connect to another node, or again in a moment"}
 
-// Valid returns an error if the client's token was revoked, or if its token or certificate has expired.
+// Valid returns an error if the client's token or certificate was revoked or has expired.
 func (a *Rules) Valid(id *auth.Identity, now time.Time) error {
+	if err := revoked(a.Access, id); err != nil {
+		return err
+	}
 	if !id.Expires.IsZero() && now.After(id.Expires) {
 		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the certificate of %s expired on %s UTC: renew it with `tidewire cert renew`",
 			id.Name, id.Expires.UTC().Format(time.DateTime))}
@@ -113,6 +120,13 @@ func (a *Rules) Valid(id *auth.Identity, now time.Time) error {
 		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("the token %s has expired: make a new one with `tidewire token create`", id.Token)}
 	}
 	return nil
+}
+
+// Certified makes id that of the holder of a certificate, which a TLS handshake has verified.
+func Certified(id *auth.Identity, cert *x509.Certificate) {
+	holder, _ := creds.HolderOf(cert) // the handshake has failed if it has none
+	id.Name, id.Method, id.Node = holder.Name, "certificate", holder.Role == creds.Node
+	id.Expires, id.Key = cert.NotAfter, creds.KeyID(cert)
 }
 
 // Anonymous is the identity of a client that has not shown who it is.

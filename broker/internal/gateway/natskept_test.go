@@ -291,8 +291,20 @@ func TestNATSPushHasMakersRights(t *testing.T) {
 	n = StartNode(t, dir, ServeNATS, secure)
 	root, listener = connect(ca.Client("admin"), ""), listen()
 	halts("was revoked", "second", 1)
-	connect(ca.Client("team"), "").make("push", config)
+	team := ca.Client("team")
+	connect(team, "").make("push", config)
 	gets(listener, "second")
+
+	revoked, err := creds.Open(team, creds.Client)
+	if err == nil {
+		_, err = n.Catalog.Revoke(t.Context(), cluster.Revocation{Key: creds.KeyID(revoked.Leaf())}, "", false)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	halts("certificate of team was revoked", "third", 2)
+	connect(ca.Client("team"), "").make("push", config)
+	gets(listener, "third")
 }
 
 // Rights on the subjects of a stream suffice for its NATS consumers, whichever subjects it has at present.

@@ -211,7 +211,7 @@ func (a natsNode) Secure() bool { return a.gateways.Certs != nil }
 // Identify implements nats.Node. A certificate has said before who the client is, if it has one and no token.
 func (a natsNode) Identify(ctx context.Context, id *auth.Identity, token string) error {
 	if token == "" {
-		return a.gateways.guard.Unknown(id, access.Identified(id))
+		return a.gateways.guard.Unknown(id, a.gateways.guard.Known(id))
 	}
 	return a.gateways.guard.Bearer(ctx, id, "Bearer "+token)
 }

@@ -162,7 +162,7 @@ func (s *session) authenticate(h *wire.Hello) error {
 		return s.server.guard.Identify(&s.identity, string(h.Credentials))
 	case "":
 		if s.server.Certs != nil {
-			return access.Identified(&s.identity)
+			return s.server.guard.Known(&s.identity)
 		}
 		return nil
 	}

@@ -179,6 +179,9 @@ func (ps *Peers) makeCert(ctx context.Context, c *tls.Conn, who *auth.Identity, 
 	if r.Token == "" && !who.Node {
 		return nil, ErrNotPeer
 	}
+	if err := ps.guard.Revoked(who); err != nil {
+		return nil, err
+	}
 	if r.Token != "" {
 		if err := ps.Catalog.Confirm(ctx); err != nil { // otherwise a token that was just made or revoked might not be known here
 			return nil, err
@@ -220,6 +223,7 @@ func (ps *Peers) makeCert(ctx context.Context, c *tls.Conn, who *auth.Identity, 
 	}
 	id, _, _ := strings.Cut(r.Token, "_")
 	ps.Log.Info("a node that joins gets a certificate", zap.String("name", request.Name), zap.String("token", id), zap.Stringer("asker", who.Remote))
+	ps.guard.Audit.Acted(&auth.Identity{Name: request.Name, Method: "token", Token: id, Remote: who.Remote}, actionCert, request.Name, "", nil)
 	return &certAnswer{CA: files.CA, Cert: files.Cert, Secret: []byte(ps.Secret)}, nil
 }
 
@@ -305,6 +309,7 @@ func (ps *Peers) WatchCerts() {
 	told := "" // the last error about a certificate that is valid for long
 	for {
 		ps.guard.RefreshCerts()
+		ps.AnnounceKey()
 		if time.Since(tried) > renewInterval {
 			tried = time.Now()
 			if err := ps.RenewCert(ps.Ctx); err != nil && ps.Ctx.Err() == nil && (ca.Due(ps.Certs.Leaf()) || err.Error() != told) {

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/cluster"
@@ -119,6 +120,7 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id base.Ident
 // admitJoiner adds the node at the other end of c to the cluster, and tells it its identity.
 func (ps *Peers) admitJoiner(c net.Conn) {
 	_ = c.SetDeadline(time.Now().Add(joinTime))
+	who := identityOf(c)
 	var request joinRequest
 	b, err := readAuth(c)
 	if err == nil {
@@ -127,14 +129,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 	var member *cluster.Node
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ps.Ctx, joinTime-time.Second)
-		if request.Lost && request.Replace == 0 {
-			request.Replace, err = ps.lostAt(ctx, request.Address)
-		} else {
-			err = ps.mayReplace(ctx, request.Replace)
-		}
-		if err == nil {
-			member, err = ps.Catalog.AddNode(ctx, request.Address, request.Replace)
-		}
+		member, err = ps.addJoiner(ctx, who, &request)
 		cancel()
 	}
 	if err == nil {
@@ -144,11 +139,30 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		we := *ps.WireError(err)
 		we.Bits |= wire.ErrorEndsConnection
 		_, _ = c.Write(we.AppendTo(nil, 0))
+		ps.guard.Audit.Refused(who, actionJoin, "", err)
 		ps.Log.Warn("a node that wants to join is refused", zap.Stringer("address", c.RemoteAddr()), zap.Error(err))
 		return
 	}
 	ps.Log.Info("a node joins", zap.Uint64("node", member.ID), zap.Uint64("incarnation", member.Incarnation), zap.String("address", request.Address))
+	details, _ := json.Marshal(request) // strings and numbers always encode
+	ps.guard.Audit.Acted(who, actionJoin, fmt.Sprint("node ", member.ID), string(details), nil)
 	_ = sendAuth(c, b)
+}
+
+// addJoiner adds the node who to the catalog, if it may join.
+func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joinRequest) (_ *cluster.Node, err error) {
+	if err := ps.confirmValid(ctx, who); err != nil {
+		return nil, err
+	}
+	if request.Lost && request.Replace == 0 {
+		request.Replace, err = ps.lostAt(ctx, request.Address)
+	} else {
+		err = ps.mayReplace(ctx, request.Replace)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return ps.Catalog.AddNode(ctx, request.Address, request.Replace)
 }
 
 // lostAt returns the node of the cluster that had an address, and has lost its disk; 0 if no node had the address. It returns an error that says "try

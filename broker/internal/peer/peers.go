@@ -113,7 +113,7 @@ func (ps *Peers) Start() (err error) {
 
 // Member describes this start of this node.
 func (ps *Peers) Member() cluster.Node {
-	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised()}
+	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey()}
 }
 
 // Claim is what this node says about itself in a handshake.
@@ -289,6 +289,9 @@ func (ps *Peers) serve(c net.Conn, credentials []byte) {
 		if theirs.Purpose == ForJoin {
 			return nil // admitJoiner decides
 		}
+		if err := ps.refuseRevoked(identityOf(c), theirs); err != nil {
+			return err
+		}
 		return ps.checkClaim(theirs, c.RemoteAddr())
 	})
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
@@ -298,6 +301,9 @@ func (ps *Peers) serve(c net.Conn, credentials []byte) {
 		we := *ps.WireError(err)
 		we.Bits |= wire.ErrorEndsConnection
 		_, _ = c.Write(we.AppendTo(nil, 0))
+		if theirs.Purpose == ForJoin {
+			ps.guard.Audit.Refused(identityOf(c), actionJoin, "", err)
+		}
 		ps.Log.Warn("this node refuses another one", zap.Stringer("address", c.RemoteAddr()), zap.Uint64("node", theirs.Node), zap.Error(err))
 		return
 	}

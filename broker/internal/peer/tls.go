@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -28,11 +30,22 @@ func (ps *Peers) dialPeer(ctx context.Context, address string) (net.Conn, error)
 	if ps.Certs == nil {
 		return (&net.Dialer{Timeout: handshakeTime}).DialContext(ctx, "tcp", address)
 	}
-	return dialNode(ctx, address, ps.Certs.ClientConfig)
+	c, err := dialNode(ctx, address, ps.Certs.ClientConfig)
+	if err != nil {
+		return nil, err
+	}
+	var who auth.Identity
+	access.Certified(&who, c.ConnectionState().PeerCertificates[0])
+	c.unwatch = ps.guard.OnRevoked(who, func() { _ = c.below.Conn.Close() })
+	if err := ps.guard.Revoked(&who); err != nil {
+		_ = c.Close()
+		return nil, errors.New(ps.WireError(err).Message) // a *wire.Error would mean that the other node refuses this one
+	}
+	return c, nil
 }
 
 // dialNode connects to another node, with the TLS configuration that config returns for a host and a protocol.
-func dialNode(ctx context.Context, address string, config func(host, protocol string) *tls.Config) (net.Conn, error) {
+func dialNode(ctx context.Context, address string, config func(host, protocol string) *tls.Config) (*peerConn, error) {
 	c, err := (&net.Dialer{Timeout: handshakeTime}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -44,7 +57,7 @@ func dialNode(ctx context.Context, address string, config func(host, protocol st
 		_ = c.Close()
 		return nil, err
 	}
-	return &peerConn{t, below}, nil
+	return &peerConn{Conn: t, below: below}, nil
 }
 
 // shakeHandsWithNode makes the TLS handshake with another node.
@@ -73,18 +86,24 @@ func shakeHandsWithNode(ctx context.Context, t *tls.Conn) error {
 // peerConn is a connection with TLS to another node.
 type peerConn struct {
 	*tls.Conn
-	below *gatherer
+	below   *gatherer
+	unwatch func() // ends the watch for the revocation of the other node's certificate; may be nil
 }
 
 // AcceptedConn makes a connection that another node has dialled ready for the traffic of nodes. It replaces *socket, which is below t.
 func AcceptedConn(t *tls.Conn, socket *net.Conn) net.Conn {
 	below := &gatherer{Conn: *socket}
 	*socket = below
-	return &peerConn{t, below}
+	return &peerConn{Conn: t, below: below}
 }
 
 // Close does not tell the other node first that nothing follows, because that could block.
-func (c *peerConn) Close() error { return c.below.Conn.Close() }
+func (c *peerConn) Close() error {
+	if c.unwatch != nil {
+		c.unwatch()
+	}
+	return c.below.Conn.Close()
+}
 
 // Write sends b with one write, however many records it takes.
 func (c *peerConn) Write(b []byte) (int, error) {

@@ -83,6 +83,7 @@ type Detached struct {
 	sameProtocol *atomic.Int64 // the connections with the same protocol
 	identity     auth.Identity // of the client, as far as the connection tells it
 	expiry       *time.Timer   // closes the connection when the client's certificate expires; nil if it has none
+	unwatch      func()        // ends the watch for the revocation of that certificate
 	adminAt      string        // where the admin API is served; empty: on this connection too
 	closed       atomic.Bool
 }
@@ -109,6 +110,7 @@ func (d *Detached) Close() error {
 	if d.closed.CompareAndSwap(false, true) {
 		d.count.Add(-1)
 		d.sameProtocol.Add(-1)
+		d.unwatch()
 		if d.expiry != nil {
 			d.expiry.Stop()
 		}
@@ -121,6 +123,7 @@ func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.I
 	pt.Connections.Add(1)
 	speaks.Add(1)
 	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks}
+	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
 	if pt.AdminPort != nil {
 		d.adminAt = pt.AdminAddr().String()
 	}

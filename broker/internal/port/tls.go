@@ -158,9 +158,7 @@ func (pt *Port) ShakeHands(c *net.TCPConn) (*TLSStream, error) {
 	switch {
 	case err == nil:
 		if shown := s.ConnectionState().PeerCertificates; len(shown) > 0 {
-			holder, _ := creds.HolderOf(shown[0]) // the handshake has failed if it has none
-			s.Identity.Name, s.Identity.Method, s.Identity.Node = holder.Name, "certificate", holder.Role == creds.Node
-			s.Identity.Expires = shown[0].NotAfter
+			access.Certified(&s.Identity, shown[0])
 		}
 	case certificate, errors.Is(err, creds.ErrHolder):
 		result = tlsCertificate

@@ -899,6 +899,295 @@ func (x *RevokeTokenResponse) GetToken() *Token {
 	return nil
 }
 
+// Revocation makes all certificates with one key invalid.
+type Revocation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the key: the SHA-256 of the public key (DER), in lower-case hex.
+	KeyId string `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	// "client" or "node". Empty if it is not known.
+	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	// Name in the certificate. Empty if it is not known.
+	Who string `protobuf:"bytes,3,opt,name=who,proto3" json:"who,omitempty"`
+	// Number of a node that had the key when it was revoked. Otherwise 0.
+	Node uint64 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`
+	// When the key was revoked.
+	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revocation) Reset() {
+	*x = Revocation{}
+	mi := &file_admin_v1_access_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revocation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revocation) ProtoMessage() {}
+
+func (x *Revocation) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
+func (*Revocation) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Revocation) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *Revocation) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Revocation) GetWho() string {
+	if x != nil {
+		return x.Who
+	}
+	return ""
+}
+
+func (x *Revocation) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *Revocation) GetRevokeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.RevokeTime
+	}
+	return nil
+}
+
+type RevokeCertificateRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the key: the SHA-256 of the public key (DER), in lower-case hex. Give either this or node.
+	KeyId string `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	// "client" or "node". It only describes the revocation in lists, and may be empty.
+	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
+	// Name in the certificate. It only describes the revocation in lists, and may be empty.
+	Who string `protobuf:"bytes,3,opt,name=who,proto3" json:"who,omitempty"`
+	// Number of the node whose key to revoke.
+	Node uint64 `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`
+	// Revoke a key that nodes of the cluster have, which cuts them off. The other nodes must be a majority.
+	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeCertificateRequest) Reset() {
+	*x = RevokeCertificateRequest{}
+	mi := &file_admin_v1_access_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeCertificateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeCertificateRequest) ProtoMessage() {}
+
+func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
+func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *RevokeCertificateRequest) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *RevokeCertificateRequest) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *RevokeCertificateRequest) GetWho() string {
+	if x != nil {
+		return x.Who
+	}
+	return ""
+}
+
+func (x *RevokeCertificateRequest) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *RevokeCertificateRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type RevokeCertificateResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The revocation. If the key was revoked before, it is the earlier one.
+	Revocation    *Revocation `protobuf:"bytes,1,opt,name=revocation,proto3" json:"revocation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeCertificateResponse) Reset() {
+	*x = RevokeCertificateResponse{}
+	mi := &file_admin_v1_access_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeCertificateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeCertificateResponse) ProtoMessage() {}
+
+func (x *RevokeCertificateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeCertificateResponse.ProtoReflect.Descriptor instead.
+func (*RevokeCertificateResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *RevokeCertificateResponse) GetRevocation() *Revocation {
+	if x != nil {
+		return x.Revocation
+	}
+	return nil
+}
+
+type ListRevocationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRevocationsRequest) Reset() {
+	*x = ListRevocationsRequest{}
+	mi := &file_admin_v1_access_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRevocationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRevocationsRequest) ProtoMessage() {}
+
+func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
+func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{19}
+}
+
+type ListRevocationsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The revocations.
+	Revocations   []*Revocation `protobuf:"bytes,1,rep,name=revocations,proto3" json:"revocations,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRevocationsResponse) Reset() {
+	*x = ListRevocationsResponse{}
+	mi := &file_admin_v1_access_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRevocationsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRevocationsResponse) ProtoMessage() {}
+
+func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_access_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
+func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_access_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 var File_admin_v1_access_proto protoreflect.FileDescriptor
 
 const file_admin_v1_access_proto_rawDesc = "" +
@@ -954,7 +1243,28 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"\x12RevokeTokenRequest\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\"E\n" +
 	"\x13RevokeTokenResponse\x12.\n" +
-	"\x05token\x18\x01 \x01(\v2\x18.tidewire.admin.v1.TokenR\x05token2\xfd\x04\n" +
+	"\x05token\x18\x01 \x01(\v2\x18.tidewire.admin.v1.TokenR\x05token\"\x9a\x01\n" +
+	"\n" +
+	"Revocation\x12\x15\n" +
+	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
+	"\x03who\x18\x03 \x01(\tR\x03who\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\x04R\x04node\x12;\n" +
+	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"revokeTime\"\x81\x01\n" +
+	"\x18RevokeCertificateRequest\x12\x15\n" +
+	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\tR\x04role\x12\x10\n" +
+	"\x03who\x18\x03 \x01(\tR\x03who\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\x04R\x04node\x12\x14\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"Z\n" +
+	"\x19RevokeCertificateResponse\x12=\n" +
+	"\n" +
+	"revocation\x18\x01 \x01(\v2\x1d.tidewire.admin.v1.RevocationR\n" +
+	"revocation\"\x18\n" +
+	"\x16ListRevocationsRequest\"Z\n" +
+	"\x17ListRevocationsResponse\x12?\n" +
+	"\vrevocations\x18\x01 \x03(\v2\x1d.tidewire.admin.v1.RevocationR\vrevocations2\xd7\x06\n" +
 	"\rAccessService\x12V\n" +
 	"\tListRules\x12#.tidewire.admin.v1.ListRulesRequest\x1a$.tidewire.admin.v1.ListRulesResponse\x12P\n" +
 	"\aAddRule\x12!.tidewire.admin.v1.AddRuleRequest\x1a\".tidewire.admin.v1.AddRuleResponse\x12Y\n" +
@@ -964,7 +1274,9 @@ const file_admin_v1_access_proto_rawDesc = "" +
 	"\vCreateToken\x12%.tidewire.admin.v1.CreateTokenRequest\x1a&.tidewire.admin.v1.CreateTokenResponse\x12Y\n" +
 	"\n" +
 	"ListTokens\x12$.tidewire.admin.v1.ListTokensRequest\x1a%.tidewire.admin.v1.ListTokensResponse\x12\\\n" +
-	"\vRevokeToken\x12%.tidewire.admin.v1.RevokeTokenRequest\x1a&.tidewire.admin.v1.RevokeTokenResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
+	"\vRevokeToken\x12%.tidewire.admin.v1.RevokeTokenRequest\x1a&.tidewire.admin.v1.RevokeTokenResponse\x12n\n" +
+	"\x11RevokeCertificate\x12+.tidewire.admin.v1.RevokeCertificateRequest\x1a,.tidewire.admin.v1.RevokeCertificateResponse\x12h\n" +
+	"\x0fListRevocations\x12).tidewire.admin.v1.ListRevocationsRequest\x1a*.tidewire.admin.v1.ListRevocationsResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
 var (
 	file_admin_v1_access_proto_rawDescOnce sync.Once
@@ -978,26 +1290,31 @@ func file_admin_v1_access_proto_rawDescGZIP() []byte {
 	return file_admin_v1_access_proto_rawDescData
 }
 
-var file_admin_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_admin_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_admin_v1_access_proto_goTypes = []any{
-	(*Rule)(nil),                  // 0: tidewire.admin.v1.Rule
-	(*ListRulesRequest)(nil),      // 1: tidewire.admin.v1.ListRulesRequest
-	(*ListRulesResponse)(nil),     // 2: tidewire.admin.v1.ListRulesResponse
-	(*AddRuleRequest)(nil),        // 3: tidewire.admin.v1.AddRuleRequest
-	(*AddRuleResponse)(nil),       // 4: tidewire.admin.v1.AddRuleResponse
-	(*RemoveRuleRequest)(nil),     // 5: tidewire.admin.v1.RemoveRuleRequest
-	(*RemoveRuleResponse)(nil),    // 6: tidewire.admin.v1.RemoveRuleResponse
-	(*ExplainRequest)(nil),        // 7: tidewire.admin.v1.ExplainRequest
-	(*ExplainResponse)(nil),       // 8: tidewire.admin.v1.ExplainResponse
-	(*Token)(nil),                 // 9: tidewire.admin.v1.Token
-	(*CreateTokenRequest)(nil),    // 10: tidewire.admin.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),   // 11: tidewire.admin.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),     // 12: tidewire.admin.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),    // 13: tidewire.admin.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),    // 14: tidewire.admin.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),   // 15: tidewire.admin.v1.RevokeTokenResponse
-	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
+	(*Rule)(nil),                      // 0: tidewire.admin.v1.Rule
+	(*ListRulesRequest)(nil),          // 1: tidewire.admin.v1.ListRulesRequest
+	(*ListRulesResponse)(nil),         // 2: tidewire.admin.v1.ListRulesResponse
+	(*AddRuleRequest)(nil),            // 3: tidewire.admin.v1.AddRuleRequest
+	(*AddRuleResponse)(nil),           // 4: tidewire.admin.v1.AddRuleResponse
+	(*RemoveRuleRequest)(nil),         // 5: tidewire.admin.v1.RemoveRuleRequest
+	(*RemoveRuleResponse)(nil),        // 6: tidewire.admin.v1.RemoveRuleResponse
+	(*ExplainRequest)(nil),            // 7: tidewire.admin.v1.ExplainRequest
+	(*ExplainResponse)(nil),           // 8: tidewire.admin.v1.ExplainResponse
+	(*Token)(nil),                     // 9: tidewire.admin.v1.Token
+	(*CreateTokenRequest)(nil),        // 10: tidewire.admin.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 11: tidewire.admin.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),         // 12: tidewire.admin.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 13: tidewire.admin.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),        // 14: tidewire.admin.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 15: tidewire.admin.v1.RevokeTokenResponse
+	(*Revocation)(nil),                // 16: tidewire.admin.v1.Revocation
+	(*RevokeCertificateRequest)(nil),  // 17: tidewire.admin.v1.RevokeCertificateRequest
+	(*RevokeCertificateResponse)(nil), // 18: tidewire.admin.v1.RevokeCertificateResponse
+	(*ListRevocationsRequest)(nil),    // 19: tidewire.admin.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),   // 20: tidewire.admin.v1.ListRevocationsResponse
+	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 22: google.protobuf.Duration
 }
 var file_admin_v1_access_proto_depIdxs = []int32{
 	0,  // 0: tidewire.admin.v1.ListRulesResponse.rules:type_name -> tidewire.admin.v1.Rule
@@ -1005,31 +1322,38 @@ var file_admin_v1_access_proto_depIdxs = []int32{
 	0,  // 2: tidewire.admin.v1.AddRuleResponse.rule:type_name -> tidewire.admin.v1.Rule
 	0,  // 3: tidewire.admin.v1.RemoveRuleResponse.rule:type_name -> tidewire.admin.v1.Rule
 	0,  // 4: tidewire.admin.v1.ExplainResponse.rule:type_name -> tidewire.admin.v1.Rule
-	16, // 5: tidewire.admin.v1.Token.create_time:type_name -> google.protobuf.Timestamp
-	16, // 6: tidewire.admin.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
-	17, // 7: tidewire.admin.v1.CreateTokenRequest.lifetime:type_name -> google.protobuf.Duration
+	21, // 5: tidewire.admin.v1.Token.create_time:type_name -> google.protobuf.Timestamp
+	21, // 6: tidewire.admin.v1.Token.expire_time:type_name -> google.protobuf.Timestamp
+	22, // 7: tidewire.admin.v1.CreateTokenRequest.lifetime:type_name -> google.protobuf.Duration
 	9,  // 8: tidewire.admin.v1.CreateTokenResponse.token:type_name -> tidewire.admin.v1.Token
 	9,  // 9: tidewire.admin.v1.ListTokensResponse.tokens:type_name -> tidewire.admin.v1.Token
 	9,  // 10: tidewire.admin.v1.RevokeTokenResponse.token:type_name -> tidewire.admin.v1.Token
-	1,  // 11: tidewire.admin.v1.AccessService.ListRules:input_type -> tidewire.admin.v1.ListRulesRequest
-	3,  // 12: tidewire.admin.v1.AccessService.AddRule:input_type -> tidewire.admin.v1.AddRuleRequest
-	5,  // 13: tidewire.admin.v1.AccessService.RemoveRule:input_type -> tidewire.admin.v1.RemoveRuleRequest
-	7,  // 14: tidewire.admin.v1.AccessService.Explain:input_type -> tidewire.admin.v1.ExplainRequest
-	10, // 15: tidewire.admin.v1.AccessService.CreateToken:input_type -> tidewire.admin.v1.CreateTokenRequest
-	12, // 16: tidewire.admin.v1.AccessService.ListTokens:input_type -> tidewire.admin.v1.ListTokensRequest
-	14, // 17: tidewire.admin.v1.AccessService.RevokeToken:input_type -> tidewire.admin.v1.RevokeTokenRequest
-	2,  // 18: tidewire.admin.v1.AccessService.ListRules:output_type -> tidewire.admin.v1.ListRulesResponse
-	4,  // 19: tidewire.admin.v1.AccessService.AddRule:output_type -> tidewire.admin.v1.AddRuleResponse
-	6,  // 20: tidewire.admin.v1.AccessService.RemoveRule:output_type -> tidewire.admin.v1.RemoveRuleResponse
-	8,  // 21: tidewire.admin.v1.AccessService.Explain:output_type -> tidewire.admin.v1.ExplainResponse
-	11, // 22: tidewire.admin.v1.AccessService.CreateToken:output_type -> tidewire.admin.v1.CreateTokenResponse
-	13, // 23: tidewire.admin.v1.AccessService.ListTokens:output_type -> tidewire.admin.v1.ListTokensResponse
-	15, // 24: tidewire.admin.v1.AccessService.RevokeToken:output_type -> tidewire.admin.v1.RevokeTokenResponse
-	18, // [18:25] is the sub-list for method output_type
-	11, // [11:18] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	21, // 11: tidewire.admin.v1.Revocation.revoke_time:type_name -> google.protobuf.Timestamp
+	16, // 12: tidewire.admin.v1.RevokeCertificateResponse.revocation:type_name -> tidewire.admin.v1.Revocation
+	16, // 13: tidewire.admin.v1.ListRevocationsResponse.revocations:type_name -> tidewire.admin.v1.Revocation
+	1,  // 14: tidewire.admin.v1.AccessService.ListRules:input_type -> tidewire.admin.v1.ListRulesRequest
+	3,  // 15: tidewire.admin.v1.AccessService.AddRule:input_type -> tidewire.admin.v1.AddRuleRequest
+	5,  // 16: tidewire.admin.v1.AccessService.RemoveRule:input_type -> tidewire.admin.v1.RemoveRuleRequest
+	7,  // 17: tidewire.admin.v1.AccessService.Explain:input_type -> tidewire.admin.v1.ExplainRequest
+	10, // 18: tidewire.admin.v1.AccessService.CreateToken:input_type -> tidewire.admin.v1.CreateTokenRequest
+	12, // 19: tidewire.admin.v1.AccessService.ListTokens:input_type -> tidewire.admin.v1.ListTokensRequest
+	14, // 20: tidewire.admin.v1.AccessService.RevokeToken:input_type -> tidewire.admin.v1.RevokeTokenRequest
+	17, // 21: tidewire.admin.v1.AccessService.RevokeCertificate:input_type -> tidewire.admin.v1.RevokeCertificateRequest
+	19, // 22: tidewire.admin.v1.AccessService.ListRevocations:input_type -> tidewire.admin.v1.ListRevocationsRequest
+	2,  // 23: tidewire.admin.v1.AccessService.ListRules:output_type -> tidewire.admin.v1.ListRulesResponse
+	4,  // 24: tidewire.admin.v1.AccessService.AddRule:output_type -> tidewire.admin.v1.AddRuleResponse
+	6,  // 25: tidewire.admin.v1.AccessService.RemoveRule:output_type -> tidewire.admin.v1.RemoveRuleResponse
+	8,  // 26: tidewire.admin.v1.AccessService.Explain:output_type -> tidewire.admin.v1.ExplainResponse
+	11, // 27: tidewire.admin.v1.AccessService.CreateToken:output_type -> tidewire.admin.v1.CreateTokenResponse
+	13, // 28: tidewire.admin.v1.AccessService.ListTokens:output_type -> tidewire.admin.v1.ListTokensResponse
+	15, // 29: tidewire.admin.v1.AccessService.RevokeToken:output_type -> tidewire.admin.v1.RevokeTokenResponse
+	18, // 30: tidewire.admin.v1.AccessService.RevokeCertificate:output_type -> tidewire.admin.v1.RevokeCertificateResponse
+	20, // 31: tidewire.admin.v1.AccessService.ListRevocations:output_type -> tidewire.admin.v1.ListRevocationsResponse
+	23, // [23:32] is the sub-list for method output_type
+	14, // [14:23] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_access_proto_init() }
@@ -1043,7 +1367,7 @@ func file_admin_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_access_proto_rawDesc), len(file_admin_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

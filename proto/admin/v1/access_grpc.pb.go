@@ -19,13 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AccessService_ListRules_FullMethodName   = "/tidewire.admin.v1.AccessService/ListRules"
-	AccessService_AddRule_FullMethodName     = "/tidewire.admin.v1.AccessService/AddRule"
-	AccessService_RemoveRule_FullMethodName  = "/tidewire.admin.v1.AccessService/RemoveRule"
-	AccessService_Explain_FullMethodName     = "/tidewire.admin.v1.AccessService/Explain"
-	AccessService_CreateToken_FullMethodName = "/tidewire.admin.v1.AccessService/CreateToken"
-	AccessService_ListTokens_FullMethodName  = "/tidewire.admin.v1.AccessService/ListTokens"
-	AccessService_RevokeToken_FullMethodName = "/tidewire.admin.v1.AccessService/RevokeToken"
+	AccessService_ListRules_FullMethodName         = "/tidewire.admin.v1.AccessService/ListRules"
+	AccessService_AddRule_FullMethodName           = "/tidewire.admin.v1.AccessService/AddRule"
+	AccessService_RemoveRule_FullMethodName        = "/tidewire.admin.v1.AccessService/RemoveRule"
+	AccessService_Explain_FullMethodName           = "/tidewire.admin.v1.AccessService/Explain"
+	AccessService_CreateToken_FullMethodName       = "/tidewire.admin.v1.AccessService/CreateToken"
+	AccessService_ListTokens_FullMethodName        = "/tidewire.admin.v1.AccessService/ListTokens"
+	AccessService_RevokeToken_FullMethodName       = "/tidewire.admin.v1.AccessService/RevokeToken"
+	AccessService_RevokeCertificate_FullMethodName = "/tidewire.admin.v1.AccessService/RevokeCertificate"
+	AccessService_ListRevocations_FullMethodName   = "/tidewire.admin.v1.AccessService/ListRevocations"
 )
 
 // AccessServiceClient is the client API for AccessService service.
@@ -51,6 +53,11 @@ type AccessServiceClient interface {
 	ListTokens(ctx context.Context, in *ListTokensRequest, opts ...grpc.CallOption) (*ListTokensResponse, error)
 	// RevokeToken makes a token invalid and ends the connections that use it.
 	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
+	// RevokeCertificate makes all certificates with one key invalid for good, and ends the connections that use them. It refuses the
+	// certificate of the caller.
+	RevokeCertificate(ctx context.Context, in *RevokeCertificateRequest, opts ...grpc.CallOption) (*RevokeCertificateResponse, error)
+	// ListRevocations returns the revocations of certificates, ordered from the oldest to the newest.
+	ListRevocations(ctx context.Context, in *ListRevocationsRequest, opts ...grpc.CallOption) (*ListRevocationsResponse, error)
 }
 
 type accessServiceClient struct {
@@ -131,6 +138,26 @@ func (c *accessServiceClient) RevokeToken(ctx context.Context, in *RevokeTokenRe
 	return out, nil
 }
 
+func (c *accessServiceClient) RevokeCertificate(ctx context.Context, in *RevokeCertificateRequest, opts ...grpc.CallOption) (*RevokeCertificateResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevokeCertificateResponse)
+	err := c.cc.Invoke(ctx, AccessService_RevokeCertificate_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) ListRevocations(ctx context.Context, in *ListRevocationsRequest, opts ...grpc.CallOption) (*ListRevocationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListRevocationsResponse)
+	err := c.cc.Invoke(ctx, AccessService_ListRevocations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AccessServiceServer is the server API for AccessService service.
 // All implementations must embed UnimplementedAccessServiceServer
 // for forward compatibility.
@@ -154,6 +181,11 @@ type AccessServiceServer interface {
 	ListTokens(context.Context, *ListTokensRequest) (*ListTokensResponse, error)
 	// RevokeToken makes a token invalid and ends the connections that use it.
 	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
+	// RevokeCertificate makes all certificates with one key invalid for good, and ends the connections that use them. It refuses the
+	// certificate of the caller.
+	RevokeCertificate(context.Context, *RevokeCertificateRequest) (*RevokeCertificateResponse, error)
+	// ListRevocations returns the revocations of certificates, ordered from the oldest to the newest.
+	ListRevocations(context.Context, *ListRevocationsRequest) (*ListRevocationsResponse, error)
 	mustEmbedUnimplementedAccessServiceServer()
 }
 
@@ -184,6 +216,12 @@ func (UnimplementedAccessServiceServer) ListTokens(context.Context, *ListTokensR
 }
 func (UnimplementedAccessServiceServer) RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeToken not implemented")
+}
+func (UnimplementedAccessServiceServer) RevokeCertificate(context.Context, *RevokeCertificateRequest) (*RevokeCertificateResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeCertificate not implemented")
+}
+func (UnimplementedAccessServiceServer) ListRevocations(context.Context, *ListRevocationsRequest) (*ListRevocationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRevocations not implemented")
 }
 func (UnimplementedAccessServiceServer) mustEmbedUnimplementedAccessServiceServer() {}
 func (UnimplementedAccessServiceServer) testEmbeddedByValue()                       {}
@@ -332,6 +370,42 @@ func _AccessService_RevokeToken_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AccessService_RevokeCertificate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeCertificateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).RevokeCertificate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_RevokeCertificate_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).RevokeCertificate(ctx, req.(*RevokeCertificateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessService_ListRevocations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListRevocationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).ListRevocations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_ListRevocations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).ListRevocations(ctx, req.(*ListRevocationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AccessService_ServiceDesc is the grpc.ServiceDesc for AccessService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -366,6 +440,14 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RevokeToken",
 			Handler:    _AccessService_RevokeToken_Handler,
+		},
+		{
+			MethodName: "RevokeCertificate",
+			Handler:    _AccessService_RevokeCertificate_Handler,
+		},
+		{
+			MethodName: "ListRevocations",
+			Handler:    _AccessService_ListRevocations_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1487,9 +1487,14 @@ func (x *RemoveNodeRequest) GetValidateOnly() bool {
 type RemoveNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What has to move.
-	Work          *Work `protobuf:"bytes,1,opt,name=work,proto3" json:"work,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Work *Work `protobuf:"bytes,1,opt,name=work,proto3" json:"work,omitempty"`
+	// Whether the cluster revokes the node's certificate when the node leaves.
+	RevokesCertificate bool `protobuf:"varint,2,opt,name=revokes_certificate,json=revokesCertificate,proto3" json:"revokes_certificate,omitempty"`
+	// Why the node's certificate stays valid, for example because other nodes share it. Empty if it is revoked, or if the cluster has no
+	// certificates.
+	CertificateKeptReason string `protobuf:"bytes,3,opt,name=certificate_kept_reason,json=certificateKeptReason,proto3" json:"certificate_kept_reason,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *RemoveNodeResponse) Reset() {
@@ -1527,6 +1532,20 @@ func (x *RemoveNodeResponse) GetWork() *Work {
 		return x.Work
 	}
 	return nil
+}
+
+func (x *RemoveNodeResponse) GetRevokesCertificate() bool {
+	if x != nil {
+		return x.RevokesCertificate
+	}
+	return false
+}
+
+func (x *RemoveNodeResponse) GetCertificateKeptReason() string {
+	if x != nil {
+		return x.CertificateKeptReason
+	}
+	return ""
 }
 
 type KeepNodeRequest struct {
@@ -2055,9 +2074,11 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1c\n" +
 	"\tsuccessor\x18\x02 \x01(\x04R\tsuccessor\x12#\n" +
-	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\"A\n" +
+	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\"\xaa\x01\n" +
 	"\x12RemoveNodeResponse\x12+\n" +
-	"\x04work\x18\x01 \x01(\v2\x17.tidewire.admin.v1.WorkR\x04work\"J\n" +
+	"\x04work\x18\x01 \x01(\v2\x17.tidewire.admin.v1.WorkR\x04work\x12/\n" +
+	"\x13revokes_certificate\x18\x02 \x01(\bR\x12revokesCertificate\x126\n" +
+	"\x17certificate_kept_reason\x18\x03 \x01(\tR\x15certificateKeptReason\"J\n" +
 	"\x0fKeepNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12#\n" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\x12\n" +

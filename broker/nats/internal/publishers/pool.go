@@ -27,7 +27,8 @@ type Pool struct {
 // publisherKey tells identities apart.
 type publisherKey struct {
 	name, token string
-	expires     int64 // of the certificate, Unix s
+	key         string // of the certificate
+	expires     int64  // of the certificate, Unix s
 	host        netip.Addr
 }
 
@@ -40,7 +41,7 @@ type publisher struct {
 
 // Acquire returns the client for a connection, which calls release when it ends.
 func (p *Pool) Acquire(ctx context.Context, id auth.Identity) (_ *client.Client, release func(), err error) {
-	key := publisherKey{id.Name, id.Token, id.Expires.Unix(), id.Remote.Addr()}
+	key := publisherKey{id.Name, id.Token, id.Key, id.Expires.Unix(), id.Remote.Addr()}
 	p.mu.Lock()
 	shared := p.open[key]
 	first := shared == nil
