@@ -20,8 +20,8 @@ import (
 const certLong = `Certificates prove who nodes and clients are, and encrypt their connections. A cluster has one
 CA, which makes them.
 
-The CA is a directory: --certs, TIDEWIRE_CERTS, or ./certs. These commands need no running node.
-They never replace a private key or a CA.
+The CA is a directory: --certs, TIDEWIRE_CERTS, or ./certs. Only revoke and revoked need a running
+node. No command replaces a private key or a CA.
 
   ca.crt                     the CA; every node and client has a copy
   ca.key                     makes certificates: keep it secret, and keep a copy
@@ -52,7 +52,7 @@ func (a *app) certCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:     "cert",
 		Aliases: []string{"certs"},
-		Short:   "Make and renew the certificates of nodes and clients",
+		Short:   "Make, renew and revoke the certificates of nodes and clients",
 		Long:    certLong,
 		Example: certExample,
 	}
@@ -61,6 +61,7 @@ func (a *app) certCommand() *cobra.Command {
 		sub.Flags().StringVar(&v.dir, "certs", "", "`DIR` of the CA (default TIDEWIRE_CERTS, or "+defaultCerts+")")
 		_ = sub.MarkFlagDirname("certs") // fails for unknown flags alone
 	}
+	c.AddCommand(a.certRevokeCommand(), a.certRevokedCommand()) // they ask a node, so --certs is that of a connection
 	return c
 }
 
@@ -163,8 +164,7 @@ func (v *certs) clientCommand() *cobra.Command {
 the client's machine. Commands take it with --certs or TIDEWIRE_CERTS.
 
 A new client needs a rule for everything but the state of the nodes and their metrics (tidewire
-acl allow). A certificate cannot be withdrawn: to take its rights from a client, remove its rules
-(tidewire acl rm).`,
+acl allow). tidewire cert revoke makes a certificate invalid.`,
 		Example: "  tidewire cert client billing\n  tidewire acl allow billing read 'orders.>'\n  tidewire sub 'orders.>' --certs certs/clients/billing",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth/ca"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // certJSON is a certificate as --json prints it.
@@ -27,6 +28,7 @@ type certJSON struct {
 	NotAfter  *time.Time `json:"not_after,omitempty" doc:"when the certificate expires"`
 	Hosts     []string   `json:"hosts,omitempty" doc:"names and addresses of a node"`
 	Issuer    string     `json:"issuer,omitempty" doc:"name of the CA that made the certificate"`
+	Key       string     `json:"key,omitempty" doc:"id of the key, which tidewire cert revoke takes: the SHA-256 of the public key"`
 	File      string     `json:"file" doc:"file of the certificate, in the directory of --certs"`
 }
 
@@ -55,6 +57,7 @@ func certToJSON(e *ca.Entry, now time.Time) certJSON {
 	}
 	before, after, left := c.NotBefore.UTC(), c.NotAfter.UTC(), c.NotAfter.Sub(now)
 	j.NotBefore, j.NotAfter, j.Hosts, j.Issuer = &before, &after, hostsOf(c), c.Issuer.CommonName
+	j.Key = creds.KeyID(c)
 	j.DaysLeft = max(0, int(math.Round(left.Hours()/24)))
 	switch {
 	case e.Err != nil:

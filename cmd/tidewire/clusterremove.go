@@ -18,7 +18,8 @@ func (a *app) clusterRemoveCommand() *cobra.Command {
 		Use: "remove NODE", Short: "Copy the replicas of a node to others, and remove it from the cluster",
 		Long: `Copy the replicas of a node to the other nodes, and then remove the node from the cluster.
 Clients can publish and read all the time. The process of the node ends when it has left.
-Its data directory can never be used again.
+Its data directory can never be used again, and the cluster revokes its certificate. If the
+certificate stays valid, for example because other nodes share it, the command says so.
 
 The command waits until the node has left. Ctrl-C ends the command, but not the removal:
 call the command again to see the progress, or with --cancel to keep the node.
@@ -86,12 +87,14 @@ lost, use tidewire server --replace instead.`,
 // leave is the removal of a node. If with is not 0, that node takes its replicas.
 func leave(id, with uint64) *reshape {
 	again := fmt.Sprintf("tidewire cluster remove %d", id)
+	var answer *adminv1.RemoveNodeResponse
 	change := &reshape{
 		followed: followed{verb: "moving", moves: &adminv1.ListMovesRequest{From: id}, again: again, stop: again + " --cancel",
 			done: func(now *adminv1.Cluster, _ *workJSON) bool { return member(now, id) == nil }},
 		failed: fmt.Sprintf("node %d was not removed", id), node: id,
 		ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
 			got, err := s.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: id, Successor: with, ValidateOnly: check})
+			answer = got
 			return got.GetWork(), err
 		},
 		plan: func(now *adminv1.Cluster, w *workJSON) string {
@@ -105,6 +108,12 @@ func leave(id, with uint64) *reshape {
 			s := fmt.Sprintf("node %d passes %s to %s, and then leaves the cluster", id, w.copies(), to)
 			if with != 0 && w.Replicas > 0 {
 				s += fmt.Sprintf("\nIf node %d already has a replica of a partition, another node takes this one.", with)
+			}
+			switch {
+			case answer.GetRevokesCertificate():
+				s += "\nThe cluster then revokes its certificate."
+			case answer.GetCertificateKeptReason() != "":
+				s += "\nIts certificate stays valid, because " + answer.GetCertificateKeptReason() + "."
 			}
 			return s
 		},
