@@ -183,7 +183,7 @@ func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 			continue // the nodes share the CA
 		}
 		if f := found.add(level, "certificate-expires", about, "%s", what).unsettling().because("%s", why); c.CA {
-			f.do("Give the cluster a new CA, as docs/guides/security.md describes for a stolen key.")
+			f.do("Give the cluster a new CA, as docs/guides/certificates.md describes.")
 		} else {
 			f.do("Renew it with `tidewire cert renew` where ca.key is, or with its issuer. Then copy the new file to the certificates of the node.")
 		}
