@@ -39,7 +39,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they describe, and return no record": "GetStream ListStreams ListErasures ListConsumers GetConsumer WatchNode",
 			"they concern nodes": "GetNode GetForecast GetCluster GetActivity Examine CanStop TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
 				"Rebalance ListMoves GetConfig ReloadConfig",
-			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken",
+			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern clients":          "ListClients GetClient DisconnectClients",
 			"no other door has them":        "UndeleteStream RedriveConsumer RejectRecord",
 		},
