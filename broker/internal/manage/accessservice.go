@@ -129,7 +129,7 @@ func (a *accessService) CreateToken(ctx context.Context, r *adminv1.CreateTokenR
 	if r.Lifetime != nil {
 		lifetime = r.Lifetime.AsDuration() // the catalog refuses what is out of range
 	}
-	secret := creds.NewToken(creds.FingerprintOf(a.manager.Certs.CA()))
+	secret := a.manager.Certs.NewToken()
 	hash := secret.Hash()
 	t, err := a.manager.Catalog.AddToken(ctx, cluster.Token{ID: secret.ID, Name: r.Who, Node: r.Node, Hash: hash[:]}, lifetime)
 	if err != nil {
