@@ -19,7 +19,7 @@ func (c *conn) ack(o *protocol.Operation) error {
 	if err != nil {
 		return err
 	}
-	if err := c.mayConsume(k); err != nil {
+	if err := c.mayLookAt(k); err != nil {
 		c.violates("Publish", string(o.Subject), err)
 		return err
 	}

@@ -23,7 +23,7 @@ func (c *conn) mayNameReply(reply []byte) error {
 	return c.may(auth.Publish, "", string(reply))
 }
 
-// mayConsume returns an error if the client may not take or acknowledge the records of a consumer, or change it.
+// mayConsume returns an error if the client may not take the records of a consumer, or change it.
 func (c *conn) mayConsume(k *consumer) error {
 	if c.open {
 		return nil
@@ -40,8 +40,12 @@ func (k *consumer) shutsOut(p *pull) bool {
 	return denied
 }
 
-// mayLookAt returns an error if the client may not see the settings and the progress of a consumer.
+// mayLookAt returns an error if the client may not see the settings and the progress of a consumer, or acknowledge its records.
+// The subscribers of a push consumer need no right to publish its deliver subject, with which they could make up records for each other.
 func (c *conn) mayLookAt(k *consumer) error {
+	if c.open {
+		return nil
+	}
 	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
