@@ -1,0 +1,165 @@
+// Package yamlfile parses YAML files that people write, and says in plain words why it cannot parse one. It does no I/O.
+package yamlfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/goccy/go-yaml"
+	"github.com/goccy/go-yaml/ast"
+	"github.com/goccy/go-yaml/parser"
+
+	"github.com/tidewire/tidewire/internal/plaintext"
+)
+
+// maxDepth limits nesting, because the parser is recursive.
+const maxDepth = 64
+
+// Mistake says why a file is not YAML.
+type Mistake struct {
+	Line, Column int // from 1; 0: not known
+	What         string
+}
+
+// Where returns the place of the mistake in the file called name, as name:line:column.
+func (m *Mistake) Where(name string) string {
+	for _, n := range []int{m.Line, m.Column} {
+		if n > 0 {
+			name += fmt.Sprint(":", n)
+		}
+	}
+	return name
+}
+
+// Text converts a file as package plaintext does, and checks that the result is UTF-8.
+func Text(b []byte) ([]byte, *Mistake) {
+	b, err := plaintext.Decode(b)
+	if err != nil {
+		return nil, &Mistake{What: err.Error() + ": save it in UTF-8"}
+	}
+	line := 1
+	for rest := b; len(rest) > 0; {
+		r, n := utf8.DecodeRune(rest)
+		if r == 0 || r == utf8.RuneError && n == 1 {
+			return nil, &Mistake{Line: line, What: "it is not text in UTF-8: save the file in UTF-8"}
+		}
+		if r == '\n' {
+			line++
+		}
+		rest = rest[n:]
+	}
+	return b, nil
+}
+
+// Parse returns the documents that are not empty. b is a result of Text. A mapping may have a key twice, so that the caller can name
+// both places.
+func Parse(b []byte) (documents []ast.Node, bad *Mistake) {
+	if deep(b) {
+		return nil, &Mistake{What: fmt.Sprintf("it nests deeper than %d levels: is it the right file?", maxDepth)}
+	}
+	defer func() {
+		if p := recover(); p != nil { // a bug in the parser must not crash the program
+			documents, bad = nil, &Mistake{What: fmt.Sprintf("the YAML parser failed: %v", p)}
+		}
+	}()
+	file, err := parser.ParseBytes(b, 0, parser.AllowDuplicateMapKey())
+	if err != nil {
+		bad = explain(b, err)
+		bad.What = strings.ReplaceAll(bad.What, "\n", " ")
+		return nil, bad
+	}
+	for _, doc := range file.Docs {
+		switch doc.Body.(type) {
+		case nil, *ast.CommentGroupNode, *ast.DirectiveNode:
+		default:
+			documents = append(documents, doc.Body)
+		}
+	}
+	return documents, nil
+}
+
+// bracketed matches a value like [::1]:7420.
+var bracketed = regexp.MustCompile(`:\s+(\[[^\]]*\]:\S+)`)
+
+// secretKey matches the keys of settings that are never shown, also if they are misspelt a little.
+var secretKey = regexp.MustCompile(`(?i)secret|token`)
+
+// explain turns an error of the parser into a Mistake.
+func explain(b []byte, err error) *Mistake {
+	e, ok := errors.AsType[yaml.Error](err)
+	if !ok {
+		return &Mistake{What: err.Error()}
+	}
+	m := &Mistake{What: fmt.Sprintf("%.200s", e.GetMessage())} // cut, because the message may contain the whole line
+	if t := e.GetToken(); t != nil && t.Position != nil {
+		m.Line, m.Column = t.Position.Line, t.Position.Column
+	}
+	lines := bytes.Split(b, []byte("\n"))
+	if m.Line < 1 || m.Line > len(lines) {
+		return m
+	}
+	line := lines[m.Line-1]
+	switch address := bracketed.FindSubmatch(line); {
+	case bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("\t")):
+		m.What = "a tab indents the line: use spaces"
+	case bytes.Contains(line, []byte("\u00a0")):
+		m.What = "there is a no-break space, perhaps copied from a web page: use a plain space"
+	case secretKey.Match(bytes.Join(lines[max(0, m.Line-2):m.Line], nil)): // the value may be on the line after its key
+		m.What = `YAML cannot read this: write name: "value" on one line (the line is not shown, because it may hold a secret)`
+	case address != nil:
+		m.What = fmt.Sprintf("YAML reads a value that begins with [ as a list: write the address in quotes, as %.80q", address[1])
+	default:
+		m.What += fmt.Sprintf(": %.80q", bytes.TrimSpace(line))
+	}
+	return m
+}
+
+// deep reports whether b may nest deeper than maxDepth. It counts indentation and brackets, also inside quotes, because such
+// a file never has so many of them.
+func deep(b []byte) bool {
+	open := 0
+	for line := range bytes.Lines(b) {
+		indent := len(line) - len(bytes.TrimLeft(line, " -?:"))
+		opened := bytes.Count(line, []byte("[")) + bytes.Count(line, []byte("{"))
+		if open += opened; open > maxDepth || indent > 2*maxDepth {
+			return true
+		}
+		open = max(0, open-bytes.Count(line, []byte("]"))-bytes.Count(line, []byte("}")))
+	}
+	return false
+}
+
+// Scalar returns the text of a plain value. It refuses anchors, aliases and tags: these files do not need them, and nested
+// aliases can expand to a huge document.
+func Scalar(n ast.Node) (string, bool) {
+	switch n := n.(type) {
+	case *ast.StringNode:
+		return n.Value, true
+	case *ast.LiteralNode:
+		return strings.TrimSpace(n.Value.Value), true
+	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
+		return n.GetToken().Value, true
+	}
+	return "", false
+}
+
+// Describe names the kind of a node for a message.
+func Describe(n ast.Node) string {
+	switch n.(type) {
+	case nil, *ast.NullNode:
+		return "empty"
+	case *ast.MappingNode, *ast.MappingValueNode:
+		return "a mapping"
+	case *ast.SequenceNode:
+		return "a list"
+	case *ast.AnchorNode, *ast.AliasNode, *ast.MergeKeyNode:
+		return "an anchor or alias (not supported)"
+	case *ast.TagNode:
+		return "a tag (not supported)"
+	}
+	return "a single value"
+}
