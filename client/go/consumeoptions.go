@@ -30,6 +30,7 @@ type consumeConfig struct {
 	recordTime  time.Duration
 	maxInFlight int
 	onDemand    bool
+	joinAll     bool
 }
 
 func (s Start) consumer(c *consumeConfig) { c.start = s.at }
@@ -69,6 +70,10 @@ func SessionTime(d time.Duration) MemberOption {
 func ExpireAfter(d time.Duration) MemberOption {
 	return memberFunc(func(c *consumeConfig) { c.settings.Expire = d })
 }
+
+// JoinAll makes Client.Consumer and Client.Queue wait until the leaders of all partitions have accepted the program. All of them then have
+// the consumer with its settings. By default the calls return after the first leader, and the client joins the others in the background.
+func JoinAll() MemberOption { return memberFunc(func(c *consumeConfig) { c.joinAll = true }) }
 
 // AckWait sets how long a worker may take for a record. Then another worker gets it. Default 30 s. Delivery.Extend gives more time for one
 // record. A record may wait in the client for up to a quarter of this time before the program gets it.

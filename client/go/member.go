@@ -32,6 +32,7 @@ type member struct {
 	c           *Client
 	filter      string
 	window      int64
+	joinAll     bool
 	ask         wire.Consume  // what all CONSUME frames have in common
 	needs       wire.Features // that the nodes must have besides consumers
 	newPart     func(p *memberPart) partKind
@@ -65,6 +66,7 @@ func (c *Client) newMember(kind wire.ConsumerKind, name, filter string, cfg *con
 		c:       c,
 		filter:  filter,
 		window:  int64(cfg.window),
+		joinAll: cfg.joinAll,
 		ask:     wire.Consume{Consumer: name, Member: memberName(c.cfg.name), Config: cfg.settings, Session: cfg.session},
 		parts:   make(map[partitionKey]*memberPart),
 		wake:    make(chan struct{}, 1),
@@ -126,7 +128,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	c.watchStreams(ctx, m.filter)
 	for {
 		m.mu.Lock()
-		ready, changed, err := m.joined || len(m.parts) == 0, m.changed, m.err
+		ready, changed, err := m.readyLocked(), m.changed, m.err
 		m.mu.Unlock()
 		switch {
 		case err != nil:
@@ -141,6 +143,19 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 			return context.Cause(ctx)
 		}
 	}
+}
+
+// readyLocked reports whether join may return.
+func (m *member) readyLocked() bool {
+	if !m.joinAll {
+		return m.joined || len(m.parts) == 0
+	}
+	for _, p := range m.parts {
+		if !p.gone && (p.session == nil || !p.session.ready) {
+			return false
+		}
+	}
+	return true
 }
 
 // followStreams joins the partitions that are created later, for all members of the client. It ends when there is no member left. Newer nodes
