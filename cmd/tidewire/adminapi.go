@@ -80,10 +80,13 @@ func untilLed(ctx context.Context, ask func() error) error {
 }
 
 // leaderless reports whether err is NOT_LEADER from the admin API.
-func leaderless(err error) bool {
+func leaderless(err error) bool { return hasCode(err, wire.CodeNotLeader) }
+
+// hasCode reports whether err is an error of the admin API with this code.
+func hasCode(err error, code wire.Code) bool {
 	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool {
 		info, ok := d.(*errdetails.ErrorInfo)
-		return ok && info.Reason == wire.CodeNotLeader.String()
+		return ok && info.Reason == code.String()
 	})
 }
 

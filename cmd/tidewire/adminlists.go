@@ -29,6 +29,20 @@ func listConsumers(ctx context.Context, s adminv1.ConsumerServiceClient) (all []
 	}
 }
 
+// confirmedStreams returns the streams that the user may see, as a majority confirms them. partial says that the cluster has more.
+func confirmedStreams(ctx context.Context, s adminv1.StreamServiceClient) (all []*adminv1.Stream, partial bool, err error) {
+	for token := ""; ; {
+		page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, Confirmed: true})
+		if err != nil {
+			return nil, false, err
+		}
+		all = append(all, page.Streams...)
+		if token = page.NextPageToken; token == "" {
+			return all, page.Partial, nil
+		}
+	}
+}
+
 // withPartitions asks for the state of st's partitions, which answers to changes do not have.
 func withPartitions(ctx context.Context, s adminv1.StreamServiceClient, st *adminv1.Stream) *adminv1.Stream {
 	got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.Id})

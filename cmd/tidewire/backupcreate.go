@@ -196,18 +196,9 @@ func backupsOf(ctx context.Context, store objects.Store, names []string) ([]stri
 // of the cluster. If the user may see only some streams, it is as if the user had named these.
 func (cn *connection) chosen(ctx context.Context, named []string, note func(string)) (all []*adminv1.Stream, names []string, err error) {
 	var partial bool
-	err = cn.admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		all = nil
-		for token := ""; ; {
-			page, err := s.ListStreams(ctx, &adminv1.ListStreamsRequest{PageSize: 1000, PageToken: token, Confirmed: true})
-			if err != nil {
-				return err
-			}
-			all, partial = append(all, page.Streams...), page.Partial
-			if token = page.NextPageToken; token == "" {
-				return nil
-			}
-		}
+	err = cn.admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
+		all, partial, err = confirmedStreams(ctx, s)
+		return err
 	})
 	if err != nil {
 		return nil, nil, err

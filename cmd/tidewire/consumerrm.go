@@ -33,8 +33,7 @@ it get an error. If one uses the name again, it makes a new consumer.`,
 			if err != nil {
 				return err
 			}
-			question := fmt.Sprintf("Remove consumer %s? It is %s behind, and %s it.", one.Name,
-				prose.Plural(one.Lag.GetRecords(), "record"), prose.Numbered(len(one.Members), "program uses", "programs use"))
+			question := fmt.Sprintf("Remove consumer %s? %s", one.Name, consumerUse(one))
 			if err := cn.confirmChange(c, "consumer", one.Name, question, yes); err != nil {
 				return err
 			}
@@ -53,4 +52,9 @@ it get an error. If one uses the name again, it makes a new consumer.`,
 	cn.completeConsumers(c)
 	v = a.view(c, removedConsumer{})
 	return c
+}
+
+// consumerUse says how far a consumer is behind, and how many programs use it.
+func consumerUse(c *adminv1.Consumer) string {
+	return fmt.Sprintf("It is %s behind, and %s it.", prose.Plural(c.Lag.GetRecords(), "record"), prose.Numbered(len(c.Members), "program uses", "programs use"))
 }

@@ -70,14 +70,19 @@ func (cn *connection) archived(ctx context.Context, id uint64) (text string) {
 }
 
 func removeQuestion(st *client.Stream, archived string, purge bool) string {
+	return fmt.Sprintf("Delete stream %s? %s", st.Name, removedRecords(st, archived, purge))
+}
+
+// removedRecords says what happens to the records of a stream that is deleted.
+func removedRecords(st *client.Stream, archived string, purge bool) string {
 	how := "kept on disk for streams.delete-grace, 24 hours by default"
 	if purge {
 		how = "permanently removed now"
 	}
 	if unknown(st) > 0 {
-		return fmt.Sprintf("Delete stream %s? Its records, whose number is not known at present, will be %s.", st.Name, how)
+		return fmt.Sprintf("Its records, whose number is not known at present, will be %s.", how)
 	}
-	return fmt.Sprintf("Delete stream %s? Its %s (%s) will be %s.", st.Name, prose.Plural(st.Records(), "record"), prose.Size(st.Bytes())+archived, how)
+	return fmt.Sprintf("Its %s (%s) will be %s.", prose.Plural(st.Records(), "record"), prose.Size(st.Bytes())+archived, how)
 }
 
 // remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise

@@ -57,6 +57,8 @@ const (
 	MirrorFailed     ID = 6080
 	MirrorAnew       ID = 6081
 	MirrorTaken      ID = 6082
+	WrongFile        ID = 6085
+	CannotApply      ID = 6086
 	KVRequest        ID = 6090
 	UnknownKey       ID = 6091
 	KeyChanged       ID = 6092
@@ -247,6 +249,12 @@ var commandEntries = []Entry{
 	{KeyChanged, "the key has changed",
 		"`tidewire kv put` with --create or --revision stores a value only if nobody else has changed the key. Somebody has, so nothing was stored.",
 		"Read the present value with `tidewire kv get NAME KEY --json`, and decide again."},
+	{WrongFile, "the file for apply is wrong",
+		"`tidewire apply` cannot read its file, or the file has the mistakes that the message names, each with its line. The command has changed nothing.",
+		"Correct the file. `tidewire apply --help` lists the keys, and `tidewire export` writes a file to begin with."},
+	{CannotApply, "the cluster cannot match the file",
+		"The file of `tidewire apply` asks for changes that are not possible, such as fewer partitions. The message names each. The command has changed nothing.",
+		"Correct the file. `tidewire export` shows what the cluster has."},
 	{ClientRequest, "request about clients failed",
 		"The node did not carry out a request of `tidewire client`, for the reason that the message gives.",
 		"Correct that and try again."},

@@ -32,12 +32,19 @@ func ParseLimit(l auth.Limit, s string) (uint64, error) {
 		s = strings.TrimSuffix(strings.TrimSpace(s), "/s")
 	}
 	switch {
+	case CountsBytes(l):
+		return parseBytes(s)
 	case isNone(s):
 		return 0, nil
-	case CountsBytes(l):
-		return config.ParseBytes(s)
 	}
 	return config.ParseCount(s)
+}
+
+func parseBytes(s string) (uint64, error) {
+	if isNone(s) {
+		return 0, nil
+	}
+	return config.ParseBytes(s)
 }
 
 // LimitText writes the value of a limit exactly. ParseLimit can read the result.

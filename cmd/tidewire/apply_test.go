@@ -1,0 +1,161 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
+
+	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/internal/problem"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+const wantedFile = `streams:
+  orders:
+    partitions: 3
+    max_age: 30d
+  dead:
+  users:
+    subjects: users
+    keep_latest: 5
+  old:
+    sealed: true
+consumers:
+  billing:
+    filter: orders.>
+  mail:
+    kind: queue
+    filter: *.new
+    ack_wait: 1m
+    max_deliveries: 5
+    backoff: [1s, 1m]
+    dead_letter: dead.mail
+rules:
+  - allow admin admin >
+  - allow shop publish,read orders.>
+  - member alice shop
+quotas:
+  shop:
+    publish_bytes: 10 MB
+`
+
+// applying returns the arguments that apply standard input.
+func applying(flags ...string) []string { return append([]string{"apply", "-f", "-"}, flags...) }
+
+func TestApply(t *testing.T) {
+	c := newCLI(t, startNode(t, t.TempDir(), false))
+	var story strings.Builder
+	step := func(about, file string, flags ...string) {
+		before := c.ok("export")
+		r := c.typing(file).run(applying(flags...)...)
+		fmt.Fprintf(&story, "$ tidewire %s # %s\n%s%s", strings.Join(applying(flags...), " "), about, scrubWords(r.out), scrubWords(r.err))
+		if changed := c.ok("export") != before; changed != strings.Contains(r.out, "\nmade ") {
+			t.Errorf("%s: changed is %v after %+v", about, changed, r)
+		}
+	}
+	step("an empty cluster", wantedFile, "--dry-run")
+	c.typing(wantedFile).ok(applying()...)
+	step("again", wantedFile, "--prune")
+	exported := c.ok("export")
+	story.WriteString("$ tidewire export\n" + exported)
+	step("the export", exported, "--prune")
+	other := newCLI(t, startNode(t, t.TempDir(), false))
+	other.typing(exported).ok(applying()...)
+	if got := other.ok("export"); got != exported {
+		t.Errorf("an empty cluster exports\n%s", got)
+	}
+
+	for range 3 {
+		c.ok("pub", "orders.new", "an order", "--key", "k")
+	}
+	lower := "streams:\n  orders:\n    max_records: 1\n"
+	step("a loss", lower)
+	step("a loss, as JSON", lower, "--dry-run", "--json")
+	step("no loss", "streams:\n  orders:\n    max_age: 60d\nconsumers:\n  mail: {kind: queue, filter: *.new, dead_letter: dead.mail}\n  late: {filter: orders.>, from: next}")
+	for name, behind := range map[string]string{"billing": "3", "mail": "3", "late": "0"} { // apply has taken no record
+		if got := c.ok("consumer", "show", name, "-o", "yaml"); !strings.Contains(got, "records: "+behind+"\n") {
+			t.Errorf("%s is not %s behind:\n%s", name, behind, got)
+		}
+	}
+	step("a queue without settings", "consumers:\n  mail: {kind: queue, filter: *.new}", "--yes")
+	step("not possible", "streams:\n  fine:\n  orders: {partitions: 2}\n  old:\nconsumers:\n  billing: {filter: dead.>}")
+	step("the node refuses", "streams:\n  fine:\n  wide: {replicas: 3}")
+	step("mistakes", "streams:\n  fine:\n  orders:\n    max_agee: 7d\n    max_bytes: lots")
+	moved := "streams:\n  shop: {subjects: [orders.>]}\n  users: {subjects: users, keep_latest: 5}\nconsumers:\n  billing: {filter: orders.>}\nquotas:"
+	step("prune without a terminal", moved, "--prune")
+	c.typing(moved).ok(applying("--prune", "--yes")...)
+	step("again", moved, "--prune")
+	story.WriteString("$ tidewire export\n" + c.ok("export"))
+	golden(t, "apply.txt", story.String())
+
+	c.ok("context", "add", "prod", "--server", c.env["TIDEWIRE_SERVER"], "--protected")
+	c.typing("streams:").fails(problem.ExitUsage, applying("--prune", "--yes"), "--yes=prod")
+	c.typing("streams:").ok(applying("--prune", "--yes=prod")...)
+}
+
+// A team applies its own file, and cannot touch what belongs to others. An administrator cannot lock itself out.
+func TestApplyWithFewRights(t *testing.T) {
+	_, certs := authority(t)
+	n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Certs: certs})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { stopNode(t, n) })
+	admin, shop := newCLI(t, n), newCLI(t, n)
+	admin.env["TIDEWIRE_CERTS"] = certs
+	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(admin.ok("token", "create", "shop"))
+	admin.typing("streams: {jobs: {}, secret: {}}\nconsumers: {work: {filter: jobs.>}}\nrules:\n- allow shop create,read orders.>\n- allow shop read jobs.a").ok(applying()...)
+	before := admin.ok("export")
+	own := "streams:\n  orders: {subjects: orders.>}\nconsumers:\n  billing: {filter: orders.>}\n"
+	for file, says := range map[string]string{
+		own + "rules: []":                         "rules need the right admin",
+		own + "quotas: {shop: {streams: 9}}":      "quotas need the right admin",
+		own + "  spy: {filter: jobs.>}":           "TW-1007",
+		"streams: {a: {subjects: orders.a}, b: }": "TW-1007",
+	} {
+		shop.typing(file).fails(problem.ExitError, applying(), notApplied, says)
+	}
+	admin.typing("rules: [allow shop admin >]").fails(problem.ExitError, applying("--prune", "--yes"), "you, admin, could not change the rules")
+	if got := admin.ok("export"); got != before {
+		t.Errorf("refused files have changed the cluster:\n%s", got)
+	}
+	if r := shop.typing(own).run(applying("--prune")...); r.code != 0 || !strings.Contains(r.err, "stream jobs stays") || !strings.Contains(r.err, "consumer work stays") {
+		t.Errorf("%+v", r)
+	}
+	if got := shop.typing(shop.ok("export")).ok(applying("--prune")...); got != "nothing to change\n" {
+		t.Errorf("the export of the team: %s", got)
+	}
+	admin.ok("acl", "allow", "shop", "admin", ">")
+	shop.typing("rules: [allow admin admin >]").fails(problem.ExitError, applying("--prune", "--yes"), "you, shop, could not change the rules")
+}
+
+// A stream of NATS clients is not exported, is not pruned, and keeps its settings through a change.
+func TestApplyKeepsNATSSettings(t *testing.T) {
+	n := startNode(t, t.TempDir(), false)
+	conn, err := grpc.NewClient(n.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	api, c := adminv1.NewStreamServiceClient(conn), newCLI(t, n)
+	if _, err = api.CreateStream(t.Context(), &adminv1.CreateStreamRequest{Stream: &adminv1.Stream{Name: "files", Restoring: true, NatsSettings: `{"name":"files","description":"mine"}`}}); err == nil {
+		_, err = api.UpdateStream(t.Context(), &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: "files"}, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"restoring"}}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := c.run("export")
+	if strings.Contains(r.out, "files") || !strings.Contains(r.err, "stream files is left out") {
+		t.Errorf("%+v", r)
+	}
+	c.typing(r.out).ok(applying("--prune", "--yes")...)
+	c.typing("streams: {files: {max_age: 7d}}").ok(applying()...)
+	got, err := api.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "files"})
+	if err != nil || got.Stream.Retention.MaxAge == nil || !strings.Contains(got.Stream.NatsSettings, "mine") {
+		t.Errorf("%v, %v", got, err)
+	}
+}

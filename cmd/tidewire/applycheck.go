@@ -1,0 +1,181 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/plan"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// planned returns the steps that make the cluster match a file, and notes about what stays although the file lacks it.
+func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) (steps []plan.Step, notes []string, err error) {
+	now, err := cn.present(ctx, notApplied, want.Has)
+	if err != nil {
+		return nil, nil, err
+	}
+	if prune {
+		if notes, err = cn.keepOthers(ctx, want, now); err != nil {
+			return nil, nil, err
+		}
+	}
+	p, err := plan.Make(want, now, prune)
+	if err != nil {
+		return nil, nil, &problem.Error{ID: explain.CannotApply, What: notApplied, Err: err}
+	}
+	if len(p.Extra) > 0 {
+		var names []string
+		for _, t := range p.Extra {
+			names = append(names, t.String())
+		}
+		notes = append(notes, "the file lacks these, which only --prune removes: "+prose.SomeNames(names))
+	}
+	return p.Steps, notes, nil
+}
+
+// keepOthers notes in now.Keep the streams and consumers that the file lacks and that the user may not remove. A team also sees those
+// of other teams if it may read some of their subjects.
+func (cn *connection) keepOthers(ctx context.Context, want *plan.File, now *plan.State) (notes []string, err error) {
+	keep := func(t plan.Thing, err error) error {
+		if status.Code(err) != codes.PermissionDenied {
+			return err
+		}
+		now.Keep[t], notes = true, append(notes, t.String()+" stays: you may not remove it")
+		return nil
+	}
+	for _, t := range plan.Lacking(want, now) {
+		switch t.Kind {
+		case plan.KindStream:
+			err = cn.admin(ctx, notApplied, func(ctx context.Context, s adminv1.StreamServiceClient) error {
+				_, err := s.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: t.Name, ValidateOnly: true})
+				return keep(t, err)
+			})
+		case plan.KindConsumer:
+			err = cn.consumers(ctx, notApplied, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+				// DeleteConsumer has no validate_only. Moving a consumer needs the same rights.
+				_, err := s.SeekConsumer(ctx, &adminv1.SeekConsumerRequest{Consumer: t.Name, To: &adminv1.SeekConsumerRequest_Next{Next: true}, ValidateOnly: true})
+				return keep(t, err)
+			})
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return notes, nil
+}
+
+// checkStep returns an error if the cluster would refuse a step, as far as it can tell before. Otherwise it returns what the step loses
+// or risks, or "". earlier are the steps that come before it.
+func (cn *connection) checkStep(ctx context.Context, s *plan.Step, earlier []plan.Step, protected bool) (warning string, err error) {
+	what := fmt.Sprintf("%s, because the cluster refuses to %s %s", notApplied, s.Action, s.Thing)
+	switch {
+	case s.Kind == plan.KindStream:
+		return cn.checkStream(ctx, what, s, earlier, protected)
+	case s.Kind == plan.KindConsumer && s.Action == plan.Remove:
+		return "Its positions are lost. " + consumerUse(s.OldConsumer), nil
+	case s.Kind == plan.KindConsumer:
+		return consumerRisks(s), cn.mayRead(ctx, what, s.Consumer.Filter)
+	case s.Kind == plan.KindRule && s.Action == plan.Remove:
+		return "The rights of clients change at once.", nil
+	case s.Action == plan.Remove:
+		return "Its limits end at once.", nil
+	}
+	return "", nil
+}
+
+func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step, earlier []plan.Step, protected bool) (warning string, err error) {
+	var now *adminv1.Stream
+	var work *adminv1.Work
+	err = cn.admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
+		if s.OldStream != nil {
+			got, err := api.GetStream(ctx, &adminv1.GetStreamRequest{Id: s.OldStream.Id})
+			if now = got.GetStream(); err != nil || s.Action == plan.Remove {
+				return err
+			}
+		}
+		work, err = putStream(ctx, api, s, "")
+		raised := len(earlier) > 0 && earlier[0].Kind == plan.KindQuota
+		if s.Follows && hasCode(err, wire.CodeSubjectOverlap) || raised && status.Code(err) == codes.ResourceExhausted {
+			return nil // an earlier step removes the cause
+		}
+		return err
+	})
+	if err != nil || s.Action == plan.Create {
+		return "", err
+	}
+	st := fromAdmin(now)
+	if s.Action == plan.Remove {
+		return removedRecords(&st, archivedText(now), false), nil
+	}
+	var b strings.Builder
+	mask := maskOf(s)
+	if lowers(mask, now.Retention, s.Stream.Retention) {
+		gone, err := cn.loses(ctx, now, s.Stream.Retention)
+		switch {
+		case err != nil:
+			return "", err
+		case !gone.nothing():
+			b.WriteString(gone.text(now.Name))
+		case protected:
+			b.WriteString("The lower limits delete no record now, but they will delete later ones.\n")
+		}
+	}
+	if s.Stream.KeepLatest < now.KeepLatest {
+		fmt.Fprintf(&b, "It keeps only %s, and permanently deletes the older ones.\n", newestOfKey(s.Stream.KeepLatest))
+	}
+	for _, old := range now.Subjects {
+		if !slices.ContainsFunc(s.Stream.Subjects, func(filter string) bool { return wire.Covers(filter, old) }) {
+			fmt.Fprintf(&b, "It stops capturing %s. The records that are stored stay.\n", prose.Printable(old))
+		}
+	}
+	if s.Stream.Sealed && !now.Sealed {
+		b.WriteString("It will never take a record again.\n")
+	}
+	moves := toWorkJSON(work)
+	if said, danger := spreadText(now, &spread{replicas: uint64(s.Stream.Replicas), partitions: uint64(s.Stream.Partitions)}, mask, &moves, st.Records() > 0); danger {
+		b.WriteString(said)
+	}
+	return strings.TrimSpace(b.String()), nil
+}
+
+// consumerRisks says what new settings of a consumer can lose.
+func consumerRisks(s *plan.Step) string {
+	old, c := s.OldConsumer, &s.Consumer
+	var risks []string
+	if old == nil {
+		return ""
+	}
+	if was := old.Expire.AsDuration(); c.Expire > 0 && (was == 0 || c.Expire < was) {
+		risks = append(risks, fmt.Sprintf("The cluster forgets it and its positions if no program uses it for %s.", prose.Duration(c.Expire)))
+	}
+	was := uint64(old.Queue.GetMaxDeliveries())
+	if c.DeadLetter == "" && (old.Queue.GetDeadLetter() != "" || c.MaxDeliveries > 0 && (was == 0 || c.MaxDeliveries < was)) {
+		risks = append(risks, "It has no dead_letter, so it drops the records that are rejected or fail too often.")
+	}
+	return strings.Join(risks, "\n")
+}
+
+// mayRead returns an error if the node refuses the user the right to read filter.
+func (cn *connection) mayRead(ctx context.Context, what, filter string) error {
+	return cn.call(ctx, func(ctx context.Context, cl *client.Client) error {
+		sub, err := cl.Subscribe(ctx, filter, client.FromNext())
+		if err == nil {
+			sub.Close()
+		}
+		if errors.Is(err, client.ErrDenied) {
+			return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: err}
+		}
+		return nil // the step itself meets any other error
+	})
+}

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/plan"
+	"github.com/tidewire/tidewire/internal/problem"
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/creds"
+)
+
+func (a *app) exportCommand() *cobra.Command {
+	var cn *connection
+	c := &cobra.Command{
+		Use:   "export",
+		Short: "Print the streams, consumers, rules and quotas as a file for apply",
+		Long: `Print the streams, consumers, queues, rules and quotas as a YAML file for tidewire apply. The
+file has settings only: no records, positions or tokens. Without the right admin, it has only
+the streams and consumers that you may see.
+
+The file lacks what apply cannot create: mirrors, and the streams and consumers of NATS
+clients. A note on standard error names each of them.`,
+		Example: "  tidewire export > cluster.yaml\n  tidewire export --context staging | tidewire apply -f - --context test",
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			all := map[plan.Kind]bool{plan.KindConsumer: true, plan.KindRule: true, plan.KindQuota: true}
+			now, err := cn.present(c.Context(), "nothing was exported", all)
+			if err != nil {
+				return err
+			}
+			file, notes := plan.Export(now)
+			for _, note := range notes {
+				fmt.Fprintln(a.err, "note: "+note)
+			}
+			fmt.Fprint(a.out, file.Text())
+			return nil
+		},
+	}
+	cn = a.connection(c)
+	return c
+}
+
+// present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error.
+func (cn *connection) present(ctx context.Context, what string, kinds map[plan.Kind]bool) (*plan.State, error) {
+	now := &plan.State{Keep: map[plan.Thing]bool{}}
+	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
+	err := cn.admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
+		now.Streams, _, err = confirmedStreams(ctx, s)
+		return err
+	})
+	if err == nil && kinds[plan.KindConsumer] {
+		err = cn.consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+			all, unanswered, err := listConsumers(ctx, s)
+			if now.Consumers = all; len(unanswered) > 0 {
+				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
+			}
+			return err
+		})
+	}
+	if err == nil && (kinds[plan.KindRule] || kinds[plan.KindQuota]) {
+		err = cn.access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error { return cn.readRules(ctx, s, now) })
+	}
+	if err == nil && kinds[plan.KindQuota] {
+		err = cn.quotas(ctx, what, func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
+			now.Quotas, err = listQuotas(ctx, s)
+			return err
+		})
+	}
+	return now, err
+}
+
+// readRules sets the rules and the user of now, if the user may see the rules.
+func (cn *connection) readRules(ctx context.Context, s adminv1.AccessServiceClient, now *plan.State) error {
+	got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
+	if status.Code(err) == codes.PermissionDenied {
+		return nil
+	}
+	now.Rules = nil
+	for _, r := range got.GetRules() {
+		rule := auth.Rule{ID: r.Id, Effect: auth.Effect(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}
+		for _, right := range r.Rights {
+			rule.Rights = append(rule.Rights, auth.Right(right))
+		}
+		now.Rules = append(now.Rules, rule)
+	}
+	if got.GetEnforced() {
+		now.User, err = cn.proof.user(ctx, s)
+	}
+	return err
+}
+
+// user returns the name that p proves, or "" if that is not known. For a token it asks the node, which needs the right admin.
+func (p *proof) user(ctx context.Context, s adminv1.AccessServiceClient) (string, error) {
+	if p == nil {
+		return "", nil
+	}
+	if token, err := creds.ParseToken(p.token); err == nil {
+		got, err := s.ListTokens(ctx, &adminv1.ListTokensRequest{})
+		for _, t := range got.GetTokens() {
+			if t.Id == token.ID {
+				return t.Who, nil
+			}
+		}
+		return "", err
+	}
+	if p.certs == nil || p.certs.Leaf() == nil {
+		return "", nil
+	}
+	holder, err := creds.HolderOf(p.certs.Leaf())
+	return holder.Name, err
+}
