@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
 	"github.com/tidewire/tidewire/broker"
+	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -108,10 +109,11 @@ func TestApplyWithFewRights(t *testing.T) {
 	admin, shop := newCLI(t, n), newCLI(t, n)
 	admin.env["TIDEWIRE_CERTS"] = certs
 	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(admin.ok("token", "create", "shop"))
-	admin.typing("streams: {jobs: {}, secret: {}}\nconsumers: {work: {filter: jobs.>}}\nrules:\n- allow shop create,read orders.>\n- allow shop read jobs.a").ok(applying()...)
+	admin.typing("streams: {jobs: {}, secret: {}}\nconsumers: {work: {filter: jobs.>}}\nrules:\n- allow shop create,read orders.>\n- allow shop read jobs.a\n- allow shop create blind\nquotas: {shop: {streams: 1}}").ok(applying()...)
 	before := admin.ok("export")
 	own := "streams:\n  orders: {subjects: orders.>}\nconsumers:\n  billing: {filter: orders.>}\n"
 	for file, says := range map[string]string{
+		"streams: {blind: {subjects: blind}}\nconsumers: {c: {filter: blind}}": "TW-1007",
 		own + "rules: []":                         "rules need the right admin",
 		own + "quotas: {shop: {streams: 9}}":      "quotas need the right admin",
 		own + "  spy: {filter: jobs.>}":           "TW-1007",
@@ -130,6 +132,7 @@ func TestApplyWithFewRights(t *testing.T) {
 		t.Errorf("the export of the team: %s", got)
 	}
 	admin.ok("acl", "allow", "shop", "admin", ">")
+	shop.typing("streams: {more: }\nquotas: {shop: {streams: 4}}").ok(applying()...) // the old quota would refuse the stream
 	shop.typing("rules: [allow admin admin >]").fails(problem.ExitError, applying("--prune", "--yes"), "you, shop, could not change the rules")
 }
 
@@ -157,5 +160,35 @@ func TestApplyKeepsNATSSettings(t *testing.T) {
 	got, err := api.GetStream(t.Context(), &adminv1.GetStreamRequest{Name: "files"})
 	if err != nil || got.Stream.Retention.MaxAge == nil || !strings.Contains(got.Stream.NatsSettings, "mine") {
 		t.Errorf("%v, %v", got, err)
+	}
+}
+
+// New settings reach every partition of a queue, and a worker that uses the queue goes on.
+func TestApplyToQueueInUse(t *testing.T) {
+	n := startNode(t, t.TempDir(), false)
+	c := newCLI(t, n)
+	c.typing("streams: {jobs: {partitions: 8}}\nconsumers: {work: {kind: queue, filter: jobs.>}}").ok(applying()...)
+	if got := c.ok("consumer", "show", "work", "-o", "yaml"); strings.Count(got, " partition: ") != 8 {
+		t.Errorf("not all partitions have the queue:\n%s", got)
+	}
+	cl, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	worker, err := cl.Queue(t.Context(), "work", "jobs.>", client.JoinAll())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.typing("consumers: {work: {kind: queue, filter: jobs.>, ack_wait: 5m}}").ok(applying()...)
+	c.ok("pub", "jobs.new", "a job")
+	for d, err := range worker.All(t.Context()) {
+		if err != nil || string(d.Value) != "a job" {
+			t.Errorf("the worker gets %q, %v", d.Value, err)
+		}
+		break
+	}
+	if got := c.ok("export"); !strings.Contains(got, "ack_wait: 5m") {
+		t.Error(got)
 	}
 }

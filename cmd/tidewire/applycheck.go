@@ -106,7 +106,7 @@ func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step
 		}
 		work, err = putStream(ctx, api, s, "")
 		raised := len(earlier) > 0 && earlier[0].Kind == plan.KindQuota
-		if s.Follows && hasCode(err, wire.CodeSubjectOverlap) || raised && status.Code(err) == codes.ResourceExhausted {
+		if s.Follows && hasCode(err, wire.CodeSubjectOverlap) || raised && hasCode(err, wire.CodeLimit) {
 			return nil // an earlier step removes the cause
 		}
 		return err

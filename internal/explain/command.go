@@ -190,7 +190,7 @@ var commandEntries = []Entry{
 	{CannotStop, "the node cannot stop now",
 		"Without the node, some partitions or the catalog would have no majority of replicas that can store records. `tidewire cluster can-stop` names them, and the nodes that are the cause.",
 		"Leave the node running, and mend the other nodes. With --wait, the command ends as soon as the node can stop."},
-	{AccessRequest, "request about rules, quotas or tokens failed",
+	{AccessRequest, "request about rules or tokens failed",
 		"The node did not carry out a request about rules, quotas or tokens, for the reason that the message gives.",
 		"Correct that and try again."},
 	{UnknownToken, "no such token",

@@ -61,10 +61,7 @@ type reader struct {
 }
 
 func (r *reader) report(m *yamlfile.Mistake) {
-	if creds.HasSecret(m.What) {
-		m.What = "this is wrong, and is not shown because it may hold a token: the file needs only the names of clients"
-	}
-	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(fmt.Sprintf("%.400s", m.What)))
+	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(fmt.Sprintf("%.400s", creds.HideTokens(m.What))))
 }
 
 func (r *reader) wrong(at ast.Node, format string, args ...any) {

@@ -108,7 +108,7 @@ func TestMistakes(t *testing.T) {
 		"rules:\n- allow a read b c":                     `"read b" is not a right`,
 		"rules:\n- allow “a” read b":                     "quotes of a word processor",
 		"rules:\n- who: a":                               "must be one line",
-		"rules:\n- allow " + token + " read":             "is not shown",
+		"rules:\n- allow " + token + " read":             `"allow (a token) read" is not a rule`,
 		"quotas: {a: }":                                  "it has no limit",
 		"quotas:\n  *:\n    streams: 1":                  "name a client or a role",
 	} {
