@@ -22,7 +22,8 @@ import (
 // indented block or in a block fenced as console. In a console block, the lines below a command are its output: they must appear in that order,
 // and … stands for any text.
 //
-// Each page has an empty directory of its own, with a link to the module's build/, and tidewire on the PATH. Some commands are special:
+// Each page has a directory of its own, with a link to the module's build/, and tidewire on the PATH. If the page says "Save this as `NAME`:"
+// before a block, the directory has that file. Some commands are special:
 //
 //   - make runs in the root of the module. make demo gets a short text, through the environment.
 //   - make test, test-system, bench, summary and profile are only checked with make -n, since they take long or run this test.
@@ -71,6 +72,11 @@ func runPage(t *testing.T, root string, steps []step, text []byte) {
 	dir := harness.Dir(t)
 	if err := os.Symlink(filepath.Join(root, "build"), filepath.Join(dir, "build")); err != nil {
 		t.Fatal(err)
+	}
+	for _, file := range regexp.MustCompile("(?s)Save this as `([\\w.]+)`:\n\n```\\w*\n(.*?)```").FindAllSubmatch(text, -1) {
+		if err := os.WriteFile(filepath.Join(dir, string(file[1])), file[2], 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
 	nodes := make(map[string]<-chan struct{}) // by data directory: closed when the last process there has ended
 	env := []string{"PATH=" + filepath.Join(root, "build") + ":" + os.Getenv("PATH"), "XDG_CONFIG_HOME=" + filepath.Join(dir, "config")}
