@@ -46,6 +46,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	emit(ready, oneIf(s.Ready))
 	c.collectLoops(emit, &s)
 	c.collectState(emit, &s)
+	c.collectQuotas(emit)
 
 	out <- c.queue.collect(ackSeconds, "queue")
 	out <- c.fsync.collect(ackSeconds, "fsync")
@@ -143,13 +144,6 @@ func (c *collector) collectState(emit emitter, s *State) {
 	for _, h := range s.Handshakes {
 		emit(tlsHandshakes, float64(h.Count), h.Reason)
 	}
-	for _, q := range s.Quotas {
-		emit(quotaLimit, float64(q.Most), q.Who, q.Limit)
-		emit(quotaReached, float64(q.Reached), q.Who, q.Limit)
-		if q.Used != nil {
-			emit(quotaUsed, float64(*q.Used), q.Who, q.Limit)
-		}
-	}
 	for _, cert := range s.Certificates {
 		emit(certExpiry, float64(cert.Expires.Unix()), cert.Name)
 	}
@@ -215,4 +209,17 @@ func oneIf(on bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+func (c *collector) collectQuotas(emit emitter) {
+	if c.cfg.Quotas == nil {
+		return
+	}
+	for _, q := range c.cfg.Quotas() {
+		emit(quotaLimit, float64(q.Most), q.Who, q.Limit)
+		emit(quotaReached, float64(q.Reached), q.Who, q.Limit)
+		if q.Used != nil {
+			emit(quotaUsed, float64(*q.Used), q.Who, q.Limit)
+		}
+	}
 }

@@ -24,6 +24,8 @@ type Config struct {
 	Loops int
 	// State returns the state of the node when metrics are collected. Several goroutines may call it at a time.
 	State func() State
+	// Quotas returns the limits of the quotas, in the same way. nil: there are none.
+	Quotas func() []Quota
 }
 
 // State is the state of a node when metrics are collected.
@@ -35,7 +37,6 @@ type State struct {
 	Dropped                                     []Tally
 	Handshakes                                  []Tally // TLS handshakes by result; nil in a node without certificates
 	Certificates                                []Certificate
-	Quotas                                      []Quota
 	Memory                                      []Budget
 
 	DiskFree, DiskTotal, DiskFloor int64

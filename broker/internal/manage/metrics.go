@@ -22,7 +22,7 @@ import (
 func NewMetrics(env *base.Env, loops int, measure func() telemetry.State) *telemetry.Metrics {
 	cfg := env.Config()
 	return telemetry.New(telemetry.Config{Version: env.Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
-		Streams: cfg.MetricStreams, Loops: loops, State: measure})
+		Streams: cfg.MetricStreams, Loops: loops, State: measure, Quotas: func() []telemetry.Quota { return measureQuotas(&env.Usage) }})
 }
 
 // webConfig is what the node serves over HTTP.
@@ -123,7 +123,6 @@ func (mg *Manager) Measure() telemetry.State {
 		}
 	}
 	mg.measureForecast(&s)
-	s.Quotas = mg.measureQuotas()
 	if j := mg.judged.Load(); j != nil {
 		s.Findings, s.AtRisk = j.findings, j.atRisk
 	}

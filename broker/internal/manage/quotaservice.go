@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -94,9 +95,9 @@ func (s *quotaService) RemoveQuota(ctx context.Context, r *adminv1.RemoveQuotaRe
 }
 
 // measureQuotas returns the limits of all quotas, for the metrics.
-func (mg *Manager) measureQuotas() (all []telemetry.Quota) {
-	for _, t := range mg.Usage.Tabs() {
-		r := mg.Usage.Report(t, time.Now())
+func measureQuotas(book *usage.Book) (all []telemetry.Quota) {
+	for _, t := range book.Tabs() {
+		r := book.Report(t, time.Now())
 		r.Used[auth.StoredBytes] = r.Stored
 		for i, most := range t.Terms().Limits {
 			if l := auth.Limit(i); most > 0 {

@@ -120,7 +120,7 @@ var refusals = map[auth.Limit][2]string{
 	auth.Subscriptions: {"subscriptions at this node", "end some"},
 	auth.Streams:       {"streams", "delete one"},
 	auth.Consumers:     {"consumers", "remove one"},
-	auth.StoredBytes:   {"bytes in its streams", "purge records or deleted streams, shorten the retention"},
+	auth.StoredBytes:   {"bytes in its streams", "shorten their retention, purge deleted streams"},
 }
 
 // Refuse returns the error for a client that asks for more than a limit allows, and counts that.
