@@ -28,7 +28,7 @@ func (s *Snapshot) examineQuotas(found *Findings) {
 			}
 			found.add(levelNote, "quota-reached", "cluster", what, r.Who, r.Limit, r.Most).
 				do("See what it uses:", "quota", "ls", r.Who).
-				do("If it needs more, raise the quota:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), "AMOUNT")
+				do("If it needs more, raise the quota, for example to twice as much:", "quota", "set", r.Who, "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
 		}
 	}
 }

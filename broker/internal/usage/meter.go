@@ -75,6 +75,23 @@ func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
 	return nil
 }
 
+// portion is for how long a client may take the whole rate at once, if the node can choose.
+const portion = 200 * time.Millisecond
+
+// Part returns which part of so many records and bytes the client should get at once; at most 1.
+func (m *Meter) Part(f Flow, records, bytes int) float64 {
+	part := 1.0
+	for _, t := range m.Tabs() {
+		ofBytes, ofRecords := f.limits()
+		for l, amount := range map[auth.Limit]int{ofBytes: bytes, ofRecords: records} {
+			if rate := t.Terms().Limits[l]; rate > 0 && amount > 0 {
+				part = min(part, float64(rate)*portion.Seconds()/float64(amount))
+			}
+		}
+	}
+	return part
+}
+
 // Charge counts traffic. Negative amounts give back what the node has refused after all.
 func (m *Meter) Charge(f Flow, records, bytes int) {
 	for _, t := range m.Tabs() {

@@ -124,7 +124,8 @@ func (m *team) used(reached ...auth.Limit) *adminv1.QuotaAmounts {
 	return got[0].Used
 }
 
-// A test of a rate moves records of recordBytes, with a quota that lets them pass in a second. The nodes have saved up half of them.
+// A test of a rate moves records of recordBytes, with a quota that lets them pass in a second. The nodes have saved up half of them, and
+// the last fifth passes at once.
 const (
 	records     = 60
 	recordBytes = 16<<10 - 100
@@ -142,7 +143,7 @@ func (m *team) slowed(limit auth.Limit, move func()) {
 	m.limit(limits)
 	began := time.Now()
 	move()
-	if took := time.Since(began); took < 400*time.Millisecond {
+	if took := time.Since(began); took < 250*time.Millisecond {
 		m.t.Errorf("a second's worth of %s took %s", limit, took)
 	}
 }
@@ -198,12 +199,29 @@ var rates = map[string]func(m *team){
 	},
 	"native fetches": func(m *team) {
 		c := must(m.native(0))(m.t)
-		for range records { // a fetch returns at least one entry of the log
-			must(c.Publish(m.t.Context(), client.Message{Subject: m.subject()}))(m.t)
-		}
+		m.publishAll(c)
 		m.slowed(auth.ReadRecords, func() {
 			for at := uint64(0); at < records; {
-				at = must(c.Fetch(m.t.Context(), m.name, 0, client.FromOffset(at), client.MaxBytes(1)))(m.t).Next
+				got := must(c.Fetch(m.t.Context(), m.name, 0, client.FromOffset(at)))(m.t)
+				if n := uint64(len(got.Records)); n > records/5+1 || got.Next != at+n || got.Records[0].Offset != at {
+					m.t.Fatalf("a fetch from %d has %d records and ends at %d, want up to a fifth of a second's worth, without gaps", at, n, got.Next)
+				}
+				at = got.Next
+			}
+		})
+	},
+	"native subscribes": func(m *team) {
+		c := must(m.native(0))(m.t)
+		m.publishAll(c)
+		m.slowed(auth.ReadBytes, func() {
+			var next uint64
+			for r, err := range must(c.Subscribe(m.t.Context(), m.subject(), client.FromFirst()))(m.t).All(m.t.Context()) {
+				if err != nil || r.Offset != next {
+					m.t.Fatalf("got offset %d and %v, want offset %d", r.Offset, err, next)
+				}
+				if next++; next == records {
+					break
+				}
 			}
 		})
 	},
