@@ -90,6 +90,7 @@ func TestApply(t *testing.T) {
 	step("prune without a terminal", moved, "--prune")
 	c.typing(moved).ok(applying("--prune", "--yes")...)
 	step("again", moved, "--prune")
+	step("a pruned stream", "streams:\n  dead:")
 	story.WriteString("$ tidewire export\n" + c.ok("export"))
 	golden(t, "apply.txt", story.String())
 

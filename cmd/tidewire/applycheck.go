@@ -111,12 +111,19 @@ func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step
 		}
 		return err
 	})
-	if err != nil || s.Action == plan.Create {
+	if err != nil {
 		return "", err
+	}
+	if s.Action == plan.Create {
+		return cn.hidesDeleted(ctx, what, s.Name)
 	}
 	st := fromAdmin(now)
 	if s.Action == plan.Remove {
-		return removedRecords(&st, archivedText(now), false), nil
+		warning = removedRecords(&st, archivedText(now), false)
+		if len(s.Consumers) > 0 {
+			warning = strings.TrimSpace(warning) + "\nThe positions of these consumers go with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
+		}
+		return warning, nil
 	}
 	var b strings.Builder
 	mask := maskOf(s)
@@ -147,6 +154,18 @@ func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step
 		b.WriteString(said)
 	}
 	return strings.TrimSpace(b.String()), nil
+}
+
+// hidesDeleted returns a warning if a deleted stream has the name of a new one. The user may expect its records.
+func (cn *connection) hidesDeleted(ctx context.Context, what, name string) (warning string, err error) {
+	err = cn.admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) error {
+		all, err := deletedStreams(ctx, api)
+		if slices.ContainsFunc(all, func(st *adminv1.Stream) bool { return st.Name == name }) {
+			warning = "It begins empty. A deleted stream has this name: to get its records back, run `tidewire stream undelete " + name + "` first."
+		}
+		return err
+	})
+	return warning, err
 }
 
 // consumerRisks says what new settings of a consumer can lose.

@@ -29,6 +29,7 @@ type Step struct {
 	Stream, OldStream *adminv1.Stream
 	Mask              []string // the fields of Stream that Change sets
 	Follows           bool     // an earlier step frees a subject of Stream
+	Consumers         []string // those that have positions in a stream that is removed
 
 	Consumer    Consumer
 	OldConsumer *adminv1.Consumer
@@ -133,10 +134,19 @@ func (p *planner) streams() (steps []Step, captured map[string][]string) {
 	}
 	for _, st := range p.now.Streams {
 		if t := (Thing{KindStream, st.Name}); old[st.Name] != nil && foreignStream(st) == "" && p.removes(t) {
-			steps = append(steps, Step{Action: Remove, Thing: t, OldStream: st})
+			steps = append(steps, Step{Action: Remove, Thing: t, OldStream: st, Consumers: p.consumersIn(st.Name)})
 		}
 	}
 	return p.orderStreams(steps, captured), captured
+}
+
+func (p *planner) consumersIn(stream string) (names []string) {
+	for _, c := range p.now.Consumers {
+		if slices.Contains(c.Streams, stream) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
 }
 
 func (p *planner) changeStream(st *adminv1.Stream, s Stream) Step {
@@ -208,7 +218,10 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	stays := func(stream string) bool {
 		return !slices.ContainsFunc(streams, func(s Step) bool { return s.Action == Remove && s.Name == stream })
 	}
-	var subjects []string
+	var before, subjects []string
+	for _, st := range p.now.Streams {
+		before = append(before, st.Subjects...)
+	}
 	for _, some := range captured {
 		subjects = append(subjects, some...)
 	}
@@ -223,9 +236,12 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 		step.Differences, _ = compare(nil, c.fields())
 		if has := old[c.Name]; has != nil {
 			step = p.changeConsumer(has, c)
+			step.Differences = append(step.Differences, p.newStreams(has, c.Filter, captured)...)
 		}
 		delete(old, c.Name)
 		switch {
+		case c.DeadLetter != "" && overlap(before, c.DeadLetter) && !overlap(subjects, c.DeadLetter):
+			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
 		case len(step.Differences) == 0:
 		case !overlap(subjects, c.Filter):
 			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", c.Filter)
@@ -241,6 +257,23 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 		}
 	}
 	return steps, removals
+}
+
+// newStreams returns a difference if a consumer is not yet in all streams that its filter matches. Each stream has its own copy of the settings, and a
+// program that joins there first would make one with the defaults.
+func (p *planner) newStreams(old *adminv1.Consumer, filter string, captured map[string][]string) []Difference {
+	var more []string
+	for name, subjects := range captured {
+		restoring := slices.ContainsFunc(p.now.Streams, func(st *adminv1.Stream) bool { return st.Name == name && st.Restoring })
+		if overlap(subjects, filter) && !restoring && !slices.Contains(old.Streams, name) {
+			more = append(more, name)
+		}
+	}
+	if len(more) == 0 {
+		return nil
+	}
+	slices.Sort(more)
+	return []Difference{{"streams", strings.Join(old.Streams, ", "), strings.Join(slices.Concat(old.Streams, more), ", ")}}
 }
 
 func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {

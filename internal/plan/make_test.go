@@ -151,3 +151,18 @@ func TestRulesAreNeverWider(t *testing.T) {
 		t.Errorf("%d of %d changes found no order", refused, rounds)
 	}
 }
+
+func TestQueueAndItsStreams(t *testing.T) {
+	const queue = "\nconsumers: {q: {kind: queue, filter: m.>, dead_letter: dead}}"
+	now := stateOf(t, "streams: {one: {subjects: m.a}, dead: }")
+	now.Consumers = []*adminv1.Consumer{{Name: "q", Streams: []string{"one"}, Filters: []string{"m.>"}, Queue: &adminv1.QueueSettings{DeadLetter: "dead"}}}
+	for wants, want := range map[string]string{
+		"streams: {one: {subjects: m.a}, dead: }":                       "",
+		"streams: {one: {subjects: m.a}, two: {subjects: m.b}, dead: }": "create stream two; change consumer q",
+		"streams: {one: {subjects: m.a}}":                               "consumer q publishes dead letters as dead, but no stream would capture that any more: keep the stream, or remove dead_letter",
+	} {
+		if got := steps(parsed(t, wants+queue), now); got != want {
+			t.Errorf("%s: got %q, want %q", wants, got, want)
+		}
+	}
+}

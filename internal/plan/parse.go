@@ -236,6 +236,9 @@ func (r *reader) rules(n ast.Node) {
 
 // parseRule reads the arguments of `tidewire acl`. A word may have the quotes that it needs in a shell.
 func parseRule(text string) (auth.Rule, error) {
+	if err := creds.NoToken(text); err != nil { // before any word is put in lower case
+		return auth.Rule{}, err
+	}
 	words := strings.FieldsFunc(text, func(c rune) bool { return c == ' ' })
 	for i := range words {
 		words[i] = unquote(words[i])

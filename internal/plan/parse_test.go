@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/tidewire/tidewire/proto/creds"
 )
 
 // sample is as File.Text writes it.
@@ -133,4 +135,12 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("%v:\n%s", err, file.Text())
 		}
 	})
+}
+
+func TestTokenInPlaceOfARight(t *testing.T) {
+	token := creds.NewToken(creds.Fingerprint{}).String()
+	_, err := Parse("f", []byte("rules:\n- allow shop "+token+" a"))
+	if err == nil || strings.Contains(err.Error(), strings.ToLower(token[len(token)-20:])) || !strings.Contains(err.Error(), "a token") {
+		t.Errorf("got %v, want a refusal without the token", err)
+	}
 }

@@ -22,9 +22,10 @@ type usageRequest struct {
 // usageReport is what a node knows of one quota.
 type usageReport struct {
 	usage.Report
-	Streams   map[uint64]led `json:"streams,omitempty"` // by id, if the quota limits stored bytes
-	Making    *usage.Making  `json:"making,omitempty"`
-	Consumers []string       `json:"consumers,omitempty"` // in the partitions that the node leads
+	Streams   map[uint64]led      `json:"streams,omitempty"` // by id, if the quota limits stored bytes
+	Making    *usage.Making       `json:"making,omitempty"`
+	Consumers map[uint64][]string `json:"consumers,omitempty"` // their names, by the groups of the node's replicas
+	Leads     []uint64            `json:"leads,omitempty"`     // with Consumers: the groups that the node leads
 }
 
 // led are the partitions of a stream that one node leads.
@@ -45,7 +46,7 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 			report.Making = t.Making.Load() // first: a consumer is in its partition before it leaves Making
 		}
 		if r.Names && terms.Limits[auth.Consumers] > 0 {
-			report.Consumers = en.consumersOf(terms)
+			report.Consumers, report.Leads = en.consumersOf(terms)
 		}
 		if terms.Limits[auth.StoredBytes] > 0 {
 			report.Streams = en.storedOf(t)
@@ -55,21 +56,23 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 	return reports, nil
 }
 
-// consumersOf returns the names of the consumers that a client of a quota may use, in the partitions that this node leads.
-func (en *Engine) consumersOf(terms *usage.Terms) (names []string) {
-	may := en.guard.AnyOf(terms.Holders)
+// consumersOf returns the names of the consumers that a client of a quota may use in each replica of this node, and the groups that the node leads.
+func (en *Engine) consumersOf(terms *usage.Terms) (names map[uint64][]string, leads []uint64) {
+	may, names := en.guard.AnyOf(terms.Holders), make(map[uint64][]string)
 	for _, p := range en.replicas.Partitions.All() {
-		if p.Gone.Load() || !p.Leads() {
+		if p.Gone.Load() {
 			continue
+		}
+		if p.Leads() {
+			leads = append(leads, p.Group)
 		}
 		for _, s := range consume.Of(p).States("") {
 			if may(auth.Read, s.Config.Filters) || may(auth.Read, p.Stream().AllSubjects()) { // a filter can be wider than the stream
-				names = append(names, s.Name)
+				names[p.Group] = append(names[p.Group], s.Name)
 			}
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return names, leads
 }
 
 // streamsOf returns the names of the streams that a client of a quota has the right to create.
@@ -232,8 +235,23 @@ func (en *Engine) existing(t *usage.Tab, l auth.Limit, reports map[uint64]map[st
 	if l == auth.Streams {
 		return en.streamsOf(t.Terms())
 	}
-	for _, of := range reports {
-		names = append(names, of[t.Who].Consumers...)
+	return consumersIn(reports, t.Who)
+}
+
+// consumersIn returns the names of a quota's consumers. Followers may still have one that was removed, so they count only if no leader has answered.
+func consumersIn(reports map[uint64]map[string]usageReport, who string) (names []string) {
+	leaders := make(map[uint64][]uint64) // nodes, by group
+	for node, of := range reports {
+		for _, group := range of[who].Leads {
+			leaders[group] = append(leaders[group], node)
+		}
+	}
+	for node, of := range reports {
+		for group, some := range of[who].Consumers {
+			if len(leaders[group]) == 0 || slices.Contains(leaders[group], node) {
+				names = append(names, some...)
+			}
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
