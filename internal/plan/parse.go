@@ -236,9 +236,6 @@ func (r *reader) rules(n ast.Node) {
 
 // parseRule reads the arguments of `tidewire acl`. A word may have the quotes that it needs in a shell.
 func parseRule(text string) (auth.Rule, error) {
-	if err := creds.NoToken(text); err != nil { // before any word is put in lower case
-		return auth.Rule{}, err
-	}
 	words := strings.FieldsFunc(text, func(c rune) bool { return c == ' ' })
 	for i := range words {
 		words[i] = unquote(words[i])
@@ -262,6 +259,9 @@ func parseRule(text string) (auth.Rule, error) {
 		if strings.HasPrefix(w, "“") || strings.HasPrefix(w, "‘") || strings.HasPrefix(w, "„") {
 			return r, fmt.Errorf("%.200q has the quotes of a word processor: remove them", w)
 		}
+	}
+	if err := creds.NoToken(text); err != nil { // Check does not recognise one in lower case
+		return r, err
 	}
 	return r.Normal(), r.Check()
 }
