@@ -274,6 +274,9 @@ func TestConsumersBetweenNATSAndOtherDoors(t *testing.T) {
 	if ask(reader, "INFO.jobs.push", "") || !ask(reader, "PAUSE.jobs.push", "{}") {
 		t.Error("the reader cannot look at the push consumer, or can pause it")
 	}
-	reader.Say("PUB $JS.ACK.jobs.push.1.1.1.1.0 0\r\n\r\n")
-	reader.Violation("Publish")
+	const ack = "PUB $JS.ACK.jobs.push.1.1.1.1.0 0\r\n\r\n"
+	reader.Say(ack + "PING\r\n") // a subscriber needs only the right to read
+	reader.Expect("PONG")
+	guest.Say(ack)
+	guest.Violation("Publish")
 }
