@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
@@ -211,7 +212,7 @@ func (l *Log) makeRoom(size int64) (*segment, error) {
 	l.mu.RLock()
 	s, at, n := l.activeLocked(), l.tail, l.index.n
 	l.mu.RUnlock()
-	if s != nil && at.position+size <= s.meta.capacity && n < maxItems {
+	if s != nil && at.position+size <= s.meta.capacity && n < maxItems && (at.position < l.segmentBytes() || n == 0) {
 		return s, nil
 	}
 	return l.roll(size)
@@ -290,11 +291,22 @@ func (l *Log) roll(size int64) (*segment, error) {
 func (l *Log) nextCapacity(capacity int64, filled bool) int64 {
 	switch {
 	case capacity == 0:
-		return min(firstSegmentBytes, l.cfg.SegmentBytes)
+		return min(firstSegmentBytes, l.segmentBytes())
 	case filled:
-		return min(2*capacity, l.cfg.SegmentBytes)
+		return min(2*capacity, l.segmentBytes())
 	}
-	return min(capacity, l.cfg.SegmentBytes)
+	return min(capacity, l.segmentBytes())
+}
+
+// LimitSegments keeps the active segment and later ones below Config.SegmentBytes, so that retention can free the log in smaller steps. 0 ends that.
+// The log does not store the limit.
+func (l *Log) LimitSegments(bytes int64) { l.segmentLimit.Store(roundUp(bytes, indexBlock)) }
+
+// SegmentLimit returns what LimitSegments has set.
+func (l *Log) SegmentLimit() int64 { return l.segmentLimit.Load() }
+
+func (l *Log) segmentBytes() int64 {
+	return min(cmp.Or(l.SegmentLimit(), l.cfg.SegmentBytes), l.cfg.SegmentBytes)
 }
 
 // seal makes s read-only in memory too, after the manifest has sealed it at the end of the log, and writes its index.

@@ -64,6 +64,8 @@ type Log struct {
 	leaving atomic.Int32            // see Leaving
 	writing atomic.Int64            // when the write in progress began, in nanoseconds since epoch; 0 if there is none
 	report  Report
+
+	segmentLimit atomic.Int64 // see LimitSegments
 }
 
 // epoch is the time from which writing counts, by the monotonic clock.

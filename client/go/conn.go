@@ -109,7 +109,7 @@ func (cn *conn) handshake() error {
 		MaxVersion: wire.Version,
 		Role:       wire.RoleClient,
 		Features: wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
-			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges,
+			wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges | wire.FeatureRates,
 		FrameLimit: wire.DefaultFrameLimit,
 		Cluster:    cn.c.Server().Cluster, // zero for the first connection
 		Client:     cn.c.cfg.hello(),
@@ -264,6 +264,13 @@ func (cn *conn) dispatch(f wire.Frame, own *buffer) error {
 		}
 		cn.c.topology.learn(&t)
 		cn.c.readMissing()
+		return nil
+	case wire.OpRates:
+		var r wire.Rates
+		if err := r.Decode(f.Body); err != nil {
+			return err
+		}
+		cn.c.budget.setRates(r)
 		return nil
 	case wire.OpGoaway:
 		var g wire.Goaway

@@ -52,7 +52,7 @@ func (c *Client) publishAndWait(ctx context.Context, m *Message, t *terms) (Ack,
 // The client calls done with the result. done may be nil. Flush reports failures in both cases.
 //
 // Records that one goroutine publishes stay in order within a partition. PublishAsync waits in two cases: while
-// the bytes in flight are at their limit (WithMaxInFlight), and while the client asks the cluster for the
+// the bytes in flight are at their limit (WithMaxInFlight, or what a quota lets pass in half a second), and while the client asks the cluster for the
 // stream of a subject, because it knows none or because that stream was deleted. ctx limits these waits and
 // nothing else. If PublishAsync returns an error, the client has not taken the record and does not call done.
 //
@@ -86,7 +86,7 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 		if err != nil {
 			return err
 		}
-		if err := c.budget.acquire(ctx, cost); err != nil {
+		if err := c.budget.acquire(ctx, cost, 1); err != nil {
 			return err
 		}
 		err = p.append(m, t, cost, w, done)

@@ -42,7 +42,7 @@ func (c *Client) PublishAll(ctx context.Context, messages []Message, condition C
 	for ctx.Err() == nil {
 		p, err := c.producerOfAll(ctx, messages)
 		if err == nil {
-			err = c.budget.acquire(ctx, cost)
+			err = c.budget.acquire(ctx, cost, int64(len(messages)))
 		}
 		if err != nil {
 			return err

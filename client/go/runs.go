@@ -23,7 +23,7 @@ func (c *Client) FetchRuns(ctx context.Context, stream string, partition uint32,
 	if err != nil {
 		return nil, err
 	}
-	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from}, MaxBytes: wire.MaxBatch})
+	got, err := c.read(ctx, st, &wire.Fetch{Stream: st.id, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: from}, MaxBytes: wire.WholeBatches})
 	if err != nil {
 		return nil, err
 	}

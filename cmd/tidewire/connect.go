@@ -377,7 +377,11 @@ func (cn *connection) blamed(err error) error {
 	if !noAnswer && !errors.Is(err, client.ErrOverloaded) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	switch why := cn.trouble(); {
+	why := cn.trouble()
+	if why == nil {
+		why = cn.slowed()
+	}
+	switch {
 	case why == nil:
 		return err
 	case noAnswer:

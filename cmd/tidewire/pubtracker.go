@@ -114,6 +114,9 @@ func (t *tracker) fate() *problem.Fate {
 	if t.ackedUpTo > next { // others came after one that failed
 		stored += fmt.Sprintf(", and of the lines from %s to %s some", prose.Count(next+1), prose.Count(t.ackedUpTo))
 	}
+	if t.unknownFrom > next && t.ackedUpTo < next {
+		stored += "; " + linesText(next, t.unknownFrom-1) + " not"
+	}
 	if t.unknownFrom > 0 {
 		unknown := linesText(t.unknownFrom, t.unknownUpTo)
 		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")

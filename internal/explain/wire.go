@@ -79,9 +79,9 @@ var wireEntries = []Entry{
 		"The stream has more partitions than the client knows, so a key may belong to another partition.",
 		"Try again with the new partitions. Clients do this by themselves."},
 	{Wire(28), "limit reached",
-		"A limit is reached: on partitions or subjects, or on what one connection may use. " +
+		"A limit is reached: a quota, a limit on partitions or subjects, or one on what a connection may use. " +
 			"The message names the limit and its value.",
-		"Ask for less, or close what you do not need. Limits on one connection are settings of the node (limits.*). " +
+		"Ask for less, or close what you do not need. `tidewire quota ls` shows your quotas. Limits on one connection are settings of the node (limits.*). " +
 			"How many partitions a node holds follows from its memory.limit. " +
 			"The limits on partitions and subjects of a stream cannot be raised."},
 	{Wire(40), "bad checksum",

@@ -20,6 +20,7 @@ type (
 	welcomeBody  struct{ Welcome }
 	authBody     struct{ Auth }
 	goawayBody   struct{ Goaway }
+	ratesBody    struct{ Rates }
 	pingBody     struct{ Ping }
 	errorBody    struct{ Error }
 	metadataBody struct {
@@ -60,6 +61,7 @@ func (b *helloBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.A
 func (b *welcomeBody) frame(dst []byte, _ Op, corr uint32) []byte   { return b.AppendTo(dst, corr) }
 func (b *authBody) frame(dst []byte, _ Op, corr uint32) []byte      { return b.AppendTo(dst, corr) }
 func (b *goawayBody) frame(dst []byte, _ Op, corr uint32) []byte    { return b.AppendTo(dst, corr) }
+func (b *ratesBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
 func (b *pingBody) frame(dst []byte, op Op, corr uint32) []byte     { return b.AppendTo(dst, op, corr) }
 func (b *errorBody) frame(dst []byte, _ Op, corr uint32) []byte     { return b.AppendTo(dst, corr) }
 func (b *metadataBody) frame(dst []byte, _ Op, corr uint32) []byte  { return b.AppendTo(dst, corr) }
@@ -210,6 +212,8 @@ func newBody(op Op, version uint8) body {
 		return new(authBody)
 	case OpPing, OpPong:
 		return new(pingBody)
+	case OpRates:
+		return new(ratesBody)
 	case OpGoaway:
 		return new(goawayBody)
 	case OpError:

@@ -51,6 +51,9 @@ const (
 	ReadLinearizable Read = 2 // everything that was acknowledged before the request was sent
 )
 
+// WholeBatches as MaxBytes of a FETCH asks for batches as they are stored, also if a quota slows the client down.
+const WholeBatches = 1<<32 - 1
+
 // Fetch is the body of FETCH. One RECORDS with the same Corr answers it. If there is nothing to read below the high watermark, the node
 // waits up to MaxWait, and then answers without runs.
 //

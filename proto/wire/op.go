@@ -15,6 +15,7 @@ const (
 	OpGoaway   Op = 6 // to client: finish and reconnect to another node
 	OpError    Op = 7 // both: a typed error
 	OpOK       Op = 8 // to client: success, without further data
+	OpRates    Op = 9 // to client: how fast its quotas let it publish; needs FeatureRates
 	OpMetadata Op = 16
 	OpTopology Op = 17 // to client: answers METADATA and STREAM_CREATE; also sent with Corr 0 after changes
 	OpCreate   Op = 18 // STREAM_CREATE
@@ -40,7 +41,7 @@ const (
 
 var opNames = [256]string{
 	OpHello: "HELLO", OpWelcome: "WELCOME", OpAuth: "AUTH", OpPing: "PING", OpPong: "PONG",
-	OpGoaway: "GOAWAY", OpError: "ERROR", OpOK: "OK", OpMetadata: "METADATA", OpTopology: "TOPOLOGY",
+	OpGoaway: "GOAWAY", OpError: "ERROR", OpOK: "OK", OpRates: "RATES", OpMetadata: "METADATA", OpTopology: "TOPOLOGY",
 	OpCreate: "STREAM_CREATE", OpDelete: "STREAM_DELETE", OpOpen: "OPEN", OpOpened: "OPENED",
 	OpPublish: "PUBLISH", OpAck: "ACK", OpClose: "CLOSE", OpDups: "DUPLICATES", OpFetch: "FETCH", OpRecords: "RECORDS",
 	OpSub: "SUBSCRIBE", OpCredit: "CREDIT", OpUnsub: "UNSUBSCRIBE", OpConsumed: "CONSUMED",

@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"cmp"
+	"encoding/binary"
 	"strings"
 	"sync"
 )
@@ -12,6 +14,9 @@ type Selector struct {
 	Limit    int    // largest size of the output, in bytes
 	Now      int64  // leaves out records that have expired at this time, Unix ms; 0: none
 	Deleting bool   // does not leave them out, but replaces each by its Deletion
+	// Piece is the most records to take from one batch, and leaves out those below From. If the batch has more, its Span ends before the first of
+	// them, and the Selector is Full. 0 takes whole batches.
+	Piece int
 
 	Batches, Records uint64 // number of batches and records appended so far
 	Full             bool   // the next batch did not fit
@@ -23,7 +28,7 @@ type Selector struct {
 
 // AppendRun appends the wanted parts of run to dst, as one or more runs. It copies whole batches
 // unchanged. From a batch that also has unwanted subjects, it keeps only the wanted records. end is the
-// offset up to which it has come: To, the end of run or, if Full is set, the first batch that did not fit.
+// offset up to which it has come: To, the end of run or, if Full is set, the first batch or record that did not fit.
 func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err error) {
 	s.dst, s.run, s.whole = dst, run, 0
 	offset, taken := run.Base, 0
@@ -34,7 +39,7 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 		}
 		next := offset + uint64(b.Span)
 		want := next > s.From && (s.Filter == "" || b.Mixed() || matchAny(s.Filter, b.Subject))
-		if want && (s.Filter == "" || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
+		if want && s.Piece == 0 && (s.Filter == "" || !b.Mixed()) && (s.Now == 0 || !b.Compressed() && !MayExpire(b.records)) {
 			if s.Full = len(s.dst)+runHead+s.whole+len(b.Bytes) > s.Limit; s.Full {
 				break
 			}
@@ -46,8 +51,8 @@ func (s *Selector) AppendRun(dst []byte, run Run) (out []byte, end uint64, err e
 		} else {
 			s.appendWhole(run.Batches[:taken])
 			if want {
-				if err := s.appendPart(offset, &b); err != nil || s.Full {
-					return s.dst, offset, err
+				if span, err := s.appendPart(offset, &b); err != nil || s.Full {
+					return s.dst, offset + uint64(span), err
 				}
 			}
 		}
@@ -94,32 +99,48 @@ type filterBuffers struct{ raw, part []byte }
 
 var filterPool = sync.Pool{New: func() any { return new(filterBuffers) }}
 
-// appendPart appends the wanted records of a batch, as a separate run. If it wants all, the batch stays as it is.
-func (s *Selector) appendPart(offset uint64, b *Batch) error {
+// appendPart appends the wanted records of a batch, as a separate run. If it wants all, the batch stays as it is. If it sets Full, span is the number
+// of offsets that it has covered.
+func (s *Selector) appendPart(offset uint64, b *Batch) (span uint32, err error) {
 	o := filterPool.Get().(*filterBuffers)
 	defer filterPool.Put(o)
 	raw, err := b.Raw(o.raw)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if b.Compressed() {
 		o.raw = raw[:0]
 	}
-	stored := int64(s.run.Time)
+	stored, left := int64(s.run.Time), s.Piece
 	part, err := AppendDeleting(o.part[:0], b, raw, func(r *Record) bool {
-		return (s.Filter == "" || matchAny(s.Filter, r.Subject)) && (s.Now == 0 || s.Deleting || !r.Expired(stored, s.Now))
+		wanted := (s.Filter == "" || matchAny(s.Filter, r.Subject)) && (s.Now == 0 || s.Deleting || !r.Expired(stored, s.Now))
+		switch {
+		case !wanted || s.Piece == 0:
+			return wanted
+		case offset+uint64(r.OffsetDelta) < s.From:
+			return false
+		case left == 0:
+			span = cmp.Or(span, r.OffsetDelta)
+			return false
+		}
+		left--
+		return true
 	}, stored, s.Now)
 	o.part = part[:0]
 	if err != nil || len(part) == 0 {
-		return err
+		return 0, err
 	}
 	if s.Full = len(s.dst)+runHead+len(part) > s.Limit; s.Full {
-		return nil
+		return 0, nil
+	}
+	if s.Full = span > 0; s.Full {
+		binary.LittleEndian.PutUint16(part[batchFixed+len(b.Subject):], uint16(span))
+		seal(part)
 	}
 	if b, err := ParseBatch(part); err == nil {
 		s.count(b.Count)
 	}
 	s.run.Base, s.run.Batches = offset, part
 	s.dst = s.run.AppendTo(s.dst)
-	return nil
+	return span, nil
 }

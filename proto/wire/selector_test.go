@@ -46,6 +46,7 @@ func selectorAgrees(t *rapid.T) {
 		From:   run.Base + rapid.Uint64Max(offset-run.Base).Draw(t, "from"),
 		To:     rapid.SampledFrom(ends).Draw(t, "to"),
 		Limit:  rapid.SampledFrom([]int{100, 300, 1 << 20}).Draw(t, "limit"),
+		Piece:  rapid.SampledFrom([]int{0, 0, 1, 3}).Draw(t, "piece"),
 	}
 	out, end, err := s.AppendRun(nil, run)
 	if err != nil || len(out) > s.Limit || !s.Full && end != s.To {
@@ -56,7 +57,7 @@ func selectorAgrees(t *rapid.T) {
 		// If the reader wants part of a batch, it gets the whole batch, and the client skips the other records.
 		batchEnd := ends[slices.IndexFunc(ends, func(e uint64) bool { return e > r.offset })]
 		subject, _, _ := strings.Cut(r.text, " ")
-		if batchEnd > s.From && r.offset < end && (s.Filter == "" || Match(s.Filter, []byte(subject))) {
+		if batchEnd > s.From && (s.Piece == 0 || r.offset >= s.From) && r.offset < end && (s.Filter == "" || Match(s.Filter, []byte(subject))) {
 			want = append(want, r)
 		}
 	}
@@ -78,7 +79,9 @@ func selectorAgrees(t *rapid.T) {
 			for rec := (Record{}); it.Next(&rec); {
 				got = append(got, sent{at + uint64(rec.OffsetDelta), string(rec.Subject) + " " + string(rec.Value)})
 			}
-			at += uint64(b.Span)
+			if at += uint64(b.Span); at > end || s.Piece > 0 && int(b.Count) > s.Piece {
+				t.Fatalf("a batch of %d records ends at %d, the selection at %d; %+v", b.Count, at, end, s)
+			}
 		}
 	}
 	if !slices.Equal(got, want) || s.Records != uint64(len(want)) {

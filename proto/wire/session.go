@@ -45,6 +45,8 @@ const (
 	FeatureHistory Features = 1024
 	// FeatureChanges tells a client that its CONSUME has changed a consumer, with a CodeConsumerExists that ends nothing.
 	FeatureChanges Features = 2048
+	// FeatureRates tells a client how fast it may publish (RATES), and lets the node send it a batch in pieces if it may only read slowly.
+	FeatureRates Features = 4096
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.
@@ -222,6 +224,27 @@ func (g *Goaway) Decode(body []byte) error {
 	if d.err == nil && g.Code == 0 {
 		d.fail("code 0")
 	}
+	return d.done()
+}
+
+// Rates is the body of RATES. It has the lowest of the client's quotas for publishing, for a second. 0 means no limit.
+//
+//	Bytes uvarint | Records uvarint
+type Rates struct{ Bytes, Records uint64 }
+
+// AppendTo appends a RATES frame; corr is 0.
+func (r Rates) AppendTo(dst []byte, corr uint32) []byte {
+	dst, at := begin(dst, OpRates, 0, corr)
+	dst = binary.AppendUvarint(dst, r.Bytes)
+	dst = binary.AppendUvarint(dst, r.Records)
+	return end(dst, at)
+}
+
+// Decode decodes the body of a RATES.
+func (r *Rates) Decode(body []byte) error {
+	d := decoder{what: "RATES", b: body}
+	r.Bytes = d.uvarint("bytes")
+	r.Records = d.uvarint("records")
 	return d.done()
 }
 

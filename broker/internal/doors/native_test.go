@@ -30,7 +30,7 @@ var nativeDoor = &adapter[*native]{
 		lacks: map[operation]string{restore: onlyAdmin, updateStream: onlyAdmin, purge: onlyAdmin, erase: onlyAdmin, seekConsumer: onlyAdmin,
 			removeConsumer: onlyAdmin},
 		beside: map[string]string{
-			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY",
+			"they concern the connection, and no stream": "HELLO WELCOME AUTH PING PONG GOAWAY RATES",
 			"only nodes send them":                       "ERROR OK TOPOLOGY OPENED ACK DUPLICATES RECORDS DELIVER SETTLED RAFT",
 		},
 	},

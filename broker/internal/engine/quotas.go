@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -150,8 +151,10 @@ func (en *Engine) SettleQuotas() {
 	}
 	last, sizes, round := make(map[uint64]aged), make(map[uint64]uint64), 0
 	var settled time.Time
+	limited := false
 	for range en.Every(settleEvery) {
 		state := en.Catalog.State()
+		limited = en.limitSegments(state, limited)
 		if len(en.Usage.Tabs()) == 0 || len(state.Nodes) > int(settleEvery/settlePerNode) && time.Since(settled) < time.Duration(len(state.Nodes))*settlePerNode {
 			continue
 		}
@@ -178,6 +181,37 @@ func (en *Engine) SettleQuotas() {
 		}
 		maps.DeleteFunc(sizes, func(id, _ uint64) bool { return state.Streams[id] == nil })
 	}
+}
+
+// leastSegment is the smallest limit of limitSegments. Each new segment costs several syncs.
+const leastSegment = 1 << 20
+
+// limitSegments makes the segments of a quota's partitions so small that one of each is an eighth of its stored bytes. Retention and compaction free only
+// sealed segments, and a full quota lets nobody write until the next one is sealed. It reports whether it has set limits; before is its last result.
+func (en *Engine) limitSegments(state *cluster.State, before bool) bool {
+	limits := make(map[uint64]uint64) // by stream
+	for _, t := range en.Usage.Tabs() {
+		most := t.Terms().Limits[auth.StoredBytes]
+		if most == 0 {
+			continue
+		}
+		streams, partitions := en.writableBy(t), 0
+		for id := range streams {
+			if st := state.Streams[id]; st != nil {
+				partitions += len(st.Partitions)
+			}
+		}
+		limit := max(most/8/uint64(max(partitions, 1))/leastSegment, 1) * leastSegment
+		for id := range streams {
+			limits[id] = min(limit, cmp.Or(limits[id], limit))
+		}
+	}
+	if before || len(limits) > 0 {
+		for _, p := range en.replicas.Partitions.All() {
+			p.Raft.Log().LimitSegments(int64(limits[p.Stream().ID]))
+		}
+	}
+	return len(limits) > 0
 }
 
 // sizeOf returns the bytes of a stream. While a partition has no leader or two, and while the stream is deleted, that is what it had before.

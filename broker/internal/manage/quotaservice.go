@@ -48,7 +48,7 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	}
 	m, caller := s.manager, admin.Caller(ctx)
 	now := m.Catalog.State().CurrentAccess()
-	seesAll := m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
+	seesAll := !r.Own && m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
 	out := &adminv1.ListQuotasResponse{Enforced: m.guard.ByRules()}
 	var uses map[string]engine.Use
 	if r.Usage && len(now.Quotas) > 0 {

@@ -57,6 +57,7 @@ type cursor struct {
 	sink       sink
 	corr       uint32
 	filter     string // of the subjects that the client may see; empty: all
+	whole      bool   // the client wants no pieces of batches
 	state      cursorState
 	start      wire.Start
 	located    bool   // start has been resolved, so next is known

@@ -88,7 +88,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	if waits := int64(s.backlog()) + s.held; waits > s.server.Config().Backlog() {
 		return s.unreadAnswers(waits)
 	}
-	c := &cursor{session: s, part: p, corr: corr, start: q.Start}
+	c := &cursor{session: s, part: p, corr: corr, start: q.Start, whole: q.MaxBytes == wire.WholeBatches}
 	if q.Filter != "" {
 		c.filter = filterFor(q.Filter, p.Stream(), p.Upcoming.Load())
 	}

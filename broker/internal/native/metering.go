@@ -19,6 +19,7 @@ type metering struct {
 	meter      *usage.Meter // nil for the gateway of NATS, which charges its clients itself
 	disconnect func()       // ends the count of the connection; nil for a gateway
 	slowed     []slowed     // oldest first
+	told       wire.Rates   // in the last RATES
 }
 
 // slowed is a PUBLISH that waits for the rate of a quota.
@@ -31,6 +32,16 @@ type slowed struct {
 // errSlowDown refuses a batch that has no room to wait.
 var errSlowDown = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
 	Message: "this client publishes faster than its quota allows, and many batches wait: send this one again later; `tidewire quota ls` shows the quota"}
+
+// knowsRates reports whether the client takes RATES and pieces of batches, and can have a quota.
+func (s *session) knowsRates() bool { return s.meter != nil && s.features&wire.FeatureRates != 0 }
+
+// tellRates tells the client how fast it may publish, if that has changed or if this is the first time.
+func (s *session) tellRates(first bool) {
+	if r := s.meter.Rates(usage.Store); (first || r != s.told) && s.knowsRates() {
+		s.told, s.out = r, r.AppendTo(s.output(), 0)
+	}
+}
 
 // slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now.
 func (s *session) slowDown(p *producer, f wire.Frame, b *wire.Batch) bool {

@@ -163,6 +163,7 @@ func (s *session) publish(f wire.Frame) error {
 		return err
 	}
 	s.client.Published(int(b.Count), len(f.Body))
+	s.tellRates(false)
 	if size := int64(len(f.Body)); !s.slowDown(p, f, &b) {
 		p.store(&b, conditions, size, p.takes(size))
 	}

@@ -1,7 +1,8 @@
 package native
 
 import (
-	"math"
+	"cmp"
+	"iter"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/usage"
@@ -11,6 +12,9 @@ import (
 // cutNeeded reports whether a batch of the chunk has to be opened to find the records that the client may see. That is work for a reader
 // goroutine.
 func (c *cursor) cutNeeded(chunk replica.Chunk) bool {
+	if most, _ := c.piece(chunk); most > 0 {
+		return true
+	}
 	if c.filter == "" && c.readCheck() == nil {
 		return false
 	}
@@ -37,49 +41,83 @@ func (c *cursor) build(dst []byte, chunk replica.Chunk, high uint64) ([]byte, er
 			}
 		}
 	}
-	out, end, err := c.assemble(dst, chunk, high)
-	if err == nil && end == c.frameEnd { // a frame that is large for the client's rate would block its whole team for long
-		if part := c.session.meter.Part(usage.Read, int(c.records), len(out)-len(dst)); part < 1 && end > c.next {
-			end = min(end, batchEnd(chunk, c.next+uint64(part*float64(end-c.next))))
+	piece, last := c.piece(chunk)
+	if piece > 0 {
+		c.frameEnd = min(c.frameEnd, last)
+	}
+	out, end, err := c.assemble(dst, chunk, high, piece)
+	if err == nil && piece == 0 && end == c.frameEnd && end > c.next { // a frame that is large for the client's rate would block its whole team for long
+		if part := c.session.meter.Part(int(c.records), len(out)-len(dst)); part < 1 {
+			end = min(end, c.batchEnd(chunk, c.next+uint64(part*float64(end-c.next))))
 		}
 	}
 	if err == nil && end < c.frameEnd {
 		c.frameEnd = end
-		out, _, err = c.assemble(dst, chunk, high)
+		out, _, err = c.assemble(dst, chunk, high, piece)
 	}
 	return out, err
 }
 
-// batchEnd returns the end of the first batch of the chunk that ends after offset. A frame has whole batches.
-func batchEnd(chunk replica.Chunk, offset uint64) uint64 {
-	for run := range chunk.Runs {
-		for end, rest := run.Base, run.Batches; len(rest) > 0; {
-			b, err := wire.ParseBatch(rest)
-			if err != nil {
-				break
-			}
-			if end, rest = end+uint64(b.Span), rest[len(b.Bytes):]; end > offset {
-				return end
+// ahead returns the batches of the chunk that the cursor has not passed, each with the offset after it.
+func (c *cursor) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
+	return func(yield func(wire.Batch, uint64) bool) {
+		for run := range chunk.Runs {
+			for end, rest := run.Base, run.Batches; len(rest) > 0; {
+				b, err := wire.ParseBatch(rest)
+				if err != nil {
+					return // assemble reports it
+				}
+				if end, rest = end+uint64(b.Span), rest[len(b.Bytes):]; end > c.next && !yield(b, end) {
+					return
+				}
 			}
 		}
 	}
-	return math.MaxUint64
+}
+
+// piece returns how many records of the next batch the client gets at once, and the end of that batch. most is 0 if it gets the whole batch.
+func (c *cursor) piece(chunk replica.Chunk) (most int, end uint64) {
+	if s := c.session; c.whole || !s.knowsRates() || s.meter.Rates(usage.Read) == (wire.Rates{}) {
+		return 0, 0
+	}
+	for b, end := range c.ahead(chunk) {
+		bytes := len(b.Bytes)
+		if b.Compressed() {
+			bytes = 0 // pieces are not compressed, so they would cost more
+		}
+		if part := c.session.meter.Part(int(b.Count), bytes); part < 1 && b.Count > 1 {
+			return max(1, int(part*float64(b.Count))), end
+		}
+		break
+	}
+	return 0, 0
+}
+
+// batchEnd returns the last end of a batch that is not above offset, but at least that of the next batch.
+func (c *cursor) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
+	for _, end := range c.ahead(chunk) {
+		if last > 0 && end > offset {
+			break
+		}
+		last = end
+	}
+	return cmp.Or(last, c.frameEnd)
 }
 
 // assemble appends the frame up to c.frameEnd. end is where it had to stop, or c.frameEnd.
-func (c *cursor) assemble(dst []byte, chunk replica.Chunk, high uint64) (out []byte, end uint64, err error) {
+func (c *cursor) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int) (out []byte, end uint64, err error) {
 	begin := len(dst)
 	dst, at := wire.BeginRecords(dst, c.corr, &wire.RecordsHeader{
 		Stream: c.part.Stream().ID, Partition: c.part.Number, LogStart: c.part.Start(),
 		HighWatermark: high, First: c.next, Next: c.frameEnd,
 	})
 	empty := len(dst)
-	wanted := wire.Selector{Filter: c.filter, From: c.next, To: c.frameEnd, Limit: begin + 4 + c.session.frameLimit}
+	wanted := wire.Selector{Filter: c.filter, From: c.next, To: c.frameEnd, Piece: piece, Limit: begin + 4 + c.session.frameLimit}
 	for run := range chunk.Runs {
 		if run.Base >= c.frameEnd {
 			break
 		}
-		if c.filter == "" && run.Base >= c.next && run.End <= c.frameEnd { // all of it is wanted, so no batch has to be looked at
+		if c.filter == "" && piece == 0 && run.Base >= c.next && run.End <= c.frameEnd { // all of it is wanted, so no batch has to be looked at
 			dst = run.AppendTo(dst)
 			wanted.Batches += run.BatchCount
 			wanted.Records += run.End - run.Base

@@ -216,7 +216,8 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	}
 	s.frameLimit = int(h.FrameLimit)
 	s.features = h.Features & (wire.FeatureReplicas | wire.FeatureConsumers | wire.FeatureConditions | wire.FeatureFilteredFetch | wire.FeatureLatest |
-		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges)
+		wire.FeatureKeys | wire.FeatureDemand | wire.FeatureNewest | wire.FeatureHistory | wire.FeatureWatch | wire.FeatureNotices | wire.FeatureChanges |
+		wire.FeatureRates)
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
 		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
@@ -226,6 +227,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	}
 	s.promised = promise{int64(w.InFlightBytes), int64(w.CreditLimit), w.Idle}
 	s.out = w.AppendTo(s.output(), 0)
+	s.tellRates(true)
 	s.state = stateReady
 	s.welcomed = true
 	if !s.gateway {
@@ -299,6 +301,7 @@ func (s *session) frame(f wire.Frame) error {
 			return err
 		}
 		s.out = p.AppendTo(s.output(), wire.OpPong, f.Corr)
+		s.tellRates(false)
 		return nil
 	case wire.OpPong:
 		return new(wire.Ping).Decode(f.Body)

@@ -53,13 +53,16 @@ func (kp *Keeper) PassOver(p *replica.Partition) {
 const leastSettled = 1 << 20
 
 // settleBeyondLimits applies the limits by size and number to a stream that keeps the newest records of each key. A pass leaves the last
-// segments alone, which may have hundreds of MiB. If these exceed a limit, the next pass removes the replaced records from them too.
+// segments alone, which may have hundreds of MiB. If these exceed a limit, or their share of a quota, the next pass removes the replaced records from them too.
 func (kp *Keeper) settleBeyondLimits(p *replica.Partition) error {
 	limit, b := p.Stream().Retention, p.Raft.Log().Bounds()
 	for _, s := range p.Raft.Log().Settled() {
 		b.Bytes -= s.Bytes
 	}
 	beyond := limit.MaxBytes > 0 && uint64(b.Bytes) > limit.MaxBytes || limit.MaxRecords > 0 && uint64(b.End-b.Settled) > limit.MaxRecords
+	if share := p.Raft.Log().SegmentLimit(); share > 0 && b.Bytes > share {
+		beyond = true
+	}
 	if !beyond || b.Bytes < min(leastSettled, kp.Config().SegmentBytes) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package usage
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"sync"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Meter charges the quotas of one client. The nil Meter has none. Its methods are safe for concurrent use, and without a quota they take no lock
@@ -78,18 +80,27 @@ func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
 // portion is for how long a client may take the whole rate at once, if the node can choose.
 const portion = 200 * time.Millisecond
 
-// Part returns which part of so many records and bytes the client should get at once; at most 1.
-func (m *Meter) Part(f Flow, records, bytes int) float64 {
-	part := 1.0
+// Rates returns the lowest rates of the client's quotas.
+func (m *Meter) Rates(f Flow) (r wire.Rates) {
+	lower := func(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+	ofBytes, ofRecords := f.limits()
 	for _, t := range m.Tabs() {
-		ofBytes, ofRecords := f.limits()
-		for l, amount := range map[auth.Limit]int{ofBytes: bytes, ofRecords: records} {
-			if rate := t.Terms().Limits[l]; rate > 0 && amount > 0 {
-				part = min(part, float64(rate)*portion.Seconds()/float64(amount))
-			}
-		}
+		limits := &t.Terms().Limits
+		r = wire.Rates{Bytes: lower(r.Bytes, limits[ofBytes]), Records: lower(r.Records, limits[ofRecords])}
 	}
-	return part
+	return r
+}
+
+// Part returns which part of so many records and bytes the client should read at once; at most 1.
+func (m *Meter) Part(records, bytes int) float64 {
+	part := func(rate uint64, amount int) float64 {
+		if rate == 0 || amount == 0 {
+			return 1
+		}
+		return float64(rate) * portion.Seconds() / float64(amount)
+	}
+	r := m.Rates(Read)
+	return min(1, part(r.Bytes, bytes), part(r.Records, records))
 }
 
 // Charge counts traffic. Negative amounts give back what the node has refused after all.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -25,6 +27,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/creds"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // team is a role with a quota, a stream of its name, and one member that uses all doors.
@@ -164,6 +167,33 @@ func (m *team) publishAll(c *client.Client) {
 	}
 }
 
+func (m *team) readAll(all iter.Seq2[client.Record, error]) {
+	var next uint64
+	for r, err := range all {
+		if err != nil || r.Offset != next {
+			m.t.Fatalf("got offset %d and %v, want offset %d", r.Offset, err, next)
+		}
+		if next++; next == records {
+			break
+		}
+	}
+}
+
+// largestBatch returns the number of records in the largest batch that a backup gets.
+func (m *team) largestBatch(c *client.Client) (most uint32) {
+	for at := uint64(0); at < records; {
+		got := must(c.FetchRuns(m.t.Context(), m.name, 0, at))(m.t)
+		for _, run := range got.Runs {
+			for rest := run.Batches; len(rest) > 0; {
+				b := must(wire.ParseBatch(rest))(m.t)
+				most, rest = max(most, b.Count), rest[len(b.Bytes):]
+			}
+		}
+		at = got.Next
+	}
+	return most
+}
+
 // rates has for each door a way to publish all records, or to read them.
 var rates = map[string]func(m *team){
 	"native publishes": func(m *team) { m.slowed(auth.PublishBytes, func() { m.publishAll(must(m.native(0))(m.t)) }) },
@@ -214,16 +244,37 @@ var rates = map[string]func(m *team){
 		c := must(m.native(0))(m.t)
 		m.publishAll(c)
 		m.slowed(auth.ReadBytes, func() {
-			var next uint64
-			for r, err := range must(c.Subscribe(m.t.Context(), m.subject(), client.FromFirst()))(m.t).All(m.t.Context()) {
-				if err != nil || r.Offset != next {
-					m.t.Fatalf("got offset %d and %v, want offset %d", r.Offset, err, next)
-				}
-				if next++; next == records {
-					break
-				}
-			}
+			m.readAll(must(c.Subscribe(m.t.Context(), m.subject(), client.FromFirst()))(m.t).All(m.t.Context()))
 		})
+	},
+	"native batches fit the rate": func(m *team) {
+		m.limit(auth.Amounts{auth.PublishRecords: records})
+		c := must(m.native(0))(m.t)
+		for range records {
+			_ = c.PublishAsync(m.t.Context(), client.Message{Subject: m.subject()}, nil) // Flush tells
+		}
+		if err := c.Flush(m.t.Context()); err != nil {
+			m.t.Fatal(err)
+		}
+		if most := m.largestBatch(c); most > records/2 {
+			m.t.Errorf("a batch has %d records, want up to half a second's worth", most)
+		}
+	},
+	"native reads a large batch in pieces": func(m *team) {
+		c := must(m.native(0))(m.t)
+		all := slices.Repeat([]client.Message{{Subject: m.subject(), Value: value[:100], Compress: true}}, records)
+		if err := errors.Join(c.PublishAll(m.t.Context(), all, client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
+			m.t.Fatal(err)
+		}
+		m.limit(auth.Amounts{auth.ReadRecords: records})
+		got := must(c.Fetch(m.t.Context(), m.name, 0, client.FromOffset(7), client.Linearizable()))(m.t)
+		if len(got.Records) != records/5 || got.Records[0].Offset != 7 || got.Next != 7+records/5 {
+			m.t.Errorf("a fetch from 7 has %d records and ends at %d, want a fifth of a second's worth", len(got.Records), got.Next)
+		}
+		m.readAll(must(c.Subscribe(m.t.Context(), m.subject(), client.FromFirst()))(m.t).All(m.t.Context()))
+		if most := m.largestBatch(c); most != records {
+			m.t.Errorf("a backup gets %d records of the batch at once, want all", most)
+		}
 	},
 	"NATS pulls": func(m *team) {
 		m.publishAll(must(m.native(0))(m.t))
@@ -250,6 +301,28 @@ func (m *team) race(limit auth.Limit, tries ...func(at int, name string) error) 
 	}
 	all.Wait()
 	return made
+}
+
+// overwrite publishes far more than the team may store to a stream that keeps one record.
+func (m *team) overwrite(spec cluster.StreamSpec) {
+	const most = 3 << 20
+	spec.Name, spec.Subjects, spec.Replicas = m.name+"-one", []string{m.name + ".one"}, 1
+	CreateOn(m.t, m.nodes[0], spec)
+	m.limit(auth.Amounts{auth.StoredBytes: most})
+	c, large := must(m.native(0))(m.t), client.Message{Subject: spec.Subjects[0], Key: []byte("k"), Value: make([]byte, 250<<10)}
+	for range 3 * most / len(large.Value) {
+		Eventually(m.t, "the team can publish", func() bool {
+			_, err := c.Publish(m.t.Context(), large)
+			for _, n := range m.nodes {
+				for _, p := range n.Replicas.Partitions.All() {
+					if err != nil && p.Latest != nil {
+						n.Keeper.PassOver(p) // sooner than the node would
+					}
+				}
+			}
+			return err == nil
+		})
+	}
 }
 
 var counts = map[string]func(m *team){
@@ -346,11 +419,13 @@ var counts = map[string]func(m *team){
 		}
 		Eventually(m.t, "a purged stream makes room", func() bool { return m.nodes[0].Usage.Meter(m.name).MayStore() == nil })
 	},
+	"retention makes room":  func(m *team) { m.overwrite(cluster.StreamSpec{Retention: wire.Retention{MaxRecords: 1}}) },
+	"compaction makes room": func(m *team) { m.overwrite(cluster.StreamSpec{KeepLatest: 1}) },
 }
 
 func TestQuotasHoldOnEveryDoor(t *testing.T) {
 	ca := NewCA(t)
-	nodes := StartSecureCluster(t, ca, 3, ServeNATS)
+	nodes := StartSecureCluster(t, ca, 3, ServeNATS, func(c *base.Config) { c.KeepInterval = 200 * time.Millisecond })
 	var all sync.WaitGroup // the tests wait most of the time, so more of them run at once than there are processors
 	for _, tests := range []map[string]func(*team){rates, counts} {
 		for name, test := range tests {

@@ -217,7 +217,9 @@ type ListQuotasRequest struct {
 	// Return only the quotas that hold for this client or role: its own, and those of its roles. Default: all quotas.
 	Who string `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
 	// Also return what is in use. The node asks the other nodes for that.
-	Usage         bool `protobuf:"varint,2,opt,name=usage,proto3" json:"usage,omitempty"`
+	Usage bool `protobuf:"varint,2,opt,name=usage,proto3" json:"usage,omitempty"`
+	// Return only the quotas that hold for the caller.
+	Own           bool `protobuf:"varint,3,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -262,6 +264,13 @@ func (x *ListQuotasRequest) GetWho() string {
 func (x *ListQuotasRequest) GetUsage() bool {
 	if x != nil {
 		return x.Usage
+	}
+	return false
+}
+
+func (x *ListQuotasRequest) GetOwn() bool {
+	if x != nil {
+		return x.Own
 	}
 	return false
 }
@@ -529,10 +538,11 @@ const file_admin_v1_quota_proto_rawDesc = "" +
 	"\rsubscriptions\x18\x06 \x01(\x04R\rsubscriptions\x12\x18\n" +
 	"\astreams\x18\a \x01(\x04R\astreams\x12\x1c\n" +
 	"\tconsumers\x18\b \x01(\x04R\tconsumers\x12!\n" +
-	"\fstored_bytes\x18\t \x01(\x04R\vstoredBytes\";\n" +
+	"\fstored_bytes\x18\t \x01(\x04R\vstoredBytes\"M\n" +
 	"\x11ListQuotasRequest\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12\x14\n" +
-	"\x05usage\x18\x02 \x01(\bR\x05usage\"b\n" +
+	"\x05usage\x18\x02 \x01(\bR\x05usage\x12\x10\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\"b\n" +
 	"\x12ListQuotasResponse\x120\n" +
 	"\x06quotas\x18\x01 \x03(\v2\x18.tidewire.admin.v1.QuotaR\x06quotas\x12\x1a\n" +
 	"\benforced\x18\x02 \x01(\bR\benforced\"A\n" +
