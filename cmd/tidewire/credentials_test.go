@@ -193,4 +193,9 @@ func TestSecureCommands(t *testing.T) {
 	if r := shop.run("sub", "orders.>", "--no-follow"); r.code != 0 && !strings.Contains(r.err, "leave out --last and --no-follow") {
 		t.Errorf("%+v", r)
 	}
+
+	certificate.ok("acl", "allow", "shop", "publish", "orders.>")
+	certificate.ok("quota", "set", "shop", "--publish-bytes", "1")
+	shop.ok("pub", "orders.new", strings.Repeat("the rate pays for this in half an hour", 50))
+	shop.fails(problem.ExitError, []string{"pub", "orders.new", "hello", "--timeout", "2s"}, "shop has reached its quota publish_bytes of 1 B/s")
 }

@@ -131,6 +131,7 @@ func causeID(err error) (explain.ID, bool) {
 		{errWantsTLS, explain.TLSOnPlain},
 		{errNoTLS, explain.NoTLS},
 		{client.ErrUntrusted, explain.Untrusted},
+		{errSlowed, explain.QuotaRate},
 		{errNoAck, explain.NoAck},
 		{bench.ErrNoAnswer, explain.NoAck},
 		{syscall.ECONNREFUSED, explain.Refused},

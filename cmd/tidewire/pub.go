@@ -297,10 +297,7 @@ func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) 
 	if v.atOffset {
 		ack, err = cl.PublishAt(ctx, m, v.offset)
 		if err != nil && ctx.Err() != nil {
-			unknown := errors.Is(err, client.ErrUnknownOutcome)
-			if err = noAck(v.timeout); unknown {
-				err = &client.Error{Code: wire.CodeUnknownOutcome, Err: err}
-			}
+			err = v.unacknowledged(ctx, err)
 		}
 		return ack, time.Since(began), err
 	}
@@ -311,13 +308,24 @@ func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) 
 	if ctx.Err() != nil {
 		_ = cl.Close()
 	}
-	switch {
-	case !errors.Is(err, client.ErrClosed):
-		return ack, took, err
-	case errors.Is(err, client.ErrUnknownOutcome):
-		return ack, took, &client.Error{Code: wire.CodeUnknownOutcome, Err: noAck(v.timeout)}
+	if errors.Is(err, client.ErrClosed) {
+		err = v.unacknowledged(ctx, err)
 	}
-	return ack, took, noAck(v.timeout)
+	return ack, took, err
+}
+
+// unacknowledged returns the error for a record that had no ack when ctx ended. err is what the client says of it.
+func (v *pub) unacknowledged(ctx context.Context, err error) error {
+	late := noAck(v.timeout)
+	if !errors.Is(err, client.ErrUnknownOutcome) {
+		return late
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		if why := v.slowed(); why != nil {
+			late = fmt.Errorf("%w: %w", late, why)
+		}
+	}
+	return &client.Error{Code: wire.CodeUnknownOutcome, Err: late}
 }
 
 // restsOn is what an ack stands for.

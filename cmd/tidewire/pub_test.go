@@ -218,3 +218,10 @@ func TestPubSaysWhatIsStored(t *testing.T) {
 	c.ok("stream", "create", "t")
 	c.typing("1\n2\n"+strings.Repeat("x", 2<<20)+"\n").fails(problem.ExitError, []string{"pub", "t", "-", "-o", "json"}, `"stored_lines": 2`, `"next_line": 3`)
 }
+
+func TestFateNamesEveryLine(t *testing.T) {
+	got := (&tracker{ackedUpTo: 3, failedFrom: 4, unknownFrom: 7, unknownUpTo: 9}).fate().Text
+	if want := "lines 1-3 are stored; lines 4-6 are not; lines 7-9 may or may not be"; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -11,12 +11,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/tidewire/tidewire/auth"
-	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
-	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const quotaLong = `A quota limits what a client may use, or all members of a role together. A client is held to
@@ -93,17 +91,18 @@ func (cn *connection) quotas(ctx context.Context, what string, f func(context.Co
 	})
 }
 
+var errSlowed = errors.New("the node slows this client down")
+
 // slowed returns an error that names a rate that has slowed this client down in the last minute, or nil.
 func (cn *connection) slowed() (why error) {
-	ctx, cancel := context.WithTimeout(context.Background(), min(cn.timeout, silentAfter))
+	ctx, cancel := context.WithTimeout(context.Background(), 2*silentAfter) // the node waits for the other nodes
 	defer cancel()
 	_ = cn.askAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // the caller has an error to report anyway
 		got, err := adminv1.NewQuotaServiceClient(conn).ListQuotas(ctx, &adminv1.ListQuotasRequest{Own: true, Usage: true})
 		for _, q := range got.GetQuotas() {
 			for _, l := range toQuotaJSON(q).Limits {
 				if l.Reached && l.kind <= auth.ReadRecords && why == nil {
-					why = &client.Error{Code: wire.CodeLimit, Value: l.Limit,
-						Message: fmt.Sprintf("the clients of %s have used up its quota %s of %s, and have to wait", q.Who, l.Name, l.text(l.Limit))}
+					why = fmt.Errorf("%w: %s has reached its quota %s of %s", errSlowed, q.Who, l.Name, l.text(l.Limit))
 				}
 			}
 		}

@@ -59,6 +59,7 @@ const (
 	MirrorTaken      ID = 6082
 	WrongFile        ID = 6085
 	CannotApply      ID = 6086
+	QuotaRate        ID = 6089
 	KVRequest        ID = 6090
 	UnknownKey       ID = 6091
 	KeyChanged       ID = 6092
@@ -240,6 +241,9 @@ var commandEntries = []Entry{
 	{MirrorTaken, "the stream is no mirror",
 		"The target has a stream of that name that is no mirror, or no longer one. `tidewire mirror` never writes into such a stream.",
 		"Check --to. If the stream is not needed, delete it with `tidewire stream rm`."},
+	{QuotaRate, "slowed down by a quota",
+		"The node did not answer within --timeout, and this client or others of its role have reached a rate of their quota.",
+		"Wait, or give a longer --timeout. `tidewire quota ls` shows the quota, and an administrator can raise it."},
 	{KVRequest, "key-value request failed",
 		"The node did not carry out a request of `tidewire kv`, for the reason that the message gives.",
 		"Correct that and try again."},
