@@ -80,10 +80,13 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		return
 	}
 	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
-	switch n.Port {
-	case PortRefuses:
+	switch {
+	case n.Revoked:
+		f.because("Its certificate is revoked, so the other nodes refuse it.").
+			do("Give it a certificate with a new key, from `tidewire cert node`, and start it.")
+	case n.Port == PortRefuses:
 		f.because("It does not run: its machine refuses connections to its port.").do("Start it again. If it has ended by itself, its log says why.")
-	case PortAccepts:
+	case n.Port == PortAccepts:
 		f.because("Its process hangs: the port accepts connections, and nothing follows. A node whose certificate or secret is refused looks the same.").
 			do("Look at its log, and restart it.")
 	default:
@@ -95,6 +98,8 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 	case !s.commits(s.catalog()): // without a majority, no node can be replaced or removed
 	case n.Removing:
 		f.because("It is leaving the cluster, so its replicas are copied from other nodes.")
+	case n.Revoked:
+		f.do("Or remove it:", "cluster", "remove", n.Id)
 	case n.Drained:
 		f.do("It is drained. When it runs again after the maintenance:", "cluster", "undrain", n.Id)
 	default:

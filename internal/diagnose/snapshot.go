@@ -42,6 +42,7 @@ type Node struct {
 type NodeFacts struct {
 	Port    Port // of a node that does not answer
 	GivenUp bool // by a recovery; no new node has replaced it yet
+	Revoked bool // the last certificate that it has told the cluster
 
 	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
 	Hears        []uint64 // those of which it has heard just now

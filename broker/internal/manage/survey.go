@@ -33,6 +33,9 @@ func (mg *Manager) survey(ctx context.Context, state *cluster.State, statuses ma
 			facts = factsOf(&status)
 		}
 		facts.GivenUp, facts.MustLead = m.GivenUp, mustLead[m.ID]
+		if n := state.Nodes[m.ID]; n != nil {
+			facts.Revoked = state.CurrentAccess().Revocation(n.Key) != nil
+		}
 		for _, a := range s.Activity.Nodes {
 			facts.DiskHangs = facts.DiskHangs || a.Node == m.ID && a.WriteAge.AsDuration() > native.WriteStall
 		}
