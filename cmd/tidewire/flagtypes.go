@@ -2,7 +2,11 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -43,4 +47,46 @@ func (b *byteCount) Set(s string) error {
 	n, err := config.ParseBytes(s)
 	*b = byteCount(n)
 	return err
+}
+
+// selectors are the flags that select what a command works on and take one value, by command. A user who repeats one means both values, so a
+// second value is an error. For other flags the last value counts, so that a wrapper can override them.
+var selectors = map[string][]string{
+	"backup restore":    {"stream"},
+	"bench sub":         {"subject"},
+	"cert revoke":       {"node"},
+	"client disconnect": {"user"},
+	"client ls":         {"node", "stream", "user"},
+	"cluster transfer":  {"from"},
+	"consumer redrive":  {"reason", "subject"},
+	"consumer reject":   {"partition", "stream"},
+	"consumer seek":     {"partition", "stream"},
+	"stream purge":      {"id", "key", "partition", "subject"},
+	"stream undelete":   {"id"},
+	"sub":               {"as", "queue"},
+}
+
+// refuseRepeats makes the selectors refuse a second value.
+func refuseRepeats(root *cobra.Command) {
+	for path, names := range selectors {
+		c, _, _ := root.Find(strings.Fields(path))
+		for _, name := range names {
+			f := c.Flags().Lookup(name)
+			f.Value = &single{Value: f.Value}
+		}
+	}
+}
+
+// single is a flag that takes one value. The same value may come again.
+type single struct {
+	pflag.Value
+	first string
+}
+
+func (s *single) Set(text string) error {
+	if s.first != "" && s.first != text {
+		return &config.ValueError{Text: text, Why: "is a second value, but the flag takes only one", Todo: "run the command once for each"}
+	}
+	s.first = text
+	return s.Value.Set(text)
 }

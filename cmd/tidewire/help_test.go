@@ -112,6 +112,10 @@ func TestUsageErrors(t *testing.T) {
 		{"stream create a --max-age tomorrow", []string{`"tomorrow" is not a duration`}},
 		{"stream create a --max-age -1h", []string{"not above 0"}},
 		{"stream create a --max-age 0", []string{"not above 0; to keep records for ever, leave out the flag"}},
+		{"backup restore d --stream a --stream b", []string{`--stream: "b" is a second value`, "once for each"}},
+		{"stream purge a --key x --key y", []string{`--key: "y" is a second value`}},
+		{"stream purge a --partition 0 --partition 1", []string{`--partition: "1" is a second value`}},
+		{"sub a --queue q --queue q --server a:1 --server b:1 --nope", []string{"unknown flag: --nope"}}, // these may be repeated
 		{"bench pub --records 0", []string{"--records 0 measures nothing"}},
 		{"help nosuch", []string{`there is no command "nosuch"`}},
 		{"help strem", []string{"did you mean tidewire stream?"}},

@@ -145,6 +145,7 @@ func (a *app) root() *cobra.Command {
 	a.explainCompletion(root)
 	refuseHelp(root)
 	a.refuseUnknown(root)
+	refuseRepeats(root)
 	typeFlags(root)
 	return root
 }
