@@ -99,7 +99,7 @@ remove revokes the certificate of the node that leaves.`,
 	}
 	cn = a.connection(c)
 	c.Flags().Uint64Var(&request.Node, "node", 0, "revoke the certificate that the `NODE` with this number has")
-	c.Flags().BoolVar(&request.Force, "force", false, "revoke the certificate of a node of the cluster, which cuts that node off")
+	c.Flags().BoolVar(&request.Force, "force", false, "revoke the certificate of a node of the cluster, which ends that node")
 	c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault) // files
 	cn.completeNodes(c, "node")
 	v = a.view(c, revocationJSON{})

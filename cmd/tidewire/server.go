@@ -148,7 +148,7 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 	cfg.Logger, cfg.Commit = log, currentVersion().Commit
 	cfg.Fatal = func(err error) { // the node has logged err
 		_ = log.Sync()
-		if nodeCode(err) == problem.ExitDataDir { // the node cannot read its catalog
+		if nodeCode(err) == problem.ExitDataDir && broker.ErrorID(err) != explain.ClusterRefused { // the node cannot read its catalog
 			v.app.exit(v.app.report(v.notStarted(err)))
 		}
 		v.app.exit(nodeCode(err))

@@ -76,7 +76,7 @@ var nodeEntries = []Entry{
 		"With --listen, give an address of this machine and a port above 1023."},
 	{ClusterRefused, "the cluster refuses this node",
 		"The node's data belong to another cluster, are an old copy, or belong to a node that was replaced. " +
-			"Or the node wants to join at the address of another node. " +
+			"Or its certificate is revoked, or it wants to join at the address of another node. " +
 			"The cluster refuses such a node, because a node that has forgotten acknowledged records could make all nodes lose them. " +
 			"Nothing was changed.",
 		"Do as the message says. If the node's disk is lost, start the node on an empty directory with --join and --replace NODE. " +

@@ -147,7 +147,11 @@ func ToWire(err error) *wire.Error {
 		e := make(wire.CodeDenied, false)
 		e.Value = DeniedReplaced
 		return e
-	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrNodeRemoved), errors.Is(err, cluster.ErrAddressTaken):
+	case errors.Is(err, cluster.ErrNodeRemoved):
+		e := make(wire.CodeDenied, false)
+		e.Value = DeniedRemoved
+		return e
+	case errors.Is(err, cluster.ErrOldCopy), errors.Is(err, cluster.ErrAddressTaken):
 		return make(wire.CodeDenied, false)
 
 	case errors.Is(err, cluster.ErrUnknownStream):
@@ -187,5 +191,9 @@ func (env *Env) Undecided(partly bool, err error) error {
 		Message: "the change may have been made, or a part of it: look before you repeat it: " + env.WireError(err).Message}
 }
 
-// DeniedReplaced is the Value of the DENIED with which a node refuses one that was replaced.
-const DeniedReplaced = 1
+// The Value of a DENIED says why a node refuses another one.
+const (
+	DeniedReplaced = 1 // another node has taken its place
+	DeniedRemoved  = 2 // it has left the cluster
+	DeniedRevoked  = 3 // its certificate is revoked
+)

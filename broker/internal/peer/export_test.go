@@ -14,3 +14,7 @@ func (g *gossip) Serf() *cluster.Gossip                                  { retur
 func (ps *Peers) Detector() *detector                                    { return ps.detector }
 func (ps *Peers) Gossip() *gossip                                        { return ps.gossip }
 func (ps *Peers) Reported(m cluster.Node)                                { ps.reported(m) }
+
+func (ps *Peers) Expelled(by *Claim, key string, refusal error) bool {
+	return ps.expelled(by, key, refusal)
+}

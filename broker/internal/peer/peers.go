@@ -54,6 +54,7 @@ type Peers struct {
 	locations map[raft.ServerID]location // the latest address that each server has told, to this node or to another
 	hosts     map[raft.ServerID]net.IP   // the IP address of each server when it last shook hands
 	refusal   error                      // why another node refuses this one; nil: none does
+	expellers map[raft.ServerID]string   // the servers that say that this node is removed or revoked, with the key that it had then
 }
 
 // location is where one start of a server can be reached.
@@ -86,7 +87,7 @@ func (ps *Peers) Offer(what Purpose, f Service) { ps.services[what] = f }
 func New(env *base.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps := &Peers{Env: env, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
 		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
-		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP)}
+		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP), expellers: make(map[raft.ServerID]string)}
 	ps.detector = newDetector(ps)
 	ps.gossip = &gossip{peers: ps}
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
@@ -146,6 +147,7 @@ func (ps *Peers) Reach(ctx context.Context, address string, what Purpose) (net.C
 }
 
 func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.Conn, *Claim, error) {
+	key := ps.ownKey()
 	c, err := ps.dialPeer(ctx, address)
 	if err != nil {
 		return nil, nil, fmt.Errorf("node at %s: %w", address, err)
@@ -155,7 +157,7 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 	if err == nil {
 		err = ps.checkClaim(&theirs, c.RemoteAddr())
 	} else {
-		ps.refusedBy(address, err)
+		ps.refusedBy(address, err, ps.expelled(&theirs, key, err))
 	}
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
@@ -219,6 +221,7 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 		return &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
 			"node %d is already running, at %s: if this one has a copy of its data, start it on an empty directory instead", theirs.Node, ps.locations[theirs.server()].address)}
 	}
+	delete(ps.expellers, theirs.server())
 	ps.locateLocked(theirs.server(), location{theirs.Address, theirs.Boot})
 	if tcp, ok := at.(*net.TCPAddr); ok {
 		ps.hosts[theirs.server()] = tcp.IP
@@ -226,33 +229,39 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 	return nil
 }
 
-// refusedBy notes that another node refuses this one for good.
-func (ps *Peers) refusedBy(address string, err error) {
+// refusedBy notes that another node refuses this one for good. It ends this node if that is removed, replaced or expelled.
+func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 	we, ok := errors.AsType[*wire.Error](err)
 	if !base.Final(err) || ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
 		return
 	}
 	ps.mu.Lock()
 	first := ps.refusal == nil
-	ps.refusal = fmt.Errorf("the node at %s refuses this one: %w", address, err)
+	refusal := fmt.Errorf("the node at %s refuses this one: %w", address, err)
+	ps.refusal = refusal
 	ps.mu.Unlock()
 	if first {
 		ps.Log.Error("another node refuses this one", zap.String("address", address), zap.Error(err))
 	}
 	switch ps := ps; {
 	case !ps.CaughtUp.Load(): // Settle ends the start
-	case ps.isRemoved(err):
+	case ps.isRemoved(err), expelled && deniedFor(err) == base.DeniedRemoved:
 		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })
-	case isReplaced(err):
-		ps.Requests.Go(func() { ps.Fatal(base.RefusedByCluster(ps.refused())) })
+	case isReplaced(err), expelled:
+		ps.Requests.Go(func() { ps.Fatal(base.RefusedByCluster(refusal)) })
 	}
 }
 
 // isReplaced reports whether another node refuses this one because it was replaced. This node must then end, even if it has a majority: after a
 // recovery, the old nodes could form a second cluster.
-func isReplaced(refusal error) bool {
-	we, ok := errors.AsType[*wire.Error](refusal)
-	return ok && we.Code == wire.CodeDenied && we.Value == base.DeniedReplaced
+func isReplaced(refusal error) bool { return deniedFor(refusal) == base.DeniedReplaced }
+
+// deniedFor returns the reason of a DENIED from another node, such as base.DeniedReplaced; 0 if there is none.
+func deniedFor(refusal error) uint64 {
+	if we, ok := errors.AsType[*wire.Error](refusal); ok && we.Code == wire.CodeDenied {
+		return we.Value
+	}
+	return 0
 }
 
 func (ps *Peers) refused() error {

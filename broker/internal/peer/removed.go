@@ -28,6 +28,27 @@ func (ps *Peers) isRemoved(refusal error) bool {
 	return (me != nil && me.Removing || hasLeft(state, ps.Self)) && errors.Is(refusal, &wire.Error{Code: wire.CodeDenied}) && base.Final(refusal)
 }
 
+// expelled notes a refusal by another node, and reports whether a majority of the nodes say that this one is removed or revoked. key is the key
+// that this node had when it dialled.
+//
+// Such a node gets no more changes of the catalog, so it must end: it would serve clients by old rules and revocations. One node that is wrong is
+// no majority. A certificate of an unknown CA fails with another error, and a new key voids the refusals of the old one.
+func (ps *Peers) expelled(by *Claim, key string, refusal error) bool {
+	if why := deniedFor(refusal); why != base.DeniedRemoved && why != base.DeniedRevoked || by.Cluster != ps.Identity.ClusterHex {
+		return false
+	}
+	nodes, current, agree := ps.Catalog.State().Nodes, ps.ownKey(), 0
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.expellers[by.server()] = key
+	for _, n := range nodes {
+		if refused, ok := ps.expellers[n.Server()]; ok && refused == current {
+			agree++
+		}
+	}
+	return agree > len(nodes)/2
+}
+
 // ErrRemoved ends a node that was removed from the cluster and still runs.
 var ErrRemoved = &base.ClusterError{Id: explain.NodeRemoved, Err: errors.New("this node has left the cluster: its replicas are on other nodes, and this data directory can never be used again")}
 

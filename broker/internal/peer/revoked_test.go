@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
@@ -15,7 +16,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // remove removes a node, and waits until it has left.
@@ -93,30 +96,68 @@ func TestRemovalWithoutRevocation(t *testing.T) {
 	}
 }
 
-// The other nodes cut off a node whose certificate is revoked, in both directions. With a new key it comes back.
+// The other nodes cut off a node whose certificate is revoked, in both directions, and the node ends. With a new key it comes back. A node that is
+// removed while it is cut off learns that too.
 func TestRevokedNodeIsCutOff(t *testing.T) {
 	t.Parallel()
 	ca := NewCA(t)
-	nodes := StartSecureCluster(t, ca, 3)
-	first, third := nodes[0], nodes[2]
+	var ended atomic.Pointer[error]
+	noteEnd := func(c *base.Config) { c.Fatal = func(err error) { ended.Store(&err) } }
+	endsWith := func(id explain.ID, words string) func() bool {
+		return func() bool {
+			err := ended.Load()
+			return err != nil && base.ErrorID(*err) == id && strings.Contains((*err).Error(), words)
+		}
+	}
+	nodes := StartSecureCluster(t, ca, 3, noteEnd)
+	first, second, third := nodes[0], nodes[1], nodes[2]
 	linked := func(want bool) func() bool {
 		return func() bool { return first.Peers.IsUp(third.Self) == want && third.Peers.IsUp(first.Self) == want }
 	}
-	Eventually(t, "the nodes are connected", linked(true))
-	_, err := first.Catalog.Revoke(t.Context(), cluster.Revocation{Node: third.Identity.Node}, "", true)
-	must(t, err)
-	Eventually(t, "the open connections end", linked(false))
+	revoke := func() {
+		Eventually(t, "the nodes are connected", linked(true))
+		_, err := first.Catalog.Revoke(t.Context(), cluster.Revocation{Node: third.Identity.Node}, "", true)
+		must(t, err)
+		Eventually(t, "the open connections end", linked(false))
+	}
+
+	key, removed := creds.KeyID(third.Certs.Leaf()), &wire.Error{Code: wire.CodeDenied, Value: base.DeniedRemoved}
+	for _, harmless := range []struct {
+		what string
+		by   *node.Node
+		key  string
+		err  error
+	}{
+		{"one node", first, key, removed},
+		{"the same node again", first, key, removed},
+		{"a node that does not know the CA", second, key, base.CertsError(errors.New("unknown authority"))},
+		{"a refusal of an earlier key", second, "earlier", &wire.Error{Code: wire.CodeDenied, Value: base.DeniedRevoked}},
+	} {
+		if third.Peers.Expelled(new(harmless.by.Peers.Claim("")), harmless.key, harmless.err) {
+			t.Errorf("%s ends a healthy node", harmless.what)
+		}
+	}
+
+	revoke()
 	for _, pair := range [][2]*node.Node{{first, third}, {third, first}} {
 		if _, _, err := pair[0].Peers.Reach(t.Context(), pair[1].Addr().String(), "meet"); err == nil || !strings.Contains(err.Error(), "was revoked") {
 			t.Errorf("node %d connects to node %d: %v", pair[0].Identity.Node, pair[1].Identity.Node, err)
 		}
 	}
+	Eventually(t, "the revoked node ends", endsWith(explain.ClusterRefused, "was revoked"))
+	_ = third.Stop(t.Context()) // it may return the reason for the end
 
-	ca.Issue(third.Certs.Path(), third.Certs.Holder())
-	third.Guard.RefreshCerts()
-	Eventually(t, "the nodes are connected again", linked(true))
+	certs := third.Certs.Path()
+	ca.Issue(certs, third.Certs.Holder())
+	third = StartNode(t, third.Config().DataDir, noteEnd, func(c *base.Config) { c.Certs = certs })
 	Eventually(t, "the cluster knows the new key", func() bool {
-		third.Peers.AnnounceKey()
 		return first.Catalog.State().Nodes[third.Identity.Node].Key == creds.KeyID(third.Certs.Leaf())
 	})
+
+	revoke()
+	Eventually(t, "the others remove the node", func() bool { // they may have to elect a leader first
+		_, _ = first.Catalog.RemoveNode(t.Context(), third.Identity.Node, 0)
+		return first.Catalog.State().Nodes[third.Identity.Node] == nil
+	})
+	Eventually(t, "the node learns that it was removed", endsWith(explain.NodeRemoved, "has left the cluster"))
 }
