@@ -5,8 +5,13 @@ GO         ?= go
 BIN        := build/tidewire
 VERSION    := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 SOURCES    := $(shell find . -name '*.go' -not -name '*_test.go') go.mod go.sum deploy/monitoring/alerts.yaml $(wildcard broker/console/dist/*)
-GOTEST     := $(GO) tool gotestsum --format pkgname --
+# Unlike go tool, go run and go build take the compiler's flags from GOFLAGS, so the tools share compiled packages with the tests.
+GOTEST     := $(GO) run gotest.tools/gotestsum --format pkgname --
 FUZZTIME   ?= 30s
+
+# By default, the race detector sleeps for a second before a program exits. It also maps new pages for its notes on each allocation above 64 KiB,
+# and the page faults take up to a third of a test's processor time. Below the threshold it overwrites the old pages, which needs more memory.
+export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864
 
 .PHONY: nats nats-js help demo build test test-system tools unit faults race race-packages race-nodes lint smoke fuzz bench summary profile microbench nightly generate release clean console console-test deploy-check deploy-test
 
@@ -33,9 +38,10 @@ tools: ## install the programs that test-system needs; needs root
 # lint runs go vet, so the tests do without it. Most tests wait for disks or elections, so more packages run at once than there are cores,
 # and the slowest begin first.
 SLOW := ./storage ./cmd/tidewire ./broker/internal/native ./broker/internal/replica
+SLOW += ./raft ./broker/internal/gateway ./broker/internal/upkeep ./broker/latest ./cluster ./broker/internal/usage
 
 unit: build ## run the Go tests of all packages, and the end-to-end tests that need no rights
-	$(GOTEST) -vet=off -p 4 -timeout 20m $(SLOW) ./test ./...
+	$(GOTEST) -vet=off -p 4 -timeout 20m ./test $(SLOW) ./...
 	cd bench/peers && $(GO) test ./...
 
 # The tests in files with one of these tags. unit runs the others.
@@ -61,8 +67,9 @@ race-nodes:
 lint: ## run gofmt, go vet and staticcheck
 	@test -z "$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go'))" || { gofmt -d $$(git ls-files '*.go') | head -50; exit 1; }
 	$(GO) vet -tags $(SYSTEM_TAGS),nightly ./...
-	$(GO) tool staticcheck -tags $(SYSTEM_TAGS),nightly ./...
-	staticcheck=$$($(GO) tool -n staticcheck); cd bench/peers && $(GO) vet ./... && $$staticcheck ./...
+	$(GO) build -o build/staticcheck honnef.co/go/tools/cmd/staticcheck
+	GOGC=400 GOMEMLIMIT=3GiB build/staticcheck -tags $(SYSTEM_TAGS),nightly ./...
+	cd bench/peers && $(GO) vet ./... && GOGC=400 GOMEMLIMIT=3GiB ../../build/staticcheck ./...
 
 fuzz: ## run each fuzz target for FUZZTIME (30s)
 	@for pkg in $$($(GO) list ./...); do \

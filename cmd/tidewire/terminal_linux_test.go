@@ -52,7 +52,7 @@ func (c *cli) onTerminal(args ...string) *terminal {
 	self, err := os.Executable()
 	must(err)
 	term := &terminal{cmd: exec.Command(self, args...), keys: master, closed: make(chan struct{})}
-	term.cmd.Env = append(c.environ(), asBinary+"=1", "TERM=xterm")
+	term.cmd.Env = append(c.environ(), asBinary+"=1", "TERM=xterm", "GORACE="+os.Getenv("GORACE"))
 	term.cmd.Stdin, term.cmd.Stdout, term.cmd.Stderr = tty, tty, tty
 	term.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	must(term.cmd.Start())

@@ -27,7 +27,7 @@ func TestGoAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	apidiff := harness.Command{Args: []string{"go", "tool", "apidiff", "-m", "-incompatible", released, "github.com/tidewire/tidewire"}, Timeout: 10 * time.Minute}
+	apidiff := harness.Command{Args: []string{"go", "run", "golang.org/x/exp/cmd/apidiff", "-m", "-incompatible", released, "github.com/tidewire/tidewire"}, Timeout: 10 * time.Minute}
 	for line := range strings.Lines(apidiff.Run(t)) {
 		if line = strings.TrimSpace(line); !newCall.MatchString(line) {
 			t.Errorf("this breaks programs written against eb67400: %s", line)

@@ -196,7 +196,7 @@ func (s *Server) launch() (*process, error) {
 // launch starts a process and reads its output.
 func launch(env []string, binary string, args ...string) (*process, error) {
 	p := &process{cmd: exec.Command(binary, args...), ready: make(chan string, 1), exited: make(chan struct{})}
-	p.cmd.Env = append(append(os.Environ(), "GOTRACEBACK=all", "GORACE=halt_on_error=1 exitcode=66"), env...)
+	p.cmd.Env = append(append(os.Environ(), "GOTRACEBACK=all", "GORACE=halt_on_error=1 exitcode=66 atexit_sleep_ms=0"), env...)
 	stdout, err := p.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
