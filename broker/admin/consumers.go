@@ -210,7 +210,7 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 // silentFor names the silent partitions that a consumer reads. It does not name those that the caller may not see.
 func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
 	for _, p := range silent {
-		if !reads(states[0].Config.Filters, p.Stream) {
+		if !scope.Reaches(states[0].Config.Filters, p.Stream) {
 			continue
 		}
 		name := "one of a stream that you may not see"
@@ -224,12 +224,6 @@ func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*clus
 
 // defaultAckWait is the value that 0 stands for.
 const defaultAckWait = 30 * time.Second
-
-func reads(filters []string, st *cluster.Stream) bool {
-	return slices.ContainsFunc(filters, func(f string) bool {
-		return slices.ContainsFunc(st.AllSubjects(), func(s string) bool { return wire.Overlap(f, s) })
-	})
-}
 
 func byPartition(a, b ConsumerState) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Partition, b.Partition))

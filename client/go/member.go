@@ -50,6 +50,7 @@ type member struct {
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
 
 	reconfigured string // how joining has last changed the consumer, in the words of the node
+	undecided    string // why a leader could not tell whether it may make the consumer
 }
 
 // newMember returns a member that has not joined yet.
@@ -130,7 +131,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	c.watchStreams(ctx, m.filter)
 	for {
 		m.mu.Lock()
-		ready, changed, err := m.readyLocked(), m.changed, m.err
+		ready, changed, undecided, err := m.readyLocked(), m.changed, m.undecided, m.err
 		m.mu.Unlock()
 		switch {
 		case err != nil:
@@ -142,6 +143,9 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		case <-changed:
 		case <-ctx.Done():
 			m.end(ErrSubscriptionClosed)
+			if undecided != "" {
+				return fmt.Errorf("%s: %w", undecided, context.Cause(ctx))
+			}
 			return context.Cause(ctx)
 		}
 	}

@@ -100,6 +100,11 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
 		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition", "consumer", p.m.ask.Consumer, "partition", p, "error", err)
 		return lookInterval, "", true
+	case e.Code == wire.CodeUndecided && p.m.undecided == "":
+		p.m.undecided = e.Message
+		p.m.c.cfg.logger.Warn("a consumer waits for another stream", "partition", p, "error", err)
+		p.m.changedLocked()
+		return e.RetryAfter, "", true
 	case e.Retriable || e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true
 	}

@@ -1,10 +1,12 @@
 package consume
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/scope"
 	"github.com/tidewire/tidewire/consumers"
@@ -14,30 +16,37 @@ import (
 
 // Applicant is a client that asks to join a consumer.
 type Applicant struct {
-	May     scope.Rights
-	ByRules bool // clients may have different rights
+	May      scope.Rights
+	ByRules  bool // clients may have different rights
+	ReadsAll bool // the client may read every subject
 }
 
 // joinPlan is what a CONSUME does to its consumer.
 type joinPlan struct {
 	config  wire.ConsumerConfig // that the consumer has afterwards
-	exists  bool
-	changes string // to a consumer that exists, in words; empty: none
+	exists  bool                // in this partition
+	changes string              // to a consumer that exists here or in another stream, in words; empty: none
 }
 
 func (p *joinPlan) ready() bool { return p.exists && p.changes == "" }
 
 // Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before Join.
 func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
-	p, err := a.plan(q, who)
+	p, err := a.plan(q, who, nil)
 	return p.ready(), err
 }
 
 // Configure makes the consumer, or changes its settings. It decides again, because another client may have been faster since Prepare. If it has tried
 // to change a consumer that exists, changed says how, in words. It must not be called on a loop.
-func (a *Partition) Configure(q *wire.Consume, who Applicant) (changed string, err error) {
+func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
 	defer a.Claim(q.Consumer)()
-	p, err := a.plan(q, who)
+	p, err := a.plan(q, who, nil)
+	if err == nil && !p.exists {
+		var elsewhere []admin.ConsumerState
+		if elsewhere, err = a.elsewhere(ctx, q, who); err == nil {
+			p, err = a.plan(q, who, elsewhere)
+		}
+	}
 	if err != nil || p.ready() {
 		return "", err
 	}
@@ -45,7 +54,7 @@ func (a *Partition) Configure(q *wire.Consume, who Applicant) (changed string, e
 	if err != nil {
 		return "", err
 	}
-	if p.exists {
+	if p.changes != "" {
 		changed = fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, p.changes)
 	}
 	if err = a.Command(func(c *consumers.Commands) { c.Configure(q.Consumer, at, &p.config) }); err != nil {
@@ -61,8 +70,8 @@ func (a *Partition) Configure(q *wire.Consume, who Applicant) (changed string, e
 	return changed, nil
 }
 
-// plan decides about a CONSUME. If q has no settings, the consumer keeps its own.
-func (a *Partition) plan(q *wire.Consume, who Applicant) (p joinPlan, err error) {
+// plan decides about a CONSUME. If q has no settings, the consumer keeps its own. elsewhere is the result of Partition.elsewhere.
+func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err
 	}
@@ -72,21 +81,32 @@ func (a *Partition) plan(q *wire.Consume, who Applicant) (p joinPlan, err error)
 	if err := scope.Authorize(who.May, q.Consumer, storedScope(st, c), ScopeOf(&q.Config)); err != nil {
 		return p, err
 	}
+	for i := range elsewhere {
+		if err := scope.Authorize(who.May, q.Consumer, new(elsewhere[i].Scope()), nil); err != nil {
+			return p, err
+		}
+	}
+	var has *wire.ConsumerConfig
 	if p.config, p.exists = q.Config, c != nil; p.exists {
-		keepSettings(&p.config, &c.Config)
-		p.changes = differences(&c.Config, &p.config)
+		has = &c.Config
+	} else if len(elsewhere) > 0 {
+		has = &elsewhere[0].Config
+	}
+	if has != nil {
+		keepSettings(&p.config, has)
+		p.changes = differences(has, &p.config)
 	}
 	taken := func(format string, args ...any) error {
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(format, args...)}
 	}
 	switch other := a.otherFilterLocked(q); {
-	case c != nil && c.Config.Kind != q.Config.Kind:
-		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[c.Config.Kind])
+	case has != nil && has.Kind != q.Config.Kind:
+		err = taken("consumer %q exists and is %s: choose another name, or remove it", q.Consumer, kindNames[has.Kind])
 	case other != nil:
 		err = taken("program %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name", other.Name, q.Consumer, other.Filters, q.Config.Filters)
-	case p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note
+	case p.exists && p.changes != "" && ofDoor(st, c): // the door would go on with the settings in its note
 		err = taken("NATS clients have made consumer %q, and joining would change %s: update it with a NATS client, or choose another name", q.Consumer, p.changes)
-	case p.config.DeadLetter != dead && who.ByRules && !base.CoversFilters(c.Config.Filters, q.Config.Filters):
+	case p.config.DeadLetter != dead && who.ByRules && !base.CoversFilters(has.Filters, q.Config.Filters):
 		// The client that chose the subject for dead letters may be able to read them, but had to have the right only to the old filters.
 		err = taken("queue %q has a subject for dead letters that was chosen for a narrower filter: give the settings of the queue, or choose another name", q.Consumer)
 	case c != nil && c.Config.DeadLetter == p.config.DeadLetter: // if its stream was deleted since, the queue keeps its dead letters until there is one again
@@ -101,11 +121,15 @@ func (a *Partition) plan(q *wire.Consume, who Applicant) (p joinPlan, err error)
 
 // keepSettings gives a consumer that exists its own settings if the client has set none.
 func keepSettings(asked, has *wire.ConsumerConfig) {
-	if asked.AckWait == 0 && asked.MaxDeliveries == 0 && len(asked.Backoff) == 0 && asked.DeadLetter == "" && asked.Expire == 0 && asked.Kind == has.Kind {
+	if !hasSettings(asked) && asked.Kind == has.Kind {
 		filters := asked.Filters
 		*asked = *has
 		asked.Filters = filters
 	}
+}
+
+func hasSettings(c *wire.ConsumerConfig) bool {
+	return c.AckWait != 0 || c.MaxDeliveries != 0 || len(c.Backoff) > 0 || c.DeadLetter != "" || c.Expire != 0
 }
 
 // differences names the settings that differ, with both values. It returns "" if none does.

@@ -22,6 +22,9 @@ type consumersRequest struct {
 	// Routine asks for less exact counts, as every node asks all the time.
 	Routine bool `json:"routine,omitempty"`
 
+	// Settings asks only for the settings of the consumer Name, once for each stream. Older versions answer with its states.
+	Settings bool `json:"settings,omitempty"`
+
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
 	// Count, with First, asks only for State.OfDoor.
@@ -59,6 +62,9 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 			return []State{{OfDoor: new(len(Of(p).Notes()))}}, nil
 		}
 		return Of(p).States(""), nil
+	}
+	if r.Settings {
+		return cs.settingsHere(r.Name), nil
 	}
 	budget, forOldest := int64(countBytes), int64(oldestBytes)
 	if r.Change != nil {
@@ -168,8 +174,9 @@ func (a *Partition) States(name string) (all []State) {
 }
 
 // everywhere asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the states of the others are
-// valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing.
-func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
+// valid. answered has the groups of the partitions that are covered; it is only valid if r changes nothing. enough may be nil. If it returns true
+// after an answer, the call does not wait for the other nodes.
+func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
 	answered = make(map[uint64]bool)
 	catalog := cs.Catalog.State()
 	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(catalog), peer.AskConsumers, request) {
@@ -193,6 +200,9 @@ func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest) (
 				all = append(all, s.ConsumerState)
 			}
 		}
+		if enough != nil && enough(answered) {
+			break
+		}
 	}
 	return all, answered, err
 }
@@ -210,7 +220,7 @@ func (cs *Consumers) Routine(ctx context.Context) (found []admin.ConsumerState, 
 func (cs *Consumers) describe(ctx context.Context, r consumersRequest) (found []admin.ConsumerState, silent []admin.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, answered, _ := cs.everywhere(ctx, r) // answered says more than the error
+	found, answered, _ := cs.everywhere(ctx, r, nil) // answered says more than the error
 	for _, st := range cs.Catalog.State().Living() {
 		for i, p := range st.Partitions {
 			if !answered[p.Group] {
@@ -228,6 +238,6 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 			return nil, err
 		}
 	}
-	changed, _, err := cs.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change})
+	changed, _, err := cs.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	return changed, err
 }

@@ -159,6 +159,43 @@ func TestQueueNeedsTheRightToItsDeadLetters(t *testing.T) {
 	}
 }
 
+// A queue reaches a stream that is made later, although no program has joined it there.
+func TestQueueInLaterStream(t *testing.T) {
+	s := startTeams(t)
+	team, guest := s.client("team"), s.client("guest")
+	if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
+		t.Fatal(err)
+	}
+	later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
+	AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
+	if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
+		t.Errorf("the guest takes the name: %v", err)
+	}
+	if changed, err := s.join(team, "wide", "*.new.>", client.JoinAll()); err != nil || changed != "" {
+		t.Fatal(changed, err)
+	}
+	if got := consume.Of(ReplicaOn(t, s.node, later)).States("wide")[0].Config; got.MaxDeliveries != 2 || got.DeadLetter != "dead.jobs" {
+		t.Errorf("the later stream has %+v", got)
+	}
+	PutConsumer(t, s.node, s.jobs.ID, "own", queueOf("jobs.>"))
+	if _, err := s.join(guest, "own", "later.new.eu"); err != nil {
+		t.Errorf("a queue that does not reach the stream keeps its name from the guest: %v", err)
+	}
+
+	ReplicaOn(t, s.node, s.jobs).Raft.Close()
+	all := func(auth.Action, string, ...string) error { return nil }
+	for i, x := range []struct {
+		config        wire.ConsumerConfig
+		narrow, waits bool
+	}{{queueOf("later.>"), true, true}, {queueOf("later.>"), false, false}, {queueOf(">"), false, true}, {Positions(">"), false, false}} {
+		_, err := consume.Of(ReplicaOn(t, s.node, later)).Configure(t.Context(), &wire.Consume{Consumer: fmt.Sprint("new", i), Config: x.config},
+			consume.Applicant{May: all, ByRules: true, ReadsAll: !x.narrow})
+		if e, _ := errors.AsType[*wire.Error](err); (err != nil) != x.waits || x.waits && e.Code != wire.CodeUndecided {
+			t.Errorf("while a stream does not answer, %+v gets %v", x, err)
+		}
+	}
+}
+
 // Clients ask for a new name at the same time, and each may read only its own filter. One gets the consumer.
 func TestOneOfManyMakesTheConsumer(t *testing.T) {
 	s := startTeams(t)
@@ -174,7 +211,7 @@ func TestOneOfManyMakesTheConsumer(t *testing.T) {
 				}
 				return nil
 			}
-			if _, err := part.Configure(&wire.Consume{Consumer: "billing", Config: Positions(own)}, consume.Applicant{May: may}); err == nil {
+			if _, err := part.Configure(t.Context(), &wire.Consume{Consumer: "billing", Config: Positions(own)}, consume.Applicant{May: may}); err == nil {
 				made <- own
 			}
 		})

@@ -66,7 +66,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 			}
 			defer made()
 		}
-		if changed, err = a.Configure(q, s.applicant(caller)); changed != "" {
+		if changed, err = a.Configure(ctx, q, s.applicant(caller)); changed != "" {
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
 		return err
@@ -81,7 +81,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 }
 
 func (s *session) applicant(c *engine.Caller) consume.Applicant {
-	return consume.Applicant{May: c.MayIndirectly, ByRules: s.server.guard.ByRules()}
+	return consume.Applicant{May: c.MayIndirectly, ByRules: s.server.guard.ByRules(), ReadsAll: c.ReadsAll()}
 }
 
 // errNoConsumers refuses the frames for consumers.

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // Consumer is all that a consumer reads and writes.
@@ -23,6 +25,13 @@ func (c Consumer) Equal(other Consumer) bool {
 
 // ToLook returns the part of the scope that a client needs to look at the consumer.
 func (c Consumer) ToLook() Consumer { return Consumer{Reads: c.Reads} }
+
+// Reaches reports whether a consumer with these filters belongs to a stream. Two consumers with one name are the same if one reaches a stream of the other.
+func Reaches(filters []string, st *cluster.Stream) bool {
+	return slices.ContainsFunc(filters, func(f string) bool {
+		return slices.ContainsFunc(st.AllSubjects(), func(s string) bool { return wire.Overlap(f, s) })
+	})
+}
 
 // Rights returns an error if one client lacks a right. It must not block.
 type Rights = func(action auth.Action, resource string, subjects ...string) error

@@ -1,0 +1,70 @@
+package consume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A consumer belongs to every stream that its filters reach, but a partition stores it only from the first join on. So before a leader makes a
+// consumer, it asks the leaders of the other streams for that name. If the consumer of another stream reaches this one, the leader decides about
+// the join as if it had that consumer itself. A consumer whose filters do not reach this stream only has the same name.
+
+// elsewhere returns the consumers in other streams that have the name of q and reach this stream. The first one is the one that q joins: it has
+// the same filters if any has, and is that of the oldest stream.
+//
+// If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
+func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applicant) ([]admin.ConsumerState, error) {
+	here := a.part.Stream()
+	others := slices.DeleteFunc(slices.Clone(a.consumers.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
+	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	defer cancel()
+	found, _, _ := a.consumers.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
+		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
+			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
+		})
+		return len(others) == 0
+	})
+	found = slices.DeleteFunc(found, func(c admin.ConsumerState) bool {
+		return c.Stream.ID == here.ID || c.Stream.Deleted != 0 || !scope.Reaches(c.Config.Filters, here)
+	})
+	slices.SortFunc(found, func(a, b admin.ConsumerState) int { return cmp.Compare(a.Stream.ID, b.Stream.ID) })
+	if i := slices.IndexFunc(found, func(c admin.ConsumerState) bool { return slices.Equal(c.Config.Filters, q.Config.Filters) }); i >= 0 {
+		found[0], found[i] = found[i], found[0]
+		return found, nil
+	}
+	for _, silent := range others {
+		// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue.
+		if who.ByRules && !who.ReadsAll || q.Config.Kind == wire.KindQueue && !hasSettings(&q.Config) && scope.Reaches(q.Config.Filters, silent) {
+			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
+				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
+		}
+	}
+	return found, nil
+}
+
+// settingsHere returns the settings of a consumer, once for each stream in which this node leads a partition with it. It leaves out the consumers
+// of a door, because each of them reads only its own stream.
+func (cs *Consumers) settingsHere(name string) (all []State) {
+	done := make(map[uint64]bool)
+	for _, p := range cs.replicas.Partitions.All() {
+		st, a := p.Stream(), Of(p)
+		if done[st.ID] || p.Gone.Load() || !p.Raft.IsLeader() {
+			continue
+		}
+		a.mu.Lock()
+		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
+			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config}}), true
+		}
+		a.mu.Unlock()
+	}
+	return all
+}
