@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/scope"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -20,8 +19,6 @@ type Redrive struct {
 	Subject    string   // only those whose subject matched this filter; empty: all
 	Count      int      // at most
 	Check      bool     // publish none
-	// Authorized is ConsumerChange.Authorized for the queue that remembers the letters that were published again.
-	Authorized []scope.Consumer `json:",omitempty"`
 }
 
 // RedriveSuffix follows the name of a queue in the name of the queue that remembers which of its dead letters were published again.
@@ -54,22 +51,6 @@ func union(a, b []string) []string {
 	all := slices.Concat(a, b)
 	slices.Sort(all)
 	return slices.Compact(all)
-}
-
-// mayNoteRedrive authorizes the use of the queue that remembers a redrive, and returns the scopes that it may have. A queue of that name may exist
-// for other subjects, and the redrive would move it.
-func (s *Server) mayNoteRedrive(ctx context.Context, all Consumers, r *Redrive) ([]scope.Consumer, error) {
-	name, authorized := r.Consumer+RedriveSuffix, []scope.Consumer{{Reads: []string{r.DeadLetter}}}
-	found, _ := all.Consumers(ctx, name) // the leader of a silent partition accepts only what is authorized
-	for _, c := range found {
-		if has := c.Scope(); c.Stream.Captures(r.DeadLetter) && !slices.ContainsFunc(authorized, has.Equal) {
-			if err := scope.Authorize(s.rightsOf(Caller(ctx)), name, &has, nil); err != nil {
-				return nil, err
-			}
-			authorized = append(authorized, has)
-		}
-	}
-	return authorized, nil
 }
 
 // mostRedriven is how many dead letters one call publishes.
@@ -108,9 +89,6 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 			return nil, err
 		}
 		if err := s.cfg.Callers.Authorize(Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
-			return nil, err
-		}
-		if one.Authorized, err = s.mayNoteRedrive(ctx, all, &one); err != nil {
 			return nil, err
 		}
 		if one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published; one.Count == 0 {

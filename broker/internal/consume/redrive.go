@@ -272,14 +272,15 @@ func (n *redriveNote) begin(r *admin.Redrive) error {
 	n.mu.Lock()
 	c, used := n.state.Consumer(n.name), n.groups[n.name] != nil
 	isQueue := c == nil || c.Config.Kind == wire.KindQueue
-	authorized := c == nil || r.Authorized == nil || slices.ContainsFunc(r.Authorized, storedScope(n.part.Stream(), c).Equal)
+	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	if c != nil {
 		n.from = max(n.from, c.Floor)
 	}
 	n.mu.Unlock()
 	switch {
-	case !authorized:
-		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: "another client has just made or changed the queue " + n.name + ": repeat the redrive"}
+	case !ours: // it has passed over the letters, and the caller may not have the right to move it
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"the redrive needs the name %s for a queue of %s, but a consumer with another filter has it: remove that with `tidewire consumer rm %[1]s`", n.name, r.DeadLetter)}
 	case used:
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: "programs read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
 	case !isQueue:

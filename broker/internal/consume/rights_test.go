@@ -256,8 +256,8 @@ func TestRedriveMovesNoQueueOfOthers(t *testing.T) {
 	if _, err := s.join(s.client("guest"), "workers", "jobs.public", client.DeadLetter("dead.public")); err != nil {
 		t.Fatal(err)
 	}
-	for who, want := range map[string]codes.Code{"guest": codes.PermissionDenied, "team": codes.OK} {
-		if _, err := adminv1.NewConsumerServiceClient(s.grpc(who)).RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); status.Code(err) != want {
+	for _, who := range []string{"guest", "team"} {
+		if _, err := adminv1.NewConsumerServiceClient(s.grpc(who)).RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); !strings.Contains(fmt.Sprint(err), "another filter has it") {
 			t.Errorf("%s: %v", who, err)
 		}
 	}
