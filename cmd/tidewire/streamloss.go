@@ -111,8 +111,12 @@ const mostParts = 10
 // text describes the loss, with one line for each partition.
 func (l *loss) text(stream string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes whole segments)\n",
-		prose.Count(l.records), prose.Plural(l.of, "record"), prose.Size(l.bytes), stream)
+	if l.records == 0 {
+		fmt.Fprintf(&b, "the new limits may permanently delete records from stream %s\n", stream)
+	} else {
+		fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes whole segments)\n",
+			prose.Count(l.records), prose.Plural(l.of, "record"), prose.Size(l.bytes), stream)
+	}
 	for _, part := range l.parts[:min(len(l.parts), mostParts)] {
 		fmt.Fprintf(&b, "  %s\n", part)
 	}

@@ -35,6 +35,9 @@ func TestBeyond(t *testing.T) {
 	if records, bytes := beyond(&adminv1.Partition{StartOffset: 5, HighWatermark: 5, Bytes: 10}, &adminv1.Retention{MaxBytes: 1}, 5); records+bytes != 0 {
 		t.Errorf("an empty partition loses %d records, %d bytes", records, bytes)
 	}
+	if got := (&loss{unknown: true}).text("logs"); !strings.Contains(got, "may permanently delete records") {
+		t.Errorf("a stream that does not answer: %s", got)
+	}
 }
 
 // Smaller limits say what they remove before they do, and ask only then.
