@@ -112,6 +112,12 @@ func TestApplyWithFewRights(t *testing.T) {
 	shop.env["TIDEWIRE_TOKEN"] = strings.TrimSpace(admin.ok("token", "create", "shop"))
 	admin.typing("streams: {jobs: {}, secret: {}}\nconsumers: {work: {filter: jobs.>}}\nrules:\n- allow shop create,read orders.>\n- allow shop read jobs.a\n- allow shop create blind\nquotas: {shop: {streams: 1}}").ok(applying()...)
 	before := admin.ok("export")
+	token := shop.env["TIDEWIRE_TOKEN"]
+	for _, args := range [][]string{applying(), {"stream", "create", token}, {"kv", "create", token}} {
+		if r := admin.typing("streams: {" + token + ": }").run(args...); r.code == 0 || !strings.Contains(r.err, "a token stands") || strings.Contains(r.out+r.err, token) {
+			t.Errorf("%s with a token as the name: %+v", args[0], r)
+		}
+	}
 	own := "streams:\n  orders: {subjects: orders.>}\nconsumers:\n  billing: {filter: orders.>}\n"
 	for file, says := range map[string]string{
 		"streams: {blind: {subjects: blind}}\nconsumers: {c: {filter: blind}}": "TW-1007",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -17,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -99,7 +101,7 @@ stream rm. If the store exists and has the same settings, the command succeeds.`
 		Example: "  tidewire kv create users\n  tidewire kv create prices --history 10 --partitions 4",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if err := wire.ValidStreamName(args[0]); err != nil {
+			if err := cmp.Or(creds.NoTokenInStream(args[0], nil), wire.ValidStreamName(args[0])); err != nil {
 				return usage(c, err)
 			}
 			if cfg.KeepLatest < 1 || cfg.KeepLatest > wire.MaxKeepLatest {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/proto/creds"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -61,7 +63,7 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 			if t := tiers.merge(c, nil); cfg.KeepLatest > 0 && (t.After != nil || t.LocalBytes > 0) {
 				return usage(c, errors.New("--keep-latest excludes --tier-after and --tier-bytes: the newest records of each key have to stay on the nodes"))
 			}
-			if err := wire.ValidStreamName(args[0]); err != nil {
+			if err := cmp.Or(creds.NoTokenInStream(args[0], cfg.Subjects), wire.ValidStreamName(args[0])); err != nil {
 				return usage(c, err)
 			}
 			for _, f := range cfg.Subjects {

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -181,7 +182,7 @@ func (r *reader) stream(name string, n ast.Node) error {
 	if s.KeepLatest > 0 && (s.TierAfter > 0 || s.TierBytes > 0) {
 		return errors.New("keep_latest excludes tier_after and tier_bytes: the newest records of each key have to stay on the nodes")
 	}
-	return wire.ValidStreamName(name)
+	return cmp.Or(creds.NoTokenInStream(name, s.Subjects), wire.ValidStreamName(name))
 }
 
 func (r *reader) consumer(name string, n ast.Node) error {

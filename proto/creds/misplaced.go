@@ -20,5 +20,13 @@ func NoToken(texts ...string) error {
 	return nil
 }
 
+// NoTokenInStream is NoToken for the name and the subjects of a new stream.
+func NoTokenInStream(name string, subjects []string) error {
+	if NoToken(name) != nil || NoToken(subjects...) != nil {
+		return errors.New("a token stands in the name or the subjects of the stream, where other clients would see it")
+	}
+	return nil
+}
+
 // HideTokens returns text with a placeholder for each token in it.
 func HideTokens(text string) string { return tokenText.ReplaceAllLiteralString(text, "(a token)") }

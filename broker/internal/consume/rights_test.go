@@ -166,6 +166,9 @@ func TestQueueInLaterStream(t *testing.T) {
 	if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
 		t.Fatal(err)
 	}
+	if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
+		t.Errorf("a stream with a token as its name: %v", err)
+	}
 	later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
 	AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
 	if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {

@@ -14,6 +14,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/creds"
+	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -59,6 +61,9 @@ func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, chec
 }
 
 func (c *Caller) create(ctx context.Context, spec cluster.StreamSpec, details string, check bool, options []cluster.Option) (*cluster.Stream, error) {
+	if err := creds.NoTokenInStream(spec.Name, spec.Subjects); err != nil {
+		return nil, &wire.NameError{Kind: "stream name", Name: creds.HideTokens(spec.Name), Reason: err.Error()}
+	}
 	if err := c.May(auth.CreateStream, spec.Name, slices.Concat(access.NewSubjects(spec.Name, spec.Subjects), spec.Former)...); err != nil {
 		return nil, err
 	}
