@@ -40,6 +40,7 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.ConsumerService/DeleteConsumer":  auth.ChangeConsumer,
 	"/tidewire.admin.v1.ConsumerService/RedriveConsumer": auth.ChangeConsumer,
 	"/tidewire.admin.v1.QueueService/RejectRecord":       auth.ChangeConsumer,
+	"/tidewire.admin.v1.QueueService/CheckQueue":         auth.Describe,
 
 	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,
 	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see

@@ -112,7 +112,7 @@ type Config struct {
 	Forecast func() *adminv1.Forecast
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
-	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys.
+	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys, and lists show all consumers.
 	MayRead func(id *auth.Identity, filters []string) bool
 	// Removals returns a number that changes when single records of a stream are removed by their offsets. nil: none are.
 	Removals func(context.Context, *cluster.Stream) (uint64, error)

@@ -151,6 +151,7 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 		for _, m := range st.Members {
 			members[m] = struct{}{}
 		}
+		c.SettingsDiffer = c.SettingsDiffer || c.Queue != nil && !sameSettings(&first.Config, &st.Config)
 		for _, f := range st.Config.Filters { // programs may have used the same name for different streams
 			if !slices.Contains(c.Filters, f) {
 				c.Filters = append(c.Filters, f)
@@ -207,6 +208,33 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 	return c
 }
 
+func sameSettings(a, b *wire.ConsumerConfig) bool {
+	return cmp.Or(a.AckWait, defaultAckWait) == cmp.Or(b.AckWait, defaultAckWait) && a.MaxDeliveries == b.MaxDeliveries &&
+		slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter && a.Expire == b.Expire
+}
+
+// separate splits the states of one name into those of consumers that have nothing else in common. Each group is sorted.
+func separate(states []ConsumerState) (groups [][]ConsumerState) {
+	for _, c := range states {
+		same := func(other ConsumerState) bool {
+			return c.Stream.ID == other.Stream.ID || scope.Reaches(c.Config.Filters, other.Stream) || scope.Reaches(other.Config.Filters, c.Stream)
+		}
+		var joined []ConsumerState
+		groups = slices.DeleteFunc(groups, func(g []ConsumerState) bool {
+			if !slices.ContainsFunc(g, same) {
+				return false
+			}
+			joined = append(g, joined...)
+			return true
+		})
+		groups = append(groups, append(joined, c))
+	}
+	for _, g := range groups {
+		slices.SortFunc(g, byPartition)
+	}
+	return groups
+}
+
 // silentFor names the silent partitions that a consumer reads. It does not name those that the caller may not see.
 func silentFor(states []ConsumerState, silent []SilentPartition, sees func(*cluster.Stream) bool) (names []string) {
 	for _, p := range silent {
@@ -229,7 +257,7 @@ func byPartition(a, b ConsumerState) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Partition, b.Partition))
 }
 
-// ListConsumers implements adminv1.ConsumerServiceServer. It leaves out partitions of streams that the caller may not see.
+// ListConsumers implements adminv1.ConsumerServiceServer. It leaves out what GetConsumer would refuse the caller.
 func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error) {
 	all, err := s.consumers()
 	if err != nil {
@@ -250,15 +278,29 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 		size = 100
 	}
 	out := &adminv1.ListConsumersResponse{Unanswered: unanswered(silent, func(st *cluster.Stream) bool { return (r.Stream == "" || st.Name == r.Stream) && sees(st) })}
-	for len(found) > 0 {
-		last := len(out.Consumers) - 1
-		if last+1 == min(size, 1000) {
-			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[last].Name))
+	unaudited := func(_ auth.Action, _ string, filters ...string) error { // a list is no attempt to use what it leaves out
+		if s.cfg.MayRead != nil && !s.cfg.MayRead(Caller(ctx), filters) {
+			return auth.ErrDenied
+		}
+		return nil
+	}
+	for names := 0; len(found) > 0; {
+		if names == min(size, 1000) {
+			out.NextPageToken = base64.RawURLEncoding.EncodeToString([]byte(out.Consumers[len(out.Consumers)-1].Name))
 			break
 		}
 		n := ofFirst(found)
-		out.Consumers = append(out.Consumers, merge(found[:n], silent, false))
-		found = found[n:]
+		groups := [][]ConsumerState{usable(unaudited, found[:n], toLook)}
+		found, out.Withheld = found[n:], out.Withheld || len(groups[0]) < n
+		if len(groups[0]) == 0 {
+			continue
+		}
+		if names++; r.Separate {
+			groups = separate(groups[0])
+		}
+		for _, g := range groups {
+			out.Consumers = append(out.Consumers, merge(g, silent, false))
+		}
 	}
 	return out, nil
 }
@@ -313,8 +355,8 @@ func (s *Server) find(ctx context.Context, name string, why purpose) (all Consum
 		}
 		return nil, nil, nil, &failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", said}
 	}
-	if found = s.usable(Caller(ctx), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
-		denied := &auth.DeniedError{Identity: Caller(ctx).String(), Action: auth.Read, Resource: name, Advice: "it needs the right read on all that the consumer reads"}
+	if found = usable(s.rightsOf(Caller(ctx)), found, why); len(found) == 0 { // the error names no subject, because the caller may not know of the stream
+		denied := &auth.DeniedError{Identity: Caller(ctx).String(), Action: "see the consumer", Resource: name, Advice: "it needs the right read on all that the consumer reads"}
 		if why == toChange {
 			denied.Action, denied.Advice = "change the consumer", denied.Advice+" and the right publish on all that it writes"
 		}
@@ -333,7 +375,7 @@ func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 
 // usable removes the states of the streams in which a client may not use the consumer in every partition. Consumers of several programs may have the
 // same name, in different streams.
-func (s *Server) usable(id *auth.Identity, states []ConsumerState, why purpose) []ConsumerState {
+func usable(may scope.Rights, states []ConsumerState, why purpose) []ConsumerState {
 	allowed, closed := make(map[string]bool), make(map[uint64]bool) // by scope, and by stream
 	for i := range states {
 		has := states[i].Scope()
@@ -342,7 +384,7 @@ func (s *Server) usable(id *auth.Identity, states []ConsumerState, why purpose) 
 		}
 		key := fmt.Sprintf("%q", has)
 		if _, asked := allowed[key]; !asked {
-			allowed[key] = scope.Authorize(s.rightsOf(id), states[i].Name, &has, nil) == nil
+			allowed[key] = scope.Authorize(may, states[i].Name, &has, nil) == nil
 		}
 		if !allowed[key] {
 			closed[states[i].Stream.ID] = true

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/internal/scope"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -59,4 +60,18 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 	}
 	return &adminv1.RejectRecordResponse{Stream: at.Stream.Name, Partition: at.Partition, Subject: record.Subject, Deliveries: record.Deliveries,
 		DeadLetter: changed[0].Config.DeadLetter}, nil
+}
+
+// CheckQueue implements adminv1.QueueServiceServer.
+func (s *Server) CheckQueue(ctx context.Context, r *adminv1.CheckQueueRequest) (*adminv1.CheckQueueResponse, error) {
+	if err := wire.ValidFilter(r.Filter); err != nil {
+		return nil, badField("filter", "%v", err)
+	}
+	if err := wire.ValidSubject(r.DeadLetter); err != nil && r.DeadLetter != "" {
+		return nil, badField("dead_letter", "%v", err)
+	}
+	if err := scope.Authorize(s.rightsOf(Caller(ctx)), "", nil, &scope.Consumer{Reads: []string{r.Filter}, DeadLetter: r.DeadLetter}); err != nil {
+		return nil, err
+	}
+	return new(adminv1.CheckQueueResponse), nil
 }

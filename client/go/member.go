@@ -131,7 +131,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 	c.watchStreams(ctx, m.filter)
 	for {
 		m.mu.Lock()
-		ready, changed, undecided, err := m.readyLocked(), m.changed, m.undecided, m.err
+		ready, changed, err := m.readyLocked(), m.changed, m.err
 		m.mu.Unlock()
 		switch {
 		case err != nil:
@@ -143,8 +143,11 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		case <-changed:
 		case <-ctx.Done():
 			m.end(ErrSubscriptionClosed)
+			m.mu.Lock()
+			undecided := m.undecided
+			m.mu.Unlock()
 			if undecided != "" {
-				return fmt.Errorf("%s: %w", undecided, context.Cause(ctx))
+				return &Error{Code: wire.CodeUndecided, Message: undecided, Retriable: true, Err: context.Cause(ctx)}
 			}
 			return context.Cause(ctx)
 		}

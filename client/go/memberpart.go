@@ -103,7 +103,6 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 	case e.Code == wire.CodeUndecided && p.m.undecided == "":
 		p.m.undecided = e.Message
 		p.m.c.cfg.logger.Warn("a consumer waits for another stream", "partition", p, "error", err)
-		p.m.changedLocked()
 		return e.RetryAfter, "", true
 	case e.Retriable || e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true

@@ -8,10 +8,10 @@ import (
 )
 
 // listConsumers returns all consumers, and the names of the partitions that did not answer.
-func listConsumers(ctx context.Context, s adminv1.ConsumerServiceClient) (all []*adminv1.Consumer, unanswered []string, err error) {
+func listConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separate bool) (all []*adminv1.Consumer, unanswered []string, err error) {
 	known := make(map[string]bool)
 	for token := ""; ; {
-		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token})
+		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token, Separate: separate})
 		if err != nil {
 			return nil, nil, err
 		}

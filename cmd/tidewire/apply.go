@@ -151,6 +151,9 @@ func (cn *connection) apply(c *cobra.Command, v *view, want *plan.File, f *apply
 		}
 		out.Changes = append(out.Changes, changeJSON{string(s.Action), string(s.Kind), s.Name, s.Differences, warning})
 	}
+	if err := cn.checkTogether(ctx, steps); err != nil {
+		return err
+	}
 	risky := slices.DeleteFunc(slices.Clone(out.Changes), func(c changeJSON) bool { return c.Warning == "" })
 	asks := len(risky) > 0 && !f.dryRun
 	switch {

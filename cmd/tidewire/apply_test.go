@@ -83,7 +83,7 @@ func TestApply(t *testing.T) {
 		}
 	}
 	step("a queue without settings", "consumers:\n  mail: {kind: queue, filter: *.new}", "--yes")
-	step("not possible", "streams:\n  fine:\n  orders: {partitions: 2}\n  old:\nconsumers:\n  billing: {filter: dead.>}")
+	step("not possible", "streams:\n  fine:\n  orders: {partitions: 2}\n  old:\nconsumers:\n  billing: {filter: orders.new}")
 	step("the node refuses", "streams:\n  fine:\n  wide: {replicas: 3}")
 	step("mistakes", "streams:\n  fine:\n  orders:\n    max_agee: 7d\n    max_bytes: lots")
 	moved := "streams:\n  shop: {subjects: [orders.>]}\n  users: {subjects: users, keep_latest: 5}\nconsumers:\n  billing: {filter: orders.>}\nquotas:"
@@ -121,6 +121,8 @@ func TestApplyWithFewRights(t *testing.T) {
 	own := "streams:\n  orders: {subjects: orders.>}\nconsumers:\n  billing: {filter: orders.>}\n"
 	for file, says := range map[string]string{
 		"streams: {blind: {subjects: blind}}\nconsumers: {c: {filter: blind}}": "TW-1007",
+		own + "  mail: {kind: queue, filter: orders.>, dead_letter: jobs.a}":   "may not publish",
+		"streams: {a: {subjects: orders.a}, b: {subjects: orders.b}}":          "shop would have more than 1 stream",
 		own + "rules: []":                         "rules need the right admin",
 		own + "quotas: {shop: {streams: 9}}":      "quotas need the right admin",
 		own + "  spy: {filter: jobs.>}":           "TW-1007",
@@ -132,12 +134,28 @@ func TestApplyWithFewRights(t *testing.T) {
 	if got := admin.ok("export"); got != before {
 		t.Errorf("refused files have changed the cluster:\n%s", got)
 	}
-	if r := shop.typing(own).run(applying("--prune")...); r.code != 0 || !strings.Contains(r.err, "stream jobs stays") || !strings.Contains(r.err, "consumer work stays") {
+	if r := shop.typing(own).run(applying("--prune")...); r.code != 0 || !strings.Contains(r.err, "stream jobs stays") || strings.Contains(r.err, "consumer work") {
 		t.Errorf("%+v", r)
 	}
 	if got := shop.typing(shop.ok("export")).ok(applying("--prune")...); got != "nothing to change\n" {
 		t.Errorf("the export of the team: %s", got)
 	}
+	if r := shop.run("consumer", "show", "work"); !strings.Contains(r.err, `may not see the consumer "work"`) || strings.Contains(shop.ok("consumer", "ls"), "work") {
+		t.Errorf("the team sees a consumer that reads more than it may: %+v", r)
+	}
+
+	// The team uses the name of the administrator's consumer in its own stream.
+	shop.typing("consumers: {work: {kind: queue, filter: orders.>}}").ok(applying()...)
+	if r := admin.typing("consumers: {work: {filter: jobs.>}, billing: {filter: orders.>}}").run(applying("--prune")...); r.out != "nothing to change\n" || !strings.Contains(r.err, "work that reads orders.>; it stays") {
+		t.Errorf("%+v", r)
+	}
+	if both := admin.ok("export"); !strings.Contains(both, "  work:\n    - filter: jobs.>\n    - kind: queue\n") || admin.typing(both).ok(applying("--prune")...) != "nothing to change\n" {
+		t.Errorf("the export has not both consumers:\n%s", both)
+	}
+	if got := admin.typing("consumers: {billing: {filter: orders.>}}").ok(applying("--prune", "--dry-run")...); !strings.Contains(got, "reads jobs.>") || !strings.Contains(got, "reads orders.>") {
+		t.Errorf("the warning does not name both consumers:\n%s", got)
+	}
+
 	admin.ok("acl", "allow", "shop", "admin", ">")
 	shop.typing("streams: {more: }\nquotas: {shop: {streams: 4}}").ok(applying()...) // the old quota would refuse the stream
 	shop.typing("rules: [allow admin admin >]").fails(problem.ExitError, applying("--prune", "--yes"), "you, shop, could not change the rules")

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/problem"
@@ -34,6 +35,7 @@ func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) 
 	if err != nil {
 		return nil, nil, &problem.Error{ID: explain.CannotApply, What: notApplied, Err: err}
 	}
+	notes = append(notes, p.Notes...)
 	if len(p.Extra) > 0 {
 		var names []string
 		for _, t := range p.Extra {
@@ -42,6 +44,53 @@ func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) 
 		notes = append(notes, "the file lacks these, which only --prune removes: "+prose.SomeNames(names))
 	}
 	return p.Steps, notes, nil
+}
+
+// checkTogether returns an error if a node is too old for a quota or a rule of the steps, or if their new streams together exceed a quota of the user.
+func (cn *connection) checkTogether(ctx context.Context, steps []plan.Step) error {
+	newFormat := slices.IndexFunc(steps, func(s plan.Step) bool {
+		return s.Action != plan.Remove && (s.Kind == plan.KindQuota || s.Kind == plan.KindRule && len(s.Rule.Filters()) > 1)
+	})
+	creates := slices.ContainsFunc(steps, func(s plan.Step) bool { return s.Kind == plan.KindStream && s.Action == plan.Create })
+	if newFormat < 0 && !creates {
+		return nil
+	}
+	var got *adminv1.ListQuotasResponse
+	err := cn.quotas(ctx, notApplied, func(ctx context.Context, api adminv1.QuotaServiceClient) (err error) {
+		switch got, err = api.ListQuotas(ctx, &adminv1.ListQuotasRequest{Usage: creates}); status.Code(err) {
+		case codes.Unimplemented:
+			got, err = &adminv1.ListQuotasResponse{Unsupported: "the version of Tidewire on the node that answers is too old for this: upgrade it first"}, nil
+		case codes.PermissionDenied: // by an Authorizer of a program that embeds the node
+			got, err = new(adminv1.ListQuotasResponse), nil
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if newFormat >= 0 && got.Unsupported != "" {
+		return &problem.Error{ID: explain.Wire(4), What: refused(&steps[newFormat]), Err: errors.New(got.Unsupported)}
+	}
+	for _, q := range got.Quotas {
+		over, limit := plan.OverQuota(steps, q)
+		if over == nil || !got.Enforced {
+			continue
+		}
+		var now plan.State // an administrator also sees the quotas of others
+		if err := cn.access(ctx, notApplied, func(ctx context.Context, s adminv1.AccessServiceClient) error { return cn.readRules(ctx, s, &now) }); err != nil {
+			return err
+		}
+		if len(now.Rules) == 0 || slices.Contains(auth.Holders(now.Rules, q.Who), now.User) {
+			return &problem.Error{ID: explain.Wire(28), What: refused(over), Err: fmt.Errorf("%s would have more than %s, which is its quota", q.Who, prose.Plural(limit, "stream")),
+				Todo: "remove a stream, or let an administrator raise the quota with `tidewire quota set`"}
+		}
+	}
+	return nil
+}
+
+// refused begins the error for a step that the cluster would refuse.
+func refused(s *plan.Step) string {
+	return fmt.Sprintf("%s, because the cluster refuses to %s %s", notApplied, s.Action, s.Thing)
 }
 
 // keepOthers notes in now.Keep the streams and consumers that the file lacks and that the user may not remove. A team also sees those
@@ -78,14 +127,17 @@ func (cn *connection) keepOthers(ctx context.Context, want *plan.File, now *plan
 // checkStep returns an error if the cluster would refuse a step, as far as it can tell before. Otherwise it returns what the step loses
 // or risks, or "". earlier are the steps that come before it.
 func (cn *connection) checkStep(ctx context.Context, s *plan.Step, earlier []plan.Step, protected bool) (warning string, err error) {
-	what := fmt.Sprintf("%s, because the cluster refuses to %s %s", notApplied, s.Action, s.Thing)
+	what := refused(s)
 	switch {
 	case s.Kind == plan.KindStream:
 		return cn.checkStream(ctx, what, s, earlier, protected)
 	case s.Kind == plan.KindConsumer && s.Action == plan.Remove:
-		return "Its positions are lost. " + consumerUse(s.OldConsumer), nil
+		for _, c := range s.Removed {
+			warning += "Its positions are lost. " + consumerUse(c) + "\n"
+		}
+		return strings.TrimSpace(warning), nil
 	case s.Kind == plan.KindConsumer:
-		return consumerRisks(s), cn.mayRead(ctx, what, s.Consumer.Filter)
+		return consumerRisks(s), cn.mayUse(ctx, what, s)
 	case s.Kind == plan.KindRule && s.Action == plan.Remove:
 		return "The rights of clients change at once.", nil
 	case s.Action == plan.Remove:
@@ -185,16 +237,15 @@ func consumerRisks(s *plan.Step) string {
 	return strings.Join(risks, "\n")
 }
 
-// mayRead returns an error if the node refuses the user the right to read filter.
-func (cn *connection) mayRead(ctx context.Context, what, filter string) error {
-	return cn.call(ctx, func(ctx context.Context, cl *client.Client) error {
-		sub, err := cl.Subscribe(ctx, filter, client.FromNext())
-		if err == nil {
-			sub.Close()
+// mayUse returns an error if the user lacks a right that the consumer needs before or after the step.
+func (cn *connection) mayUse(ctx context.Context, what string, s *plan.Step) error {
+	return cn.adminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
+		for _, dead := range slices.Compact([]string{s.Consumer.DeadLetter, s.OldConsumer.GetQueue().GetDeadLetter()}) {
+			_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: s.Consumer.Filter, DeadLetter: dead})
+			if err != nil && status.Code(err) != codes.Unimplemented { // at an older node, the step itself meets the error
+				return err
+			}
 		}
-		if errors.Is(err, client.ErrDenied) {
-			return &problem.Error{ID: explain.ConsumerRequest, What: what, Err: err}
-		}
-		return nil // the step itself meets any other error
+		return nil
 	})
 }

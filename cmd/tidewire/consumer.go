@@ -151,7 +151,7 @@ func (a *app) consumerLsCommand() *cobra.Command {
 			out := []consumerJSON{}
 			var unanswered []string
 			err := cn.consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				all, silent, err := listConsumers(ctx, s)
+				all, silent, err := listConsumers(ctx, s, false)
 				unanswered = silent
 				now := time.Now()
 				out = out[:0]
@@ -319,7 +319,7 @@ func (cn *connection) completeConsumers(c *cobra.Command) {
 		ctx, cancel := context.WithTimeout(c.Context(), completePatience)
 		defer cancel()
 		_ = cn.consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
-			all, _, err := listConsumers(ctx, s)
+			all, _, err := listConsumers(ctx, s, false)
 			for _, one := range all {
 				out = append(out, one.Name)
 			}

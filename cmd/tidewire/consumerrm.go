@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -54,7 +55,8 @@ it get an error. If one uses the name again, it makes a new consumer.`,
 	return c
 }
 
-// consumerUse says how far a consumer is behind, and how many programs use it.
+// consumerUse says what a consumer reads, how far it is behind, and how many programs use it. Several teams may have its name.
 func consumerUse(c *adminv1.Consumer) string {
-	return fmt.Sprintf("It is %s behind, and %s it.", prose.Plural(c.Lag.GetRecords(), "record"), prose.Numbered(len(c.Members), "program uses", "programs use"))
+	return fmt.Sprintf("It reads %s, is %s behind, and %s it.", prose.Printable(strings.Join(c.Filters, " and ")),
+		prose.Plural(c.Lag.GetRecords(), "record"), prose.Numbered(len(c.Members), "program uses", "programs use"))
 }

@@ -58,7 +58,7 @@ func (cn *connection) present(ctx context.Context, what string, kinds map[plan.K
 	})
 	if err == nil && kinds[plan.KindConsumer] {
 		err = cn.consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-			all, unanswered, err := listConsumers(ctx, s)
+			all, unanswered, err := listConsumers(ctx, s, true)
 			if now.Consumers = all; len(unanswered) > 0 {
 				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
 			}

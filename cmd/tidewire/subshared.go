@@ -84,7 +84,8 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filter string, 
 func (v *sub) checkFilter(ctx context.Context, filter string) error {
 	name := cmp.Or(v.as, v.queue)
 	one, err := v.consumer(ctx, "", name)
-	if err != nil || slices.Equal(one.Filters, []string{filter}) {
+	namesakes := len(one.GetStreams()) > 1 && slices.Contains(one.Filters, filter) // the other filters may be those of another team
+	if err != nil || namesakes || slices.Equal(one.Filters, []string{filter}) {
 		return nil // the node says what else is wrong
 	}
 	reads := strings.Join(one.Filters, " and ")

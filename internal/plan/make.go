@@ -32,7 +32,8 @@ type Step struct {
 	Consumers         []string // those that have positions in a stream that is removed
 
 	Consumer    Consumer
-	OldConsumer *adminv1.Consumer
+	OldConsumer *adminv1.Consumer   // for Change
+	Removed     []*adminv1.Consumer // for Remove: all that have the name
 
 	Rule  auth.Rule  // with its ID for Remove
 	Quota auth.Quota // without limits for Remove
@@ -47,8 +48,9 @@ type Difference struct {
 
 // Plan says how a cluster comes to match a file.
 type Plan struct {
-	Steps []Step  // in the order in which they must be made
-	Extra []Thing // what the file lacks, and what only prune would remove
+	Steps []Step   // in the order in which they must be made
+	Extra []Thing  // what the file lacks, and what only prune would remove
+	Notes []string // about consumers that stay although the file lacks them
 }
 
 // Make returns the steps that make a cluster match a file. With prune, they also remove what the sections of the file lack. The error is
@@ -65,7 +67,7 @@ func Make(want *File, now *State, prune bool) (*Plan, error) {
 	if len(p.mistakes) > 0 {
 		return nil, p.mistakes
 	}
-	return &Plan{Steps: slices.Concat(raised, oldConsumers, streams, consumers, quotas, rules, oldQuotas), Extra: p.extra}, nil
+	return &Plan{Steps: slices.Concat(raised, oldConsumers, streams, consumers, quotas, rules, oldQuotas), Extra: p.extra, Notes: p.notes}, nil
 }
 
 // Lacking returns the streams and consumers that Make would remove with prune.
@@ -80,6 +82,7 @@ type planner struct {
 	now      *State
 	prune    bool
 	extra    []Thing
+	notes    []string
 	mistakes Mistakes
 }
 
@@ -225,21 +228,29 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for _, some := range captured {
 		subjects = append(subjects, some...)
 	}
-	old := map[string]*adminv1.Consumer{}
+	old := map[string][]*adminv1.Consumer{} // teams may use one name in different streams
 	for _, c := range p.now.Consumers {
 		if slices.ContainsFunc(c.Streams, stays) { // otherwise it goes with its streams
-			old[c.Name] = c
+			old[c.Name] = append(old[c.Name], c)
 		}
 	}
+	wanted := map[string][]string{} // filters, by name
 	for _, c := range p.want.Consumers {
 		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
 		step.Differences, _ = compare(nil, c.fields())
-		if has := old[c.Name]; has != nil {
+		old[c.Name] = slices.DeleteFunc(old[c.Name], func(has *adminv1.Consumer) bool {
+			if !shareStream(captured, c.Filter, has.Filters) {
+				return false
+			}
 			step = p.changeConsumer(has, c)
 			step.Differences = append(step.Differences, p.newStreams(has, c.Filter, captured)...)
-		}
-		delete(old, c.Name)
+			return true
+		})
+		twice := shareStream(captured, c.Filter, wanted[c.Name])
+		wanted[c.Name] = append(wanted[c.Name], c.Filter)
 		switch {
+		case twice:
+			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: give one of them another name")
 		case c.DeadLetter != "" && overlap(before, c.DeadLetter) && !overlap(subjects, c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
 		case len(step.Differences) == 0:
@@ -252,11 +263,27 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 		}
 	}
 	for _, c := range p.now.Consumers {
-		if t := (Thing{KindConsumer, c.Name}); old[c.Name] != nil && p.now.foreignConsumer(c) == "" && p.removes(t) {
-			removals = append(removals, Step{Action: Remove, Thing: t, OldConsumer: c})
+		// The cluster removes a consumer by its name, and so all that have the name.
+		t, all := Thing{KindConsumer, c.Name}, old[c.Name]
+		switch {
+		case !slices.Contains(all, c) || p.now.foreignConsumer(c) != "":
+		case wanted[c.Name] != nil || slices.ContainsFunc(all, func(c *adminv1.Consumer) bool { return p.now.foreignConsumer(c) != "" }):
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, c.Filters[0]))
+		case c == all[0] && p.removes(t):
+			removals = append(removals, Step{Action: Remove, Thing: t, Removed: all})
 		}
 	}
 	return steps, removals
+}
+
+// shareStream reports whether filter and one of others match subjects of the same stream. Two consumers with one name are then the same.
+func shareStream(captured map[string][]string, filter string, others []string) bool {
+	for _, subjects := range captured {
+		if overlap(subjects, filter) && overlap(subjects, others...) {
+			return true
+		}
+	}
+	return slices.Contains(others, filter)
 }
 
 // newStreams returns a difference if a consumer is not yet in all streams that its filter matches. Each stream has its own copy of the settings, and a
@@ -286,6 +313,9 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 		if d.Key == "kind" || d.Key == "filter" || d.Key == "expire" && c.Expire == 0 && !c.Queue {
 			p.refuse(step.Thing, "cannot change %s from %s to %s: choose another name, or remove it with `tidewire consumer rm %s`", d.Key, d.From, d.To, c.Name)
 		}
+	}
+	if old.SettingsDiffer {
+		step.Differences = append(step.Differences, Difference{"settings", "not the same in all partitions", "those of the file"})
 	}
 	return step
 }
@@ -320,6 +350,24 @@ func (p *planner) quotas() (raised, set, removals []Step) {
 		p.refuse(all[0].Thing, "differs, but quotas need the right admin on >: remove the section quotas, or let an administrator apply the file")
 	}
 	return raised, set, removals
+}
+
+// OverQuota returns the first step that creates a stream beyond a quota of the user, and the limit at that time. It returns nil if there is none.
+func OverQuota(steps []Step, q *adminv1.Quota) (over *Step, limit uint64) {
+	used, limit := q.Used.GetStreams(), q.Limits.GetStreams()
+	for i, s := range steps {
+		switch {
+		case s.Thing == Thing{KindQuota, q.Who}:
+			limit = s.Quota.Limits[auth.Streams]
+		case s.Kind == KindStream && s.Action == Remove && used > 0:
+			used--
+		case s.Kind == KindStream && s.Action == Create:
+			if used++; limit > 0 && used > limit {
+				return &steps[i], limit
+			}
+		}
+	}
+	return nil, 0
 }
 
 // onlyRaises reports whether next has the same limits as old, and none of them is lower.

@@ -56,6 +56,7 @@ func TestMake(t *testing.T) {
 		{"a store has one partition", "streams: {a: {keep_latest: 1}}", "streams: {a: {keep_latest: 1, partitions: 2}}", "stream a keeps the newest records…"},
 		{"sealed", "streams: {a: {sealed: true}}", "streams: {a: {sealed: true, max_age: 1d}}", "stream a cannot change max_age from none to 1d: it is sealed"},
 		{"a consumer needs a stream", "streams: {a: }", "streams:\nconsumers: {c: {filter: a}}", "consumer c reads a, but no stream captures that…"},
+		{"a stream has a name once", "streams: {a: }", "consumers: {c: [{filter: a.x}, {filter: a.y}]}", "consumer c is in the file twice…"},
 		{"dead letters need one", "streams: {a: }", "consumers: {c: {kind: queue, filter: a, dead_letter: b}}", "consumer c publishes dead letters as b…"},
 		{"quotas", "quotas: {up: {streams: 1}, old: {streams: 1}}", "quotas: {new: {streams: 1}, up: {streams: 2}}\nstreams: {a: }\nrules: [allow admin admin >, member new up]",
 			"change quota up; create stream a; create quota new; create rule member new up; remove quota old"},
@@ -164,5 +165,9 @@ func TestQueueAndItsStreams(t *testing.T) {
 		if got := steps(parsed(t, wants+queue), now); got != want {
 			t.Errorf("%s: got %q, want %q", wants, got, want)
 		}
+	}
+	now.Consumers[0].SettingsDiffer = true
+	if got := steps(parsed(t, queue), now); got != "change consumer q" {
+		t.Errorf("a queue with other settings in one partition: %q", got)
 	}
 }

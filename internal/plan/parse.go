@@ -131,7 +131,7 @@ func (r *reader) section(section string, n ast.Node) {
 		r.rules(n)
 		return
 	}
-	add := map[Kind]func(string, ast.Node) error{KindStream: r.stream, KindConsumer: r.consumer, KindQuota: r.quota}[kind]
+	add := map[Kind]func(string, ast.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
 	r.pairs(n, section, "`NAME:`, each with its settings below it", strings.TrimSpace, func(name string, pair *ast.MappingValueNode) {
 		before := len(r.mistakes)
 		if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
@@ -183,6 +183,18 @@ func (r *reader) stream(name string, n ast.Node) error {
 		return errors.New("keep_latest excludes tier_after and tier_bytes: the newest records of each key have to stay on the nodes")
 	}
 	return cmp.Or(creds.NoTokenInStream(name, s.Subjects), wire.ValidStreamName(name))
+}
+
+// consumers reads one consumer, or a list of consumers with the same name.
+func (r *reader) consumers(name string, n ast.Node) (err error) {
+	list, ok := n.(*ast.SequenceNode)
+	if !ok || len(list.Values) == 0 {
+		return r.consumer(name, n)
+	}
+	for _, item := range list.Values {
+		err = cmp.Or(err, r.consumer(name, item))
+	}
+	return err
 }
 
 func (r *reader) consumer(name string, n ast.Node) error {

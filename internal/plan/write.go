@@ -29,8 +29,13 @@ func (f *File) Text() string {
 		writeEntry(&b, s.Name, s.fields())
 	}
 	section(KindConsumer, len(f.Consumers), " {}")
-	for _, c := range f.Consumers {
-		writeEntry(&b, c.Name, c.fields())
+	for rest := f.Consumers; len(rest) > 0; {
+		var all [][]field
+		name := rest[0].Name
+		for ; len(rest) > 0 && rest[0].Name == name; rest = rest[1:] {
+			all = append(all, rest[0].fields())
+		}
+		writeEntry(&b, name, all...)
 	}
 	section(KindRule, len(f.Rules), " []")
 	for _, r := range f.Rules {
@@ -43,11 +48,23 @@ func (f *File) Text() string {
 	return b.String()
 }
 
-func writeEntry(b *strings.Builder, name string, fields []field) {
+// writeEntry writes a name with its settings. Several things with one name become a list.
+func writeEntry(b *strings.Builder, name string, all ...[]field) {
 	if name = quoteUnless(plainName, name); keyword.MatchString(name) {
 		name = strconv.Quote(name)
 	}
 	fmt.Fprintf(b, "  %s:\n", name)
+	for _, fields := range all {
+		if len(all) == 1 {
+			writeFields(b, "    ", fields)
+		} else {
+			writeFields(b, "    - ", fields)
+		}
+	}
+}
+
+// writeFields writes the fields that have a value. indent begins the first line, and as many spaces begin the others.
+func writeFields(b *strings.Builder, indent string, fields []field) {
 	for _, f := range fields {
 		var values []string
 		for _, text := range f.texts() {
@@ -55,11 +72,13 @@ func writeEntry(b *strings.Builder, name string, fields []field) {
 		}
 		switch {
 		case len(values) == 0:
+			continue
 		case f.list:
-			fmt.Fprintf(b, "    %s: [%s]\n", f.key, strings.Join(values, ", "))
+			fmt.Fprintf(b, "%s%s: [%s]\n", indent, f.key, strings.Join(values, ", "))
 		default:
-			fmt.Fprintf(b, "    %s: %s\n", f.key, values[0])
+			fmt.Fprintf(b, "%s%s: %s\n", indent, f.key, values[0])
 		}
+		indent = strings.Repeat(" ", len(indent))
 	}
 }
 

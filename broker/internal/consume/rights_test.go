@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -186,6 +187,17 @@ func TestQueueInLaterStream(t *testing.T) {
 	}
 
 	ReplicaOn(t, s.node, s.jobs).Raft.Close()
+	soon, cancel := context.WithCancel(Short(t)) // ends when the client warns
+	defer cancel()
+	warned, err := client.Connect(Short(t), s.node.Addr().String(), client.WithCertificates(s.ca.Client("guest")),
+		client.WithLogger(slog.New(slog.NewTextHandler(onWrite(cancel), &slog.HandlerOptions{Level: slog.LevelWarn}))))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer warned.Close()
+	if _, err := warned.Consumer(soon, "new", "later.new.eu"); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "does not answer") {
+		t.Errorf("while a stream does not answer, the guest gets %v", err)
+	}
 	all := func(auth.Action, string, ...string) error { return nil }
 	for i, x := range []struct {
 		config        wire.ConsumerConfig
@@ -198,6 +210,11 @@ func TestQueueInLaterStream(t *testing.T) {
 		}
 	}
 }
+
+// onWrite is a writer that calls a function.
+type onWrite func()
+
+func (f onWrite) Write(b []byte) (int, error) { f(); return len(b), nil }
 
 // Clients ask for a new name at the same time, and each may read only its own filter. One gets the consumer.
 func TestOneOfManyMakesTheConsumer(t *testing.T) {

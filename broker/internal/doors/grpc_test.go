@@ -42,7 +42,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern quotas":           "ListQuotas SetQuota RemoveQuota",
 			"they concern clients":          "ListClients GetClient DisconnectClients",
-			"no other door has them":        "UndeleteStream RedriveConsumer RejectRecord",
+			"no other door has them":        "UndeleteStream RedriveConsumer RejectRecord CheckQueue",
 		},
 	},
 	dial: dialGRPC,

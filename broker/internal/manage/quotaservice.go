@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -50,6 +51,9 @@ func (s *quotaService) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequ
 	now := m.Catalog.State().CurrentAccess()
 	seesAll := m.guard.Decide(new(access.Answers), caller, auth.DescribeAccess, "", nil) == nil
 	out := &adminv1.ListQuotasResponse{Enforced: m.guard.ByRules()}
+	if err := m.Catalog.State().AllRead(cluster.FormatTeams); err != nil && seesAll {
+		out.Unsupported = err.Error()
+	}
 	var uses map[string]engine.Use
 	if r.Usage && len(now.Quotas) > 0 {
 		uses = m.engine.Uses(ctx)

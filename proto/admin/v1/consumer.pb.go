@@ -55,9 +55,11 @@ type Consumer struct {
 	// Number of records that retention has deleted before the consumer had finished them, in all partitions together.
 	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
 	// The queue is full in at least one partition.
-	Full          bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
+	// The partitions have different settings for the queue. queue and expire are those of the first one.
+	SettingsDiffer bool `protobuf:"varint,16,opt,name=settings_differ,json=settingsDiffer,proto3" json:"settings_differ,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Consumer) Reset() {
@@ -191,6 +193,13 @@ func (x *Consumer) GetLost() uint64 {
 func (x *Consumer) GetFull() bool {
 	if x != nil {
 		return x.Full
+	}
+	return false
+}
+
+func (x *Consumer) GetSettingsDiffer() bool {
+	if x != nil {
+		return x.SettingsDiffer
 	}
 	return false
 }
@@ -686,7 +695,10 @@ type ListConsumersRequest struct {
 	// Number of consumers in a page, 1 to 1,000. Default 100. Larger numbers count as 1,000.
 	PageSize int32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page. stream must be the same as for that page.
-	PageToken     string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Return consumers with the same name one by one, if the filters of neither match a stream of the other. They count as one for page_size.
+	// Default: merge them.
+	Separate      bool `protobuf:"varint,4,opt,name=separate,proto3" json:"separate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -742,6 +754,13 @@ func (x *ListConsumersRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListConsumersRequest) GetSeparate() bool {
+	if x != nil {
+		return x.Separate
+	}
+	return false
+}
+
 type ListConsumersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consumers of this page.
@@ -749,7 +768,9 @@ type ListConsumersResponse struct {
 	// Asks for the next page. Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// Partitions without a leader that answers. Consumers that have read only these are missing from the list.
-	Unanswered    []*UnansweredPartitions `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
+	Unanswered []*UnansweredPartitions `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
+	// The list lacks consumers in streams that the caller sees, because the caller may not read all that they read.
+	Withheld      bool `protobuf:"varint,4,opt,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -803,6 +824,13 @@ func (x *ListConsumersResponse) GetUnanswered() []*UnansweredPartitions {
 		return x.Unanswered
 	}
 	return nil
+}
+
+func (x *ListConsumersResponse) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
+	}
+	return false
 }
 
 // UnansweredPartitions are the partitions of a stream that did not answer.
@@ -1703,11 +1731,101 @@ func (x *RejectRecordResponse) GetDeadLetter() string {
 	return ""
 }
 
+type CheckQueueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The subjects that the queue gets.
+	Filter string `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
+	// The subject of its dead letters. Empty: none.
+	DeadLetter    string `protobuf:"bytes,2,opt,name=dead_letter,json=deadLetter,proto3" json:"dead_letter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckQueueRequest) Reset() {
+	*x = CheckQueueRequest{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckQueueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckQueueRequest) ProtoMessage() {}
+
+func (x *CheckQueueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckQueueRequest.ProtoReflect.Descriptor instead.
+func (*CheckQueueRequest) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *CheckQueueRequest) GetFilter() string {
+	if x != nil {
+		return x.Filter
+	}
+	return ""
+}
+
+func (x *CheckQueueRequest) GetDeadLetter() string {
+	if x != nil {
+		return x.DeadLetter
+	}
+	return ""
+}
+
+type CheckQueueResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckQueueResponse) Reset() {
+	*x = CheckQueueResponse{}
+	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckQueueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckQueueResponse) ProtoMessage() {}
+
+func (x *CheckQueueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_admin_v1_consumer_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckQueueResponse.ProtoReflect.Descriptor instead.
+func (*CheckQueueResponse) Descriptor() ([]byte, []int) {
+	return file_admin_v1_consumer_proto_rawDescGZIP(), []int{21}
+}
+
 var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb6\x04\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdf\x04\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -1726,7 +1844,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\tmost_idle\x18\f \x01(\v2$.tidewire.admin.v1.ConsumerPartitionR\bmostIdle\x12\x18\n" +
 	"\astreams\x18\r \x03(\tR\astreams\x12\x12\n" +
 	"\x04lost\x18\x0e \x01(\x04R\x04lost\x12\x12\n" +
-	"\x04full\x18\x0f \x01(\bR\x04full\"\xc2\x01\n" +
+	"\x04full\x18\x0f \x01(\bR\x04full\x12'\n" +
+	"\x0fsettings_differ\x18\x10 \x01(\bR\x0esettingsDiffer\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -1771,18 +1890,20 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\bfailures\x18\x04 \x01(\rR\bfailures\x12\x1d\n" +
 	"\n" +
 	"last_error\x18\x05 \x01(\tR\tlastError\x12\x1a\n" +
-	"\brejected\x18\x06 \x01(\bR\brejected\"j\n" +
+	"\brejected\x18\x06 \x01(\bR\brejected\"\x86\x01\n" +
 	"\x14ListConsumersRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x03 \x01(\tR\tpageToken\"\xc3\x01\n" +
+	"page_token\x18\x03 \x01(\tR\tpageToken\x12\x1a\n" +
+	"\bseparate\x18\x04 \x01(\bR\bseparate\"\xdf\x01\n" +
 	"\x15ListConsumersResponse\x129\n" +
 	"\tconsumers\x18\x01 \x03(\v2\x1b.tidewire.admin.v1.ConsumerR\tconsumers\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12G\n" +
 	"\n" +
 	"unanswered\x18\x03 \x03(\v2'.tidewire.admin.v1.UnansweredPartitionsR\n" +
-	"unanswered\"N\n" +
+	"unanswered\x12\x1a\n" +
+	"\bwithheld\x18\x04 \x01(\bR\bwithheld\"N\n" +
 	"\x14UnansweredPartitions\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1e\n" +
 	"\n" +
@@ -1847,15 +1968,22 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"deliveries\x18\x04 \x01(\rR\n" +
 	"deliveries\x12\x1f\n" +
 	"\vdead_letter\x18\x05 \x01(\tR\n" +
-	"deadLetter2\x85\x04\n" +
+	"deadLetter\"L\n" +
+	"\x11CheckQueueRequest\x12\x16\n" +
+	"\x06filter\x18\x01 \x01(\tR\x06filter\x12\x1f\n" +
+	"\vdead_letter\x18\x02 \x01(\tR\n" +
+	"deadLetter\"\x14\n" +
+	"\x12CheckQueueResponse2\x85\x04\n" +
 	"\x0fConsumerService\x12b\n" +
 	"\rListConsumers\x12'.tidewire.admin.v1.ListConsumersRequest\x1a(.tidewire.admin.v1.ListConsumersResponse\x12\\\n" +
 	"\vGetConsumer\x12%.tidewire.admin.v1.GetConsumerRequest\x1a&.tidewire.admin.v1.GetConsumerResponse\x12_\n" +
 	"\fSeekConsumer\x12&.tidewire.admin.v1.SeekConsumerRequest\x1a'.tidewire.admin.v1.SeekConsumerResponse\x12e\n" +
 	"\x0eDeleteConsumer\x12(.tidewire.admin.v1.DeleteConsumerRequest\x1a).tidewire.admin.v1.DeleteConsumerResponse\x12h\n" +
-	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponse2o\n" +
+	"\x0fRedriveConsumer\x12).tidewire.admin.v1.RedriveConsumerRequest\x1a*.tidewire.admin.v1.RedriveConsumerResponse2\xca\x01\n" +
 	"\fQueueService\x12_\n" +
-	"\fRejectRecord\x12&.tidewire.admin.v1.RejectRecordRequest\x1a'.tidewire.admin.v1.RejectRecordResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
+	"\fRejectRecord\x12&.tidewire.admin.v1.RejectRecordRequest\x1a'.tidewire.admin.v1.RejectRecordResponse\x12Y\n" +
+	"\n" +
+	"CheckQueue\x12$.tidewire.admin.v1.CheckQueueRequest\x1a%.tidewire.admin.v1.CheckQueueResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
 
 var (
 	file_admin_v1_consumer_proto_rawDescOnce sync.Once
@@ -1869,7 +1997,7 @@ func file_admin_v1_consumer_proto_rawDescGZIP() []byte {
 	return file_admin_v1_consumer_proto_rawDescData
 }
 
-var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_admin_v1_consumer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_admin_v1_consumer_proto_goTypes = []any{
 	(*Consumer)(nil),                // 0: tidewire.admin.v1.Consumer
 	(*QueueSettings)(nil),           // 1: tidewire.admin.v1.QueueSettings
@@ -1891,29 +2019,31 @@ var file_admin_v1_consumer_proto_goTypes = []any{
 	(*DeadLetters)(nil),             // 17: tidewire.admin.v1.DeadLetters
 	(*RejectRecordRequest)(nil),     // 18: tidewire.admin.v1.RejectRecordRequest
 	(*RejectRecordResponse)(nil),    // 19: tidewire.admin.v1.RejectRecordResponse
-	(*durationpb.Duration)(nil),     // 20: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 21: google.protobuf.Timestamp
+	(*CheckQueueRequest)(nil),       // 20: tidewire.admin.v1.CheckQueueRequest
+	(*CheckQueueResponse)(nil),      // 21: tidewire.admin.v1.CheckQueueResponse
+	(*durationpb.Duration)(nil),     // 22: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 23: google.protobuf.Timestamp
 }
 var file_admin_v1_consumer_proto_depIdxs = []int32{
 	2,  // 0: tidewire.admin.v1.Consumer.lag:type_name -> tidewire.admin.v1.Lag
 	3,  // 1: tidewire.admin.v1.Consumer.partition_states:type_name -> tidewire.admin.v1.ConsumerPartition
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
-	20, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
+	22, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
-	20, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	20, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	21, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	22, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	22, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	23, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
 	2,  // 8: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	20, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	20, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	22, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	22, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
 	4,  // 11: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	20, // 12: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	20, // 13: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	21, // 14: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	22, // 12: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	22, // 13: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	23, // 14: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
 	0,  // 15: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
 	7,  // 16: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
 	0,  // 17: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	21, // 18: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	23, // 18: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
 	12, // 19: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
 	17, // 20: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
 	5,  // 21: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
@@ -1922,14 +2052,16 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	13, // 24: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
 	15, // 25: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
 	18, // 26: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	6,  // 27: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 28: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 29: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 30: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 31: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	19, // 32: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	27, // [27:33] is the sub-list for method output_type
-	21, // [21:27] is the sub-list for method input_type
+	20, // 27: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 28: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 29: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 30: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 31: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 32: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	19, // 33: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	21, // 34: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	28, // [28:35] is the sub-list for method output_type
+	21, // [21:28] is the sub-list for method input_type
 	21, // [21:21] is the sub-list for extension type_name
 	21, // [21:21] is the sub-list for extension extendee
 	0,  // [0:21] is the sub-list for field type_name
@@ -1953,7 +2085,7 @@ func file_admin_v1_consumer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_consumer_proto_rawDesc), len(file_admin_v1_consumer_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

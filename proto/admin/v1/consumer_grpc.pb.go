@@ -298,17 +298,20 @@ var ConsumerService_ServiceDesc = grpc.ServiceDesc{
 
 const (
 	QueueService_RejectRecord_FullMethodName = "/tidewire.admin.v1.QueueService/RejectRecord"
+	QueueService_CheckQueue_FullMethodName   = "/tidewire.admin.v1.QueueService/CheckQueue"
 )
 
 // QueueServiceClient is the client API for QueueService service.
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// QueueService changes single records of work queues.
+// QueueService changes single records of work queues, and checks the rights to a queue.
 type QueueServiceClient interface {
 	// RejectRecord makes an unfinished record of a queue a dead letter, as if a worker had rejected it. The next record of its key then follows. A
 	// worker that has the record is not stopped.
 	RejectRecord(ctx context.Context, in *RejectRecordRequest, opts ...grpc.CallOption) (*RejectRecordResponse, error)
+	// CheckQueue fails if the caller lacks a right that a queue or consumer with these settings needs. It changes nothing.
+	CheckQueue(ctx context.Context, in *CheckQueueRequest, opts ...grpc.CallOption) (*CheckQueueResponse, error)
 }
 
 type queueServiceClient struct {
@@ -329,15 +332,27 @@ func (c *queueServiceClient) RejectRecord(ctx context.Context, in *RejectRecordR
 	return out, nil
 }
 
+func (c *queueServiceClient) CheckQueue(ctx context.Context, in *CheckQueueRequest, opts ...grpc.CallOption) (*CheckQueueResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckQueueResponse)
+	err := c.cc.Invoke(ctx, QueueService_CheckQueue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // QueueServiceServer is the server API for QueueService service.
 // All implementations must embed UnimplementedQueueServiceServer
 // for forward compatibility.
 //
-// QueueService changes single records of work queues.
+// QueueService changes single records of work queues, and checks the rights to a queue.
 type QueueServiceServer interface {
 	// RejectRecord makes an unfinished record of a queue a dead letter, as if a worker had rejected it. The next record of its key then follows. A
 	// worker that has the record is not stopped.
 	RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error)
+	// CheckQueue fails if the caller lacks a right that a queue or consumer with these settings needs. It changes nothing.
+	CheckQueue(context.Context, *CheckQueueRequest) (*CheckQueueResponse, error)
 	mustEmbedUnimplementedQueueServiceServer()
 }
 
@@ -350,6 +365,9 @@ type UnimplementedQueueServiceServer struct{}
 
 func (UnimplementedQueueServiceServer) RejectRecord(context.Context, *RejectRecordRequest) (*RejectRecordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RejectRecord not implemented")
+}
+func (UnimplementedQueueServiceServer) CheckQueue(context.Context, *CheckQueueRequest) (*CheckQueueResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckQueue not implemented")
 }
 func (UnimplementedQueueServiceServer) mustEmbedUnimplementedQueueServiceServer() {}
 func (UnimplementedQueueServiceServer) testEmbeddedByValue()                      {}
@@ -390,6 +408,24 @@ func _QueueService_RejectRecord_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _QueueService_CheckQueue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckQueueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(QueueServiceServer).CheckQueue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: QueueService_CheckQueue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(QueueServiceServer).CheckQueue(ctx, req.(*CheckQueueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // QueueService_ServiceDesc is the grpc.ServiceDesc for QueueService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -400,6 +436,10 @@ var QueueService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RejectRecord",
 			Handler:    _QueueService_RejectRecord_Handler,
+		},
+		{
+			MethodName: "CheckQueue",
+			Handler:    _QueueService_CheckQueue_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -271,7 +271,9 @@ type ListQuotasResponse struct {
 	// The quotas.
 	Quotas []*Quota `protobuf:"bytes,1,rep,name=quotas,proto3" json:"quotas,omitempty"`
 	// Whether the node that you ask enforces quotas. A node without certificates does not know who its clients are.
-	Enforced      bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
+	Enforced bool `protobuf:"varint,2,opt,name=enforced,proto3" json:"enforced,omitempty"`
+	// Why the cluster cannot store a quota, or a rule with **, at present: it names a node to upgrade. Empty: it can.
+	Unsupported   string `protobuf:"bytes,3,opt,name=unsupported,proto3" json:"unsupported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -318,6 +320,13 @@ func (x *ListQuotasResponse) GetEnforced() bool {
 		return x.Enforced
 	}
 	return false
+}
+
+func (x *ListQuotasResponse) GetUnsupported() string {
+	if x != nil {
+		return x.Unsupported
+	}
+	return ""
 }
 
 type SetQuotaRequest struct {
@@ -532,10 +541,11 @@ const file_admin_v1_quota_proto_rawDesc = "" +
 	"\fstored_bytes\x18\t \x01(\x04R\vstoredBytes\";\n" +
 	"\x11ListQuotasRequest\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12\x14\n" +
-	"\x05usage\x18\x02 \x01(\bR\x05usage\"b\n" +
+	"\x05usage\x18\x02 \x01(\bR\x05usage\"\x84\x01\n" +
 	"\x12ListQuotasResponse\x120\n" +
 	"\x06quotas\x18\x01 \x03(\v2\x18.tidewire.admin.v1.QuotaR\x06quotas\x12\x1a\n" +
-	"\benforced\x18\x02 \x01(\bR\benforced\"A\n" +
+	"\benforced\x18\x02 \x01(\bR\benforced\x12 \n" +
+	"\vunsupported\x18\x03 \x01(\tR\vunsupported\"A\n" +
 	"\x0fSetQuotaRequest\x12.\n" +
 	"\x05quota\x18\x01 \x01(\v2\x18.tidewire.admin.v1.QuotaR\x05quota\"^\n" +
 	"\x10SetQuotaResponse\x12.\n" +
