@@ -50,6 +50,7 @@ type member struct {
 	changed chan struct{} // closed and replaced when something happened that a call may wait for
 
 	reconfigured string // how joining has last changed the consumer, in the words of the node
+	undecided    string // why a leader could not tell whether it may make the consumer
 }
 
 // newMember returns a member that has not joined yet.
@@ -142,6 +143,12 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		case <-changed:
 		case <-ctx.Done():
 			m.end(ErrSubscriptionClosed)
+			m.mu.Lock()
+			undecided := m.undecided
+			m.mu.Unlock()
+			if undecided != "" {
+				return &Error{Code: wire.CodeUndecided, Message: undecided, Retriable: true, Err: context.Cause(ctx)}
+			}
 			return context.Cause(ctx)
 		}
 	}

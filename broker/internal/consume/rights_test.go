@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -159,6 +160,62 @@ func TestQueueNeedsTheRightToItsDeadLetters(t *testing.T) {
 	}
 }
 
+// A queue reaches a stream that is made later, although no program has joined it there.
+func TestQueueInLaterStream(t *testing.T) {
+	s := startTeams(t)
+	team, guest := s.client("team"), s.client("guest")
+	if _, err := s.join(team, "wide", "*.new.>", client.JoinAll(), client.MaxDeliveries(2), client.DeadLetter("dead.jobs")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := team.CreateStream(Short(t), client.StreamConfig{Name: creds.NewToken(creds.Fingerprint{}).Credentials()}); !strings.Contains(fmt.Sprint(err), "a token stands") {
+		t.Errorf("a stream with a token as its name: %v", err)
+	}
+	later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
+	AddRules(t, s.node, Allow("guest", auth.RightRead, "later.new.eu"))
+	if _, err := s.join(guest, "wide", "later.new.eu"); !errors.Is(err, client.ErrDenied) {
+		t.Errorf("the guest takes the name: %v", err)
+	}
+	if changed, err := s.join(team, "wide", "*.new.>", client.JoinAll()); err != nil || changed != "" {
+		t.Fatal(changed, err)
+	}
+	if got := consume.Of(ReplicaOn(t, s.node, later)).States("wide")[0].Config; got.MaxDeliveries != 2 || got.DeadLetter != "dead.jobs" {
+		t.Errorf("the later stream has %+v", got)
+	}
+	PutConsumer(t, s.node, s.jobs.ID, "own", queueOf("jobs.>"))
+	if _, err := s.join(guest, "own", "later.new.eu"); err != nil {
+		t.Errorf("a queue that does not reach the stream keeps its name from the guest: %v", err)
+	}
+
+	ReplicaOn(t, s.node, s.jobs).Raft.Close()
+	soon, cancel := context.WithCancel(Short(t)) // ends when the client warns
+	defer cancel()
+	warned, err := client.Connect(Short(t), s.node.Addr().String(), client.WithCertificates(s.ca.Client("guest")),
+		client.WithLogger(slog.New(slog.NewTextHandler(onWrite(cancel), &slog.HandlerOptions{Level: slog.LevelWarn}))))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer warned.Close()
+	if _, err := warned.Consumer(soon, "new", "later.new.eu"); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "does not answer") {
+		t.Errorf("while a stream does not answer, the guest gets %v", err)
+	}
+	all := func(auth.Action, string, ...string) error { return nil }
+	for i, x := range []struct {
+		config        wire.ConsumerConfig
+		narrow, waits bool
+	}{{queueOf("later.>"), true, true}, {queueOf("later.>"), false, false}, {queueOf(">"), false, true}, {Positions(">"), false, false}} {
+		_, err := consume.Of(ReplicaOn(t, s.node, later)).Configure(t.Context(), &wire.Consume{Consumer: fmt.Sprint("new", i), Config: x.config},
+			consume.Applicant{May: all, ByRules: true, ReadsAll: !x.narrow})
+		if e, _ := errors.AsType[*wire.Error](err); (err != nil) != x.waits || x.waits && e.Code != wire.CodeUndecided {
+			t.Errorf("while a stream does not answer, %+v gets %v", x, err)
+		}
+	}
+}
+
+// onWrite is a writer that calls a function.
+type onWrite func()
+
+func (f onWrite) Write(b []byte) (int, error) { f(); return len(b), nil }
+
 // Clients ask for a new name at the same time, and each may read only its own filter. One gets the consumer.
 func TestOneOfManyMakesTheConsumer(t *testing.T) {
 	s := startTeams(t)
@@ -174,7 +231,7 @@ func TestOneOfManyMakesTheConsumer(t *testing.T) {
 				}
 				return nil
 			}
-			if _, err := part.Configure(&wire.Consume{Consumer: "billing", Config: Positions(own)}, consume.Applicant{May: may}); err == nil {
+			if _, err := part.Configure(t.Context(), &wire.Consume{Consumer: "billing", Config: Positions(own)}, consume.Applicant{May: may}); err == nil {
 				made <- own
 			}
 		})
@@ -219,8 +276,8 @@ func TestRedriveMovesNoQueueOfOthers(t *testing.T) {
 	if _, err := s.join(s.client("guest"), "workers", "jobs.public", client.DeadLetter("dead.public")); err != nil {
 		t.Fatal(err)
 	}
-	for who, want := range map[string]codes.Code{"guest": codes.PermissionDenied, "team": codes.OK} {
-		if _, err := adminv1.NewConsumerServiceClient(s.grpc(who)).RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); status.Code(err) != want {
+	for _, who := range []string{"guest", "team"} {
+		if _, err := adminv1.NewConsumerServiceClient(s.grpc(who)).RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); !strings.Contains(fmt.Sprint(err), "another filter has it") {
 			t.Errorf("%s: %v", who, err)
 		}
 	}
