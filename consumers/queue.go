@@ -52,9 +52,10 @@ type Queue struct {
 	lastError lastError
 }
 
-// Worker is a member of a queue. The caller sets Max and Paused.
+// Worker is a member of a queue. The caller sets Max, AtOnce and Paused.
 type Worker struct {
 	Max    int  // how many records it may have
+	AtOnce int  // how many of them one Take gives it; 0: any number
 	Paused bool // it gets no more records at present
 	held   int
 	rest   int64 // it has let records wait for too long: before this time, it gets none as long as another worker can take them
@@ -323,7 +324,7 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 	i, _ := q.find(r.Start)
 	end, _ := q.find(r.End)
 	i = max(i, q.look)
-	n := min(w.room(now, true), (end-i+ready-1)/ready)
+	n := min(w.room(now, true), (end-i+ready-1)/ready, cmp.Or(w.AtOnce, w.Max))
 	until, before := now+q.ackWait(), len(into)
 	for ; n > 0 && i < end; i++ {
 		rec := &q.live[i]

@@ -31,12 +31,17 @@ func (c *conn) noteSubject(kind, subject string) {
 // count counts a message that the subscription's client gets, and notes the consumer that it comes from.
 func (s *subscription) count(m *message) {
 	client := s.conn.client
-	if client == nil || !m.isRecord() {
+	if !m.isRecord() {
 		return
 	}
 	size := len(m.name()) + len(m.head) + len(m.data)
+	if !m.charged {
+		s.conn.paced.Queued(size)
+	}
+	if client == nil {
+		return
+	}
 	client.Read(1, size)
-	s.conn.paced.Queued(size)
 	names, consumed := bytes.CutPrefix(m.reply, []byte(ackPrefix))
 	if noted := s.noted.Load(); !consumed || noted != nil && bytes.HasPrefix(names, *noted) {
 		return

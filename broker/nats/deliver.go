@@ -14,6 +14,7 @@ type message struct {
 	head, data     []byte
 	shown          []byte // for a record that a consumer delivers: its own subject, which clients see
 	answer         bool   // JetStream answers the client, on this node or over a link
+	charged        bool   // it has come over a link, so the other node has charged the client's quotas
 
 	// These fields limit who gets the message.
 	only    *conn  // nobody else does

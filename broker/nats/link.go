@@ -255,7 +255,7 @@ func (c *conn) relay(l *link) error {
 			to := l.bySID[string(o.SID)]
 			l.mu.Unlock()
 			if to != nil {
-				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, answer: true, only: c})
+				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, answer: true, charged: true, only: c})
 			}
 		}
 	}

@@ -10,10 +10,12 @@ import (
 	"github.com/tidewire/tidewire/broker/nats/internal/protocol"
 )
 
-// metering is what a connection knows of its client's quotas. The node of the client charges them, also for what another node serves.
+// metering is what a connection knows of its client's quotas. The node of the client charges them, except for the answers that come over a link.
+// The node that makes those charges them, so that its consumers deliver no faster than the client gets their records.
 type metering struct {
-	paced      usage.Writer // has the client's meter, after CONNECT
-	disconnect func()       // ends the count of the connection; nil before CONNECT
+	meter      *usage.Meter // nil before CONNECT, and for a link
+	paced      usage.Pacer
+	disconnect func() // ends the count of the connection; nil before CONNECT
 }
 
 // countConnection returns an error if a quota of the client has no room for the connection. Clients know its first words, and try again later.
@@ -22,13 +24,14 @@ func (c *conn) countConnection() (err error) {
 	if c.disconnect, err = m.Open(auth.Connections); err != nil {
 		return protocol.Error("maximum connections exceeded: " + c.server.node.WireError(err).Message)
 	}
+	c.meter = m
 	c.paced.Meter.Store(m)
 	return nil
 }
 
 // charge waits until the client is below its rates, and counts a message. Meanwhile the node reads nothing from the client.
 func (c *conn) charge(f usage.Flow, o *protocol.Operation) (err error) {
-	m := c.paced.Meter.Load()
+	m := c.meter
 	if err = m.Await(c.server.ctx, f, c.notSilent); err == nil && f == usage.Store {
 		err = m.MayStore()
 	}
@@ -37,6 +40,10 @@ func (c *conn) charge(f usage.Flow, o *protocol.Operation) (err error) {
 	}
 	return err
 }
+
+// hasRoom reports whether a consumer may deliver to the client; see outbox.Box.HasRoom. The wait for an ack begins with the delivery, so records must not
+// wait here for a rate.
+func (c *conn) hasRoom(wake chan<- struct{}) bool { return c.out.HasRoom(wake, c.paced.Full()) }
 
 // notSilent passes on what waits for other nodes, and keeps the node from taking its own pause for one of the client.
 func (c *conn) notSilent() {

@@ -26,6 +26,6 @@ func (c *conn) message(sid string, m *message) bool {
 // write writes to the client until the connection ends.
 func (c *conn) write() {
 	defer outbox.Close(c.socket)
-	c.paced.To, c.paced.Ctx = c.socket, c.server.ctx
-	c.out.Write(&c.paced, c.spare)
+	c.paced.Ctx = c.server.ctx
+	c.out.Write(c.socket, c.paced.Next, c.spare)
 }

@@ -114,7 +114,7 @@ func (k *consumer) pullAll(now time.Time) {
 			p.endUnfinished("408 Request Timeout")
 			continue
 		}
-		if !p.conn.out.HasRoom(k.inbox.Wake) {
+		if !p.conn.hasRoom(k.inbox.Wake) {
 			k.waiting = append(k.waiting[1:], p)
 			busy++
 			continue

@@ -107,6 +107,7 @@ func (s *Server) ServeInside(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
 	c.inside, c.rights, c.state = true, s.node.Rights(id), s.memory.State.OpenForPeer()
 	c.open = c.rights == nil
+	c.paced.Meter.Store(s.usage.Meter(id.Name))
 	c.connected.Store(true)
 	s.run(c)
 }

@@ -38,7 +38,7 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		err = c.may(auth.Read, "", s.filter)
 	}
 	if err == nil {
-		s.uncount, err = c.paced.Meter.Load().Open(auth.Subscriptions)
+		s.uncount, err = c.meter.Open(auth.Subscriptions)
 	}
 	if err == nil {
 		if err = c.state.Take(s.size()); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
@@ -42,6 +43,7 @@ type Member struct {
 	Corr       uint32 // of its DELIVER frames
 	FrameLimit int
 	Notices    bool // the client has wire.FeatureNotices
+	Meter      *usage.Meter
 
 	// The client raises these while it reads a partition that it owns.
 	Sent    atomic.Uint64 // the member has got all records below this offset

@@ -70,6 +70,7 @@ type pump struct {
 	reader  *replica.Reader
 	filters []string // of the consumer
 	records []found
+	bytes   int // of their keys and values
 	taken   []consumers.Delivery
 	frameBuilder
 }
@@ -160,7 +161,7 @@ func (g *group) wakeAfter(wait time.Duration) {
 
 // look finds the records from offset from on that the queue wants.
 func (p *pump) look(chunk replica.Chunk, from uint64) error {
-	p.records = p.records[:0]
+	p.records, p.bytes = p.records[:0], 0
 	for run := range chunk.Runs {
 		baseOffset := run.Base
 		for rest := run.Batches; len(rest) > 0; {
@@ -196,7 +197,7 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
 		if len(rec.Key) > 0 {
 			key = max(maphash.Bytes(replica.KeySeed, rec.Key), 1)
 		}
-		p.records = append(p.records, found{offset, key})
+		p.records, p.bytes = append(p.records, found{offset, key}), p.bytes+len(rec.Key)+len(rec.Value)
 	}
 	return it.Err()
 }
@@ -263,11 +264,20 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		_, found := slices.BinarySearchFunc(p.records, offset, func(r found, at uint64) int { return cmp.Compare(r.offset, at) })
 		return found
 	}, &g.partition.commands)
-	var w *consumers.Worker
-	if w, p.taken = g.queue.Take(r, nowMs(), p.taken[:0]); w == nil {
+	now := nowMs()
+	w := g.queue.Turn(now)
+	if w == nil {
 		return nil
 	}
-	return g.memberOf(w)
+	m := g.memberOf(w)
+	w.AtOnce = 0
+	if part := m.Meter.Part(len(p.records), p.bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
+		w.AtOnce = max(1, int(part*float64(len(p.records))))
+	}
+	if w, p.taken = g.queue.Take(r, now, p.taken[:0]); w == nil {
+		return nil
+	}
+	return m
 }
 
 func (g *group) memberOf(w *consumers.Worker) *Member {
@@ -282,10 +292,10 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 // mostPosted is how many bytes of frames may be on their way to a member's client.
 const mostPosted = 2 << 20
 
-// pauseLocked has the queue give the member nothing while it has no credit, or does not read. Only the loop can tell whether it reads, so the
-// queue also waits if it is far ahead of the loop.
+// pauseLocked has the queue give the member nothing while it has no credit, or does not read. Only the loop can tell whether it reads and is
+// below its rates, so the queue also waits if it is far ahead of the loop.
 func (m *Member) pauseLocked() {
-	paused := m.budget <= 0 || m.parked || m.posted >= mostPosted
+	paused := m.budget <= 0 || m.parked || m.posted >= mostPosted || m.posted > 0 && m.worker.AtOnce > 0
 	if was := m.worker.Paused; was != paused {
 		m.worker.Paused = paused
 		if was {

@@ -276,6 +276,37 @@ var rates = map[string]func(m *team){
 			m.t.Errorf("a backup gets %d records of the batch at once, want all", most)
 		}
 	},
+	"native works": func(m *team) {
+		c := must(m.native(0))(m.t)
+		if err := errors.Join(c.PublishAll(m.t.Context(), slices.Repeat([]client.Message{{Subject: m.subject()}}, records), client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
+			m.t.Fatal(err)
+		}
+		m.slowed(auth.ReadRecords, func() {
+			q := must(c.Queue(m.t.Context(), "workers", m.subject(), client.MaxInFlight(records)))(m.t)
+			m.readAll(func(yield func(client.Record, error) bool) {
+				q.All(m.t.Context())(func(d client.Delivery, err error) bool { return yield(d.Record, err) })
+			})
+		})
+	},
+	"NATS pulls wait in the stream": func(m *team) { // not in the node, where the wait for their acks would run
+		m.publishAll(must(m.native(0))(m.t))
+		m.limit(auth.Amounts{auth.ReadBytes: 1})
+		for at := range m.nodes {
+			name := fmt.Sprint("puller", at)
+			c, js := must(m.nats(at))(m.t), m.jetStream(at)
+			must(js.AddConsumer(m.name, &nats.ConsumerConfig{Durable: name, AckPolicy: nats.AckExplicitPolicy}))(m.t)
+			inbox := must(c.SubscribeSync(nats.NewInbox()))(m.t)
+			_ = c.PublishRequest("$JS.API.CONSUMER.MSG.NEXT."+m.name+"."+name, inbox.Subject, []byte(fmt.Sprint(records)))
+			pending := 0
+			Eventually(m.t, "the consumer delivers", func() bool {
+				pending = must(js.ConsumerInfo(m.name, name))(m.t).NumAckPending
+				return pending > 0
+			})
+			if pending > 2 {
+				m.t.Errorf("at node %d, %d records wait for acks that the client cannot give yet", at+1, pending)
+			}
+		}
+	},
 	"NATS pulls": func(m *team) {
 		m.publishAll(must(m.native(0))(m.t))
 		sub := must(m.jetStream(1).PullSubscribe(m.subject(), "puller"))(m.t)

@@ -23,6 +23,7 @@ type Box struct {
 	writing int                          // bytes that are being written
 	counted int64                        // bytes that the node counts for this connection
 	began   time.Time                    // when writing the present part began; zero: nothing is being written
+	slowed  bool                         // the node itself has held back a part since the box was last empty
 	ended   bool                         // nothing can be added any more
 	roomy   map[chan<- struct{}]struct{} // wait until little is left
 }
@@ -74,7 +75,7 @@ func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
 		go b.overflow()
 		return false
 	}
-	if ahead != nil && waits > most/4 && (b.began.IsZero() || time.Since(b.began) < hopeless) {
+	if ahead != nil && waits > most/4 && !b.slowed && (b.began.IsZero() || time.Since(b.began) < hopeless) {
 		*ahead = true
 	}
 	if before == 0 {
@@ -92,9 +93,18 @@ func (b *Box) AwaitRoom() {
 	}
 }
 
+// Pace waits until the client may get more bytes, and returns how many of the next ones. It calls waiting before each pause. Such a pause is no
+// fault of the client, and no sender pauses for it: that would slow others down to the rate of this client.
+type Pace func(most int, waiting func()) int
+
 // Write writes to the client until the connection ends. room counts the buffers that it keeps while nothing waits.
-func (b *Box) Write(socket io.Writer, room *quota.Account) {
+func (b *Box) Write(socket io.Writer, pace Pace, room *quota.Account) {
 	defer b.finish()
+	waiting := func() {
+		b.mu.Lock()
+		b.slowed = true
+		b.mu.Unlock()
+	}
 	var spare []byte
 	kept := smallBuffers // bytes that both buffers may have while nothing waits
 	for {
@@ -121,7 +131,7 @@ func (b *Box) Write(socket io.Writer, room *quota.Account) {
 		b.mu.Unlock()
 		spare = buf
 		for len(buf) > 0 {
-			part := buf[:min(len(buf), writePart)]
+			part := buf[:pace(min(len(buf), writePart), waiting)]
 			b.mu.Lock()
 			b.began = time.Now()
 			b.mu.Unlock()
@@ -142,6 +152,7 @@ func (b *Box) written(left int) {
 	b.mu.Lock()
 	b.writing, b.began = left, time.Time{}
 	waits := int64(len(b.bytes) + left)
+	b.slowed = b.slowed && waits > 0
 	if more := waits - b.counted; more < -countStep || waits == 0 && more < 0 {
 		b.counted = waits
 		b.unsent(more)
@@ -155,11 +166,12 @@ func (b *Box) written(left int) {
 	wakeAll(roomy)
 }
 
-// HasRoom reports whether the client has read most of what was sent. If not, wake gets an item when it has, or when the connection ends.
-func (b *Box) HasRoom(wake chan<- struct{}) bool {
+// HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not, wake gets an item when that may
+// have changed, or when the connection ends.
+func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.ended || len(b.bytes)+b.writing <= littleUnsent {
+	if waits := len(b.bytes) + b.writing; b.ended || waits == 0 || waits <= littleUnsent && !all {
 		return true
 	}
 	if b.roomy == nil {
