@@ -62,10 +62,11 @@ func (a *Access) revoke(cmd *command) (r result, changed bool) {
 }
 
 // Revoke makes all certificates with a key invalid, and returns the revocation. r must have either Key, or the Node that has the key. byKey is the
-// key of the client that asks, if it shows a certificate. Without force, Revoke refuses a key that a node of the cluster has. The call can be repeated.
+// key of the client that asks, if it shows a certificate. Without force, Revoke refuses a key that a node of the cluster has. With it, the
+// other nodes must be a majority, without those in down. The call can be repeated.
 //
 // Errors: *AccessError with ErrRevocation, ErrLockout or ErrLimit; *NodeError with ErrUnsupported if a node is too old; errors of package raft.
-func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force bool) (*Revocation, error) {
+func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force bool, down ...uint64) (*Revocation, error) {
 	if err := c.Confirm(ctx); err != nil { // a node may have announced a new key a moment ago
 		return nil, err
 	}
@@ -73,7 +74,7 @@ func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force 
 	if err := s.AllRead(FormatTeams); err != nil {
 		return nil, err
 	}
-	if err := s.checkRevocation(&r, force); err != nil {
+	if err := s.checkRevocation(&r, force, down); err != nil {
 		return nil, err
 	}
 	done, err := c.propose(ctx, command{Op: opRevokeKey, Revoke: &r, ByKey: byKey})
@@ -82,7 +83,7 @@ func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force 
 
 // checkRevocation completes r with what the catalog knows of the nodes. It returns an error if r must not be made. The check comes before the
 // command, because the result of a command must not depend on Node.Key.
-func (s *State) checkRevocation(r *Revocation, force bool) error {
+func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error {
 	refuse := func(format string, args ...any) error {
 		return &AccessError{fmt.Sprintf(format, args...), ErrRevocation}
 	}
@@ -107,18 +108,22 @@ func (s *State) checkRevocation(r *Revocation, force bool) error {
 	case s.CurrentAccess().Revocation(r.Key) != nil:
 		return nil
 	}
-	holders, left := s.nodesWithKey(r.Key), 0
+	holders, left, up := s.nodesWithKey(r.Key), 0, 0
 	if len(holders) == 0 {
 		return nil
 	}
 	for _, n := range s.members() {
 		if n.Key != r.Key && s.CurrentAccess().Revocation(n.Key) == nil {
-			left++
+			if left++; !slices.Contains(down, n.ID) {
+				up++
+			}
 		}
 	}
 	switch {
 	case left <= len(s.members())/2:
 		return refuse("it is the certificate of %s, and the other nodes are no majority: first give each of them a certificate with a new key", nameNodes(holders))
+	case up <= len(s.members())/2:
+		return refuse("it is the certificate of %s, and the other nodes that answer are no majority: first bring back %s", nameNodes(holders), nameNodes(down))
 	case !force:
 		return refuse("it is the certificate of %s, which the cluster would cut off: first put a certificate with a new key there, or give --force", nameNodes(holders))
 	}

@@ -59,8 +59,13 @@ func TestRevocationOfNodes(t *testing.T) {
 		{stateWithKeys(1, 2, 3), Revocation{Node: 4}, true, "no node 4"},
 		{stateWithKeys(1, 2, 3), Revocation{}, true, "64"},
 	} {
-		if err := x.state.checkRevocation(&x.asked, x.force); (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
+		if err := x.state.checkRevocation(&x.asked, x.force, nil); (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
 			t.Errorf("%+v: %v, want %q", x.asked, err, x.want)
+		}
+	}
+	for down, refused := range map[uint64]bool{1: true, 3: false} {
+		if err := stateWithKeys(1, 2, 3).checkRevocation(&Revocation{Node: 3}, true, []uint64{down}); (err != nil) != refused {
+			t.Errorf("while node %d is down: %v", down, err)
 		}
 	}
 }

@@ -27,7 +27,15 @@ func (a *accessService) RevokeCertificate(ctx context.Context, r *adminv1.Revoke
 	if a.manager.Certs == nil {
 		return nil, admin.ErrNoCertificates
 	}
-	revoked, err := a.manager.Catalog.Revoke(ctx, asked, admin.Caller(ctx).Key, r.Force)
+	var down []uint64
+	up := a.manager.peers.ConnectedServers()
+	for id, n := range a.manager.Catalog.State().Nodes {
+		if !slices.Contains(up, n.Server()) {
+			down = append(down, id)
+		}
+	}
+	slices.Sort(down)
+	revoked, err := a.manager.Catalog.Revoke(ctx, asked, admin.Caller(ctx).Key, r.Force, down...)
 	if err != nil {
 		return nil, err
 	}
