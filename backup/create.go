@@ -49,13 +49,14 @@ type Source interface {
 // Creation says what to back up.
 type Creation struct {
 	Source Source
-	// Cluster, Version, Streams, Rules and Quotas go into the manifest. Partitions have Start and End: what the cluster had acknowledged when the backup
-	// began.
+	// Cluster, Version, Streams, Rules, Quotas and Revocations go into the manifest. Partitions have Start and End: what the cluster had acknowledged
+	// when the backup began.
 	Cluster, Version string
 	Began            time.Time
 	Streams          []Stream
 	Rules            []Rule
 	Quotas           []Quota
+	Revocations      []Revocation
 
 	Full     bool // use no records of earlier backups
 	Parallel int  // partitions that are read at a time; default 4, each with ChunkBytes of memory
@@ -111,7 +112,8 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := each(ctx, c.Parallel, jobs, (*job).read); err != nil {
 		return nil, err
 	}
-	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules, Quotas: c.Quotas}
+	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules, Quotas: c.Quotas,
+		Revocations: c.Revocations}
 	for i := range c.Streams {
 		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
 			m.Streams = append(m.Streams, c.Streams[i])

@@ -64,6 +64,15 @@ type Manifest struct {
 
 	Rules  []Rule  `json:"rules,omitempty"`  // who may do what; empty if the backup could not see them
 	Quotas []Quota `json:"quotas,omitempty"` // empty if Rules is
+
+	Revocations []Revocation `json:"revocations,omitempty"` // empty if the backup could not see them
+}
+
+// Revocation makes the certificates with one key invalid.
+type Revocation struct {
+	Key  string `json:"key"` // the SHA-256 of the public key, in hex
+	Role string `json:"role,omitempty"`
+	Who  string `json:"who,omitempty"`
 }
 
 // Quota has the limits of a client or role.

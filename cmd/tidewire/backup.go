@@ -177,9 +177,10 @@ func (a *app) backupLsCommand() *cobra.Command {
 // backupShownJSON is a backup with its streams.
 type backupShownJSON struct {
 	backupJSON
-	Details []backupStreamJSON `json:"stream_details" doc:"the streams"`
-	Rules   int                `json:"rules" doc:"number of access rules in the backup"`
-	Quotas  int                `json:"quotas" doc:"number of quotas in the backup"`
+	Details     []backupStreamJSON `json:"stream_details" doc:"the streams"`
+	Rules       int                `json:"rules" doc:"number of access rules in the backup"`
+	Quotas      int                `json:"quotas" doc:"number of quotas in the backup"`
+	Revocations int                `json:"revocations" doc:"number of revoked certificates in the backup"`
 }
 
 type backupStreamJSON struct {
@@ -215,7 +216,7 @@ func (a *app) backupShowCommand() *cobra.Command {
 			if err != nil {
 				return backupProblem("the backup cannot be shown", err)
 			}
-			out := backupShownJSON{backupJSON: toBackupJSON(m), Details: []backupStreamJSON{}, Rules: len(m.Rules), Quotas: len(m.Quotas)}
+			out := backupShownJSON{backupJSON: toBackupJSON(m), Details: []backupStreamJSON{}, Rules: len(m.Rules), Quotas: len(m.Quotas), Revocations: len(m.Revocations)}
 			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD"}}
 			for i := range m.Streams {
 				st := &m.Streams[i]
@@ -242,6 +243,9 @@ func (a *app) backupShowCommand() *cobra.Command {
 				access := prose.Plural(len(m.Rules), "rule")
 				if len(m.Quotas) > 0 {
 					access += ", " + prose.Plural(len(m.Quotas), "quota")
+				}
+				if len(m.Revocations) > 0 {
+					access += ", " + prose.Plural(len(m.Revocations), "revocation")
 				}
 				a.details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster}, {"access", access}})
 				fmt.Fprintln(a.out)

@@ -61,7 +61,7 @@ If it is interrupted, there is no new backup. Run the command again: it continue
 With --stream, --keep neither counts nor removes backups that have other streams.
 
 A user with access rules needs the right to read the subjects of the streams. With the right
-admin, the backup also has the access rules and the quotas.`,
+admin, the backup also has the access rules, the quotas and the revocations.`,
 		Example: "  tidewire backup create /var/backups/tidewire --keep 30\n  tidewire backup create 's3://backups/tidewire?region=eu-central-1' --stream orders --rate 50MB",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -136,6 +136,10 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 				return err
 			}
 		}
+		revocations, err := cn.backupRevocations(ctx)
+		if err != nil {
+			return err
+		}
 		var done backup.Progress
 		bar := a.progress("backing up", 0, func() (int64, string) {
 			text := prose.Plural(done.Done.Load(), "record")
@@ -145,7 +149,7 @@ func (cn *connection) createBackup(c *cobra.Command, address string, f *backupCr
 			return done.Done.Load(), text
 		})
 		work := backup.Creation{Source: cl, Cluster: cn.cluster, Version: currentVersion().Version, Began: began, Streams: streams, Rules: rules, Quotas: quotas,
-			Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done}
+			Revocations: revocations, Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done}
 		got, err := work.Create(ctx, store)
 		bar.stop()
 		if err != nil {

@@ -98,7 +98,7 @@ Records that were erased from the cluster after the backup are back after a rest
 	c.Flags().StringVar(&f.as, "as", "", "give the restored stream this `NAME`; needs --stream")
 	c.Flags().StringVar(&f.until, "until", "", "leave out records that the broker received at this `TIME` or later")
 	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
-	c.Flags().BoolVar(&f.access, "access", false, "also restore the access rules and quotas that the cluster lacks")
+	c.Flags().BoolVar(&f.access, "access", false, "also restore the access rules, quotas and revocations that the cluster lacks")
 	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")
 	c.Flags().IntVar(&f.parallel, "parallel", 4, "restore `N` partitions at a time; each needs about 100 MB of memory")
 	a.progressFlags(c)
@@ -202,8 +202,11 @@ func (cn *connection) restore(c *cobra.Command, address, id string, f *restorati
 			return out, t.incomplete(st.Name, err, len(streams) > 1)
 		}
 	}
-	if f.access {
-		if err := cn.addQuotas(ctx, m.Quotas, note); err != nil { // first, so that no client gets its rights without its limits
+	if f.access { // the rules come last, so that no client gets its rights with a revoked certificate, or without its limits
+		if err := cn.addRevocations(ctx, m.Revocations, note); err != nil {
+			return out, err
+		}
+		if err := cn.addQuotas(ctx, m.Quotas, note); err != nil {
 			return out, err
 		}
 		if err := cn.addRules(ctx, m.Rules); err != nil {

@@ -68,3 +68,31 @@ func TestCertRevoke(t *testing.T) {
 		t.Errorf("a token in place of a certificate: %s", r.err)
 	}
 }
+
+// All disks are lost. A new cluster has the same CA, and gets the rules from a backup.
+func TestBackupHasRevocations(t *testing.T) {
+	c, dir, store := newCLI(t, nil), filepath.Join(t.TempDir(), "certs"), t.TempDir()
+	c.env["TIDEWIRE_CERTS"] = dir
+	c.ok("cert", "init")
+	c.ok("cert", "client", "billing")
+	newCluster := func() {
+		n, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true, Certs: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { stopNode(t, n) })
+		c.env["TIDEWIRE_SERVER"] = n.Addr().String()
+	}
+	newCluster()
+	c.ok("acl", "allow", "billing", "admin", ">")
+	c.ok("cert", "revoke", "billing")
+	c.ok("backup", "create", store)
+	newCluster()
+	c.ok("backup", "restore", store, "--access")
+	if r := c.run("stream", "create", "x", "--certs", filepath.Join(dir, "clients", "billing")); r.code == 0 || !strings.Contains(r.err, "revoked") {
+		t.Errorf("the revoked certificate: %+v", r)
+	}
+	if r := newCLI(t, startNode(t, t.TempDir(), false)).run("backup", "restore", store, "--access"); r.code != 0 || !strings.Contains(r.err, "the revoked certificates are valid") {
+		t.Errorf("a node without certificates: %+v", r)
+	}
+}

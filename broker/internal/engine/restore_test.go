@@ -3,8 +3,10 @@ package engine_test
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 
@@ -200,5 +202,29 @@ func TestPositionsFromBeforeARestore(t *testing.T) {
 	late[0].Offset, late[0].Seen, late[0].SeenTime = e.Value, 0, 0
 	if values, _, err := read(1, client.FromPositions(late)); err != nil || values[0] != "20" {
 		t.Errorf("the program continues with %v: %v", values, err)
+	}
+}
+
+// A stream has got tiering after a record with a time to live.
+func TestRestoreOfExpiringRecordsWithTiering(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir(), Tiers(filepath.Join(t.TempDir(), "store")))
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	CreateOn(t, n, cluster.StreamSpec{Name: "orders"})
+	if _, err := c.Publish(t.Context(), client.Message{Subject: "orders.new", TTL: time.Hour}); err != nil {
+		t.Fatal(err)
+	}
+	got, err := c.FetchRuns(t.Context(), "orders", 0, 0)
+	if err = errors.Join(err, c.DeleteStream(t.Context(), "orders", true)); err != nil {
+		t.Fatal(err)
+	}
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Restoring: true, Tiering: &cluster.Tiering{Bytes: 1}})
+	end, err := Operator(n).Restore(t.Context(), admin.Restore{Stream: st.ID, Runs: got.Runs[0].AppendTo(nil)})
+	if err != nil || end != 1 || !ReplicaOn(t, n, st).Erasures.Expire.Load() {
+		t.Errorf("the partition ends at %d: %v; want one record that expires", end, err)
 	}
 }

@@ -20,7 +20,7 @@ const expiryNote = 20 * time.Millisecond
 // of them. It runs on a loop.
 func (p *Partition) ExpectExpiry() error {
 	e := &p.Erasures
-	if err := p.mayExpire(); err != nil {
+	if err := p.mayExpire(p.Tiered()); err != nil {
 		return err
 	}
 	if e.asking.CompareAndSwap(false, true) && !e.replicas.Requests.Go(func() {
@@ -35,16 +35,17 @@ func (p *Partition) ExpectExpiry() error {
 		Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
 }
 
-// NoteExpiry does what ExpectExpiry does, and waits until it is committed.
+// NoteExpiry does what ExpectExpiry does for records that are restored, and waits until it is committed. Their stream may have got tiering after them.
+// The partition then moves nothing to the store, as its source did.
 func (p *Partition) NoteExpiry() error {
-	if err := p.mayExpire(); err != nil {
+	if err := p.mayExpire(p.Tier.State().Count > 0); err != nil {
 		return err
 	}
 	return p.Raft.Control(erase.Expire())
 }
 
-func (p *Partition) mayExpire() error {
-	if p.Tiered() {
+func (p *Partition) mayExpire(tiered bool) error {
+	if tiered {
 		return errNoExpiry(p.Stream())
 	}
 	return p.Erasures.replicas.AllRead(cluster.FormatErasures)
