@@ -69,6 +69,7 @@ type ConsumerState struct {
 	Start, High       uint64        // of the partition
 	Left              uint64        // unfinished records that match the filters
 	AtMost            bool          // Left is an upper limit
+	Older             bool          `json:",omitempty"` // only in an answer to another stream: the consumer was made before its filters reached that
 	Counted           bool          // false if an older node has sent this; then Left is not known
 	Bytes             uint64        // about how many are unfinished
 	Oldest            int64         // when the broker got the first unfinished record, Unix ms; 0: not known, or there is none
@@ -398,6 +399,13 @@ func (s *Server) GetConsumer(ctx context.Context, r *adminv1.GetConsumerRequest)
 	_, found, silent, err := s.find(ctx, r.Consumer, toLook)
 	if err != nil {
 		return nil, err
+	}
+	if r.Stream != "" {
+		for _, group := range separate(found) {
+			if slices.ContainsFunc(group, func(c ConsumerState) bool { return c.Stream.Name == r.Stream }) {
+				found = group
+			}
+		}
 	}
 	return &adminv1.GetConsumerResponse{Consumer: merge(found, silent, true)}, nil
 }

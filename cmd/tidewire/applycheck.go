@@ -22,7 +22,7 @@ import (
 
 // planned returns the steps that make the cluster match a file, and notes about what stays although the file lacks it.
 func (cn *connection) planned(ctx context.Context, want *plan.File, prune bool) (steps []plan.Step, notes []string, err error) {
-	now, err := cn.present(ctx, notApplied, want.Has)
+	now, err := cn.present(ctx, notApplied, want.Has, func(st *adminv1.Stream) bool { return prune || want.Reads(st) })
 	if err != nil {
 		return nil, nil, err
 	}

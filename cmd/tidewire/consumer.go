@@ -226,6 +226,9 @@ says "at most" if the nodes have not counted all of them yet.`,
 			if err != nil {
 				return err
 			}
+			if one.SettingsDiffer {
+				fmt.Fprintln(a.err, "note: the settings are those of the first partition, and others differ; `tidewire export` shows each consumer with this name")
+			}
 			out := consumerOf(one, time.Now())
 			return v.print(out, func() { a.showConsumer(&out) })
 		},

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -32,7 +34,7 @@ clients. A note on standard error names each of them.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			all := map[plan.Kind]bool{plan.KindConsumer: true, plan.KindRule: true, plan.KindQuota: true}
-			now, err := cn.present(c.Context(), "nothing was exported", all)
+			now, err := cn.present(c.Context(), "nothing was exported", all, func(*adminv1.Stream) bool { return true })
 			if err != nil {
 				return err
 			}
@@ -48,8 +50,9 @@ clients. A note on standard error names each of them.`,
 	return c
 }
 
-// present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error.
-func (cn *connection) present(ctx context.Context, what string, kinds map[plan.Kind]bool) (*plan.State, error) {
+// present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error. Only the streams
+// for which needed is true must tell their consumers.
+func (cn *connection) present(ctx context.Context, what string, kinds map[plan.Kind]bool, needed func(*adminv1.Stream) bool) (*plan.State, error) {
 	now := &plan.State{Keep: map[plan.Thing]bool{}}
 	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
 	err := cn.admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
@@ -59,6 +62,11 @@ func (cn *connection) present(ctx context.Context, what string, kinds map[plan.K
 	if err == nil && kinds[plan.KindConsumer] {
 		err = cn.consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 			all, unanswered, err := listConsumers(ctx, s, true)
+			for _, st := range now.Streams {
+				if !needed(st) {
+					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
+				}
+			}
 			if now.Consumers = all; len(unanswered) > 0 {
 				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
 			}

@@ -115,8 +115,8 @@ var wireEntries = []Entry{
 			"For a stream, check with `tidewire stream ls`. " +
 			"A client that sends the record again with the same sequence number makes no duplicate."},
 	{Wire(48), "not decided yet",
-		"Whether the node may store the batch depends on other records that are being stored at this moment.",
-		"Send the batch again after the delay that the error names. Clients do this by themselves."},
+		"Whether the node may store the batch depends on other records that are being stored at this moment. Or a consumer is new in a stream, and another stream that may have it does not answer.",
+		"Try again after the delay that the error names. Clients do this by themselves. If it lasts, `tidewire why` shows which stream does not answer."},
 	{Wire(49), "other records came first",
 		"The record was to be stored only at a certain offset, and that is not the next offset of its partition. Nothing was stored.",
 		"Read the records that came first, and decide whether to publish at the next offset. The error names it."},

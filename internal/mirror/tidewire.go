@@ -133,7 +133,7 @@ func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []str
 
 // consumer returns a consumer with its positions in a stream. It has none if the consumer does not exist.
 func (c *Cluster) consumer(ctx context.Context, stream, name string) (Consumer, error) {
-	got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: name})
+	got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: name, Stream: stream})
 	if err != nil && status.Code(err) != codes.NotFound {
 		return Consumer{}, err
 	}

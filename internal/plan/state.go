@@ -102,6 +102,17 @@ func overlap(some []string, others ...string) bool {
 	})
 }
 
+// Reads reports whether a consumer of the file reads a stream, as it is or as the file has it.
+func (f *File) Reads(st *adminv1.Stream) bool {
+	subjects := slices.Concat(st.Subjects, st.FormerSubjects)
+	for _, s := range f.Streams {
+		if s.Name == st.Name {
+			subjects = append(subjects, s.Subjects...)
+		}
+	}
+	return slices.ContainsFunc(f.Consumers, func(c Consumer) bool { return overlap(subjects, c.Filter) })
+}
+
 func streamOf(st *adminv1.Stream) Stream {
 	return Stream{Name: st.Name, Subjects: st.Subjects, Partitions: uint64(st.Partitions), Replicas: uint64(st.Replicas),
 		MaxAge: st.Retention.GetMaxAge().AsDuration(), MaxBytes: st.Retention.GetMaxBytes(), MaxRecords: st.Retention.GetMaxRecords(),

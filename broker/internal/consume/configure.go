@@ -41,8 +41,8 @@ func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err err
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
 	defer a.Claim(q.Consumer)()
 	p, err := a.plan(q, who, nil)
+	var elsewhere []admin.ConsumerState
 	if err == nil && !p.exists {
-		var elsewhere []admin.ConsumerState
 		if elsewhere, err = a.elsewhere(ctx, q, who); err == nil {
 			p, err = a.plan(q, who, elsewhere)
 		}
@@ -50,7 +50,11 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	if err != nil || p.ready() {
 		return "", err
 	}
-	at, err := a.part.Resolve(q.Start)
+	start := q.Start
+	if !p.exists && !a.beginsHere(q, elsewhere) {
+		start = wire.Start{From: wire.FromFirst}
+	}
+	at, err := a.part.Resolve(start)
 	if err != nil {
 		return "", err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -27,7 +28,7 @@ func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applican
 	others := slices.DeleteFunc(slices.Clone(a.consumers.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, _, _ := a.consumers.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
+	found, _, _ := a.consumers.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true, For: here.ID}, func(answered map[uint64]bool) bool {
 		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
 		})
@@ -51,9 +52,48 @@ func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applican
 	return found, nil
 }
 
+// beginsHere reports whether a consumer that this partition lacks begins where q says. If it is older than the stream, it must read all that the stream has got
+// since. Only the node that has made a consumer remembers which streams existed then. After a new leader it counts as older, which loses nothing.
+func (a *Partition) beginsHere(q *wire.Consume, elsewhere []admin.ConsumerState) bool {
+	begins := len(elsewhere) == 0 || slices.ContainsFunc(elsewhere, func(c admin.ConsumerState) bool { return !c.Older })
+	var reached []uint64
+	for _, st := range a.consumers.Catalog.State().Living() {
+		if begins && scope.Reaches(q.Config.Filters, st) {
+			reached = append(reached, st.ID)
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if delete(a.madeFor, q.Consumer); len(reached) > 1 {
+		maps.DeleteFunc(a.madeFor, func(name string, _ []uint64) bool { return a.state.Consumer(name) == nil && a.claims[name] == nil })
+		a.madeFor[q.Consumer] = reached
+	}
+	return begins
+}
+
+// MayCapture returns an error if a stream with these subjects would make one consumer of two that only have the same name. It decides by the streams that answer.
+func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subjects []string) error {
+	added := &cluster.Stream{Subjects: slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(st.AllSubjects(), s) })}
+	if len(added.Subjects) == 0 {
+		return nil
+	}
+	all, _ := cs.Routine(ctx)
+	here := make(map[string]bool)
+	for _, c := range all {
+		here[c.Name] = here[c.Name] || c.Stream.ID == st.ID
+	}
+	for _, c := range all {
+		if here[c.Name] && c.Stream.ID != st.ID && c.Stream.Deleted == 0 && scope.Reaches(c.Config.Filters, added) && !scope.Reaches(c.Config.Filters, st) {
+			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("stream %q has a consumer %q, and another consumer with that name reads the new subjects, "+
+				"so the two would become one: give the subjects to another stream", st.Name, c.Name)}
+		}
+	}
+	return nil
+}
+
 // settingsHere returns the settings of a consumer, once for each stream in which this node leads a partition with it. It leaves out the consumers
 // of a door, because each of them reads only its own stream.
-func (cs *Consumers) settingsHere(name string) (all []State) {
+func (cs *Consumers) settingsHere(name string, asking uint64) (all []State) {
 	done := make(map[uint64]bool)
 	for _, p := range cs.replicas.Partitions.All() {
 		st, a := p.Stream(), Of(p)
@@ -62,7 +102,8 @@ func (cs *Consumers) settingsHere(name string) (all []State) {
 		}
 		a.mu.Lock()
 		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
-			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config}}), true
+			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
+				Older: !slices.Contains(a.madeFor[name], asking)}}), true
 		}
 		a.mu.Unlock()
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"time"
@@ -19,7 +20,8 @@ import (
 )
 
 // The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It stands in the partitions
-// with the letters, so it is replicated with them.
+// with the letters, so it is replicated with them. If a consumer with another filter has that name, such as that of another team's queue NAME, a
+// hash of the subject of the letters follows the name.
 //
 // A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
 // ID, and does not publish it twice.
@@ -111,7 +113,7 @@ func (a *Partition) redrive(ctx context.Context, r *admin.Redrive, out *admin.Re
 		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
 	}
 	defer a.redriving.Unlock()
-	notes := redriveNote{Partition: a, name: r.Consumer + redriveSuffix, check: r.Check, from: a.part.Start()}
+	notes := redriveNote{Partition: a, name: a.noteName(r), check: r.Check, from: a.part.Start()}
 	if err := notes.begin(r); err != nil {
 		return err
 	}
@@ -264,6 +266,21 @@ type redriveNote struct {
 	name  string // of the queue that remembers them
 	check bool   // note nothing
 	from  uint64 // the records from here on are not noted yet
+}
+
+// noteName returns the name of the queue that remembers the letters of r.
+func (a *Partition) noteName(r *admin.Redrive) string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	ours := func(c *consumers.Consumer) bool {
+		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
+	}
+	plain := r.Consumer + redriveSuffix
+	hashed := fmt.Sprintf("%s-%08x", plain, crc32.ChecksumIEEE([]byte(r.DeadLetter)))
+	if c := a.state.Consumer(plain); ours(a.state.Consumer(hashed)) || c != nil && !ours(c) {
+		return hashed
+	}
+	return plain
 }
 
 // begin makes the queue that remembers, unless there is one.

@@ -276,9 +276,20 @@ func TestRedriveMovesNoQueueOfOthers(t *testing.T) {
 	if _, err := s.join(s.client("guest"), "workers", "jobs.public", client.DeadLetter("dead.public")); err != nil {
 		t.Fatal(err)
 	}
-	for _, who := range []string{"guest", "team"} {
-		if _, err := adminv1.NewConsumerServiceClient(s.grpc(who)).RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); !strings.Contains(fmt.Sprint(err), "another filter has it") {
-			t.Errorf("%s: %v", who, err)
+	if _, err := s.client("team").Publish(Short(t), client.Message{Subject: "dead.public", Headers: []client.Header{
+		{Name: "Tidewire-Consumer", Value: []byte("workers")}, {Name: "Tidewire-Subject", Value: []byte("jobs.public")}}}); err != nil {
+		t.Fatal(err)
+	}
+	api := adminv1.NewConsumerServiceClient(s.grpc("guest"))
+	for _, want := range []uint32{1, 0} {
+		if got, err := api.RedriveConsumer(Short(t), &adminv1.RedriveConsumerRequest{Consumer: "workers"}); err != nil || got.Published != want {
+			t.Fatalf("got %v and %v, want %d letters", got, err, want)
+		}
+		if other := consume.Of(ReplicaOn(t, s.node, s.dead)).States("workers.redrive"); want == 1 && other[0].Floor != 0 {
+			t.Errorf("the other queue has moved to %d", other[0].Floor)
+		}
+		if _, err := adminv1.NewConsumerServiceClient(s.grpc("team")).DeleteConsumer(Short(t), &adminv1.DeleteConsumerRequest{Consumer: "workers.redrive"}); want == 1 && err != nil {
+			t.Fatal(err) // that the name is free must not make the second redrive forget the first
 		}
 	}
 }

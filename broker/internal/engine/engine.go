@@ -6,6 +6,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/placement"
@@ -16,12 +17,13 @@ import (
 // Engine does what clients ask for, whatever protocol they speak.
 type Engine struct {
 	*base.Env
-	disk     *disk.Disk
-	guard    *access.Guard
-	peers    *peer.Peers
-	replicas *replica.Replicas
-	keeper   *upkeep.Keeper
-	placer   *placement.Placer
+	disk      *disk.Disk
+	guard     *access.Guard
+	peers     *peer.Peers
+	replicas  *replica.Replicas
+	consumers *consume.Consumers
+	keeper    *upkeep.Keeper
+	placer    *placement.Placer
 
 	roomMu  sync.Mutex // guards pending
 	pending int        // replicas of streams that are being created or undeleted
@@ -30,8 +32,8 @@ type Engine struct {
 }
 
 // New returns the Engine of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
-	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, keeper: kp, placer: pl}
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, kp *upkeep.Keeper, pl *placement.Placer) *Engine {
+	en := &Engine{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, keeper: kp, placer: pl}
 	peer.Handle(ps, peer.AskUsage, en.usageHere)
 	peer.Handle(ps, peer.AskRestore, en.answerRestore)
 	peer.Handle(ps, peer.AskPublish, func(ctx context.Context, r forwardRequest) (peer.Nothing, error) {

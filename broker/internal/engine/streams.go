@@ -157,6 +157,9 @@ func (en *Engine) update(ctx context.Context, name string, update cluster.Stream
 	had := 0 // partitions
 	if old := en.Catalog.State().Stream(name); old != nil {
 		had = len(old.Partitions)
+		if err := en.consumers.MayCapture(ctx, old, update.Subjects); err != nil {
+			return nil, err
+		}
 		if err := en.keeper.BeforeUpdate(ctx, old, &update, check); err != nil {
 			return nil, err
 		}

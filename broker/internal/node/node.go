@@ -63,7 +63,7 @@ func build(cfg base.Config, built string) *Node {
 	n.Consumers = consume.New(n.Env, n.Peers, n.Replicas)
 	n.Keeper = upkeep.New(n.Env, n.Disk, n.Peers, n.Replicas, n.Consumers)
 	n.Placer = placement.New(n.Env, n.Disk, n.Peers, n.Replicas)
-	n.Engine = engine.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Keeper, n.Placer)
+	n.Engine = engine.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Keeper, n.Placer)
 	n.Port = port.New(n.Env, n.Guard, n.Peers)
 	n.Server = native.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Engine, n.Port)
 	n.Gateways = gateway.New(n.Env, n.Guard, n.Peers, n.Replicas, n.Engine, n.Port, n.Server)

@@ -891,7 +891,9 @@ func (x *UnansweredPartitions) GetPartitions() []uint32 {
 type GetConsumerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the consumer.
-	Consumer      string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	Consumer string `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// If consumers in different streams only have the same name, return the one that reads this stream. Default: merge them.
+	Stream        string `protobuf:"bytes,2,opt,name=stream,proto3" json:"stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -929,6 +931,13 @@ func (*GetConsumerRequest) Descriptor() ([]byte, []int) {
 func (x *GetConsumerRequest) GetConsumer() string {
 	if x != nil {
 		return x.Consumer
+	}
+	return ""
+}
+
+func (x *GetConsumerRequest) GetStream() string {
+	if x != nil {
+		return x.Stream
 	}
 	return ""
 }
@@ -1908,9 +1917,10 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\rR\n" +
-	"partitions\"0\n" +
+	"partitions\"H\n" +
 	"\x12GetConsumerRequest\x12\x1a\n" +
-	"\bconsumer\x18\x01 \x01(\tR\bconsumer\"N\n" +
+	"\bconsumer\x18\x01 \x01(\tR\bconsumer\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\tR\x06stream\"N\n" +
 	"\x13GetConsumerResponse\x127\n" +
 	"\bconsumer\x18\x01 \x01(\v2\x1b.tidewire.admin.v1.ConsumerR\bconsumer\"\x9f\x02\n" +
 	"\x13SeekConsumerRequest\x12\x1a\n" +
