@@ -276,17 +276,36 @@ var rates = map[string]func(m *team){
 			m.t.Errorf("a backup gets %d records of the batch at once, want all", most)
 		}
 	},
-	"native works": func(m *team) {
+	"a queue gives out few records at once": func(m *team) {
 		c := must(m.native(0))(m.t)
-		if err := errors.Join(c.PublishAll(m.t.Context(), slices.Repeat([]client.Message{{Subject: m.subject()}}, records), client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
-			m.t.Fatal(err)
+		publish := func(count int) {
+			if err := errors.Join(c.PublishAll(m.t.Context(), slices.Repeat([]client.Message{{Subject: m.subject()}}, count), client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
+				m.t.Fatal(err)
+			}
 		}
-		m.slowed(auth.ReadRecords, func() {
-			q := must(c.Queue(m.t.Context(), "workers", m.subject(), client.MaxInFlight(records)))(m.t)
-			m.readAll(func(yield func(client.Record, error) bool) {
-				q.All(m.t.Context())(func(d client.Delivery, err error) bool { return yield(d.Record, err) })
-			})
-		})
+		const early = 10 * records // a worker begins with few records at once, and takes more as it finishes them
+		publish(early)
+		for d, err := range must(c.Queue(m.t.Context(), "workers", m.subject(), client.MaxInFlight(early)))(m.t).All(m.t.Context()) {
+			if err != nil {
+				m.t.Fatal(err)
+			}
+			if d.Offset == early {
+				var state *adminv1.ConsumerPartition
+				api := adminv1.NewConsumerServiceClient(m.grpc(0))
+				Eventually(m.t, "the early records are finished", func() bool {
+					state = must(api.GetConsumer(m.t.Context(), &adminv1.GetConsumerRequest{Consumer: "workers"}))(m.t).Consumer.PartitionStates[0]
+					return state.Position == early
+				})
+				if state.InFlight > records/2 {
+					m.t.Errorf("the worker has %d records of the batch, want a few", state.InFlight)
+				}
+				return
+			}
+			if d.Ack(); d.Offset == early-1 {
+				m.limit(auth.Amounts{auth.ReadRecords: 1})
+				publish(records)
+			}
+		}
 	},
 	"NATS pulls wait in the stream": func(m *team) { // not in the node, where the wait for their acks would run
 		m.publishAll(must(m.native(0))(m.t))
