@@ -36,29 +36,30 @@ func (p *Pacer) Full() bool {
 	return m.Part(p.records, p.bytes) < 1
 }
 
-// Next returns how many of the next most bytes the door may write, at least one. It waits only while records are queued; see Meter.Await for waiting.
-func (p *Pacer) Next(most int, waiting func()) int {
+// Next returns how many of the next bytes the door may write: at least one, and up to most. all is how many wait, with the records and what the protocol
+// puts around them. It waits only while records are queued; see Meter.Await for waiting.
+func (p *Pacer) Next(most, all int, waiting func()) int {
 	m := p.Meter.Load()
-	most, records, bytes := p.take(m, most)
-	if bytes > 0 {
+	most, records, bytes := p.take(m, most, all)
+	if records > 0 || bytes > 0 {
 		_ = m.Await(p.Ctx, Read, waiting) // a node that stops sends the rest at once
 		m.Charge(Read, records, bytes)
 	}
 	return most
 }
 
+// leastPart is up to which size a Pacer does not split a record.
+const leastPart = 1 << 10
+
 // take returns how many of most bytes fit the rates, and the part of the queued records that is in them, as if all records had the same size.
-func (p *Pacer) take(m *Meter, most int) (fit, records, bytes int) {
+func (p *Pacer) take(m *Meter, most, all int) (fit, records, bytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.bytes == 0 {
+	if p.records == 0 {
 		return most, 0, 0
 	}
-	if part := m.Part(p.records, p.bytes); part < 1 {
-		most = min(most, max(1, int(part*float64(p.bytes))))
-	}
-	bytes = min(most, p.bytes)
-	records = p.records * bytes / p.bytes
+	fit = min(most, max(int(m.Part(p.records, p.bytes)*float64(all)), min(all/p.records+1, leastPart)))
+	records, bytes = p.records*fit/all, p.bytes*fit/all
 	p.records, p.bytes = p.records-records, p.bytes-bytes
-	return most, records, bytes
+	return fit, records, bytes
 }

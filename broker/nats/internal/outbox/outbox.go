@@ -93,9 +93,9 @@ func (b *Box) AwaitRoom() {
 	}
 }
 
-// Pace waits until the client may get more bytes, and returns how many of the next ones. It calls waiting before each pause. Such a pause is no
-// fault of the client, and no sender pauses for it: that would slow others down to the rate of this client.
-type Pace func(most int, waiting func()) int
+// Pace waits until the client may get more bytes, and returns how many of the next ones, up to most. all is how many wait. It calls waiting before each pause.
+// Such a pause is no fault of the client, and no sender pauses for it: that would slow others down to the rate of this client.
+type Pace func(most, all int, waiting func()) int
 
 // Write writes to the client until the connection ends. room counts the buffers that it keeps while nothing waits.
 func (b *Box) Write(socket io.Writer, pace Pace, room *quota.Account) {
@@ -128,10 +128,11 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *quota.Account) {
 			return
 		}
 		b.bytes, b.writing = spare[:0], len(buf)
+		all := len(buf)
 		b.mu.Unlock()
 		spare = buf
 		for len(buf) > 0 {
-			part := buf[:pace(min(len(buf), writePart), waiting)]
+			part := buf[:pace(min(len(buf), writePart), all, waiting)]
 			b.mu.Lock()
 			b.began = time.Now()
 			b.mu.Unlock()
@@ -142,13 +143,13 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *quota.Account) {
 				return
 			}
 			buf = buf[len(part):]
-			b.written(len(buf))
+			all = b.written(len(buf))
 		}
 	}
 }
 
-// written notes that so many bytes of a write are left.
-func (b *Box) written(left int) {
+// written notes that so many bytes of a write are left. It returns how many wait altogether.
+func (b *Box) written(left int) int {
 	b.mu.Lock()
 	b.writing, b.began = left, time.Time{}
 	waits := int64(len(b.bytes) + left)
@@ -164,6 +165,7 @@ func (b *Box) written(left int) {
 	}
 	b.mu.Unlock()
 	wakeAll(roomy)
+	return int(waits)
 }
 
 // HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not, wake gets an item when that may

@@ -20,7 +20,7 @@ func TestPaceIsNoSlowClient(t *testing.T) {
 	if !add(most / 2) {
 		t.Error("a sender does not pause for a client without a quota")
 	}
-	b.Write(io.Discard, func(_ int, waiting func()) int {
+	b.Write(io.Discard, func(_, _ int, waiting func()) int {
 		waiting()
 		if add(1) || b.Stuck(time.Now().Add(time.Hour), time.Minute) {
 			t.Error("the wait counts as one for the client")
