@@ -50,9 +50,10 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	if err != nil || p.ready() {
 		return "", err
 	}
-	start := q.Start
-	if !p.exists && !a.beginsHere(q, elsewhere) {
-		start = wire.Start{From: wire.FromFirst}
+	start := wire.Start{From: wire.FromFirst}
+	if beginsHere(elsewhere) {
+		start = q.Start
+		a.noteStreams(q)
 	}
 	at, err := a.part.Resolve(start)
 	if err != nil {

@@ -52,23 +52,31 @@ func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applican
 	return found, nil
 }
 
-// beginsHere reports whether a consumer that this partition lacks begins where q says. If it is older than the stream, it must read all that the stream has got
-// since. Only the node that has made a consumer remembers which streams existed then. After a new leader it counts as older, which loses nothing.
-func (a *Partition) beginsHere(q *wire.Consume, elsewhere []admin.ConsumerState) bool {
-	begins := len(elsewhere) == 0 || slices.ContainsFunc(elsewhere, func(c admin.ConsumerState) bool { return !c.Older })
+// beginsHere reports whether a consumer that this partition lacks begins where its CONSUME says. If it is older than the stream, it must read all that the
+// stream has got since.
+func beginsHere(elsewhere []admin.ConsumerState) bool {
+	return len(elsewhere) == 0 || slices.ContainsFunc(elsewhere, func(c admin.ConsumerState) bool { return !c.Older })
+}
+
+// noteStreams remembers the other streams in which a consumer begins where q says: those that its filters reach only through q. That is not
+// replicated. After a new leader, the consumer counts as older than the streams that still lack it, which loses nothing.
+func (a *Partition) noteStreams(q *wire.Consume) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var before []string
 	var reached []uint64
+	if c := a.state.Consumer(q.Consumer); c != nil {
+		before, reached = c.Config.Filters, a.madeFor[q.Consumer]
+	}
 	for _, st := range a.consumers.Catalog.State().Living() {
-		if begins && scope.Reaches(q.Config.Filters, st) {
+		if st.ID != a.part.Stream().ID && scope.Reaches(q.Config.Filters, st) && !scope.Reaches(before, st) && !slices.Contains(reached, st.ID) {
 			reached = append(reached, st.ID)
 		}
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if delete(a.madeFor, q.Consumer); len(reached) > 1 {
+	if delete(a.madeFor, q.Consumer); len(reached) > 0 {
 		maps.DeleteFunc(a.madeFor, func(name string, _ []uint64) bool { return a.state.Consumer(name) == nil && a.claims[name] == nil })
 		a.madeFor[q.Consumer] = reached
 	}
-	return begins
 }
 
 // MayCapture returns an error if a stream with these subjects would make one consumer of two that only have the same name. It decides by the streams that answer.

@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A program always asks to begin with the next record. That holds only for the streams that existed when it made its queue.
+// A program always asks to begin with the next record. That holds only for the streams that existed when the queue got its filter.
 func TestStartIsNotForLaterStreams(t *testing.T) {
 	s := startTeams(t)
 	team := s.client("team")
@@ -22,9 +22,10 @@ func TestStartIsNotForLaterStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	filter := "jobs.new"
 	beginsAt := func(st *cluster.Stream, want uint64) {
 		t.Helper()
-		a, q := consume.Of(ReplicaOn(t, s.node, st)), &wire.Consume{Consumer: "wide", Config: queueOf("*.new"), Start: wire.Start{From: wire.FromNext}}
+		a, q := consume.Of(ReplicaOn(t, s.node, st)), &wire.Consume{Consumer: "wide", Config: queueOf(filter), Start: wire.Start{From: wire.FromNext}}
 		if _, err := a.Configure(t.Context(), q, consume.Applicant{May: Operator(s.node).MayIndirectly}); err != nil {
 			t.Fatal(err)
 		}
@@ -34,6 +35,8 @@ func TestStartIsNotForLaterStreams(t *testing.T) {
 	}
 	publish(s.jobs)
 	publish(s.dead)
+	beginsAt(s.jobs, 1)
+	filter = "*.new"
 	beginsAt(s.jobs, 1)
 	later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
 	publish(later)

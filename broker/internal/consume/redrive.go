@@ -21,7 +21,7 @@ import (
 
 // The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It stands in the partitions
 // with the letters, so it is replicated with them. If a consumer with another filter has that name, such as that of another team's queue NAME, a
-// hash of the subject of the letters follows the name.
+// hash of the subject of the letters follows NAME.
 //
 // A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive finds the record by its
 // ID, and does not publish it twice.
@@ -276,7 +276,7 @@ func (a *Partition) noteName(r *admin.Redrive) string {
 		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	}
 	plain := r.Consumer + redriveSuffix
-	hashed := fmt.Sprintf("%s-%08x", plain, crc32.ChecksumIEEE([]byte(r.DeadLetter)))
+	hashed := fmt.Sprintf("%s-%08x%s", r.Consumer, crc32.ChecksumIEEE([]byte(r.DeadLetter)), redriveSuffix)
 	if c := a.state.Consumer(plain); ours(a.state.Consumer(hashed)) || c != nil && !ours(c) {
 		return hashed
 	}
