@@ -178,7 +178,7 @@ func TestDevNodes(t *testing.T) {
 		}
 	}
 	c.fails(problem.ExitError, []string{"consumer", "ls"}, "the list may lack consumers", "no leader answers for single/", "TW-6041")
-	c.typing("consumers: {audit: {filter: orders}}").ok(applying()...) // it does not read the stream that is down
+	c.typing("consumers: {audit: {filter: orders, from: next}}").ok(applying()...) // it does not read the stream that is down
 	revived := exec.Command("sh", "-c", "exec env "+strings.TrimSpace(again))
 	revived.Env = append(os.Environ(), asBinary+"=1")
 	if err := revived.Start(); err != nil {
