@@ -69,7 +69,7 @@ type ConsumerState struct {
 	Start, High       uint64        // of the partition
 	Left              uint64        // unfinished records that match the filters
 	AtMost            bool          // Left is an upper limit
-	Older             bool          `json:",omitempty"` // only in an answer to another stream: the consumer was made before its filters reached that
+	MadeFor           []uint64      `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
 	Counted           bool          // false if an older node has sent this; then Left is not known
 	Bytes             uint64        // about how many are unfinished
 	Oldest            int64         // when the broker got the first unfinished record, Unix ms; 0: not known, or there is none

@@ -50,12 +50,7 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	if err != nil || p.ready() {
 		return "", err
 	}
-	start := wire.Start{From: wire.FromFirst}
-	if beginsHere(elsewhere) {
-		start = q.Start
-		a.noteStreams(q)
-	}
-	at, err := a.part.Resolve(start)
+	at, err := a.part.Resolve(a.startOf(q, elsewhere))
 	if err != nil {
 		return "", err
 	}

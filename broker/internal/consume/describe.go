@@ -24,8 +24,6 @@ type consumersRequest struct {
 
 	// Settings asks only for the settings of the consumer Name, once for each stream. Older versions answer with its states.
 	Settings bool `json:"settings,omitempty"`
-	// For, with Settings, is the number of the stream that asks.
-	For uint64 `json:"for,omitempty"`
 
 	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
@@ -66,7 +64,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		return Of(p).States(""), nil
 	}
 	if r.Settings {
-		return cs.settingsHere(r.Name, r.For), nil
+		return cs.settingsHere(r.Name), nil
 	}
 	budget, forOldest := int64(countBytes), int64(oldestBytes)
 	if r.Change != nil {

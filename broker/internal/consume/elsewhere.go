@@ -28,7 +28,7 @@ func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applican
 	others := slices.DeleteFunc(slices.Clone(a.consumers.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, _, _ := a.consumers.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true, For: here.ID}, func(answered map[uint64]bool) bool {
+	found, _, _ := a.consumers.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
 		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
 		})
@@ -42,9 +42,11 @@ func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applican
 		found[0], found[i] = found[i], found[0]
 		return found, nil
 	}
+	// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue, or tell
+	// that the consumer is not new.
+	inherits := q.Config.Kind == wire.KindQueue && !hasSettings(&q.Config) || q.Start.From != wire.FromFirst
 	for _, silent := range others {
-		// Any stream may have a consumer that the client must not use. Only a stream that the filters reach can have the settings of its queue.
-		if who.ByRules && !who.ReadsAll || q.Config.Kind == wire.KindQueue && !hasSettings(&q.Config) && scope.Reaches(q.Config.Filters, silent) {
+		if who.ByRules && !who.ReadsAll || inherits && scope.Reaches(q.Config.Filters, silent) {
 			return nil, &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 4, Message: fmt.Sprintf(
 				"consumer %q is new in stream %q, and may exist in another stream that does not answer: `tidewire why` shows an administrator which", q.Consumer, here.Name)}
 		}
@@ -52,31 +54,38 @@ func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applican
 	return found, nil
 }
 
-// beginsHere reports whether a consumer that this partition lacks begins where its CONSUME says. If it is older than the stream, it must read all that the
-// stream has got since.
-func beginsHere(elsewhere []admin.ConsumerState) bool {
-	return len(elsewhere) == 0 || slices.ContainsFunc(elsewhere, func(c admin.ConsumerState) bool { return !c.Older })
-}
-
-// noteStreams remembers the other streams in which a consumer begins where q says: those that its filters reach only through q. That is not
-// replicated. After a new leader, the consumer counts as older than the streams that still lack it, which loses nothing.
-func (a *Partition) noteStreams(q *wire.Consume) {
+// startOf returns where a consumer begins if this partition lacks it. That is what q says only in the streams that the filters reached when the consumer
+// got them. It must read all that a later stream has.
+//
+// The partition remembers those streams, and tells the others. That is not replicated. After a new leader, the streams that still lack the consumer
+// count as later ones, which loses nothing.
+func (a *Partition) startOf(q *wire.Consume, elsewhere []admin.ConsumerState) wire.Start {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	here := a.part.Stream().ID
 	var before []string
-	var reached []uint64
+	var streams []uint64
 	if c := a.state.Consumer(q.Consumer); c != nil {
-		before, reached = c.Config.Filters, a.madeFor[q.Consumer]
+		before, streams = c.Config.Filters, a.madeFor[q.Consumer]
 	}
-	for _, st := range a.consumers.Catalog.State().Living() {
-		if st.ID != a.part.Stream().ID && scope.Reaches(q.Config.Filters, st) && !scope.Reaches(before, st) && !slices.Contains(reached, st.ID) {
-			reached = append(reached, st.ID)
+	delete(a.madeFor, q.Consumer)
+	switch i := slices.IndexFunc(elsewhere, func(c admin.ConsumerState) bool { return c.MadeFor == nil || slices.Contains(c.MadeFor, here) }); {
+	case i < 0 && len(elsewhere) > 0:
+		return wire.Start{From: wire.FromFirst}
+	case i >= 0 && elsewhere[i].MadeFor != nil:
+		streams = slices.Compact(slices.Sorted(slices.Values(elsewhere[i].MadeFor)))
+	default:
+		for _, st := range a.consumers.Catalog.State().Living() {
+			if st.ID != here && scope.Reaches(q.Config.Filters, st) && !scope.Reaches(before, st) && !slices.Contains(streams, st.ID) {
+				streams = append(streams, st.ID)
+			}
 		}
 	}
-	if delete(a.madeFor, q.Consumer); len(reached) > 0 {
+	if len(streams) > 0 {
 		maps.DeleteFunc(a.madeFor, func(name string, _ []uint64) bool { return a.state.Consumer(name) == nil && a.claims[name] == nil })
-		a.madeFor[q.Consumer] = reached
+		a.madeFor[q.Consumer] = streams
 	}
+	return q.Start
 }
 
 // MayCapture returns an error if a stream with these subjects would make one consumer of two that only have the same name. It decides by the streams that answer.
@@ -101,7 +110,7 @@ func (cs *Consumers) MayCapture(ctx context.Context, st *cluster.Stream, subject
 
 // settingsHere returns the settings of a consumer, once for each stream in which this node leads a partition with it. It leaves out the consumers
 // of a door, because each of them reads only its own stream.
-func (cs *Consumers) settingsHere(name string, asking uint64) (all []State) {
+func (cs *Consumers) settingsHere(name string) (all []State) {
 	done := make(map[uint64]bool)
 	for _, p := range cs.replicas.Partitions.All() {
 		st, a := p.Stream(), Of(p)
@@ -111,7 +120,7 @@ func (cs *Consumers) settingsHere(name string, asking uint64) (all []State) {
 		a.mu.Lock()
 		if c := a.state.Consumer(name); c != nil && !ofDoor(st, c) {
 			all, done[st.ID] = append(all, State{StreamID: st.ID, ConsumerState: admin.ConsumerState{Name: name, Config: c.Config,
-				Older: !slices.Contains(a.madeFor[name], asking)}}), true
+				MadeFor: append([]uint64{st.ID}, a.madeFor[name]...)}}), true
 		}
 		a.mu.Unlock()
 	}

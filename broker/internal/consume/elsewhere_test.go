@@ -40,8 +40,20 @@ func TestStartIsNotForLaterStreams(t *testing.T) {
 	beginsAt(s.jobs, 1)
 	later := CreateOn(t, s.node, cluster.StreamSpec{Name: "later"})
 	publish(later)
-	beginsAt(later, 0)
 	beginsAt(s.dead, 1)
+	beginsAt(later, 0)
+
+	last := CreateOn(t, s.node, cluster.StreamSpec{Name: "last"})
+	publish(last)
+	for _, st := range []*cluster.Stream{s.jobs, s.dead, later} {
+		ReplicaOn(t, s.node, st).Raft.Close()
+	}
+	q := &wire.Consume{Consumer: "wide", Config: queueOf(filter), Start: wire.Start{From: wire.FromNext}}
+	q.Config.MaxDeliveries = 3 // a queue without settings waits anyway
+	_, err := consume.Of(ReplicaOn(t, s.node, last)).Configure(t.Context(), q, consume.Applicant{May: Operator(s.node).MayIndirectly})
+	if !errors.Is(err, &wire.Error{Code: wire.CodeUndecided}) {
+		t.Errorf("while no stream can tell how old the queue is: %v", err)
+	}
 }
 
 // Two streams have a queue with the same name. The filter of one must not come to match the other stream.

@@ -42,7 +42,7 @@ type Partition struct {
 	tallies  map[uint64]tally                         // by the ID of the consumer
 	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name
 	claims   map[string]chan struct{}                 // by the name of the consumer; each is closed when its claim ends
-	madeFor  map[string][]uint64                      // by the name of the consumer; see noteStreams
+	madeFor  map[string][]uint64                      // by the name of the consumer; see startOf
 
 	inheritance
 }
