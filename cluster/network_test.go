@@ -98,6 +98,8 @@ func newTestCluster(t *testing.T, count int, clock func(node uint64) time.Time) 
 	all := []*testNode{c.start(&Node{ID: 1, Incarnation: 1, Address: "n1:1"}, t.TempDir(), false)}
 	for len(all) < count {
 		all = append(all, c.add(all[0], fmt.Sprintf("n%d:1", len(all)+1), 0))
+		// The first node restarts raft before it adds the second one. A change at that moment has an unknown outcome.
+		eventually(t, "the catalog has the node", func() bool { return len(all[0].Group().Members()) == len(all) })
 	}
 	for _, m := range all { // a new voter counts once the other nodes have it in their logs
 		c.voters(m, count)

@@ -46,7 +46,9 @@ func TestOnlyFollowersWithReadersGetEachCommit(t *testing.T) {
 		pass(readersFor) // the reader has left
 		w.publish("1.1")
 		w.publish("1.1")
-		wantWatermark("2.1", w.next-1)
+		if pushes := w.count()["2.1"].unanswered; pushes > 1 { // its watermark tells nothing: another append may bring the commit
+			t.Errorf("without a reader, the follower gets %d pushes within pushEvery", pushes)
+		}
 	})
 }
 
