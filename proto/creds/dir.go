@@ -1,6 +1,7 @@
 package creds
 
 import (
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -11,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -90,20 +90,21 @@ func (d *Dir) names() []string {
 	return []string{CAFile, d.role.CertFile(), d.role.KeyFile(), "tls.crt", "tls.key"}
 }
 
-// stamp changes when a file changes.
+// stamp is a hash of the contents of the files. Their sizes and times are not enough: a renewed certificate often has the size of the old
+// one, and some tools give all files the same time.
 func (d *Dir) stamp() (string, error) {
 	if info, err := os.Stat(d.path); err != nil {
 		return "", &FileError{d.path, reason(err)}
 	} else if !info.IsDir() {
 		return "", &FileError{d.path, errors.New("is not a directory")}
 	}
-	var b strings.Builder
+	h := sha256.New()
 	for _, name := range d.names() {
-		if info, err := os.Stat(filepath.Join(d.path, name)); err == nil {
-			fmt.Fprintf(&b, "%s %d %d\n", name, info.Size(), info.ModTime().UnixNano())
+		if b, err := os.ReadFile(filepath.Join(d.path, name)); err == nil { // read reports a file that is needed and cannot be read
+			fmt.Fprintf(h, "%s %d %s", name, len(b), b)
 		}
 	}
-	return b.String(), nil
+	return string(h.Sum(nil)), nil
 }
 
 // reason is err without the path, which FileError has.

@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"math/big"
 	"net/url"
 	"os"
@@ -100,14 +101,9 @@ func read(t *testing.T, dir, name string) []byte {
 	return b
 }
 
-// write writes a file. If there is an old one, the new one is a second younger, because file systems measure time in ticks.
 func write(t *testing.T, dir, name string, content []byte) {
 	t.Helper()
-	path, then := filepath.Join(dir, name), time.Now()
-	if old, err := os.Stat(path); err == nil {
-		then = old.ModTime().Add(time.Second)
-	}
-	if err := errors.Join(os.WriteFile(path, content, 0o600), os.Chtimes(path, then, then)); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -254,6 +250,31 @@ func TestSavedByEditors(t *testing.T) {
 		if _, err := creds.Open(dir, creds.Node); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+// TestRefreshReadsContents: a new certificate is found also when its files have the size and the time of the old ones. File systems measure
+// time in ticks, and some tools give all files the same time.
+func TestRefreshReadsContents(t *testing.T) {
+	a := newAuthority(t)
+	dir := a.node()
+	level := func() {
+		for _, name := range []string{"node.crt", "node.key"} {
+			write(t, dir, name, fmt.Appendf(nil, "%-8192s", read(t, dir, name)))
+			if err := os.Chtimes(filepath.Join(dir, name), time.Unix(1, 0), time.Unix(1, 0)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	level()
+	d, err := creds.Open(dir, creds.Node)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.replace(dir, creds.Holder{Role: creds.Node, Name: "b"}, 0)
+	level()
+	if changed, err := d.Refresh(); !changed || err != nil || d.Holder().Name != "b" {
+		t.Errorf("changed is %v, %v; the holder is %q, want b", changed, err, d.Holder().Name)
 	}
 }
 
