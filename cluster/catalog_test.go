@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m, lastProbe) }
 
 // open runs a catalog on a directory until the test ends or stop is called.
 func open(t *testing.T, dir string, changed func(*Stream, bool)) (c *Catalog, stop func()) {

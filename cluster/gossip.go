@@ -5,6 +5,8 @@ import (
 	"crypto/hkdf"
 	"crypto/sha256"
 	"fmt"
+	"io"
+	"log"
 	"net"
 	"sync"
 	"time"
@@ -58,6 +60,7 @@ type Gossip struct {
 	cfg       GossipConfig
 	transport *gossipTransport
 	serf      *serf.Serf
+	logger    *log.Logger // of Serf and memberlist
 	events    chan serf.Event
 	notifying sync.WaitGroup
 	leaveOnce sync.Once
@@ -76,8 +79,7 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	if g.transport, err = newGossipTransport(ctx, &g.cfg); err != nil {
 		return nil, err
 	}
-	logger, err := zap.NewStdLogAt(cfg.Logger, zap.DebugLevel)
-	if err != nil {
+	if g.logger, err = zap.NewStdLogAt(cfg.Logger, zap.DebugLevel); err != nil {
 		return nil, err
 	}
 
@@ -85,14 +87,14 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	c.NodeName = memberName(cfg.Node.Server(), cfg.Node.Boot)
 	c.Tags = map[string]string{"address": cfg.Node.Address, "run": cfg.Node.Run}
 	c.EventCh = g.events
-	c.Logger, c.LogOutput = logger, nil
+	c.Logger, c.LogOutput = g.logger, nil
 	c.DisableCoordinates, c.EnableNameConflictResolution = true, false
 	c.BroadcastTimeout, c.LeavePropagateDelay = leaveTime, 0
 	c.ReconnectInterval = 24 * time.Hour // in effect never: the caller calls Join again when it is connected to the node
 	c.ReconnectTimeout, c.TombstoneTimeout = forgetAfter, forgetAfter
 
 	m := c.MemberlistConfig
-	m.Transport, m.SecretKey, m.Logger = g.transport, key, logger
+	m.Transport, m.SecretKey, m.Logger = g.transport, key, g.logger
 	m.ProbeInterval, m.GossipInterval = probeInterval, gossipInterval
 	m.AwarenessMaxMultiplier = 1 // a probe takes one interval at most
 	m.EnableCompression = false  // there is little to compress
@@ -162,8 +164,10 @@ func (g *Gossip) Serve(conn net.Conn) { g.transport.serve(conn) }
 // Leave tells the others that this node stops, so that they do not count it as failed. It takes less than half a second.
 func (g *Gossip) Leave() { g.leaveOnce.Do(func() { _ = g.serf.Leave() }) }
 
-// Close stops gossip. Only a probe of a node that does not answer may continue in memory, for less than probeInterval.
+// Close stops gossip. Only a probe of a node that does not answer may continue in memory, for less than probeInterval. It logs
+// nothing.
 func (g *Gossip) Close() {
 	_ = g.serf.Shutdown()
+	g.logger.SetOutput(io.Discard)
 	g.notifying.Wait()
 }

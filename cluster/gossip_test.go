@@ -4,13 +4,20 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest"
 )
+
+// lastProbe ends by itself, see Gossip.Close.
+var lastProbe = goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")
 
 // gossipNode is a Gossip on its own port, and the nodes that it has reported.
 type gossipNode struct {
@@ -21,7 +28,7 @@ type gossipNode struct {
 }
 
 // startGossip starts the gossip of a node on a free port. Only nodes with the same cluster and secret find each other.
-func startGossip(t *testing.T, node, boot uint64, cluster, secret string) *gossipNode {
+func startGossip(t *testing.T, node, boot uint64, cluster, secret string, logging ...zap.Option) *gossipNode {
 	t.Helper()
 	var l net.Listener
 	g := &gossipNode{runs: make(chan Node, 100), failed: make(chan Node, 100)}
@@ -36,7 +43,7 @@ func startGossip(t *testing.T, node, boot uint64, cluster, secret string) *gossi
 				return new(net.Dialer).DialContext(ctx, "tcp", address)
 			},
 			Runs: func(n Node) { g.runs <- n }, Failed: func(n Node) { g.failed <- n },
-			Logger: zaptest.NewLogger(t).Named(fmt.Sprint(node, ".", boot))})
+			Logger: zaptest.NewLogger(t).WithOptions(logging...).Named(fmt.Sprint(node, ".", boot))})
 		if err != nil {
 			l.Close()
 			if try == 10 {
@@ -89,8 +96,7 @@ func expectNodes(t *testing.T, from <-chan Node, nodes ...*gossipNode) {
 
 // TestGossip lets nodes find each other through one of them, restart at other addresses, and fail.
 func TestGossip(t *testing.T) {
-	defer goleak.VerifyNone(t, goleak.IgnoreCurrent(),
-		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // ends by itself, see Close
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent(), lastProbe)
 	a, b, c := startGossip(t, 1, 1, "x", "secret"), startGossip(t, 2, 1, "x", "secret"), startGossip(t, 3, 7, "x", "secret")
 	for _, g := range []*gossipNode{b, c} {
 		if err := g.join(t, a); err != nil {
@@ -127,6 +133,43 @@ func TestGossip(t *testing.T) {
 	case n := <-a.failed: // b has left, which is no failure
 		t.Errorf("%+v failed", n)
 	default:
+	}
+}
+
+// TestGossipLogsNothingAfterClose: a probe that outlives Close does not use the logger, which its owner may have closed.
+func TestGossipLogsNothingAfterClose(t *testing.T) {
+	before := goleak.IgnoreCurrent()
+	var logged atomic.Int64
+	probing, probes := context.WithCancel(t.Context())
+	defer probes()
+	a := startGossip(t, 1, 1, "x", "secret", zap.Hooks(func(e zapcore.Entry) error {
+		logged.Add(1)
+		if strings.Contains(e.Message, "Failed UDP ping") {
+			probes()
+		}
+		return nil
+	}))
+	b := startGossip(t, 2, 1, "x", "secret")
+	if err := a.join(t, b); err != nil {
+		t.Fatal(err)
+	}
+	b.stop()
+	limit, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	select {
+	case <-probing.Done():
+	case <-limit.Done():
+		t.Fatal("no probe has failed")
+	}
+	a.stop()
+	atClose := logged.Load()
+	for err := goleak.Find(before); err != nil; err = goleak.Find(before) {
+		if limit.Err() != nil {
+			t.Fatal(err)
+		}
+	}
+	if late := logged.Load() - atClose; late != 0 {
+		t.Errorf("messages after Close: %d", late)
 	}
 }
 
