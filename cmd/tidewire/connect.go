@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -38,7 +39,10 @@ type connection struct {
 	flag      *pflag.Flag // --server
 	timeout   time.Duration
 
-	proof    *proof // set by check
+	readEntry func() (*contextEntry, error) // set by entry
+
+	checked  bool   // check has succeeded
+	proof    *proof // set once, by check; after that, any goroutine may read it
 	cluster  string // id of the one that connect found; before, empty
 	answered string // address of the node that connect found; before, empty
 	reminded bool   // remind has spoken
@@ -85,8 +89,16 @@ func (cn *connection) target() (string, error) {
 	return e.Server, nil
 }
 
-// entry is the context that is named or selected, whether it is in force or not; nil if there is none.
+// entry is the context that is named or selected, whether it is in force or not; nil if there is none. It is read only once, so
+// that a command stays with its cluster when another terminal selects another context.
 func (cn *connection) entry() (*contextEntry, error) {
+	if cn.readEntry == nil {
+		cn.readEntry = sync.OnceValues(cn.findEntry)
+	}
+	return cn.readEntry()
+}
+
+func (cn *connection) findEntry() (*contextEntry, error) {
 	all, err := cn.app.contexts()
 	if err != nil {
 		return nil, err
@@ -117,6 +129,9 @@ func (cn *connection) remind() {
 
 // learn keeps the cluster's id, also in the protected context that led to it, unless that knows another: then it says so.
 func (cn *connection) learn(cluster string) {
+	if cn.cluster == cluster {
+		return
+	}
 	cn.cluster = cluster
 	if cn.flag.Changed || cn.context == "" && cn.app.getenv("TIDEWIRE_SERVER") != "" {
 		return
@@ -143,8 +158,12 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// check refuses an address that can be no node's, and certificates or a token that cannot be used.
+// check refuses an address that can be no node's, and certificates or a token that cannot be used. It reads these only once: a command may
+// connect many times, and a pipe gives its token only once.
 func (cn *connection) check() error {
+	if cn.checked {
+		return nil
+	}
 	bad := func(why string) error {
 		return &problem.Error{ID: explain.BadAddress, What: why, Code: problem.ExitUsage}
 	}
@@ -159,14 +178,17 @@ func (cn *connection) check() error {
 		return bad(err.Error())
 	}
 	source := cn.proofSource(address)
-	cn.proof, err = source.open()
+	if cn.proof, err = source.open(); err != nil {
+		return err
+	}
+	cn.checked = true
 	if files := source.exposed(cn.proof); len(files) > 0 {
 		for i := range files {
 			files[i] = prose.QuoteArg(files[i])
 		}
 		fmt.Fprintf(cn.app.err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n", strings.Join(files, " "))
 	}
-	return err
+	return nil
 }
 
 // checkServers refuses addresses that can be no node's. The port may be left out.
@@ -209,12 +231,13 @@ func (cn *connection) connect(ctx context.Context, opts ...client.Option) (*clie
 	defer cancel()
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
-	addresses := hostPorts(cn.address())
-	defer time.AfterFunc(silentAfter, func() {
-		if said := cn.proof.httpOf(addresses[0], silentAfter); said != "" && len(addresses) == 1 {
-			giveUp(notANode(said))
-		}
-	}).Stop()
+	if addresses := hostPorts(cn.address()); len(addresses) == 1 {
+		defer time.AfterFunc(silentAfter, func() {
+			if said := cn.proof.httpOf(addresses[0], silentAfter); said != "" {
+				giveUp(notANode(said))
+			}
+		}).Stop()
+	}
 	lost := time.Time{}
 	opts = append([]client.Option{
 		client.WithName("tidewire"),

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"net"
 	"os"
 	"strings"
@@ -40,9 +41,35 @@ func TestFirstAddressIsSilent(t *testing.T) {
 	c := newCLI(t, nil)
 	c.env["TIDEWIRE_SERVER"] = frozen.Addr().String() + "," + n.Addr().String()
 	c.ok("pub", "orders", "one")
+	if sent := sentTo(t, frozen); strings.Contains(sent, "HTTP/") {
+		t.Errorf("the silent address got %q, but only the greeting of a client is of use while another address is left", sent)
+	}
 	store := t.TempDir()
 	newCLI(t, n).ok("backup", "create", store)
 	c.ok("backup", "restore", store, "--stream", "orders", "--as", "copy")
+}
+
+// sentTo returns what all connections that wait at l have sent, once they have ended.
+func sentTo(t *testing.T, l net.Listener) string {
+	t.Helper()
+	last, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer last.Close()
+	var sent strings.Builder
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.RemoteAddr().String() == last.LocalAddr().String() {
+			c.Close()
+			return sent.String()
+		}
+		_, _ = io.Copy(&sent, c) // a reset ends it too
+		c.Close()
+	}
 }
 
 // If a node refuses a command until its time is over, the error says why.

@@ -203,6 +203,31 @@ func TestProtected(t *testing.T) {
 	c.typing("prod\n").ok("context", "rm", "prod")
 }
 
+// readerFunc is an io.Reader.
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
+
+// A command stays with its cluster if another terminal selects another context while the command waits for an answer.
+func TestContextChangesDuringQuestion(t *testing.T) {
+	c := newCLI(t, nil)
+	for _, name := range []string{"prod", "test"} {
+		c.ok("context", "add", name, "--server", startNode(t, t.TempDir(), false).Addr().String(), "--select")
+		c.ok("stream", "create", "s")
+	}
+	file := filepath.Join(t.TempDir(), "streams.yaml")
+	writeFile(t, file, "streams:\n  other: {}\n")
+	asked := *c
+	asked.typed = true
+	asked.in = readerFunc(func(b []byte) (int, error) {
+		c.ok("context", "select", "prod")
+		return copy(b, "y\n"), nil
+	})
+	asked.ok("apply", "-f", file, "--prune")
+	c.ok("stream", "show", "s", "--context", "prod")
+	c.fails(problem.ExitError, []string{"stream", "show", "s", "--context", "test"})
+}
+
 // It is protected in every spelling of its address, and as the same cluster at an address that the context does not know.
 func TestProtectedElsewhere(t *testing.T) {
 	n := startNode(t, t.TempDir(), false)

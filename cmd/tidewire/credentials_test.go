@@ -1,6 +1,9 @@
 package main
 
 import (
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -114,6 +117,30 @@ func TestExposedSecrets(t *testing.T) {
 	defer f.Close()
 	if err := onlyForMe(&safeOutput{w: f}); err != nil || exposed() != 0 {
 		t.Errorf("after token create: %v, %d files", err, exposed())
+	}
+}
+
+// TestTokenFromPipe: a command that connects several times reads its secrets once. A pipe, as in --token-file <(...), gives them only once.
+func TestTokenFromPipe(t *testing.T) {
+	a, _ := authority(t)
+	token := creds.NewToken(creds.FingerprintOf(a.Certificate())).String()
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	if _, err := w.WriteString(token); errors.Join(err, w.Close()) != nil {
+		t.Fatal("the token was not written:", err)
+	}
+	verb := &cobra.Command{}
+	cn := (&app{err: io.Discard}).connection(verb)
+	if err := verb.ParseFlags([]string{"--server", "127.0.0.1", "--token-file", fmt.Sprintf("/dev/fd/%d", r.Fd())}); err != nil {
+		t.Fatal(err)
+	}
+	for try := 1; try <= 2; try++ {
+		if err := cn.check(); err != nil || cn.proof.token != token {
+			t.Fatalf("connection %d does not have the token; error: %v", try, err)
+		}
 	}
 }
 
