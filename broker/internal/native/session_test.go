@@ -133,8 +133,7 @@ func TestPartialFramesAreBounded(t *testing.T) {
 		held = append(held, p)
 	}
 	for _, p := range held {
-		_ = p.Conn.SetReadDeadline(time.Now().Add(time.Second))
-		if f, err := p.Read(); err == nil {
+		if f, err := p.ReadWithin(time.Second); err == nil {
 			var e wire.Error
 			if f.Op != wire.OpError || e.Decode(f.Body) != nil || e.Code != wire.CodeOverloaded || !e.Retriable() {
 				t.Errorf("%s %+v", f.Op, e)

@@ -10,7 +10,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
@@ -35,7 +34,7 @@ func ConnectNATS(t testing.TB, n *node.Node, options string, secure func(net.Con
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(Patience))
+	bound(t, conn, Patience)
 	c := &NatsClient{t, conn, bufio.NewReader(conn), "_INBOX." + rand.Text()}
 	if line := c.Line(); !strings.HasPrefix(line, "INFO {") || strings.Contains(line, `"tls_required":true`) != (secure != nil) ||
 		strings.Contains(line, `"auth_required":true`) != (secure != nil) {
@@ -51,6 +50,7 @@ func ConnectNATS(t testing.TB, n *node.Node, options string, secure func(net.Con
 
 func (c *NatsClient) Say(s string) {
 	c.T.Helper()
+	bound(c.T, c, Patience)
 	if _, err := io.WriteString(c, s); err != nil {
 		c.T.Fatal(err)
 	}
@@ -58,6 +58,7 @@ func (c *NatsClient) Say(s string) {
 
 func (c *NatsClient) Line() string {
 	c.T.Helper()
+	bound(c.T, c, Patience)
 	line, err := c.In.ReadString('\n')
 	if err != nil {
 		c.T.Fatalf("reading: %v", err)

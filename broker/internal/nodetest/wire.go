@@ -77,10 +77,15 @@ func Dial(t testing.TB, n *node.Node) *WireClient {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	if _, ok := t.(*testing.T); ok {
-		_ = conn.SetDeadline(time.Now().Add(Patience))
-	}
+	bound(t, conn, Patience)
 	return &WireClient{T: t, Conn: conn, Corr: 0}
+}
+
+// bound sets the deadline for the next wait at conn, so that a long test does not fail while it makes progress. Benchmarks have none.
+func bound(t testing.TB, conn net.Conn, patience time.Duration) {
+	if _, ok := t.(*testing.T); ok {
+		_ = conn.SetDeadline(time.Now().Add(patience))
+	}
 }
 
 func Hello() *wire.Hello {
@@ -104,13 +109,18 @@ func (p *WireClient) Next() uint32 { p.Corr++; return p.Corr }
 
 func (p *WireClient) Send(b []byte) {
 	p.T.Helper()
+	bound(p.T, p.Conn, Patience)
 	if _, err := p.Conn.Write(b); err != nil {
 		p.T.Fatal(err)
 	}
 }
 
 // Read returns the next frame, or the error that ended the connection.
-func (p *WireClient) Read() (wire.Frame, error) {
+func (p *WireClient) Read() (wire.Frame, error) { return p.ReadWithin(Patience) }
+
+// ReadWithin is Read with another patience.
+func (p *WireClient) ReadWithin(patience time.Duration) (wire.Frame, error) {
+	bound(p.T, p.Conn, patience)
 	for {
 		f, n, err := wire.Decode(p.buf, wire.MaxFrameLimit)
 		if err == nil {
