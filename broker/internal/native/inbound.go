@@ -71,7 +71,7 @@ func (s *session) traffic() {
 // serve serves the whole frames in buf, until the turn is over, and returns how many bytes they had.
 func (s *session) serve(buf []byte) (used int, over bool) {
 	for s.state < stateClosing {
-		if s.costly && s.loop.over() && used < s.conn.InboundBuffered() && s.conn.InboundBuffered() < waitBytes {
+		if s.costly && s.loop.over() && used < s.conn.InboundBuffered() && s.mayWait() {
 			return used, true
 		}
 		s.costly = false
@@ -89,6 +89,13 @@ func (s *session) serve(buf []byte) (used int, over bool) {
 		}
 	}
 	return used, false
+}
+
+// mayWait reports whether there is room to keep what has arrived until the next turn. Half of the node's memory for it stays free for
+// unfinished frames, which cannot be served.
+func (s *session) mayWait() bool {
+	has := int64(s.conn.InboundBuffered())
+	return has < waitBytes && s.server.Inbound.Load()-s.partial+has <= s.server.Config().InboundMemory/2
 }
 
 // giveWay lets the other connections of the loop have their turn. Then resume goes on with what has arrived.

@@ -354,6 +354,11 @@ func poison(t *testing.T) []byte {
 		t.Fatal("not compressed", err)
 	}
 	out[10]++ // Count
-	binary.LittleEndian.PutUint32(out[4:], crc32.Checksum(out[8:], crc32.MakeTable(crc32.Castagnoli)))
-	return out
+	return withChecksum(out)
+}
+
+// withChecksum corrects the checksum of a batch that a test has changed.
+func withChecksum(batch []byte) []byte {
+	binary.LittleEndian.PutUint32(batch[4:], crc32.Checksum(batch[8:], crc32.MakeTable(crc32.Castagnoli)))
+	return batch
 }

@@ -2,6 +2,7 @@ package native_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -205,6 +206,7 @@ func TestCompressedWindow(t *testing.T) {
 			for i := range value {
 				value[i] = byte(rand.Uint32() % 16) // compressed, the value has half its size
 			}
+			batch := Encode(t, 0, true, Message{Subject: "orders", Key: "", Value: string(value)}) // once: it is slow under the race detector
 			const batches = 130
 			go func() {
 				for i := range uint64(batches) {
@@ -213,7 +215,8 @@ func TestCompressedWindow(t *testing.T) {
 							t.Error(err)
 						}
 					}
-					if _, err := p.Conn.Write(wire.AppendPublish(nil, corr, Encode(t, i, true, Message{Subject: "orders", Key: "", Value: string(value)}))); err != nil {
+					binary.LittleEndian.PutUint64(batch[12:], i) // the sequence
+					if _, err := p.Conn.Write(wire.AppendPublish(nil, corr, withChecksum(batch))); err != nil {
 						t.Error(err)
 						return
 					}
@@ -245,6 +248,33 @@ func TestCompressedWindow(t *testing.T) {
 		})
 	}
 	publishing.Wait()
+}
+
+// Whole frames wait for the next turn only while half of the memory for arriving frames stays free. Otherwise they could fill it, and the
+// node would end connections that do nothing wrong.
+func TestTurnsLeaveInboundMemory(t *testing.T) {
+	for _, x := range []struct {
+		othersHold int64
+		givesWay   bool
+	}{{0, true}, {1 << 20, false}} {
+		n := StartNode(t, t.TempDir(), func(c *base.Config) { c.InboundMemory = 2 << 20 })
+		p := Connect(t, n)
+		pings := bytes.Repeat(wire.Ping{Data: 1}.AppendTo(nil, wire.OpPing, 0), 2)
+		onSession(n, func(s *native.Session) { *s.Need() = 1 << 20 }) // what arrives waits
+		p.Send(pings)
+		Until(t, "the frames have arrived", func() bool { return n.Inbound.Load() == int64(len(pings)) })
+		onSession(n, func(s *native.Session) {
+			defer n.Inbound.Add(-x.othersHold)
+			n.Inbound.Add(x.othersHold)
+			*s.Need() = 1
+			*s.Loop().Began() = time.Now().Add(-2 * native.Turn)
+			if s.Traffic(); s.GaveWay() != x.givesWay {
+				t.Errorf("others hold %d bytes: the session gave way: %v, want %v", x.othersHold, s.GaveWay(), x.givesWay)
+			}
+		})
+		p.Recv(wire.OpPong)
+		p.Recv(wire.OpPong)
+	}
 }
 
 // A turn serves a frame, however late it begins. Otherwise a slow machine would never serve anything.
