@@ -32,7 +32,7 @@ func Administer(t testing.TB, n *node.Node) *Api {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*Patience) // it serves all calls of a test
 	t.Cleanup(cancel)
 	return &Api{t, adminv1.NewStreamServiceClient(conn), adminv1.NewNodeServiceClient(conn), adminv1.NewConfigServiceClient(conn), conn, ctx}
 }
