@@ -287,7 +287,12 @@ func TestEndlessInput(t *testing.T) {
 	for err := error(nil); err == nil; {
 		_, err = io.WriteString(c, "PING\r\n")
 	}
-	if len(n.closed) == 0 || <-n.closed != ClosedUnread {
+	select {
+	case why := <-n.closed: // another goroutine tells the node, maybe after the socket is closed
+		if why != ClosedUnread {
+			t.Errorf("the connection was closed because of %d", why)
+		}
+	case <-time.After(patience):
 		t.Error("the client was not disconnected for what it has left unread")
 	}
 }
