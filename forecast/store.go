@@ -49,9 +49,10 @@ type Store struct {
 	series map[string]*series
 }
 
-// series is one series: today's rates, and the half-hour means of all days.
+// series is one series: the rates of today and yesterday, and the half-hour means of all days.
 type series struct {
-	today  [steps]float32
+	today, yesterday [steps]float32
+
 	days   map[int64]*[day]float32
 	weight float64 // about how high the rates are; decides which series stays if there are too many
 }
@@ -177,6 +178,7 @@ func (s *Store) nextDayLocked() {
 		if len(one.days) == 0 {
 			delete(s.series, name)
 		}
+		one.yesterday = one.today
 		one.forget()
 	}
 }
@@ -185,6 +187,7 @@ func (s *Store) nextDayLocked() {
 func (s *Store) admitLocked(rate float64) *series {
 	one := &series{days: make(map[int64]*[day]float32), weight: rate / float64(steps)}
 	one.forget()
+	one.yesterday = one.today
 	if len(s.series) < s.most {
 		return one
 	}
@@ -255,6 +258,36 @@ func (s *Store) History(name string, now time.Time) []float64 {
 		}
 	}
 	return y
+}
+
+// Recent returns the rates of a series in the last 24 hours, one for each Step, and when the first of them begins. Unknown ones are NaN. The
+// first and the last are known.
+func (s *Store) Recent(name string, now time.Time) (rates []float64, start time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	one := s.series[name]
+	if one == nil {
+		return nil, start
+	}
+	seconds := int64(Step / time.Second)
+	last, known := now.Add(-Step/2).Unix()/seconds, 0
+	for i := last - int64(steps) + 1; i <= last; i++ {
+		v := unknown
+		switch i / int64(steps) {
+		case s.today:
+			v = one.today[i%int64(steps)]
+		case s.today - 1:
+			v = one.yesterday[i%int64(steps)]
+		}
+		if v == v {
+			if known == 0 {
+				rates, start = nil, time.Unix(i*seconds, 0)
+			}
+			known = len(rates) + 1
+		}
+		rates = append(rates, float64(v))
+	}
+	return rates[:known], start
 }
 
 // Save writes today's rates. After a crash the file has its old content or the new one. It also deletes the files of days that are no longer kept.
@@ -398,6 +431,9 @@ func (s *Store) restore(name string, at int64, mean float64, codes []byte) {
 		for i := range one.today {
 			one.today[i] *= float32(mean * n / sum)
 		}
+	}
+	if at == s.today-1 {
+		one.yesterday = one.today
 	}
 	one.weight += (mean - one.weight) / 2
 	one.sum(at)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/tidewire/tidewire/broker/internal/consume"
@@ -183,6 +184,9 @@ func (f *forecasts) update(now time.Time) {
 	mg := f.manager
 	all := f.learn(storedSeries, now)
 	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: rateForecast(all, f.histories[storedSeries], now)}
+	if past, start := f.stored.Recent(storedSeries, now); len(past) > 0 {
+		out.Stored.Past, out.Stored.PastStartTime, out.Stored.PastStep = past, timestamppb.New(start), durationpb.New(forecast.Step)
+	}
 	if out.Stored.Reason == "" {
 		streams := f.streamsHere(now)
 		out.Disk = f.disk(all, streams, now)
@@ -216,6 +220,7 @@ func rateForecast(r *forecast.Forecast, history []float64, now time.Time) *admin
 		out.AnswerTime = timestamppb.New(now.Truncate(forecast.Slot).Add(forecast.Slot)) // it compares again then
 		return out
 	}
+	out.Basis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
 	out.StartTime = timestamppb.New(now.Truncate(forecast.Slot))
 	out.Mean, out.Low, out.High = r.Mean[:], r.Low[:], r.High[:]
 	return out

@@ -23,6 +23,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ForecastBasis says what a forecast rests on.
+type ForecastBasis int32
+
+const (
+	// There is no forecast, or the node does not say.
+	ForecastBasis_FORECAST_BASIS_UNSPECIFIED ForecastBasis = 0
+	// The forecast assumes that the present rate goes on.
+	ForecastBasis_FORECAST_BASIS_PRESENT_RATE ForecastBasis = 1
+	// The node has learned the course of the day and the week from its history.
+	ForecastBasis_FORECAST_BASIS_LEARNED ForecastBasis = 2
+)
+
+// Enum value maps for ForecastBasis.
+var (
+	ForecastBasis_name = map[int32]string{
+		0: "FORECAST_BASIS_UNSPECIFIED",
+		1: "FORECAST_BASIS_PRESENT_RATE",
+		2: "FORECAST_BASIS_LEARNED",
+	}
+	ForecastBasis_value = map[string]int32{
+		"FORECAST_BASIS_UNSPECIFIED":  0,
+		"FORECAST_BASIS_PRESENT_RATE": 1,
+		"FORECAST_BASIS_LEARNED":      2,
+	}
+)
+
+func (x ForecastBasis) Enum() *ForecastBasis {
+	p := new(ForecastBasis)
+	*p = x
+	return p
+}
+
+func (x ForecastBasis) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ForecastBasis) Descriptor() protoreflect.EnumDescriptor {
+	return file_admin_v1_node_proto_enumTypes[0].Descriptor()
+}
+
+func (ForecastBasis) Type() protoreflect.EnumType {
+	return &file_admin_v1_node_proto_enumTypes[0]
+}
+
+func (x ForecastBasis) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ForecastBasis.Descriptor instead.
+func (ForecastBasis) EnumDescriptor() ([]byte, []int) {
+	return file_admin_v1_node_proto_rawDescGZIP(), []int{0}
+}
+
 type GetNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -582,7 +635,15 @@ type RateForecast struct {
 	// Mean error of "the same as yesterday at this time" meanwhile.
 	YesterdayError float64 `protobuf:"fixed64,10,opt,name=yesterday_error,json=yesterdayError,proto3" json:"yesterday_error,omitempty"`
 	// Highest half hour that the node knows. It knows up to eight weeks.
-	Highest       float64 `protobuf:"fixed64,11,opt,name=highest,proto3" json:"highest,omitempty"`
+	Highest float64 `protobuf:"fixed64,11,opt,name=highest,proto3" json:"highest,omitempty"`
+	// What the values rest on. Unspecified if there are none, or if the node runs an older version, whose forecasts are all learned.
+	Basis ForecastBasis `protobuf:"varint,12,opt,name=basis,proto3,enum=tidewire.admin.v1.ForecastBasis" json:"basis,omitempty"`
+	// The measured rates of up to a day, oldest first, one for each past_step. NaN: not known, because the node was down.
+	Past []float64 `protobuf:"fixed64,13,rep,packed,name=past,proto3" json:"past,omitempty"`
+	// When the first step of past begins. Missing if past is empty.
+	PastStartTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=past_start_time,json=pastStartTime,proto3" json:"past_start_time,omitempty"`
+	// The time that one value of past covers. Missing if past is empty.
+	PastStep      *durationpb.Duration `protobuf:"bytes,15,opt,name=past_step,json=pastStep,proto3" json:"past_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -692,6 +753,34 @@ func (x *RateForecast) GetHighest() float64 {
 		return x.Highest
 	}
 	return 0
+}
+
+func (x *RateForecast) GetBasis() ForecastBasis {
+	if x != nil {
+		return x.Basis
+	}
+	return ForecastBasis_FORECAST_BASIS_UNSPECIFIED
+}
+
+func (x *RateForecast) GetPast() []float64 {
+	if x != nil {
+		return x.Past
+	}
+	return nil
+}
+
+func (x *RateForecast) GetPastStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.PastStartTime
+	}
+	return nil
+}
+
+func (x *RateForecast) GetPastStep() *durationpb.Duration {
+	if x != nil {
+		return x.PastStep
+	}
+	return nil
 }
 
 // DiskForecast says when the disk is full: the node then refuses publishes.
@@ -923,7 +1012,7 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x127\n" +
 	"\x06stored\x18\x03 \x01(\v2\x1f.tidewire.admin.v1.RateForecastR\x06stored\x123\n" +
 	"\x04disk\x18\x04 \x01(\v2\x1f.tidewire.admin.v1.DiskForecastR\x04disk\x12A\n" +
-	"\tconsumers\x18\x05 \x03(\v2#.tidewire.admin.v1.ConsumerForecastR\tconsumers\"\xe1\x02\n" +
+	"\tconsumers\x18\x05 \x03(\v2#.tidewire.admin.v1.ConsumerForecastR\tconsumers\"\xa9\x04\n" +
 	"\fRateForecast\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12;\n" +
 	"\vanswer_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
@@ -938,7 +1027,11 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\x01R\x05error\x12'\n" +
 	"\x0fyesterday_error\x18\n" +
 	" \x01(\x01R\x0eyesterdayError\x12\x18\n" +
-	"\ahighest\x18\v \x01(\x01R\ahighest\"\xad\x02\n" +
+	"\ahighest\x18\v \x01(\x01R\ahighest\x126\n" +
+	"\x05basis\x18\f \x01(\x0e2 .tidewire.admin.v1.ForecastBasisR\x05basis\x12\x12\n" +
+	"\x04past\x18\r \x03(\x01R\x04past\x12B\n" +
+	"\x0fpast_start_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rpastStartTime\x126\n" +
+	"\tpast_step\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\bpastStep\"\xad\x02\n" +
 	"\fDiskForecast\x127\n" +
 	"\tfull_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bfullTime\x129\n" +
 	"\n" +
@@ -956,7 +1049,11 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\x05speed\x18\x04 \x01(\x01R\x05speed\x12@\n" +
 	"\x0ecaught_up_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fcaughtUpTime\x129\n" +
 	"\n" +
-	"loses_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlosesTime2\xbd\x01\n" +
+	"loses_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlosesTime*l\n" +
+	"\rForecastBasis\x12\x1e\n" +
+	"\x1aFORECAST_BASIS_UNSPECIFIED\x10\x00\x12\x1f\n" +
+	"\x1bFORECAST_BASIS_PRESENT_RATE\x10\x01\x12\x1a\n" +
+	"\x16FORECAST_BASIS_LEARNED\x10\x022\xbd\x01\n" +
 	"\vNodeService\x12P\n" +
 	"\aGetNode\x12!.tidewire.admin.v1.GetNodeRequest\x1a\".tidewire.admin.v1.GetNodeResponse\x12\\\n" +
 	"\vGetForecast\x12%.tidewire.admin.v1.GetForecastRequest\x1a&.tidewire.admin.v1.GetForecastResponseB5Z3github.com/tidewire/tidewire/proto/admin/v1;adminv1b\x06proto3"
@@ -973,50 +1070,55 @@ func file_admin_v1_node_proto_rawDescGZIP() []byte {
 	return file_admin_v1_node_proto_rawDescData
 }
 
+var file_admin_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_admin_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_admin_v1_node_proto_goTypes = []any{
-	(*GetNodeRequest)(nil),        // 0: tidewire.admin.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),       // 1: tidewire.admin.v1.GetNodeResponse
-	(*Node)(nil),                  // 2: tidewire.admin.v1.Node
-	(*Limit)(nil),                 // 3: tidewire.admin.v1.Limit
-	(*Disk)(nil),                  // 4: tidewire.admin.v1.Disk
-	(*GetForecastRequest)(nil),    // 5: tidewire.admin.v1.GetForecastRequest
-	(*GetForecastResponse)(nil),   // 6: tidewire.admin.v1.GetForecastResponse
-	(*Forecast)(nil),              // 7: tidewire.admin.v1.Forecast
-	(*RateForecast)(nil),          // 8: tidewire.admin.v1.RateForecast
-	(*DiskForecast)(nil),          // 9: tidewire.admin.v1.DiskForecast
-	(*ConsumerForecast)(nil),      // 10: tidewire.admin.v1.ConsumerForecast
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
+	(ForecastBasis)(0),            // 0: tidewire.admin.v1.ForecastBasis
+	(*GetNodeRequest)(nil),        // 1: tidewire.admin.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),       // 2: tidewire.admin.v1.GetNodeResponse
+	(*Node)(nil),                  // 3: tidewire.admin.v1.Node
+	(*Limit)(nil),                 // 4: tidewire.admin.v1.Limit
+	(*Disk)(nil),                  // 5: tidewire.admin.v1.Disk
+	(*GetForecastRequest)(nil),    // 6: tidewire.admin.v1.GetForecastRequest
+	(*GetForecastResponse)(nil),   // 7: tidewire.admin.v1.GetForecastResponse
+	(*Forecast)(nil),              // 8: tidewire.admin.v1.Forecast
+	(*RateForecast)(nil),          // 9: tidewire.admin.v1.RateForecast
+	(*DiskForecast)(nil),          // 10: tidewire.admin.v1.DiskForecast
+	(*ConsumerForecast)(nil),      // 11: tidewire.admin.v1.ConsumerForecast
+	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 13: google.protobuf.Duration
 }
 var file_admin_v1_node_proto_depIdxs = []int32{
-	2,  // 0: tidewire.admin.v1.GetNodeResponse.node:type_name -> tidewire.admin.v1.Node
-	11, // 1: tidewire.admin.v1.Node.start_time:type_name -> google.protobuf.Timestamp
-	12, // 2: tidewire.admin.v1.Node.uptime:type_name -> google.protobuf.Duration
-	3,  // 3: tidewire.admin.v1.Node.limits:type_name -> tidewire.admin.v1.Limit
-	4,  // 4: tidewire.admin.v1.Node.disk:type_name -> tidewire.admin.v1.Disk
-	7,  // 5: tidewire.admin.v1.GetForecastResponse.forecast:type_name -> tidewire.admin.v1.Forecast
-	11, // 6: tidewire.admin.v1.Forecast.time:type_name -> google.protobuf.Timestamp
-	8,  // 7: tidewire.admin.v1.Forecast.stored:type_name -> tidewire.admin.v1.RateForecast
-	9,  // 8: tidewire.admin.v1.Forecast.disk:type_name -> tidewire.admin.v1.DiskForecast
-	10, // 9: tidewire.admin.v1.Forecast.consumers:type_name -> tidewire.admin.v1.ConsumerForecast
-	11, // 10: tidewire.admin.v1.RateForecast.answer_time:type_name -> google.protobuf.Timestamp
-	11, // 11: tidewire.admin.v1.RateForecast.start_time:type_name -> google.protobuf.Timestamp
-	11, // 12: tidewire.admin.v1.DiskForecast.full_time:type_name -> google.protobuf.Timestamp
-	11, // 13: tidewire.admin.v1.DiskForecast.early_time:type_name -> google.protobuf.Timestamp
-	11, // 14: tidewire.admin.v1.DiskForecast.late_time:type_name -> google.protobuf.Timestamp
-	11, // 15: tidewire.admin.v1.DiskForecast.alarm_time:type_name -> google.protobuf.Timestamp
-	11, // 16: tidewire.admin.v1.ConsumerForecast.caught_up_time:type_name -> google.protobuf.Timestamp
-	11, // 17: tidewire.admin.v1.ConsumerForecast.loses_time:type_name -> google.protobuf.Timestamp
-	0,  // 18: tidewire.admin.v1.NodeService.GetNode:input_type -> tidewire.admin.v1.GetNodeRequest
-	5,  // 19: tidewire.admin.v1.NodeService.GetForecast:input_type -> tidewire.admin.v1.GetForecastRequest
-	1,  // 20: tidewire.admin.v1.NodeService.GetNode:output_type -> tidewire.admin.v1.GetNodeResponse
-	6,  // 21: tidewire.admin.v1.NodeService.GetForecast:output_type -> tidewire.admin.v1.GetForecastResponse
-	20, // [20:22] is the sub-list for method output_type
-	18, // [18:20] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	3,  // 0: tidewire.admin.v1.GetNodeResponse.node:type_name -> tidewire.admin.v1.Node
+	12, // 1: tidewire.admin.v1.Node.start_time:type_name -> google.protobuf.Timestamp
+	13, // 2: tidewire.admin.v1.Node.uptime:type_name -> google.protobuf.Duration
+	4,  // 3: tidewire.admin.v1.Node.limits:type_name -> tidewire.admin.v1.Limit
+	5,  // 4: tidewire.admin.v1.Node.disk:type_name -> tidewire.admin.v1.Disk
+	8,  // 5: tidewire.admin.v1.GetForecastResponse.forecast:type_name -> tidewire.admin.v1.Forecast
+	12, // 6: tidewire.admin.v1.Forecast.time:type_name -> google.protobuf.Timestamp
+	9,  // 7: tidewire.admin.v1.Forecast.stored:type_name -> tidewire.admin.v1.RateForecast
+	10, // 8: tidewire.admin.v1.Forecast.disk:type_name -> tidewire.admin.v1.DiskForecast
+	11, // 9: tidewire.admin.v1.Forecast.consumers:type_name -> tidewire.admin.v1.ConsumerForecast
+	12, // 10: tidewire.admin.v1.RateForecast.answer_time:type_name -> google.protobuf.Timestamp
+	12, // 11: tidewire.admin.v1.RateForecast.start_time:type_name -> google.protobuf.Timestamp
+	0,  // 12: tidewire.admin.v1.RateForecast.basis:type_name -> tidewire.admin.v1.ForecastBasis
+	12, // 13: tidewire.admin.v1.RateForecast.past_start_time:type_name -> google.protobuf.Timestamp
+	13, // 14: tidewire.admin.v1.RateForecast.past_step:type_name -> google.protobuf.Duration
+	12, // 15: tidewire.admin.v1.DiskForecast.full_time:type_name -> google.protobuf.Timestamp
+	12, // 16: tidewire.admin.v1.DiskForecast.early_time:type_name -> google.protobuf.Timestamp
+	12, // 17: tidewire.admin.v1.DiskForecast.late_time:type_name -> google.protobuf.Timestamp
+	12, // 18: tidewire.admin.v1.DiskForecast.alarm_time:type_name -> google.protobuf.Timestamp
+	12, // 19: tidewire.admin.v1.ConsumerForecast.caught_up_time:type_name -> google.protobuf.Timestamp
+	12, // 20: tidewire.admin.v1.ConsumerForecast.loses_time:type_name -> google.protobuf.Timestamp
+	1,  // 21: tidewire.admin.v1.NodeService.GetNode:input_type -> tidewire.admin.v1.GetNodeRequest
+	6,  // 22: tidewire.admin.v1.NodeService.GetForecast:input_type -> tidewire.admin.v1.GetForecastRequest
+	2,  // 23: tidewire.admin.v1.NodeService.GetNode:output_type -> tidewire.admin.v1.GetNodeResponse
+	7,  // 24: tidewire.admin.v1.NodeService.GetForecast:output_type -> tidewire.admin.v1.GetForecastResponse
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_node_proto_init() }
@@ -1029,13 +1131,14 @@ func file_admin_v1_node_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_admin_v1_node_proto_rawDesc), len(file_admin_v1_node_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_admin_v1_node_proto_goTypes,
 		DependencyIndexes: file_admin_v1_node_proto_depIdxs,
+		EnumInfos:         file_admin_v1_node_proto_enumTypes,
 		MessageInfos:      file_admin_v1_node_proto_msgTypes,
 	}.Build()
 	File_admin_v1_node_proto = out.File
