@@ -1,6 +1,7 @@
 package forecast
 
 import (
+	"cmp"
 	"encoding/csv"
 	"math"
 	"os"
@@ -11,8 +12,8 @@ import (
 	"time"
 )
 
-// readSeries reads a file of the Numenta Anomaly Benchmark as half-hour means.
-func readSeries(t *testing.T, name string) []float64 {
+// readSeries reads a file of the Numenta Anomaly Benchmark as the means of each step.
+func readSeries(t *testing.T, name string, step time.Duration) []float64 {
 	t.Helper()
 	f, err := os.Open(name)
 	if err != nil {
@@ -34,7 +35,7 @@ func readSeries(t *testing.T, name string) []float64 {
 		if err != nil || wrong != nil {
 			continue
 		}
-		slot := at.Unix() / int64(Slot/time.Second)
+		slot := at.Unix() / int64(step/time.Second)
 		slots[slot] = sum{slots[slot].of + value, slots[slot].n + 1}
 		first, end = min(first, slot), max(end, slot+1)
 	}
@@ -47,14 +48,14 @@ func readSeries(t *testing.T, name string) []float64 {
 }
 
 // realSeries returns the series in the directory that TIDEWIRE_SERIES names. The project does not contain them.
-func realSeries(t *testing.T) map[string][]float64 {
+func realSeries(t *testing.T, step time.Duration) map[string][]float64 {
 	all := make(map[string][]float64)
 	names, _ := filepath.Glob(filepath.Join(os.Getenv("TIDEWIRE_SERIES"), "*.csv"))
 	if os.Getenv("TIDEWIRE_SERIES") == "" {
 		names = nil
 	}
 	for _, name := range names {
-		all[filepath.Base(name)] = fill(readSeries(t, name))
+		all[filepath.Base(name)] = readSeries(t, name, step)
 	}
 	return all
 }
@@ -93,7 +94,7 @@ func backTest(y []float64, ranges bool) (s score) {
 
 // The forecasts are as good on real series as the guide says.
 func TestRealSeries(t *testing.T) {
-	series := realSeries(t)
+	series := realSeries(t, Slot)
 	if len(series) == 0 {
 		t.Log("TIDEWIRE_SERIES names no directory with series: nothing to compare")
 		return
@@ -115,8 +116,73 @@ func TestRealSeries(t *testing.T) {
 	}
 }
 
-// alarm is whether something warned at slot n that a disk is full within a day, and whether it was.
-type alarm struct {
+// The ranges of the present rate hold about what they say, and the record picks the better of the two forecasts more often than not.
+func TestRealPresent(t *testing.T) {
+	type tally struct{ first, sums, halves, days float64 }
+	type picks struct{ right, all, picked, present, learned float64 }
+	ranges, ages := make(map[int]*tally), make(map[string]*picks)
+	for _, rates := range realSeries(t, Step) {
+		var y []float64
+		for slot := range slices.Chunk(rates, stepsInSlot) {
+			y = append(y, mean(slices.DeleteFunc(slices.Clone(slot), math.IsNaN)))
+		}
+		y = fill(y)
+		for n := day; n+Horizon <= len(y); n += 7 {
+			before, came := rates[:n*stepsInSlot], y[n:n+Horizon]
+			if math.IsNaN(before[len(before)-1]) {
+				continue
+			}
+			for _, known := range []int{1, 12, 72, steps} {
+				f := Present(newest(before, known))
+				r := cmp.Or(ranges[known], new(tally))
+				ranges[known], r.days = r, r.days+1
+				if off := (mean(came) - f.Mean[0]) * Horizon; off >= f.Over(Horizon-1, slow) && off <= f.Over(Horizon-1, fast) {
+					r.sums++
+				}
+				if off := came[0] - f.Mean[0]; off >= f.Over(0, slow) && off <= f.Over(0, fast) {
+					r.first++
+				}
+				for h, v := range came {
+					if v >= f.Low[h] && v <= f.High[h] {
+						r.halves++
+					}
+				}
+			}
+			for age, history := range map[string][]float64{"2.5 days": newest(y[:n], 5*day/2), "all history": y[:n]} {
+				learned, rate := Learn(history), PresentRate(before)
+				var mine, present float64
+				for h, v := range came {
+					mine, present = mine+math.Abs(v-learned.Mean[h])/mean(y), present+math.Abs(v-rate)/mean(y)
+				}
+				picked := present
+				if learned.Record.BeatsPresent() {
+					picked = mine
+				}
+				p := cmp.Or(ages[age], new(picks))
+				ages[age], p.all, p.picked, p.present, p.learned = p, p.all+1, p.picked+picked, p.present+present, p.learned+mine
+				if picked == min(mine, present) {
+					p.right++
+				}
+			}
+		}
+	}
+	for known, r := range ranges {
+		sums, halves := r.sums/r.days, r.halves/r.days/Horizon
+		t.Logf("after %v in range: %.0f%% of the next half hours, %.0f%% of the days, %.0f%% of all half hours", time.Duration(known)*Step, 100*r.first/r.days, 100*sums, 100*halves)
+		if sums < .7 || halves < .7 {
+			t.Error("worse than measured before")
+		}
+	}
+	for age, p := range ages {
+		t.Logf("with %s: the better one picked in %.0f%% of %.0f; error relative to the present rate %.2f, always learned %.2f", age, 100*p.right/p.all, p.all, p.picked/p.present, p.learned/p.present)
+		if p.right < .6*p.all {
+			t.Error("worse than measured before")
+		}
+	}
+}
+
+// warned is whether something warned at slot n that a disk is full within a day, and whether it was.
+type warned struct {
 	n     int
 	on    bool
 	truth bool
@@ -124,7 +190,7 @@ type alarm struct {
 }
 
 // episodes returns for each full disk how many hours the warning stood before, and how many warnings were followed by no full disk.
-func episodes(a []alarm) (hours []float64, wrong float64) {
+func episodes(a []warned) (hours []float64, wrong float64) {
 	run := -1
 	for i, e := range a {
 		if i > 0 && e.n-a[i-1].n > every {
@@ -175,7 +241,8 @@ func TestRealDisks(t *testing.T) {
 	}
 	var mine, linear warnings
 	weeks := 0.0
-	for _, y := range realSeries(t) {
+	for _, y := range realSeries(t, Slot) {
+		y = fill(y)
 		used := make([]float64, len(y))
 		for i := range y {
 			used[i] = y[i]
@@ -188,7 +255,7 @@ func TestRealDisks(t *testing.T) {
 		}
 		sorted := slices.Clone(used[week:])
 		slices.Sort(sorted)
-		var a, b [3][]alarm
+		var a, b [3][]warned
 		learn(y, week, func(l *learner, n int, p *past) {
 			if n < week || n+Horizon > len(y) || l.full < enough {
 				return
@@ -200,7 +267,7 @@ func TestRealDisks(t *testing.T) {
 				if used[n-1] >= .995*size {
 					continue
 				}
-				e := alarm{n: n}
+				e := warned{n: n}
 				for k := 0; k < Horizon && !e.truth; k++ {
 					e.truth, e.after = used[n+k] >= size, k+1
 				}
@@ -209,14 +276,13 @@ func TestRealDisks(t *testing.T) {
 					s.Leaves[k] = v * Slot.Seconds()
 				}
 				d := Disk{Free: (size - used[n-1]) * Slot.Seconds(), In: f, Stored: []Stored{s}}
-				full, _ := d.run(.7, nil)
-				e.on = full <= Horizon*Slot
+				e.on = d.space().course(alarm).full() <= Horizon*Slot
 				a[i] = append(a[i], e)
 				e.on = predictLinear(used[:n], 12) >= size
 				b[i] = append(b[i], e)
 			}
 		})
-		for w, all := range map[*warnings]*[3][]alarm{&mine: &a, &linear: &b} {
+		for w, all := range map[*warnings]*[3][]warned{&mine: &a, &linear: &b} {
 			for _, one := range all {
 				hours, wrong := episodes(one)
 				w.hours, w.wrong = append(w.hours, hours...), w.wrong+wrong

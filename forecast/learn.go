@@ -33,8 +33,8 @@ type Forecast struct {
 	Sure   bool
 	Record Record
 
-	later []float64            // what follows after the day, up to a week ahead
-	over  [Horizon][11]float64 // quantiles, in steps of 10%, of the error in the sum of all slots up to this one
+	Later  []float64            // the rates that repeat after the day; see At
+	Excess [Horizon][11]float64 // quantiles, in steps of 10%, of the error in the sum of all slots up to this one; see Over
 }
 
 // Record says how good earlier forecasts of the same series were. Errors are means of two weeks, in the unit of the series.
@@ -43,13 +43,19 @@ type Record struct {
 	Error     float64 // of the forecasts
 	Yesterday float64 // of "the same as yesterday at this time"
 	Level     float64 // what the values were
+	Present   float64 // the error of "the latest half hour goes on"
 }
 
-// Worse reports whether "the same as yesterday" was better. Such a forecast is not worth showing. Less than 2% of the level does not count: a rate
+// Worse reports whether "the same as yesterday" was better. Such a forecast is not worth a warning. Less than 2% of the level does not count: a rate
 // that repeats exactly leaves nothing to improve.
 func (r *Record) Worse() bool {
-	return r.Forecasts >= enough && r.Error > r.Yesterday+r.Level/50+1e-6
+	return r.Forecasts >= enough && r.behind(r.Yesterday)
 }
+
+// BeatsPresent reports whether the learned forecast should take over from that of Present. It needs a record, and it wins a tie.
+func (r *Record) BeatsPresent() bool { return r.Forecasts > 0 && !r.behind(r.Present) }
+
+func (r *Record) behind(other float64) bool { return r.Error > other+r.Level/50+1e-6 }
 
 // past is a forecast that waits for what comes.
 type past struct {
@@ -78,7 +84,7 @@ type learner struct {
 	sum    [Horizon][]float64 // errors of the sum of all slots until then, relative to spread
 	spread float64
 	full   int // how many of the errors are of all models
-	record [][3]float64
+	record []Record
 }
 
 // span says how far ahead a slot is: up to 2, 8 and 24 hours. Each has its own weights.
@@ -200,12 +206,13 @@ func (l *learner) compare(n int) {
 				l.record = newest(l.record, enough-1)
 			}
 		}
-		var off, err, yesterday, level, far float64
+		var off, err, yesterday, present, level, far float64
 		for h, v := range came {
 			e := v - p.mix[h]
 			off += e
 			err += math.Abs(e) / Horizon
 			yesterday += math.Abs(v-l.y[p.n+h-day]) / Horizon
+			present += math.Abs(v-p.parts[last][h]) / Horizon
 			level += v / Horizon
 			if span(h) == 2 {
 				far += math.Abs(e) / (Horizon - 16)
@@ -216,7 +223,7 @@ func (l *learner) compare(n int) {
 		if !early {
 			l.spread = .8*l.spread + .2*max(far, l.scale/1000)
 		}
-		l.record = newest(append(l.record, [3]float64{err, yesterday, level}), judged)
+		l.record = newest(append(l.record, Record{Error: err, Yesterday: yesterday, Level: level, Present: present}), judged)
 		l.pending = l.pending[1:]
 	}
 }
@@ -278,9 +285,10 @@ func (l *learner) regress(n int, out *[Horizon]float64) {
 func (l *learner) forecast(n int, p *past) *Forecast {
 	f := &Forecast{Mean: p.mix, Sure: n >= week && len(l.resid[0]) >= enough}
 	for _, r := range l.record {
-		f.Record.Error += r[0] / float64(len(l.record))
-		f.Record.Yesterday += r[1] / float64(len(l.record))
-		f.Record.Level += r[2] / float64(len(l.record))
+		f.Record.Error += r.Error / float64(len(l.record))
+		f.Record.Yesterday += r.Yesterday / float64(len(l.record))
+		f.Record.Level += r.Level / float64(len(l.record))
+		f.Record.Present += r.Present / float64(len(l.record))
 	}
 	f.Record.Forecasts = len(l.record)
 	l.ranges(n, f)
@@ -290,12 +298,12 @@ func (l *learner) forecast(n int, p *past) *Forecast {
 
 // course sets what a simulation needs.
 func (l *learner) course(n int, f *Forecast) {
-	f.later = l.y[max(0, n-week):n]
-	for h := range f.over {
+	f.Later = l.y[max(0, n-week):n]
+	for h := range f.Excess {
 		sorted := slices.Clone(l.sum[h])
 		slices.Sort(sorted)
-		for q := range f.over[h] {
-			f.over[h][q] = quantile(sorted, float64(q)/10) * l.spread
+		for q := range f.Excess[h] {
+			f.Excess[h][q] = quantile(sorted, float64(q)/10) * l.spread
 		}
 	}
 }
@@ -333,18 +341,30 @@ func (f *Forecast) At(h int) float64 {
 	if h < Horizon {
 		return f.Mean[h]
 	}
-	if len(f.later) < week {
+	if len(f.Later) < week {
 		return f.Mean[h%Horizon]
 	}
-	return f.later[h%week]
+	return f.Later[h%week]
 }
 
 // Over returns by how much the sum of the slots until h, and h itself, will exceed the sum of the forecasts, with probability 1-q.
 func (f *Forecast) Over(h int, q float64) float64 {
-	at := f.over[min(h, Horizon-1)]
+	at := f.Excess[min(h, Horizon-1)]
 	v := quantile(at[:], q)
 	if h >= Horizon {
 		v *= float64(h+1) / Horizon
 	}
 	return v
+}
+
+// in returns the rate in slot h of the course that the part q of all courses stay below. 0.5 is the expected course.
+func (f *Forecast) in(h int, q float64) float64 {
+	rate := f.At(h)
+	if q == likely {
+		return rate
+	}
+	if h > 0 {
+		rate -= f.Over(h-1, q)
+	}
+	return rate + f.Over(h, q)
 }

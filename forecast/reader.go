@@ -1,6 +1,10 @@
 package forecast
 
-import "time"
+import (
+	"cmp"
+	"slices"
+	"time"
+)
 
 // Reader is a consumer that has something left to read. Amounts may be records or bytes.
 type Reader struct {
@@ -17,38 +21,33 @@ type Reader struct {
 // Outcome says when a reader has caught up, and when it begins to lose records to retention. Either may be Never.
 type Outcome struct{ CaughtUp, Loses time.Duration }
 
-// Outcome simulates the reader. If more comes than expected, with the probability 1-q, it takes longer. 0.5 is the expected course.
+// Outcome simulates the reader, minute by minute. If more comes than expected, with the probability 1-q, it takes longer. 0.5 is the expected course.
 func (r *Reader) Outcome(q float64) Outcome {
-	out := Outcome{Never, Never}
-	scale := r.Scale
-	if scale == 0 {
-		scale = 1
-	}
-	step, over := Slot.Seconds(), 0.0
-	rates := append([]float64(nil), r.Past...) // of all half hours that a record may have come in
-	now := len(rates)
-	oldest := float64(now) - r.OldestAge.Seconds()/step // when the first record came that is left, as an index into rates
-	for k, left := 0, r.Left; k < Ahead; k++ {
-		rate := r.In.At(k)
-		if q != .5 {
-			o := r.In.Over(k, q)
-			rate, over = max(0, rate+o-over), o
+	const step = time.Minute
+	scale := cmp.Or(r.Scale, 1)
+	rates := slices.Clone(r.Past) // of all half hours that a record may have come in
+	now := float64(len(rates))
+	oldest := now - float64(r.OldestAge)/float64(Slot) // when the first record came that is left, as an index into rates
+	for t, left := time.Duration(0), r.Left; t < Ahead*Slot; t += step {
+		if t%Slot == 0 {
+			rates = append(rates, max(0, r.In.in(int(t/Slot), q)))
 		}
-		rates = append(rates, rate)
 		before := left
-		left += (rate*scale - r.Speed) * step
-		if left <= 0 {
-			out.CaughtUp = time.Duration((float64(k) + before/(before-left)) * float64(Slot))
-			return out
+		if left += (rates[len(rates)-1]*scale - r.Speed) * step.Seconds(); left <= 0 {
+			return Outcome{t + time.Duration(before/max(before-left, 1e-9)*float64(step)), Never}
 		}
-		oldest = passed(rates, oldest, r.Speed*step, scale*step)
-		age := time.Duration((float64(now+k+1) - oldest) * float64(Slot))
-		if r.MaxLeft > 0 && left >= r.MaxLeft || r.MaxAge > 0 && age >= r.MaxAge {
-			out.Loses = time.Duration(k+1) * Slot
-			return out
+		oldest = passed(rates, oldest, r.Speed*step.Seconds(), scale*Slot.Seconds())
+		if age := t + step + time.Duration((now-oldest)*float64(Slot)); r.MaxLeft > 0 && left >= r.MaxLeft || r.MaxAge > 0 && age >= r.MaxAge {
+			return Outcome{Never, t}
 		}
 	}
-	return out
+	return Outcome{Never, Never}
+}
+
+// Range returns when the reader begins to lose records in a fast and in a slow course. It is between them with a probability of 80%.
+func (r *Reader) Range() (early, latest time.Duration) {
+	expected := r.Outcome(likely).Loses
+	return min(r.Outcome(fast).Loses, expected), max(r.Outcome(slow).Loses, expected)
 }
 
 // passed returns where a reader is that has finished amount since at. Both are indexes into rates, which hold unit each.

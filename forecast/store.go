@@ -260,18 +260,17 @@ func (s *Store) History(name string, now time.Time) []float64 {
 	return y
 }
 
-// Recent returns the rates of a series in the last 24 hours, one for each Step, and when the first of them begins. Unknown ones are NaN. The
-// first and the last are known.
-func (s *Store) Recent(name string, now time.Time) (rates []float64, start time.Time) {
+// Recent returns the rates of a series in the last 24 hours, one for each Step, from the first that is known. Unknown ones are NaN. The step
+// that is not over is not among them.
+func (s *Store) Recent(name string, now time.Time) (rates []float64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	one := s.series[name]
 	if one == nil {
-		return nil, start
+		return nil
 	}
-	seconds := int64(Step / time.Second)
-	last, known := now.Add(-Step/2).Unix()/seconds, 0
-	for i := last - int64(steps) + 1; i <= last; i++ {
+	end := now.Unix() / int64(Step/time.Second)
+	for i := end - int64(steps); i < end; i++ {
 		v := unknown
 		switch i / int64(steps) {
 		case s.today:
@@ -279,15 +278,11 @@ func (s *Store) Recent(name string, now time.Time) (rates []float64, start time.
 		case s.today - 1:
 			v = one.yesterday[i%int64(steps)]
 		}
-		if v == v {
-			if known == 0 {
-				rates, start = nil, time.Unix(i*seconds, 0)
-			}
-			known = len(rates) + 1
+		if len(rates) > 0 || v == v {
+			rates = append(rates, float64(v))
 		}
-		rates = append(rates, float64(v))
 	}
-	return rates[:known], start
+	return rates
 }
 
 // Save writes today's rates. After a crash the file has its old content or the new one. It also deletes the files of days that are no longer kept.

@@ -171,21 +171,21 @@ func seal(b []byte) []byte {
 func TestRecent(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, began)
-	if rates, _ := s.Recent("a", began); len(rates) != 0 {
+	if rates := s.Recent("a", began); len(rates) != 0 {
 		t.Errorf("a new store has %v", rates)
 	}
 	ten := func(time.Time) map[string]float64 { return map[string]float64{"a": 10} }
 	stop, start, end := began.Add(47*time.Hour), began.Add(49*time.Hour), began.Add(50*time.Hour)
 	record(t, s, began, stop, ten)
-	if rates, first := s.Recent("a", stop); len(rates) != steps || !first.Equal(stop.Add(-24*time.Hour)) || slices.Min(rates) != 10 {
-		t.Errorf("from %v: %v", first, rates)
+	if rates := s.Recent("a", stop); len(rates) != steps || slices.Min(rates) != 10 {
+		t.Errorf("across midnight: %v", rates)
 	}
 	s = open(t, dir, start)
-	if rates, _ := s.Recent("a", start); len(rates) != 22*12 || slices.Min(rates) != 10 {
+	if rates := s.Recent("a", start); len(rates) != steps || slices.IndexFunc(rates, math.IsNaN) != 22*12 {
 		t.Errorf("after a restart: %v", rates)
 	}
 	record(t, s, start, end, ten)
-	rates, _ := s.Recent("a", end)
+	rates := s.Recent("a", end)
 	if known := slices.DeleteFunc(slices.Clone(rates), math.IsNaN); len(rates) != steps || len(known) != 22*12 {
 		t.Errorf("with a gap: %v", rates)
 	}

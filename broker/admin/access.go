@@ -45,6 +45,8 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,
 	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see
 
+	"/tidewire.admin.v1.ForecastService/GetClusterForecast": auth.DescribeNode, // without the streams that the caller may not see
+
 	"/tidewire.admin.v1.ClusterService/GetCluster":         auth.DescribeNode,
 	"/tidewire.admin.v1.ClusterService/GetActivity":        auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.ClusterService/TransferLeadership": auth.TransferLeadership,

@@ -24,6 +24,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -110,6 +111,8 @@ type Config struct {
 	Confirm func(context.Context) error
 	// Forecast returns the latest forecast of the node, which the server must not change. nil: there is none yet.
 	Forecast func() *adminv1.Forecast
+	// Outlook asks all nodes what they foretell. nil: ForecastService refuses its calls.
+	Outlook func(context.Context) *outlook.Cluster
 	// Activity asks all nodes what they do. The server may change the result. nil: ClusterInfo.Survey tells.
 	Activity func(context.Context) *adminv1.GetActivityResponse
 	// MayRead reports whether a client may read all that filters match. That it may not is no refusal. nil: findings show no keys, and lists show all consumers.
@@ -136,6 +139,7 @@ type Server struct {
 	adminv1.UnsafeQueueServiceServer
 	adminv1.UnsafeFindingServiceServer
 	adminv1.UnsafeClientServiceServer
+	adminv1.UnsafeForecastServiceServer
 
 	cfg      Config
 	roster   *roster.Roster
@@ -184,6 +188,7 @@ func New(cfg Config) *Server {
 		s.grpc.RegisterService(s.reads(service), s)
 	}
 	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)
+	s.grpc.RegisterService(s.reads(adminv1.ForecastService_ServiceDesc), s)
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)
 	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), cfg.Quotas)
 	if cfg.Log != nil {

@@ -2,10 +2,14 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"slices"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -22,7 +26,7 @@ func (s *Server) GetForecast(ctx context.Context, _ *adminv1.GetForecastRequest)
 func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*adminv1.GetForecastResponse, error) {
 	if latest == nil {
 		return &adminv1.GetForecastResponse{Forecast: &adminv1.Forecast{Node: s.cfg.Node.Info().ID,
-			Stored: &adminv1.RateForecast{Reason: "the node has just started"}}}, nil
+			Stored: &adminv1.RateForecast{Reason: outlook.JustStarted}}}, nil
 	}
 	hidden := s.hides(ctx)
 	out := proto.CloneOf(latest)
@@ -31,4 +35,16 @@ func (s *Server) ShowForecast(ctx context.Context, latest *adminv1.Forecast) (*a
 	}
 	out.Consumers = slices.DeleteFunc(out.Consumers, func(c *adminv1.ConsumerForecast) bool { return hidden(c.Stream) })
 	return &adminv1.GetForecastResponse{Forecast: out}, nil
+}
+
+// GetClusterForecast implements adminv1.ForecastServiceServer.
+func (s *Server) GetClusterForecast(ctx context.Context, r *adminv1.GetClusterForecastRequest) (*adminv1.GetClusterForecastResponse, error) {
+	if s.cfg.Outlook == nil {
+		return nil, status.Error(codes.Unimplemented, "this server has no forecast of the cluster")
+	}
+	out, err := s.cfg.Outlook(ctx).Answer(ctx, r.Assumptions, s.hides(ctx))
+	if wrong, ok := errors.AsType[outlook.AssumptionError](err); ok {
+		return nil, badField("assumptions", "%s", wrong)
+	}
+	return out, err
 }

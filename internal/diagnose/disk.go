@@ -14,7 +14,8 @@ const (
 	noticeableSync = 10 * time.Millisecond
 	slowerSync     = 4
 
-	fullSoon   = time.Hour // within this time, the present rates count more than a forecast
+	// FullSoon is the time within which the present rates count more than a learned forecast.
+	FullSoon   = time.Hour
 	fullLater  = 3 * 24 * time.Hour
 	fullShare  = 60  // the present rates count when they have lasted for this part of the time until the disk is full
 	busyMemory = 0.9 // part of the memory for publishes
@@ -43,7 +44,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		} else {
 			f.because("Its streams use only %s, so keeping less of them would not be enough.", prose.Size(used))
 		}
-	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < fullSoon):
+	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < FullSoon):
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
 			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))

@@ -275,10 +275,13 @@ var grpcMatrix = map[string][]call{
 	"tidewire.admin.v1.ConsumerService/DeleteConsumer": consumerCalls(func(name string) proto.Message { return &adminv1.DeleteConsumerRequest{Consumer: name} }),
 	"tidewire.admin.v1.NodeService/GetNode":            {{"", Clients, static(&adminv1.GetNodeRequest{})}},
 	"tidewire.admin.v1.NodeService/GetForecast":        {{"", Clients, static(&adminv1.GetForecastRequest{})}},
-	"tidewire.admin.v1.ClusterService/GetCluster":      {{"", Clients, static(&adminv1.GetClusterRequest{})}},
-	"tidewire.admin.v1.ClusterService/GetActivity":     {{"", Clients, static(&adminv1.GetActivityRequest{})}},
-	"tidewire.admin.v1.FindingService/Examine":         {{"", Clients, static(&adminv1.ExamineRequest{WithState: true})}},
-	"tidewire.admin.v1.FindingService/CanStop":         {{"", Clients, static(&adminv1.CanStopRequest{Node: 1})}},
+
+	"tidewire.admin.v1.ForecastService/GetClusterForecast": {{"", Clients, static(&adminv1.GetClusterForecastRequest{})}},
+
+	"tidewire.admin.v1.ClusterService/GetCluster":  {{"", Clients, static(&adminv1.GetClusterRequest{})}},
+	"tidewire.admin.v1.ClusterService/GetActivity": {{"", Clients, static(&adminv1.GetActivityRequest{})}},
+	"tidewire.admin.v1.FindingService/Examine":     {{"", Clients, static(&adminv1.ExamineRequest{WithState: true})}},
+	"tidewire.admin.v1.FindingService/CanStop":     {{"", Clients, static(&adminv1.CanStopRequest{Node: 1})}},
 	"tidewire.admin.v1.ClusterService/TransferLeadership": {{"of a stream", Admins, static(&adminv1.TransferLeadershipRequest{Stream: "orders"})},
 		{"of a node", Admins, static(&adminv1.TransferLeadershipRequest{From: 1})}},
 	"tidewire.admin.v1.ClusterService/DrainNode":   {{"", Admins, static(&adminv1.DrainNodeRequest{Node: 1, ValidateOnly: true})}},

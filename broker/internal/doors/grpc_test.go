@@ -37,7 +37,7 @@ var grpcDoor = &adapter[*rpc]{
 		},
 		beside: map[string]string{
 			"they describe, and return no record": "GetStream ListStreams ListErasures ListConsumers GetConsumer WatchNode",
-			"they concern nodes": "GetNode GetForecast GetCluster GetActivity Examine CanStop TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
+			"they concern nodes": "GetNode GetForecast GetClusterForecast GetCluster GetActivity Examine CanStop TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
 				"Rebalance ListMoves GetConfig ReloadConfig",
 			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
 			"they concern quotas":           "ListQuotas SetQuota RemoveQuota",

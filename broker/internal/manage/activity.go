@@ -3,7 +3,6 @@ package manage
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -24,9 +24,7 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 	node := &adminv1.NodeActivity{Node: mg.Identity.Node, Connections: uint64(max(mg.Connections.Load(), 0)), Sync: positive(mg.disk.SyncTimes.Median(now)),
 		WriteAge: durationpb.New(mg.replicas.WriteAge()), PublishMemory: min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1), DiskFull: disk.Full,
 		ClockDistrusted: mg.disk.ClockDoubt.Load(), CatalogOlder: mg.disk.CatalogOld.Load(), SegmentBytes: uint64(segment)}
-	if f := mg.foretold.Load(); f != nil {
-		node.DiskForecast, node.ConsumerForecasts = f.Disk, f.Consumers
-	}
+	node.DiskForecast, node.ConsumerForecasts = warnings(mg.foretold.Load())
 	out := &placement.NodeActivity{Replicas: make(map[uint64]replica.Rates)}
 	sizes := make(map[string]uint64)
 	var growing []forecast.Growth
@@ -45,38 +43,14 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 			node.LargestStream, node.LargestBytes = name, sizes[name]
 		}
 		if r.Written > 0 && !p.Joining.Load() { // a new replica grows fast only until it has caught up
-			growing = append(growing, forecast.Growth{Stream: name, Rate: r.Written, Most: mostBytes(p, r.Written, segment) - float64(size)})
+			growing = append(growing, forecast.Growth{Stream: name, Rate: r.Written, Most: limitsOf(p, segment).Most(r.Written) - float64(size)})
 		}
 	}
-	if after, stream := forecast.FullAtPresentRates(float64(disk.Free-disk.Floor+mg.disk.Pool.Bytes()), growing); after != forecast.Never && disk.Total > 0 {
+	if after, stream := forecast.FullAtPresentRates(mg.freeBytes(), growing); after != forecast.Never && disk.Total > 0 {
 		node.FullAfter, node.FillingStream = durationpb.New(after), stream
 	}
 	out.Node, _ = proto.Marshal(node) // fails only for text that is not UTF-8, and names are ASCII
 	return out
-}
-
-// mostBytes is the size at which the log stops growing if it gets rate bytes a second. It is infinite if nothing limits the stream.
-func mostBytes(p *replica.Partition, rate float64, segment int64) float64 {
-	st, b, most := p.Stream(), p.Raft.Log().Bounds(), math.Inf(1)
-	limit := func(bytes uint64, age time.Duration) {
-		if bytes > 0 {
-			most = min(most, float64(bytes))
-		}
-		if age > 0 {
-			most = min(most, rate*age.Seconds())
-		}
-	}
-	limit(st.Retention.MaxBytes, st.Retention.MaxAge)
-	if st.Tiering != nil {
-		limit(st.Tiering.Bytes, st.Tiering.Age())
-	}
-	if records := float64(b.End - b.Start); st.Retention.MaxRecords > 0 && records > 0 {
-		most = min(most, float64(st.Retention.MaxRecords)*float64(b.Bytes)/records)
-	}
-	if st.KeepLatest > 0 { // compaction keeps about as much as there is
-		most = min(most, float64(b.Bytes))
-	}
-	return most + float64(segment) // retention deletes whole segments, so up to one more stays
 }
 
 // positive is d for the admin API; nil if d is 0.
@@ -143,7 +117,7 @@ func addTraffic(to *adminv1.StreamActivity, st *cluster.Stream, statuses map[uin
 			to.PublishedRecords += r.Records
 			to.PublishedBytes += r.Bytes
 			entries, waited, subscriptions = entries+r.Entries, waited+r.Waited, subscriptions+r.Subscriptions
-			published, read = shorter(published, r.SincePublished), shorter(read, r.SinceRead)
+			published, read = outlook.Lower(published, r.SincePublished), outlook.Lower(read, r.SinceRead)
 		}
 		to.Subscriptions = max(to.Subscriptions, subscriptions)
 	}
@@ -151,12 +125,4 @@ func addTraffic(to *adminv1.StreamActivity, st *cluster.Stream, statuses map[uin
 	if entries > 0 {
 		to.Ack = durationpb.New(time.Duration(waited / entries * float64(time.Second)))
 	}
-}
-
-// shorter returns the shorter of two times, of which 0 means never.
-func shorter(a, b time.Duration) time.Duration {
-	if a == 0 || b == 0 {
-		return a + b
-	}
-	return min(a, b)
 }

@@ -67,7 +67,7 @@ func TestMostBytes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := manage.MostBytes(part, 10, 7); got != x.want {
+		if got := manage.LimitsOf(part, 7).Most(10); got != x.want {
 			t.Errorf("%s: %v bytes, want %v", name, got, x.want)
 		}
 	}

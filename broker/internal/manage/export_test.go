@@ -1,11 +1,14 @@
 package manage
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
-	"github.com/tidewire/tidewire/cluster"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	"github.com/tidewire/tidewire/forecast"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -13,32 +16,26 @@ func (mg *Manager) Foretold() *atomic.Pointer[adminv1.Forecast] { return &mg.for
 func (mg *Manager) LatestForecast() *adminv1.Forecast           { return mg.latestForecast() }
 func (mg *Manager) OpenForecasts(now time.Time) *forecasts      { return mg.openForecasts(now) }
 
-var After = after
-var ConsumerSeries = consumerSeries
+func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster { return mg.outlook(ctx) }
 
-const ForecastDir = forecastDir
-const ForecastSeries = forecastSeries
+func After(now time.Time, d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(d)) }
 
-func (f *forecasts) Disk(in *forecast.Forecast, streams []*streamHere, now time.Time) *adminv1.DiskForecast {
-	return f.disk(in, streams, now)
-}
-func (f *forecasts) Forget()                    { f.forget() }
-func (f *forecasts) Read() *forecast.Store      { return f.read }
-func (f *forecasts) Sample(now time.Time) error { return f.sample(now) }
-func (f *forecasts) Stored() *forecast.Store    { return f.stored }
-func (f *forecasts) Update(now time.Time)       { f.update(now) }
+const (
+	ForecastDir    = forecastDir
+	ForecastSeries = forecastSeries
+	StoredSeries   = storedSeries
+)
 
-var MostBytes = mostBytes
+var (
+	ConsumerSeries = consumerSeries
+	StreamSeries   = streamSeries
+	LimitsOf       = limitsOf
+)
 
-const StoredSeries = storedSeries
-
-type StreamHere = streamHere
-
-func NewStreamHere(rate float64, stored forecast.Stored) *streamHere {
-	return &streamHere{Stream: new(cluster.Stream), rate: rate, Stored: stored}
-}
-
-var StreamSeries = streamSeries
+func (f *forecasts) Look(now time.Time)      { f.look(now) }
+func (f *forecasts) Update(now time.Time)    { f.update(now) }
+func (f *forecasts) Stored() *forecast.Store { return f.stored }
+func (f *forecasts) Failed() bool            { return f.failed }
 
 func (mg *Manager) AccessService() *accessService { return &accessService{manager: mg} }
 func (mg *Manager) AdminNode() *adminNode         { return &adminNode{manager: mg} }

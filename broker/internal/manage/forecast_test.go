@@ -1,104 +1,178 @@
 package manage_test
 
 import (
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"testing"
 	"time"
 
 	"go.uber.org/zap/zaptest"
+	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/forecast"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// teach gives the node a history of ten days, in which all series have the same rate. It ends now.
-func teach(t *testing.T, n *node.Node, dir, series string, rate float64) {
+// teach gives the node a history of three days, in which each series has a steady rate. It ends at now.
+func teach(t *testing.T, n *node.Node, dir string, now time.Time, rates map[string]float64) {
 	t.Helper()
-	now := time.Now()
-	begin := now.AddDate(0, 0, -10)
+	begin := now.AddDate(0, 0, -3)
 	s, err := forecast.Open(n.Disk.Data.Root, manage.ForecastDir+"/"+dir, manage.ForecastSeries, begin)
+	for at := begin; err == nil && !at.After(now); at = at.Add(forecast.Step) {
+		err = s.Add(at, rates)
+		if next := at.Add(forecast.Step); err == nil && (next.Add(-forecast.Step/2).Unix()/86400 != at.Add(-forecast.Step/2).Unix()/86400 || next.After(now)) {
+			err = s.Save()
+		}
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	for at := begin; !at.After(now); at = at.Add(forecast.Step) {
-		if err := s.Add(at, map[string]float64{series: rate, manage.StoredSeries: rate}); err != nil {
-			t.Fatal(err)
-		}
-		if at.Add(forecast.Step).Unix()/86400 != at.Unix()/86400 || at.Add(forecast.Step).After(now) {
-			if err := s.Save(); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
 }
 
-// A new node says when it will answer. One with a history says when its disk is full, and which stream fills it.
-func TestForecast(t *testing.T) {
-	t.Parallel()
+// forecaster drives the forecasts of a node with a clock of its own.
+type forecaster struct {
+	*node.Node
+	now  time.Time
+	look func(time.Time)
+}
+
+// halfHour is a time at which a half hour begins. The streams of a test are older.
+func halfHour() time.Time { return time.Now().Add(time.Hour).Truncate(forecast.Slot) }
+
+// startOrders starts a node with the stream orders, and waits for the forecast that the node makes at its start.
+func startOrders(t *testing.T, keep wire.Retention) (*node.Node, *replica.Partition) {
+	t.Helper()
 	n := StartNode(t, t.TempDir())
 	p := Connect(t, n)
-	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1})
-	a := Administer(t, n)
-	Until(t, "the first forecast", func() bool { return a.Forecast().Time != nil })
-	f := a.Forecast()
-	if wait := time.Until(f.Stored.AnswerTime.AsTime()); f.Stored.Reason == "" || f.Disk != nil || wait < 23*time.Hour || wait > 24*time.Hour {
-		t.Errorf("a new node says %v", f)
-	}
+	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1, Retention: keep})
+	p.Fill(st, 0, Values("orders.a", 1000, "%0100d"))
+	Until(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	return n, ReplicaOn(t, n, n.Catalog.State().Stream("orders"))
+}
 
-	free := n.Disk.State()
-	rate := float64(free.Free-free.Floor) / (12 * 3600) // full in 12 hours
-	teach(t, n, "streams", manage.StreamSeries(st.ID), rate)
-	n.Manager.OpenForecasts(time.Now()).Update(time.Now())
-	f = a.Forecast()
-	if f.Disk == nil || f.Disk.Stream != "orders" || !f.Stored.Sure || math.Abs(time.Until(f.Disk.FullTime.AsTime()).Hours()-12) > 1 {
-		t.Errorf("%v", f)
+func drive(n *node.Node, now time.Time) *forecaster {
+	f := &forecaster{n, now, n.Manager.OpenForecasts(now).Look}
+	f.look(now)
+	return f
+}
+
+// pass lets minutes pass in which a replica stores so many bytes a second, and returns the forecast then.
+func (f *forecaster) pass(minutes int, p *replica.Partition, rate float64) *adminv1.Forecast {
+	for range minutes {
+		p.Written.Add(int64(60 * rate))
+		f.now = f.now.Add(time.Minute)
+		f.look(f.now)
+	}
+	return f.Manager.LatestForecast()
+}
+
+func within(got, want, part float64) bool { return math.Abs(got-want) <= part*want }
+
+// fillsBy reports whether a forecast expects the disk to be full when the rate has used up the bytes that it calls free.
+func fillsBy(f *adminv1.Forecast, rate float64) bool {
+	return f.Disk.GetFullTime() != nil && within(f.Disk.FullTime.AsTime().Sub(f.Time.AsTime()).Seconds(), float64(f.Disk.FreeBytes)/rate, .02)
+}
+
+// fillingIn returns a rate at which the disk of a node is full after about so long.
+func fillingIn(n *node.Node, d time.Duration) float64 {
+	disk := n.Disk.State()
+	return float64(disk.Free-disk.Floor+n.Disk.Pool.Bytes()) / d.Seconds()
+}
+
+// warned returns what the judge gets of the forecasts of a node.
+func warned(t *testing.T, n *node.Node) *adminv1.NodeActivity {
+	return Examined(t, n).Nodes[0].Activity
+}
+
+// A new node says when it will answer. After five minutes, wherever they lie on the clock, it forecasts its disk and its consumers from the
+// present rate. The judge gets none of that.
+func TestForecastAfterFiveMinutes(t *testing.T) {
+	t.Parallel()
+	n, part := startOrders(t, wire.Retention{MaxAge: 24 * time.Hour})
+	PutConsumer(t, n, part.Stream().ID, "stopped", Positions("orders.>"))
+	for _, offset := range []time.Duration{0, 100 * time.Second, 290 * time.Second} {
+		began, rate := halfHour().Add(offset), fillingIn(n, 10*time.Hour)
+		f := drive(n, began)
+		if got := f.pass(4, part, rate); got.Disk != nil || got.Stored.Reason == "" || !got.Stored.AnswerTime.AsTime().Equal(began.Add(5*time.Minute)) {
+			t.Errorf("after four minutes: %v", got)
+		}
+		got := f.pass(1, part, rate)
+		if d := got.Disk; got.Stored.Basis != adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE || !fillsBy(got, rate) || d.Stream != "orders" ||
+			!d.EarlyTime.AsTime().Before(d.FullTime.AsTime()) || d.AlarmTime != nil || len(got.Stored.Past) != 1 {
+			t.Errorf("after five minutes, from %v: %v", offset, got)
+		}
+		Until(t, "the forecast of the consumer", func() bool { // the node may count the backlogs itself meanwhile
+			n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "stopped", Records: 1000, Oldest: f.now.Add(7*time.Minute - 24*time.Hour).UnixMilli()}})
+			got = f.pass(1, part, rate)
+			return len(got.Consumers) == 1 && got.Consumers[0].LosesTime.AsTime().Sub(f.now) < time.Hour
+		})
+		if c := got.Consumers[0]; c.LosesTime.AsTime().Sub(f.now) != 5*time.Minute || c.Warns {
+			t.Errorf("the consumer loses records in its sixth minute: %v", got)
+		}
+		if a := warned(t, n); a.DiskForecast != nil || a.ConsumerForecasts != nil {
+			t.Errorf("the judge gets %v", a)
+		}
+		if err := n.Disk.Data.Root.RemoveAll(manage.ForecastDir); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
-// Counted rates are those of the records that were stored. The node keeps them when it is stopped, and forgets purged streams.
-func TestForecastSamples(t *testing.T) {
+// A node with a history forecasts at once, and the judge gets that. In a flood it shows the present rate, but the time for warnings stays.
+func TestLearnedForecast(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	n := StartNode(t, dir)
-	p := Connect(t, n)
-	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1})
-	p.Fill(st, 0, Values("orders.a", 1000, "%0100d"))
-	now := time.Now()
-	f := n.Manager.OpenForecasts(now)
-	later := now.Add(forecast.Step)
-	if err := f.Sample(later); err != nil {
-		t.Fatal(err)
-	}
-	after := later.Add(time.Hour)
-	for _, name := range []string{manage.StoredSeries, manage.StreamSeries(st.ID)} {
-		sum := 0.0
-		for _, v := range f.Stored().History(name, after) {
-			if v == v {
-				sum += v * forecast.Step.Seconds()
-			}
-		}
-		if sum < 100_000 || sum > 200_000 {
-			t.Errorf("%s: %v bytes", name, sum)
+	n, part := startOrders(t, wire.Retention{})
+	rate, now := fillingIn(n, 5*24*time.Hour), halfHour()
+	teach(t, n, "streams", now, map[string]float64{manage.StoredSeries: rate, manage.StreamSeries(part.Stream().ID): rate})
+	f := drive(n, now)
+	for _, minutes := range []int{0, 5} {
+		got := f.pass(minutes, part, rate)
+		if got.Stored.Basis != adminv1.ForecastBasis_FORECAST_BASIS_LEARNED || !fillsBy(got, rate) || got.Disk.Stream != "orders" || warned(t, n).DiskForecast.GetAlarmTime() == nil {
+			t.Errorf("after %d minutes: %v", minutes, got)
 		}
 	}
-	if err := f.Stored().Add(later, map[string]float64{manage.StreamSeries(999): 5}); err != nil {
+	got := f.pass(5, part, 1000*rate)
+	if got.Stored.Basis != adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE || !fillsBy(got, 1000*rate) || !within(got.Disk.AlarmTime.AsTime().Sub(f.now).Seconds(), float64(got.Disk.FreeBytes)/rate, .02) {
+		t.Errorf("in a flood: %v", got)
+	}
+	if got := f.pass(5, part, rate); got.Stored.Basis != adminv1.ForecastBasis_FORECAST_BASIS_LEARNED {
+		t.Errorf("after the flood: %v", got)
+	}
+}
+
+// The bytes that a new replica copies are no traffic. The node forgets the rates of a purged stream.
+func TestCopiesAreNoTraffic(t *testing.T) {
+	t.Parallel()
+	n, part := startOrders(t, wire.Retention{})
+	now := halfHour()
+	forecasts := n.Manager.OpenForecasts(now)
+	if err := forecasts.Stored().Add(now, map[string]float64{manage.StreamSeries(999): 5}); err != nil {
 		t.Fatal(err)
 	}
-	f.Forget()
-	if names := f.Stored().Names(); len(names) != 2 {
+	part.Written.Add(1e9) // copied before the first look
+	f := &forecaster{n, now, forecasts.Look}
+	f.pass(1, part, 1e9)
+	got := f.pass(9, part, 1e6)
+	if !within(got.Stored.Mean[0], 1e6, .21) || len(got.Stored.Past) != 2 || !within(got.Stored.Past[1], 1e6, .01) || got.Stored.Past[0] > 1e6 {
+		t.Errorf("%v", got)
+	}
+	if names := forecasts.Stored().Names(); len(names) != 2 {
 		t.Errorf("it knows %v", names)
 	}
 }
 
-// Neither damaged files nor a directory that cannot be made stop a node.
+// Neither damaged files nor a directory that cannot be made stop a node, or its forecast.
 func TestForecastWithoutFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -111,65 +185,99 @@ func TestForecastWithoutFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	n = StartNode(t, dir, func(c *base.Config) { c.Logger = zaptest.NewLogger(t) })
-	f := n.Manager.OpenForecasts(time.Now())
-	if err := f.Sample(time.Now().Add(forecast.Step)); err == nil {
-		t.Error("the rates were kept in a file")
+	Until(t, "the first forecast", func() bool { return n.Manager.LatestForecast() != nil })
+	now := halfHour()
+	forecasts := n.Manager.OpenForecasts(now)
+	f := &forecaster{n, now, forecasts.Look}
+	if got := f.pass(5, new(replica.Partition), 0); !forecasts.Failed() || got.Disk == nil {
+		t.Errorf("failed: %v; %v", forecasts.Failed(), got)
 	}
-	f.Update(time.Now())
 }
 
 // A consumer that has stopped loses records when they are older than the stream keeps them. One that is fast enough catches up.
 func TestForecastOfConsumers(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir())
-	p := Connect(t, n)
-	st := p.Create(wire.CreateStream{Name: "orders", Subjects: []string{"orders.>"}, Partitions: 1, Replicas: 1, Retention: wire.Retention{MaxAge: 24 * time.Hour}})
-	p.Fill(st, 0, Values("orders.a", 1000, "%0100d"))
-	Until(t, "a forecast", func() bool { return n.Manager.LatestForecast() != nil })
-	teach(t, n, "streams", manage.StreamSeries(st.ID), 1000) // bytes, about 8 records
-	teach(t, n, "consumers", manage.ConsumerSeries(st.ID, "fast"), 100)
-	f := n.Manager.OpenForecasts(time.Now())
-	now := time.Now()
-	if err := f.Read().Add(now.Truncate(forecast.Slot), map[string]float64{manage.ConsumerSeries(st.ID, "fast"): 100, manage.ConsumerSeries(st.ID, "stopped"): 0}); err != nil {
-		t.Fatal(err)
-	}
-	old := now.Add(-10 * time.Hour).UnixMilli()
-	n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "fast", Records: 360_000, Oldest: old}, {Stream: "orders", Consumer: "stopped", Records: 360_000, Oldest: old},
-		{Stream: "orders", Consumer: "keeps up", Records: 3, Oldest: now.UnixMilli()}})
-	f.Update(now)
-	all := Administer(t, n).Forecast().Consumers
+	n, part := startOrders(t, wire.Retention{MaxAge: 24 * time.Hour})
+	id, now := part.Stream().ID, halfHour()
+	teach(t, n, "streams", now, map[string]float64{manage.StoredSeries: 1000, manage.StreamSeries(id): 1000}) // bytes, about 8 records
+	teach(t, n, "consumers", now, map[string]float64{manage.ConsumerSeries(id, "fast"): 100, manage.ConsumerSeries(id, "stopped"): 0})
+	f, old := n.Manager.OpenForecasts(now), now.Add(-10*time.Hour).UnixMilli()
+	Until(t, "the forecasts of the consumers", func() bool { // the node may count the backlogs itself meanwhile
+		n.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "fast", Records: 360_000, Oldest: old}, {Stream: "orders", Consumer: "stopped", Records: 360_000, Oldest: old},
+			{Stream: "orders", Consumer: "keeps up", Records: 3, Oldest: now.UnixMilli()}})
+		f.Update(now)
+		return len(n.Manager.LatestForecast().Consumers) > 0
+	})
+	all := warned(t, n).ConsumerForecasts
 	if len(all) != 2 || all[0].LosesTime != nil || all[0].CaughtUpTime == nil || all[1].CaughtUpTime != nil || all[1].LosesTime == nil {
 		t.Fatalf("%v", all)
 	}
-	if hours := time.Until(all[0].CaughtUpTime.AsTime()).Hours(); hours < 1 || hours > 1.5 {
+	if hours := all[0].CaughtUpTime.AsTime().Sub(now).Hours(); hours < 1 || hours > 1.5 {
 		t.Errorf("it catches up in %v hours", hours)
 	}
-	if hours := time.Until(all[1].LosesTime.AsTime()).Hours(); hours < 13 || hours > 15 {
+	if hours := all[1].LosesTime.AsTime().Sub(now).Hours(); !within(hours, 14, .01) {
 		t.Errorf("it loses records in %v hours", hours)
 	}
 }
 
-// A node with thousands of streams forecasts the largest by themselves, and the others together.
-func TestForecastOfManyStreams(t *testing.T) {
+// Any node answers for the cluster, also without a majority. It asks the planner where replicas would go, and names a node that is down.
+func TestClusterForecast(t *testing.T) {
+	nodes := StartCluster(t, 2)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Partitions: 2, Replicas: 1})
+	for _, n := range nodes {
+		Eventually(t, "a node that has caught up", func() bool {
+			return n.Manager.LatestForecast() != nil && n.Placer.CheckReplicas() == nil && len(n.Replicas.Partitions.All()) == 1
+		})
+		for _, part := range n.Replicas.Partitions.All() {
+			drive(n, halfHour()).pass(5, part, 100)
+		}
+	}
+	a := Administer(t, nodes[0])
+	ask := func(assume ...*adminv1.Assumption) (*adminv1.GetClusterForecastResponse, error) {
+		return adminv1.NewForecastServiceClient(a.Conn).GetClusterForecast(a.Ctx, &adminv1.GetClusterForecastRequest{Assumptions: assume})
+	}
+	await := func(what string, ok func(*adminv1.GetClusterForecastResponse) bool, assume ...*adminv1.Assumption) {
+		t.Helper()
+		Eventually(t, what, func() bool { got, err := ask(assume...); return err == nil && ok(got) })
+	}
+	await("two nodes with twice their traffic", func(got *adminv1.GetClusterForecastResponse) bool {
+		return len(got.Nodes) == 2 && !slices.ContainsFunc(got.Nodes, func(n *adminv1.NodeOutlook) bool { return n.Peak.GetRate() < 200 || n.Peak.Fits })
+	}, &adminv1.Assumption{Traffic: 2})
+	await("the only replica on a lost node", func(got *adminv1.GetClusterForecastResponse) bool {
+		m := got.MajorityLoss
+		return m.GetTime() != nil && st.Partitions[m.Partition].Nodes[0] == 2 && got.Nodes[1].Lost && got.Nodes[2].Added
+	}, &adminv1.Assumption{LoseNode: 2}, &adminv1.Assumption{AddNodes: 1})
+	_, err := ask(&adminv1.Assumption{LoseNode: 4})
+	a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
+
+	StopNode(t, nodes[1])
+	await("a node that is down", func(got *adminv1.GetClusterForecastResponse) bool {
+		return got.Nodes[1].Unknown && got.Nodes[1].Forecast.Stored.Reason == "the node is down" && !got.Nodes[0].Unknown
+	})
+}
+
+// The planner spreads replicas over added nodes, also those of a lone node, and moves them from a lost node to a spare one.
+func TestPlaceAhead(t *testing.T) {
 	t.Parallel()
 	n := StartNode(t, t.TempDir())
-	f := n.Manager.OpenForecasts(time.Now())
-	free := n.Disk.State()
-	rate := float64(free.Free-free.Floor) / (6 * 3600)
-	day := make([]float64, 2*forecast.Horizon)
-	for i := range day {
-		day[i] = rate
-	}
-	var all []*manage.StreamHere
-	for i := range 4000 {
-		s := manage.NewStreamHere(1, forecast.Stored{Name: strconv.Itoa(i), Share: 1. / 4000})
-		if i%2 == 0 {
-			s.MaxAge = time.Hour
+	CreateOn(t, n, cluster.StreamSpec{Name: "orders", Partitions: 6, Replicas: 1})
+	c := n.Manager.Outlook(n.Ctx)
+	for name, x := range map[string]struct {
+		lost  []uint64
+		added int
+		want  map[uint64]int // how many replicas move to each node
+	}{
+		"nothing":           {nil, 0, map[uint64]int{}},
+		"two added":         {nil, 2, map[uint64]int{2: 2, 3: 2}},
+		"lost, none spare":  {[]uint64{1}, 0, map[uint64]int{}},
+		"lost, and a spare": {[]uint64{1}, 1, map[uint64]int{2: 6}},
+	} {
+		got := make(map[uint64]int)
+		for _, nodes := range c.Place(x.lost, x.added) {
+			got[nodes[0]]++
 		}
-		all = append(all, s)
-	}
-	disk := f.Disk(forecast.Learn(day), all, time.Now())
-	if hours := time.Until(disk.FullTime.AsTime()).Hours(); hours < 10 || hours > 12 || disk.Stream != telemetry.OtherStreams { // half of the streams keep only an hour
-		t.Errorf("full in %v hours: %v", hours, disk)
+		if !maps.Equal(got, x.want) {
+			t.Errorf("%s: %v, want %v", name, got, x.want)
+		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/web"
+	"github.com/tidewire/tidewire/internal/outlook"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -43,8 +44,9 @@ type Manager struct {
 	pulses   pulses
 	serving  sync.WaitGroup // the goroutines of web and admin
 	foretold atomic.Pointer[adminv1.Forecast]
-	judged   atomic.Pointer[judged] // nil before the first examination
-	elected  atomic.Bool            // after the start, all partitions have had the time to elect a leader
+	reported atomic.Pointer[outlook.Report] // from which foretold is made
+	judged   atomic.Pointer[judged]         // nil before the first examination
+	elected  atomic.Bool                    // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.
@@ -55,6 +57,7 @@ func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *rep
 	})
 	peer.Handle(mg.peers, peer.AskPulse, mg.answerPulse)
 	peer.Handle(mg.peers, peer.AskClients, mg.answerClients)
+	peer.Handle(mg.peers, peer.AskOutlook, mg.answerOutlook)
 	return mg
 }
 

@@ -37,6 +37,7 @@ const (
 	AskReached   Question = 35 // nothing; the servers that the node reaches
 	AskClients   Question = 45 // roster.Query; roster.Answer
 	AskUsage     Question = 50 // a quota, or all; what their clients use at the node
+	AskOutlook   Question = 60 // nothing; the node's forecast, and the report from which it is made
 )
 
 // StatusTime is how long another node may take to answer a question that needs no disk and no election.

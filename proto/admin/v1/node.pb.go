@@ -529,7 +529,7 @@ func (x *GetForecastResponse) GetForecast() *Forecast {
 	return nil
 }
 
-// Forecast is what a node foretells from its own history.
+// Forecast is what a node foretells from its own rates.
 type Forecast struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of the node in the cluster.
@@ -630,7 +630,7 @@ type RateForecast struct {
 	Sure bool `protobuf:"varint,7,opt,name=sure,proto3" json:"sure,omitempty"`
 	// How many earlier forecasts the node has compared with what came.
 	Compared uint32 `protobuf:"varint,8,opt,name=compared,proto3" json:"compared,omitempty"`
-	// Mean error of those forecasts, as a part of the mean rate.
+	// Mean error of those forecasts with the present basis, as a part of the mean rate.
 	Error float64 `protobuf:"fixed64,9,opt,name=error,proto3" json:"error,omitempty"`
 	// Mean error of "the same as yesterday at this time" meanwhile.
 	YesterdayError float64 `protobuf:"fixed64,10,opt,name=yesterday_error,json=yesterdayError,proto3" json:"yesterday_error,omitempty"`
@@ -638,7 +638,7 @@ type RateForecast struct {
 	Highest float64 `protobuf:"fixed64,11,opt,name=highest,proto3" json:"highest,omitempty"`
 	// What the values rest on. Unspecified if there are none, or if the node runs an older version, whose forecasts are all learned.
 	Basis ForecastBasis `protobuf:"varint,12,opt,name=basis,proto3,enum=tidewire.admin.v1.ForecastBasis" json:"basis,omitempty"`
-	// The measured rates of up to a day, oldest first, one for each past_step. NaN: not known, because the node was down.
+	// The measured rates of up to a day, oldest first, one for each past_step. NaN: not known, because the node was down or its disk was full.
 	Past []float64 `protobuf:"fixed64,13,rep,packed,name=past,proto3" json:"past,omitempty"`
 	// When the first step of past begins. Missing if past is empty.
 	PastStartTime *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=past_start_time,json=pastStartTime,proto3" json:"past_start_time,omitempty"`
@@ -792,12 +792,15 @@ type DiskForecast struct {
 	EarlyTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=early_time,json=earlyTime,proto3" json:"early_time,omitempty"`
 	// It is full before this time with a probability of 90%. Missing if that is not within a week.
 	LateTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=late_time,json=lateTime,proto3" json:"late_time,omitempty"`
-	// It is full before this time with a probability of 30%. Warnings use this time. Missing if that is not within a week.
+	// By the learned forecast, it is full before this time with a probability of 30%. Warnings use this time. Missing if that is not within a
+	// week, or if warns is false.
 	AlarmTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=alarm_time,json=alarmTime,proto3" json:"alarm_time,omitempty"`
 	// The stream that grows most. Empty if none grows, or if you may not see it.
 	Stream string `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
 	// Bytes that the node can take now.
-	FreeBytes     uint64 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	FreeBytes uint64 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	// Whether warnings and metrics use this forecast. They do if the node knows a day or more, and "the same as yesterday" is not better.
+	Warns         bool `protobuf:"varint,7,opt,name=warns,proto3" json:"warns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -874,6 +877,13 @@ func (x *DiskForecast) GetFreeBytes() uint64 {
 	return 0
 }
 
+func (x *DiskForecast) GetWarns() bool {
+	if x != nil {
+		return x.Warns
+	}
+	return false
+}
+
 // ConsumerForecast says whether a consumer catches up at its present speed, in the partitions that the node leads.
 type ConsumerForecast struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -888,7 +898,15 @@ type ConsumerForecast struct {
 	// When it has caught up. Missing if that is not within a week.
 	CaughtUpTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=caught_up_time,json=caughtUpTime,proto3" json:"caught_up_time,omitempty"`
 	// When retention begins to delete records that it has not finished. Missing if that is not within a week, or not before it has caught up.
-	LosesTime     *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=loses_time,json=losesTime,proto3" json:"loses_time,omitempty"`
+	LosesTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=loses_time,json=losesTime,proto3" json:"loses_time,omitempty"`
+	// It loses records before this time with a probability of 10%, if its speed stays the same. Missing if that is not within a week.
+	EarlyTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=early_time,json=earlyTime,proto3" json:"early_time,omitempty"`
+	// The same with a probability of 90%.
+	LateTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=late_time,json=lateTime,proto3" json:"late_time,omitempty"`
+	// What the forecast of the stream rests on.
+	Basis ForecastBasis `protobuf:"varint,9,opt,name=basis,proto3,enum=tidewire.admin.v1.ForecastBasis" json:"basis,omitempty"`
+	// Whether warnings and metrics use this forecast. They do if the learned forecast of the stream is its basis, or also expects a loss.
+	Warns         bool `protobuf:"varint,10,opt,name=warns,proto3" json:"warns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -965,6 +983,34 @@ func (x *ConsumerForecast) GetLosesTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *ConsumerForecast) GetEarlyTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EarlyTime
+	}
+	return nil
+}
+
+func (x *ConsumerForecast) GetLateTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LateTime
+	}
+	return nil
+}
+
+func (x *ConsumerForecast) GetBasis() ForecastBasis {
+	if x != nil {
+		return x.Basis
+	}
+	return ForecastBasis_FORECAST_BASIS_UNSPECIFIED
+}
+
+func (x *ConsumerForecast) GetWarns() bool {
+	if x != nil {
+		return x.Warns
+	}
+	return false
+}
+
 var File_admin_v1_node_proto protoreflect.FileDescriptor
 
 const file_admin_v1_node_proto_rawDesc = "" +
@@ -1031,7 +1077,7 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\x05basis\x18\f \x01(\x0e2 .tidewire.admin.v1.ForecastBasisR\x05basis\x12\x12\n" +
 	"\x04past\x18\r \x03(\x01R\x04past\x12B\n" +
 	"\x0fpast_start_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rpastStartTime\x126\n" +
-	"\tpast_step\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\bpastStep\"\xad\x02\n" +
+	"\tpast_step\x18\x0f \x01(\v2\x19.google.protobuf.DurationR\bpastStep\"\xc3\x02\n" +
 	"\fDiskForecast\x127\n" +
 	"\tfull_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bfullTime\x129\n" +
 	"\n" +
@@ -1041,7 +1087,8 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"alarm_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\talarmTime\x12\x16\n" +
 	"\x06stream\x18\x05 \x01(\tR\x06stream\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\"\xfc\x01\n" +
+	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\x12\x14\n" +
+	"\x05warns\x18\a \x01(\bR\x05warns\"\xbe\x03\n" +
 	"\x10ConsumerForecast\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1a\n" +
 	"\bconsumer\x18\x02 \x01(\tR\bconsumer\x12!\n" +
@@ -1049,7 +1096,13 @@ const file_admin_v1_node_proto_rawDesc = "" +
 	"\x05speed\x18\x04 \x01(\x01R\x05speed\x12@\n" +
 	"\x0ecaught_up_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\fcaughtUpTime\x129\n" +
 	"\n" +
-	"loses_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlosesTime*l\n" +
+	"loses_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tlosesTime\x129\n" +
+	"\n" +
+	"early_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tearlyTime\x127\n" +
+	"\tlate_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\blateTime\x126\n" +
+	"\x05basis\x18\t \x01(\x0e2 .tidewire.admin.v1.ForecastBasisR\x05basis\x12\x14\n" +
+	"\x05warns\x18\n" +
+	" \x01(\bR\x05warns*l\n" +
 	"\rForecastBasis\x12\x1e\n" +
 	"\x1aFORECAST_BASIS_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bFORECAST_BASIS_PRESENT_RATE\x10\x01\x12\x1a\n" +
@@ -1110,15 +1163,18 @@ var file_admin_v1_node_proto_depIdxs = []int32{
 	12, // 18: tidewire.admin.v1.DiskForecast.alarm_time:type_name -> google.protobuf.Timestamp
 	12, // 19: tidewire.admin.v1.ConsumerForecast.caught_up_time:type_name -> google.protobuf.Timestamp
 	12, // 20: tidewire.admin.v1.ConsumerForecast.loses_time:type_name -> google.protobuf.Timestamp
-	1,  // 21: tidewire.admin.v1.NodeService.GetNode:input_type -> tidewire.admin.v1.GetNodeRequest
-	6,  // 22: tidewire.admin.v1.NodeService.GetForecast:input_type -> tidewire.admin.v1.GetForecastRequest
-	2,  // 23: tidewire.admin.v1.NodeService.GetNode:output_type -> tidewire.admin.v1.GetNodeResponse
-	7,  // 24: tidewire.admin.v1.NodeService.GetForecast:output_type -> tidewire.admin.v1.GetForecastResponse
-	23, // [23:25] is the sub-list for method output_type
-	21, // [21:23] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	12, // 21: tidewire.admin.v1.ConsumerForecast.early_time:type_name -> google.protobuf.Timestamp
+	12, // 22: tidewire.admin.v1.ConsumerForecast.late_time:type_name -> google.protobuf.Timestamp
+	0,  // 23: tidewire.admin.v1.ConsumerForecast.basis:type_name -> tidewire.admin.v1.ForecastBasis
+	1,  // 24: tidewire.admin.v1.NodeService.GetNode:input_type -> tidewire.admin.v1.GetNodeRequest
+	6,  // 25: tidewire.admin.v1.NodeService.GetForecast:input_type -> tidewire.admin.v1.GetForecastRequest
+	2,  // 26: tidewire.admin.v1.NodeService.GetNode:output_type -> tidewire.admin.v1.GetNodeResponse
+	7,  // 27: tidewire.admin.v1.NodeService.GetForecast:output_type -> tidewire.admin.v1.GetForecastResponse
+	26, // [26:28] is the sub-list for method output_type
+	24, // [24:26] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_node_proto_init() }
