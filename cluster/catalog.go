@@ -50,6 +50,8 @@ type CatalogConfig struct {
 
 	// Down returns the nodes that do not answer at present. New partitions get replicas there only if the others are too few. Default: none.
 	Down func() []uint64
+	// TooFull returns the nodes whose disks are too full, the fullest first. New partitions avoid them too, if Down is set. Default: none.
+	TooFull func() []uint64
 
 	// Changed is called after each applied change, with the new version of the stream. purged says that the stream was purged.
 	// Changed runs on the state machine's goroutine and must not block.
@@ -89,6 +91,9 @@ func OpenCatalog(ctx context.Context, cfg CatalogConfig) (*Catalog, error) {
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
+	}
+	if cfg.TooFull == nil {
+		cfg.TooFull = func() []uint64 { return nil }
 	}
 	c := &Catalog{cfg: cfg, nodesChanged: make(chan struct{}, 1), stopped: make(chan struct{})}
 	failed := make(chan error, 1)

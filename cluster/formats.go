@@ -29,6 +29,8 @@ const (
 	FormatIDWindow      = 10 // partitions that remember ids for longer than usual
 
 	FormatTeams = 11 // quotas, revoked certificates, and rules for a subject with all below it
+
+	FormatAutopilot = 12 // the autopilot, moves that are given up, and new partitions that are spread over zones
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

@@ -25,12 +25,13 @@ import (
 //   - 9: new partitions that avoid nodes which are down; recovery from one node; what formats.go lists
 //   - 10: sealed streams, streams that lose subjects, mirrors; what formats.go lists
 //   - 11: quotas, revoked certificates; what formats.go lists
+//   - 12: the autopilot, new partitions that are spread over zones
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 11 // the newest
+	commandFormat = 12 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
@@ -65,13 +66,16 @@ const (
 
 	opSetQuota  op = "set-quota"
 	opRevokeKey op = "revoke-key"
+
+	opSetAutopilot op = "set-autopilot"
+	opAct          op = "autopilot-acts"
 )
 
 // opFormat is the format that introduced each operation.
 var opFormat = map[op]int{opCreate: 1, opDelete: 1, opPurge: 1, opLease: 1, opUpdate: 2, opUndelete: 2, opRemoved: 3, opSkip: 3,
 	opAddNode: 4, opAnnounce: 4, opAddRules: 5, opRemoveRules: 5, opAddToken: 5, opRevokeToken: 5,
 	opDrainNode: 7, opRemoveNode: 7, opForgetNode: 7, opRebalance: 7, opMoveReplicas: 7, opMoved: 7, opReplicaRemoved: 7, opRecover: 9,
-	opSetQuota: FormatTeams, opRevokeKey: FormatTeams}
+	opSetQuota: FormatTeams, opRevokeKey: FormatTeams, opSetAutopilot: FormatAutopilot, opAct: FormatAutopilot}
 
 // command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
 // carries the time and the node.
@@ -112,7 +116,7 @@ type command struct {
 	Since  uint64   `json:"since,omitempty"`  // Partition.Since of the move that has ended
 
 	// Since format 9.
-	Down []uint64 `json:"down,omitempty"` // nodes that do not answer: new partitions avoid them
+	Down []uint64 `json:"down,omitempty"` // nodes that do not answer or are too full: new partitions avoid them
 	Held []uint64 `json:"held,omitempty"` // groups of which the survivor of a recovery has a log
 
 	// Since format 11.
@@ -120,6 +124,11 @@ type command struct {
 
 	Revoke *Revocation `json:"revoke,omitempty"` // also with opForgetNode
 	ByKey  string      `json:"by_key,omitempty"` // the key of the client that revokes
+
+	// Since format 12.
+	Zones  zones   `json:"zones,omitempty"` // new partitions are spread over them
+	Mode   Mode    `json:"mode,omitempty"`
+	Action *Action `json:"action,omitempty"`
 
 	checkOnly bool
 	foreseen  *[]Move // see Foresee
@@ -158,6 +167,9 @@ func (c *command) format() int {
 	}
 	if len(c.Down) > 0 {
 		format = max(format, formatDown)
+	}
+	if len(c.Zones) > 0 {
+		format = max(format, FormatAutopilot)
 	}
 	return format
 }
@@ -318,7 +330,8 @@ var (
 	nodeChanges = map[op]func(*State, *command) (*State, *Node, error){
 		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
 	moveChanges = map[op]func(*State, *command) (*State, error){
-		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved}
+		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved,
+		opSetAutopilot: setAutopilot, opAct: act}
 )
 
 // skipMargin is how many stream and producer ids skip passes over. A newer catalog cannot have given out that many since the copy

@@ -58,7 +58,8 @@ func (s *State) Voters() int { return min((len(s.Nodes)-1)/2*2+1, 5) }
 // because an even number survives no more failures than the odd number below it.
 //
 // A voter stays a voter, also as its next incarnation. Nodes that answered recently come next, then the others, each by lowest id. A voter
-// that is being removed gives up its vote as soon as there is another node that answers.
+// that is being removed, or that the autopilot has marked as lost, gives up its vote as soon as there is another node that answers. A voter also
+// gives it up to a node that answers in a zone with fewer votes.
 func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raft.ServerID) {
 	if len(s.Nodes) == 0 { // the first node has not announced itself yet: change nothing
 		for _, m := range now {
@@ -76,7 +77,7 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 		name, _, _ := strings.Cut(string(m.Server), ".")
 		id, _ := strconv.ParseUint(name, 10, 64)
 		switch stays := s.Nodes[id].stays(); {
-		case m.Voter && stays:
+		case m.Voter && stays && !s.Mark(id).Lost:
 			rank[id] = -3
 		case m.Voter:
 			rank[id] = -1
@@ -84,14 +85,13 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 			rank[id] = min(rank[id], -2)
 		}
 	}
-	nodes := slices.Collect(maps.Values(s.Nodes))
-	slices.SortFunc(nodes, func(a, b *Node) int { return cmp.Or(cmp.Compare(rank[a.ID], rank[b.ID]), cmp.Compare(a.ID, b.ID)) })
-	count := s.Voters()
-	for i, n := range nodes {
-		if i < count {
-			voters = append(voters, n.Server())
+	nodes := slices.SortedFunc(maps.Keys(s.Nodes), func(a, b uint64) int { return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(a, b)) })
+	chosen := s.zones().spread(nodes, s.Voters(), func(a, b uint64) bool { return rank[a] <= -2 && rank[b] <= -2 })
+	for _, id := range nodes {
+		if slices.Contains(chosen, id) {
+			voters = append(voters, s.Nodes[id].Server())
 		} else {
-			learners = append(learners, n.Server())
+			learners = append(learners, s.Nodes[id].Server())
 		}
 	}
 	return voters, learners

@@ -94,21 +94,42 @@ func moveReplicas(s *State, cmd *command) (*State, error) {
 		if !s.mayMove(st, p, target) {
 			return false
 		}
-		added := without(target, p.Nodes...)
-		if p.Target == nil && len(added) == 0 && len(target) == len(p.Nodes) {
+		if p.Target == nil && len(target) == len(p.Nodes) && len(without(target, p.Nodes...)) == 0 {
 			p.Nodes = target
-			return true
+		} else {
+			s.beginMove(p, target)
+			p.ByAutopilot = false
 		}
-		p.Nodes, p.Joining = slices.Concat(p.Nodes, added), slices.Concat(p.Joining, added)
-		p.Target, p.Since = target, s.MapVersion+1
 		return true
 	}), nil
+}
+
+// beginMove gives a partition a target, for editPartitions.
+func (s *State) beginMove(p *Partition, target []uint64) {
+	added := without(target, p.Nodes...)
+	p.Nodes, p.Joining = slices.Concat(p.Nodes, added), slices.Concat(p.Joining, added)
+	p.Target, p.Since = target, s.MapVersion+1
+}
+
+// cancelMove has the replicas of a partition stay where they were, for editPartitions. That is a move too, because the new nodes have to leave the
+// group. It reports whether there was a move to cancel.
+func (s *State) cancelMove(p *Partition) bool {
+	if p.Target == nil || slices.Equal(p.Target, p.old()) {
+		return false
+	}
+	s.beginMove(p, p.old())
+	return true
 }
 
 // mayMove reports whether the replicas of p may move to target. Until they have arrived, they get another target only if one of the nodes
 // leaves the cluster, or if the stream asks for another number of replicas.
 func (s *State) mayMove(st *Stream, p *Partition, target []uint64) bool {
-	if st.Deleted != 0 || !s.fits(st, target) || slices.Equal(target, p.Wanted()) || p.Target != nil && s.fits(st, p.Target) {
+	return (p.Target == nil || !s.fits(st, p.Target)) && s.mayGo(st, p, target)
+}
+
+// mayGo reports whether target is a new and possible place for the replicas of p.
+func (s *State) mayGo(st *Stream, p *Partition, target []uint64) bool {
+	if st.Deleted != 0 || !s.fits(st, target) || slices.Equal(target, p.Wanted()) {
 		return false
 	}
 	return !slices.ContainsFunc(without(target, p.Nodes...), func(id uint64) bool { return !s.Nodes[id].open() || slices.Contains(p.Leaving, id) })
@@ -145,7 +166,7 @@ func moved(s *State, cmd *command) (*State, error) {
 				p.Leaving = append(slices.Clip(p.Leaving), id)
 			}
 		}
-		p.Nodes, p.Target, p.Since, p.Joining, p.Moved = p.Target, nil, 0, nil, true
+		p.Nodes, p.Target, p.Since, p.Joining, p.Moved, p.ByAutopilot = p.Target, nil, 0, nil, true, false
 		return true
 	}), nil
 }

@@ -58,6 +58,8 @@ type Node struct {
 	// Key is the id of the key in the node's certificate (creds.KeyID); empty if it is not known. Nodes announce it in every format, so that an
 	// upgrade alone does not raise the format. Older nodes drop it. So it may guide what a node proposes, and never the result of a command.
 	Key string `json:"key,omitempty"`
+	// Zone is where the node runs; empty if that is not known. What holds for Key holds for it too.
+	Zone string `json:"zone,omitempty"`
 }
 
 // Server returns the node's name in Raft groups.
@@ -223,6 +225,9 @@ func (c *Catalog) Announce(ctx context.Context, n Node) error {
 	}
 	if n.ID == 0 || n.Incarnation == 0 || n.Run == "" {
 		return fmt.Errorf("cluster: cannot announce node %+v: ID, Incarnation and Run must be set", n)
+	}
+	if err := ValidZone(n.Zone); err != nil {
+		return fmt.Errorf("cluster: cannot announce node %d: %w", n.ID, err)
 	}
 	if n.Formats == 0 {
 		n.Formats = commandFormat

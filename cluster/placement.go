@@ -32,6 +32,18 @@ type Partition struct {
 	Joining []uint64 `json:"joining,omitempty"` // those of Nodes whose replicas are new: until Target is reached, they may lack records
 	Leaving []uint64 `json:"leaving,omitempty"` // nodes that have left the Raft group and must remove their data
 	Moved   bool     `json:"moved,omitempty"`   // the members have changed since entry 1: a replica without a log must join the group, not begin it
+
+	// Since format 12.
+	ByAutopilot bool  `json:"by_autopilot,omitempty"` // the autopilot has set Target
+	Piloted     int64 `json:"piloted,omitempty"`      // when it last did, Unix ms
+}
+
+// old returns the nodes that had the replicas before the present move.
+func (p *Partition) old() []uint64 {
+	if len(p.Joining) == 0 {
+		return p.Nodes
+	}
+	return without(p.Nodes, p.Joining...)
 }
 
 // Wanted returns the nodes that shall hold the replicas, the preferred leader first. The caller must not change the slice.
@@ -70,7 +82,7 @@ func addStream(loads map[uint64]nodeLoad, st *Stream, sign int) {
 // partitions becomes the preferred leader. Among equal nodes the lowest id wins, so that every node computes the same placement.
 //
 // Drained nodes come last. They get replicas only if the other nodes are too few: a cluster of three nodes can create streams with three
-// replicas while one node is drained. Nodes that are down come after those.
+// replicas while one node is drained. Nodes that are down come after those. Among the others, different zones count more than the load.
 func (s *State) place(st *Stream, count uint32, cmd *command) error {
 	nodes := s.staying()
 	if len(s.members()) == 0 { // a cluster of one node, which has not announced itself yet
@@ -90,7 +102,14 @@ func (s *State) place(st *Stream, count uint32, cmd *command) error {
 			return cmp.Or(cmp.Compare(cmd.down(a), cmd.down(b)), compareDrained(a, b),
 				cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a.ID, b.ID))
 		})
-		chosen := slices.Clone(nodes[:st.Replicas])
+		ids := make([]uint64, len(nodes))
+		for i, n := range nodes {
+			ids[i] = n.ID
+		}
+		ids = cmd.Zones.spread(ids, int(st.Replicas), func(a, b uint64) bool {
+			return cmd.down(s.Nodes[a]) == cmd.down(s.Nodes[b]) && s.Nodes[a].Drained == s.Nodes[b].Drained
+		})
+		chosen := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !slices.Contains(ids, n.ID) })
 		slices.SortFunc(chosen, func(a, b *Node) int {
 			return cmp.Or(compareDrained(a, b), cmp.Compare(loads[a.ID].leaders, loads[b.ID].leaders), cmp.Compare(a.ID, b.ID))
 		})
@@ -111,6 +130,29 @@ func (c *command) down(n *Node) int {
 		return 1
 	}
 	return 0
+}
+
+// guide has a command spread its new partitions over the zones, and avoid the nodes that are down or too full. The fullest are first in full.
+// They are avoided only as far as enough other nodes are left, because a full node is better than one that is down.
+func (s *State) guide(cmd *command, down, full []uint64) {
+	if s.AllRead(FormatAutopilot) == nil {
+		cmd.Zones = s.zones()
+	}
+	if len(full) > 0 {
+		if _, r := step(s, cmd); r.err == nil {
+			spare := -int(r.stream.Replicas)
+			for _, n := range s.Nodes {
+				if n.open() && !slices.Contains(down, n.ID) {
+					spare++
+				}
+			}
+			full = slices.DeleteFunc(without(full, down...), func(id uint64) bool { return !s.Nodes[id].open() })
+			down = slices.Concat(down, full[:min(max(spare, 0), len(full))])
+		}
+	}
+	if len(down) > 0 {
+		s.avoid(cmd, down)
+	}
 }
 
 // avoid has a command put its new partitions on other nodes than those that are down. It leaves the command as it is if that changes nothing,

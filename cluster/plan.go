@@ -4,28 +4,37 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 )
 
 // Plan returns what has to be done next so that the replicas are where they shall be. The catalog's leader calls it again and again, and
 // carries out the result: MoveReplicas with moves, ForgetNode for each node in forget, and if balanced is true, Rebalance to end that.
 //
 // Replicas move away from nodes that are being removed, and if a stream asks for another number of replicas. While State.Rebalance is set,
-// they also move until all nodes have equally many replicas and leaders; balanced is true as soon as they have. At most most partitions move
-// at a time, including those that already do.
+// they also move until they are spread over the zones, and all nodes have equally many replicas and leaders; balanced is true as soon as
+// that is so. At most most partitions move at a time, including those that already do.
 //
 // down are nodes that do not answer at the moment. They get no new replicas.
 //
 // The result depends only on the arguments.
 func (s *State) Plan(most int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
+	return s.PlanWith(nil, time.Time{}, most, down...)
+}
+
+// PlanWith is Plan with what is known of the disks. A replica then goes to an emptier disk first, and never to one that cannot hold it. o may be nil.
+func (s *State) PlanWith(o *Observations, now time.Time, most int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
 	if len(s.Nodes) == 0 { // a cluster of one node
 		return nil, nil, s.Rebalance
 	}
 	p := newPlanner(s, most, down)
+	if o.fresh(now) {
+		p.measure(o)
+	}
 	for _, part := range p.parts {
 		p.repair(part)
 	}
 	if s.Rebalance {
-		balanced = p.spreadReplicas() && p.spreadLeaders()
+		balanced = p.spreadZones() && p.spreadReplicas() && p.spreadLeaders()
 	}
 	for _, part := range p.parts {
 		if !slices.Equal(part.want, part.Wanted()) {
@@ -65,6 +74,11 @@ type planner struct {
 	parts []*planned
 	held  map[uint64][]*planned // by node; does not follow changes of want
 	loads map[uint64]nodeLoad   // of parts
+
+	moving []*planned // those of parts that move, or will
+	zones  zones
+	disks  map[uint64]*space // by node, as far as they are known; see measure
+	limit  float64           // Limits.Fill
 }
 
 // planned is a partition of a living stream.
@@ -73,17 +87,18 @@ type planned struct {
 	stream *Stream
 	want   []uint64 // where the planner wants the replicas, the preferred leader first
 	moves  bool     // the replicas already move, or will
+	size   amount   // of one replica; 0: not known
 }
 
 func newPlanner(s *State, most int, down []uint64) *planner {
-	p := &planner{State: s, room: most, down: down, nodes: slices.Sorted(maps.Keys(s.Nodes)),
+	p := &planner{State: s, room: most, down: down, nodes: slices.Sorted(maps.Keys(s.Nodes)), zones: s.zones(),
 		held: make(map[uint64][]*planned), loads: make(map[uint64]nodeLoad)}
 	for _, st := range s.living {
 		for i := range st.Partitions {
 			part := &planned{Partition: &st.Partitions[i], stream: st}
 			part.want, part.moves = part.Wanted(), part.Target != nil
 			if part.moves {
-				p.room--
+				p.room, p.moving = p.room-1, append(p.moving, part)
 			}
 			for _, id := range part.want {
 				p.held[id] = append(p.held[id], part)
@@ -97,7 +112,7 @@ func newPlanner(s *State, most int, down []uint64) *planner {
 
 // takes reports whether a node can get a new replica of a partition.
 func (p *planner) takes(id uint64, part *planned) bool {
-	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id)
+	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id) && p.holds(id, part.size)
 }
 
 // repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of them.
@@ -130,7 +145,7 @@ func (p *planner) target(part *planned) []uint64 {
 	for _, id := range successors {
 		switch {
 		case len(keep) == count || slices.Contains(keep, id):
-		case p.takes(id, part) || slices.Contains(part.Nodes, id):
+		case p.takes(id, part) || slices.Contains(part.old(), id) || slices.Contains(part.want, id):
 			keep = append(keep, id)
 		default: // the operator wants the replica there, so it waits until that node can take it
 			return nil
@@ -142,7 +157,7 @@ func (p *planner) target(part *planned) []uint64 {
 			if slices.Contains(keep, id) || !p.takes(id, part) && !p.returns(id, part) {
 				continue
 			}
-			if best == 0 || p.better(id, best, part) {
+			if best == 0 || p.better(id, best, part, keep) {
 				best = id
 			}
 		}
@@ -156,20 +171,23 @@ func (p *planner) target(part *planned) []uint64 {
 
 // returns reports whether a replica that was about to leave a node can stay there after all.
 func (p *planner) returns(id uint64, part *planned) bool {
-	return p.Nodes[id].stays() && !slices.Contains(p.down, id) && slices.Contains(part.Nodes, id)
+	return p.Nodes[id].stays() && !slices.Contains(p.down, id) && slices.Contains(part.old(), id)
 }
 
-// better reports whether node a should get a replica rather than b: because a still has the data, or else because it has fewer replicas.
-func (p *planner) better(a, b uint64, part *planned) bool {
+// better reports whether node a should get a replica rather than b, beside the replicas on others: because a still has the data, or else because
+// fewer of the others are in its zone, its disk is emptier, or it has fewer replicas.
+func (p *planner) better(a, b uint64, part *planned, others []uint64) bool {
 	has := func(id uint64) bool { return slices.Contains(part.Nodes, id) && !slices.Contains(part.Joining, id) }
 	if has(a) != has(b) {
 		return has(a)
 	}
 	x, y := p.loads[a], p.loads[b]
-	return cmp.Or(cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a, b)) < 0
+	return cmp.Or(cmp.Compare(p.zones.beside(a, others), p.zones.beside(b, others)), cmp.Compare(p.level(a, part.size), p.level(b, part.size)),
+		cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a, b)) < 0
 }
 
-// fewer returns count of the nodes. Those that do not answer are left out first, then drained ones, then those with the most replicas.
+// fewer returns count of the nodes. Those that do not answer are left out first, then drained ones, then those that share a zone, then those
+// with the most replicas.
 func (p *planner) fewer(nodes []uint64, count int) []uint64 {
 	rank := func(id uint64) int {
 		switch {
@@ -184,16 +202,16 @@ func (p *planner) fewer(nodes []uint64, count int) []uint64 {
 	slices.SortStableFunc(sorted, func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(p.loads[a].replicas, p.loads[b].replicas))
 	})
-	return sorted[:count]
+	return p.zones.spread(sorted, count, func(a, b uint64) bool { return rank(a) == rank(b) })
 }
 
 // move plans to have a partition on these nodes. The preferred leader stays the same, unless another of the nodes should lead clearly fewer
 // partitions.
 func (p *planner) move(part *planned, nodes []uint64) {
 	if !part.moves {
-		part.moves = true
-		p.room--
+		part.moves, p.room, p.moving = true, p.room-1, append(p.moving, part)
 	}
+	p.shiftSpace(part, nodes)
 	addLoad(p.loads, part.want, -1)
 	leader := nodes[0]
 	for _, id := range nodes {
@@ -211,4 +229,6 @@ func (p *planner) move(part *planned, nodes []uint64) {
 }
 
 // mayLead reports whether a node should become the preferred leader of a partition.
-func (p *planner) mayLead(id uint64) bool { return p.Nodes[id].open() && !slices.Contains(p.down, id) }
+func (p *planner) mayLead(id uint64) bool {
+	return p.Nodes[id].open() && p.MayLead(id) && !slices.Contains(p.down, id)
+}

@@ -74,7 +74,7 @@ const repeatPause = 50 * time.Millisecond
 func (c *command) repeatable() bool {
 	switch c.Op {
 	case opLease, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey,
-		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved: // after opMoveReplicas, the next plan decides
+		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved, opSetAutopilot: // after opMoveReplicas, the next plan decides
 		return true
 	}
 	return c.Request != nil
@@ -87,12 +87,13 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 		option(&cmd)
 	}
 	if c.cfg.Down != nil && (cmd.Create != nil || cmd.Update != nil && cmd.Update.Partitions != nil) {
-		if down := c.cfg.Down(); len(down) > 0 {
+		down, full := c.cfg.Down(), c.cfg.TooFull()
+		if len(down)+len(full) > 0 {
 			if err := c.Confirm(ctx); err != nil { // the placement depends on the newest streams
 				return result{}, err
 			}
-			c.State().avoid(&cmd, down)
 		}
+		c.State().guide(&cmd, down, full)
 	}
 	cmd.Format = cmd.format()
 	if err := c.State().readable(cmd.Format); err != nil {

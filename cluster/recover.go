@@ -40,6 +40,9 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 		next.LeastIncarnation = max(next.LeastIncarnation, (n.Incarnation/incarnationStep+1)*incarnationStep)
 	}
 	next.Nodes, next.Rebalance = make(map[uint64]*Node), false
+	if s.Autopilot != nil {
+		next.Autopilot = &Autopilot{Mode: s.Autopilot.Mode, Actions: s.Autopilot.Actions}
+	}
 	for id, n := range s.Nodes {
 		next.Nodes[id] = &Node{ID: id, Incarnation: next.LeastIncarnation, Address: n.Address, Joined: cmd.Now, Removing: n.Removing}
 	}

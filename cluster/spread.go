@@ -5,6 +5,25 @@ import (
 	"slices"
 )
 
+// spreadZones plans moves out of the zones in which a partition has several replicas. It reports whether none is left to plan.
+func (p *planner) spreadZones() (done bool) {
+	done = true
+	for _, part := range p.parts {
+		from, to := p.otherZone(part, func(from, to uint64) bool { return p.mayLead(to) && p.suits(part, from, to) })
+		if done = done && from == 0; from != 0 && p.room > 0 && p.rests(part) && p.takes(to, part) {
+			p.move(part, append(without(part.want, from), to))
+		}
+	}
+	return done
+}
+
+// suits reports whether a replica may move only for a better spread. It must not join another one in a zone, or make a disk too full while the
+// one that it leaves is emptier.
+func (p *planner) suits(part *planned, from, to uint64) bool {
+	return p.zones.gain(part.want, from, to) >= 0 && p.holds(to, part.size) &&
+		(p.pressure(to, part.size) <= 1 || p.level(to, part.size) <= p.level(from, amount{}))
+}
+
 // spreadReplicas plans moves from the nodes with the most replicas to those with the fewest. It reports whether all have equally many. Each
 // move makes the loads more even, so this ends, and no replica moves that need not.
 func (p *planner) spreadReplicas() (even bool) {
@@ -20,7 +39,8 @@ func (p *planner) spreadReplicas() (even bool) {
 	}
 }
 
-// nextReplica returns the next replica to move. from is 0 if all nodes have equally many. part is nil if the replicas that could move are busy.
+// nextReplica returns the next replica to move. from is 0 if all nodes have equally many, as far as zones and disks allow that. part is nil
+// if the replicas that could move are busy.
 func (p *planner) nextReplica() (from, to uint64, part *planned) {
 	byLoad := slices.SortedStableFunc(slices.Values(p.nodes), func(a, b uint64) int { return cmp.Compare(p.loads[a].replicas, p.loads[b].replicas) })
 	for _, high := range slices.Backward(byLoad) {
@@ -34,9 +54,11 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 			if !p.mayLead(low) {
 				continue
 			}
-			from, to = high, low
 			for _, next := range p.held[high] {
-				if p.rests(next) && p.takes(low, next) {
+				if slices.Contains(next.Wanted(), low) || !p.suits(next, high, low) {
+					continue
+				}
+				if from, to = high, low; p.rests(next) && p.takes(low, next) {
 					return from, to, next
 				}
 			}

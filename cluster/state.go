@@ -27,6 +27,8 @@ type State struct {
 	// LeastIncarnation is the lowest incarnation that a new data directory gets; 0 until the first recovery (Recover). Since format 9.
 	LeastIncarnation uint64 `json:"least_incarnation,omitempty"`
 
+	Autopilot *Autopilot `json:"autopilot,omitempty"` // nil: nobody has changed it, see CurrentAutopilot. Since format 12
+
 	byName map[string]*Stream  // streams that are not deleted
 	living []*Stream           // the same streams, sorted by name
 	loads  map[uint64]nodeLoad // what each node shall hold of Streams

@@ -1,0 +1,80 @@
+package cluster
+
+import "time"
+
+// Observations are what the judge of health has found out about a cluster, and the limits by which the autopilot acts on that. Nobody changes them
+// after Continue.
+type Observations struct {
+	Time    time.Time
+	Nodes   map[uint64]Observed
+	Stopped map[uint64]bool // the groups that cannot commit
+	Mixed   bool            // the nodes run different versions
+	Limits
+}
+
+// Limits are the settings of the autopilot.
+type Limits struct {
+	DownAfter time.Duration // a node that is down for so long loses its replicas
+	SlowAfter time.Duration // a disk that is slow for so long loses its leaderships
+	Fill      float64       // a disk is too full above this part of its capacity
+	MoveRate  int64         // bytes a second that a new replica gets; 0 or less: not known
+}
+
+// Health is how a node is.
+type Health uint8
+
+// The values of Health.
+const (
+	Unknown Health = iota // for example, only some nodes reach it
+	Well
+	Slow // its disk is slow or hangs
+	Down
+)
+
+// Observed is what is known of one node.
+type Observed struct {
+	Health Health
+	Since  time.Time // from when on all observations have had this Health; Continue sets it
+	Votes  bool      // in the catalog
+
+	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
+	Used, Capacity int64
+	Full           bool               // the node refuses publishes
+	FullAfter      time.Duration      // when it will; 0: not soon, or not known
+	Replicas       map[uint64]Replica // by group
+}
+
+// Replica is what is known of one replica.
+type Replica struct {
+	Bytes int64
+	Rate  float64 // bytes a second that it stores
+}
+
+// staleAfter is the age from which on observations count as unknown.
+const staleAfter = 2 * time.Minute
+
+// fresh reports whether the observations may guide a decision. o may be nil.
+func (o *Observations) fresh(now time.Time) bool {
+	return o != nil && now.Sub(o.Time).Abs() <= staleAfter
+}
+
+// Continue sets since when each node has its health, from the observations before. All times begin anew if before is nil or stale.
+func (o *Observations) Continue(before *Observations) {
+	for id, n := range o.Nodes {
+		n.Since = o.Time
+		if before.fresh(o.Time) {
+			if old, known := before.Nodes[id]; known && old.Health == n.Health {
+				n.Since = old.Since
+			}
+		}
+		o.Nodes[id] = n
+	}
+}
+
+// lasted returns for how long a node has been seen with a health; below 0 if it has another one.
+func (o *Observations) lasted(node uint64, h Health) time.Duration {
+	if n := o.Nodes[node]; n.Health == h {
+		return o.Time.Sub(n.Since)
+	}
+	return -1
+}
