@@ -58,6 +58,9 @@ var access = map[string]auth.Action{
 	"/tidewire.admin.v1.FindingService/Examine": auth.DescribeNode, // without the streams that the caller may not see
 	"/tidewire.admin.v1.FindingService/CanStop": auth.DescribeNode,
 
+	"/tidewire.admin.v1.AutopilotService/GetAutopilot": auth.DescribeNode, // without the streams that the caller may not see
+	"/tidewire.admin.v1.AutopilotService/SetAutopilot": auth.ChangeNodes,
+
 	"/tidewire.admin.v1.ClientService/ListClients":       auth.DescribeClients,
 	"/tidewire.admin.v1.ClientService/GetClient":         auth.DescribeClients,
 	"/tidewire.admin.v1.ClientService/DisconnectClients": auth.DisconnectClients,

@@ -121,6 +121,8 @@ type Config struct {
 	Erasures      Erasures // nil: StreamService erases no records
 	// Restore adds records from a backup to a partition, and returns where the partition ends then. nil: StreamService restores no records.
 	Restore func(context.Context, Restore) (end uint64, err error)
+	// SetAutopilot sets the mode of the autopilot, and returns the mode before. With check it changes nothing. nil: the mode cannot be set.
+	SetAutopilot func(ctx context.Context, mode cluster.Mode, check bool) (before cluster.Mode, err error)
 
 	Log logv1.LogServiceServer // nil: there is no LogService
 }
@@ -132,6 +134,7 @@ type Server struct {
 	adminv1.UnsafeNodeServiceServer
 	adminv1.UnsafeConfigServiceServer
 	adminv1.UnsafeClusterServiceServer
+	adminv1.UnsafeAutopilotServiceServer
 	adminv1.UnsafeConsumerServiceServer
 	adminv1.UnsafeQueueServiceServer
 	adminv1.UnsafeFindingServiceServer
@@ -186,6 +189,7 @@ func New(cfg Config) *Server {
 	s.grpc.RegisterService(s.reads(adminv1.FindingService_ServiceDesc), s)
 	s.grpc.RegisterService(s.reads(adminv1.AccessService_ServiceDesc), cfg.Access)
 	s.grpc.RegisterService(s.reads(adminv1.QuotaService_ServiceDesc), cfg.Quotas)
+	s.grpc.RegisterService(s.reads(adminv1.AutopilotService_ServiceDesc), s)
 	if cfg.Log != nil {
 		s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), cfg.Log)
 	}

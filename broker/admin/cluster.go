@@ -34,6 +34,7 @@ type ClusterInfo struct {
 	Leaderless  map[uint64]bool // not used: Survey has the leaders
 	Problems    []string        // those that no other field shows; one or two sentences each, with the remedy
 	Survey      diagnose.Survey // what the judge of health needs
+	Decision    *Decision       // of the autopilot; nil: not known
 }
 
 // The role of a replica in its group.
@@ -47,6 +48,8 @@ const (
 type Member struct {
 	ID, Incarnation     uint64
 	Address             string
+	Zone                string // empty: none
+	Slow                bool   // the autopilot lets other nodes lead
 	Role                string // in the catalog
 	Drained, Removing   bool
 	Successor           uint64 // takes the replicas of a node that leaves; 0: any node
@@ -77,9 +80,11 @@ type TransferRequest struct {
 	To         uint64          // 0: the replica with the most records
 }
 
+var errNoCluster = &failure{explain.NoCluster, "NO_CLUSTER", codes.FailedPrecondition, "", "this node cannot tell about a cluster"}
+
 func (s *Server) cluster() (Cluster, error) {
 	if s.cfg.Cluster == nil {
-		return nil, &failure{explain.NoCluster, "NO_CLUSTER", codes.FailedPrecondition, "", "this node cannot tell about a cluster"}
+		return nil, errNoCluster
 	}
 	return s.cfg.Cluster, nil
 }
@@ -104,7 +109,8 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 
 func (n *Member) proto() *adminv1.Member {
 	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
-		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
+		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor,
+		Zone: n.Zone, Slow: n.Slow}
 	if !n.Heard.IsZero() {
 		m.HeardTime = timestamppb.New(n.Heard)
 	}

@@ -80,6 +80,7 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 	l.Snapshot = diagnose.NewSnapshot(l.state)
 	l.Add(&l.info.Survey)
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
+	l.Autopilot = autopilotOf(catalog, &l.info, func(st *cluster.Stream) bool { return seen[st.ID] })
 	hidden := func(name string) bool { st := catalog.Stream(name); return st == nil || !seen[st.ID] }
 	l.Hide(hidden)
 	hideActivity(l.state.Activity, hidden)

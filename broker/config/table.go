@@ -97,6 +97,16 @@ var table = finish([]Setting{
 	{Key: "cluster.move-rate", Kind: Bytes, Min: 64 << 10, Max: 1 << 40, None: true, field: func(c *Config) any { return &c.MoveRate },
 		Doc: "`N` bytes a second that new replicas get from the node. Records that are published meanwhile do not count"},
 
+	{Key: "node.zone", Kind: Text, None: true, field: func(c *Config) any { return &c.Zone },
+		Doc: "`NAME` of the zone or rack in which the node runs. The replicas of a partition go to different zones. Without it, the node counts as a zone of its own"},
+
+	{Key: "autopilot.down-after", Kind: Duration, Min: 1000 * ms, Max: 365 * day, field: func(c *Config) any { return &c.AutopilotDownAfter },
+		Doc: "how long a node must be down before its replicas move. " + sameEverywhere},
+	{Key: "autopilot.slow-after", Kind: Duration, Min: 1000 * ms, Max: 30 * day, field: func(c *Config) any { return &c.AutopilotSlowAfter },
+		Doc: "how long a disk must be slow before its leaderships move. They come back when it has been well for six times as long. " + sameEverywhere},
+	{Key: "autopilot.fill", Kind: Ratio, field: func(c *Config) any { return &c.AutopilotFill },
+		Doc: "part of a disk above which it is too full. Such a disk gets no new replicas, and the autopilot moves some away. " + sameEverywhere},
+
 	{Key: "log.level", Kind: Text, OneOf: []string{"debug", "info", "warn", "error"}, Reloadable: true, field: func(c *Config) any { return &c.LogLevel },
 		Doc: "lowest `LEVEL` that the node logs: debug, info, warn, error"},
 	{Key: "log.format", Kind: Text, OneOf: []string{"text", "json"}, field: func(c *Config) any { return &c.LogFormat },
@@ -189,8 +199,9 @@ var table = finish([]Setting{
 
 // Sentences that several settings share.
 const (
-	keepsHigher   = "If a reload lowers this, open connections keep the old value"
-	defaultAtMost = "The default is at most 256MiB"
+	keepsHigher    = "If a reload lowers this, open connections keep the old value"
+	sameEverywhere = "Give all nodes the same value"
+	defaultAtMost  = "The default is at most 256MiB"
 )
 
 const (

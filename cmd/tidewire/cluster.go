@@ -57,6 +57,7 @@ type memberJSON struct {
 	ID          uint64     `json:"id" doc:"number of the node in the cluster"`
 	Incarnation uint64     `json:"incarnation" doc:"how many times the node has joined with an empty disk"`
 	Address     string     `json:"address" doc:"address at which other nodes and clients reach the node"`
+	Zone        string     `json:"zone,omitempty" doc:"the zone in which the node runs"`
 	Reachable   bool       `json:"reachable" doc:"the node that was asked can reach this node"`
 	Heard       *time.Time `json:"heard,omitempty" doc:"when the node that was asked last heard from this node"`
 	Role        string     `json:"role" doc:"role in the catalog of streams: leader, voter or learner"`
@@ -64,6 +65,7 @@ type memberJSON struct {
 	Partitions  uint32     `json:"partitions" doc:"number of partitions that have a replica on the node"`
 	Lag         uint64     `json:"lag" doc:"records that the node's replicas still lack"`
 	Drained     bool       `json:"drained,omitempty" doc:"the node leads nothing and gets no new replicas"`
+	Slow        bool       `json:"slow,omitempty" doc:"the autopilot has found its disk slow, and lets other nodes lead"`
 	Removing    bool       `json:"removing,omitempty" doc:"the node is leaving the cluster"`
 	Successor   uint64     `json:"successor,omitempty" doc:"the node that takes the replicas of a node that is leaving; missing if any node may take them"`
 	Version     string     `json:"version,omitempty" doc:"version of the node's software"`
@@ -147,7 +149,7 @@ func toClusterJSON(c *adminv1.Cluster, moves *adminv1.ListMovesResponse) cluster
 		Findings: diagnose.FindingsOf(c.GetFindings()), Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moves.GetMoves()), Left: toWorkJSON(moves.GetLeft())}
 	for _, n := range c.GetNodes() {
 		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
-			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor}
+			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow}
 		if n.HeardTime != nil {
 			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
 		}
@@ -177,6 +179,10 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 	}
 	fmt.Fprintf(a.out, "cluster %s: %d of %s up, %s\n\n", c.ID, up, prose.Plural(len(c.Nodes), "node"), state)
 	head := []string{"NODE", "ADDRESS", "STATE", "CATALOG", "LEADS", "PARTITIONS", "LAG", "DISK FREE"}
+	zones := slices.ContainsFunc(c.Nodes, func(n memberJSON) bool { return n.Zone != "" })
+	if zones {
+		head = append(head, "ZONE")
+	}
 	if wide {
 		head = append(head, "VERSION", "INCARNATION", "HEARD")
 	}
@@ -192,6 +198,8 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 			state += ", leaving"
 		case n.Drained:
 			state += ", drained"
+		case n.Slow:
+			state += ", slow"
 		}
 		if n.Disk != nil {
 			free = prose.Size(n.Disk.Free)
@@ -202,6 +210,9 @@ func (a *app) showCluster(c *clusterJSON, wide bool) {
 		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, prose.Count(n.Leads), prose.Count(n.Partitions), prose.Count(n.Lag), free}
 		if !n.Reachable {
 			row[5], row[6] = "-", "-" // only the node itself knows
+		}
+		if zones {
+			row = append(row, prose.OrDash(n.Zone))
 		}
 		if wide {
 			row = append(row, n.Version, strconv.FormatUint(n.Incarnation, 10), heard)

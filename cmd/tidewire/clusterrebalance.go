@@ -18,7 +18,8 @@ func (a *app) clusterRebalanceCommand() *cobra.Command {
 		Use: "rebalance", Short: "Spread replicas and leaderships evenly over the nodes",
 		Long: `Move replicas until all nodes hold and lead about the same number of partitions. Use this
 after nodes have joined: a new node gets only replicas of new streams by itself. Clients can
-publish and read all the time.
+publish and read all the time. The replicas of a partition go to different zones, and no
+disk gets too full; both count more than equal numbers.
 
 The command waits until everything has moved. Ctrl-C ends the command, but not the moves:
 call the command again to see the progress, or with --cancel to stop.`,
@@ -71,12 +72,12 @@ call the command again to see the progress, or with --cancel to stop.`,
 	return c
 }
 
-// unequalShares says why the nodes may not have equal shares; it is empty if they have. Nodes that are drained or leave get no share.
+// unequalShares says why the nodes may not have equal shares; it is empty if they have. Nodes that are drained, slow or leave get no share.
 func unequalShares(c *adminv1.Cluster) string {
 	var leads []uint32
 	for _, n := range c.Nodes {
 		switch {
-		case n.Drained || n.Removing:
+		case n.Drained || n.Slow || n.Removing:
 		case !n.Reachable:
 			return fmt.Sprintf("node %d does not answer, so it gets no replicas and leads nothing", n.Id)
 		default:

@@ -47,7 +47,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the present rate goes on.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
 			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))
-		stream = a.FillingStream
+		stream, f.left = a.FillingStream, a.FullAfter.AsDuration()
 	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
 		at, will := forecast.FullTime, "will probably be"
 		if at == nil {
@@ -55,7 +55,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		}
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, prose.When(prose.TimeOf(at.AsTime()), s.Now)).
 			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
-		stream = forecast.Stream
+		stream, f.left = forecast.Stream, forecast.AlarmTime.AsTime().Sub(s.Now)
 	default:
 		return
 	}
@@ -121,7 +121,7 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 			do("Look at the disk on the node's machine, for example with iostat -x 1 and dmesg.")
 		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
 			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
-		} else if slower && !n.Drained && s.othersCanLead(n) {
+		} else if slower && !n.Drained && !n.Slow && s.othersCanLead(n) {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 		}
 	case a.PublishMemory >= busyMemory && !s.outage():

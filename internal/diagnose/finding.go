@@ -32,6 +32,7 @@ type Finding struct {
 
 	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
 	unsettles bool          // cluster status --wait waits for its end
+	left      time.Duration // until a disk that fills is full
 }
 
 // Remedy is one thing that helps against a finding.

@@ -39,6 +39,7 @@ func (n *Node) describe() string {
 
 // examineNode adds what is wrong with a node.
 func (s *Snapshot) examineNode(found *Findings, n *Node) {
+	s.examineAutopilot(found, n)
 	if !n.Reachable {
 		s.examineSilence(found, n)
 		return
@@ -215,7 +216,7 @@ func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	}
 	leads, leaders := 0, 0
 	for _, other := range s.Nodes {
-		if other.Reachable && !other.Drained && !other.Removing {
+		if other.Reachable && !other.Drained && !other.Slow && !other.Removing {
 			leads, leaders = leads+int(other.Leads), leaders+1
 		}
 	}

@@ -22,6 +22,7 @@ type Snapshot struct {
 	Deleted   []*adminv1.Stream
 	Consumers []*adminv1.Consumer
 	Named     map[string]*Stream
+	Autopilot *adminv1.GetAutopilotResponse // may be nil
 
 	Joined, Listed int      // how many nodes have joined so far, and how many cluster.nodes lists
 	Others         []string // troubles of no known kind, with their remedies
@@ -58,6 +59,16 @@ type NodeFacts struct {
 	Unmoved      string // why old records do not move to the object store
 	Unread       string // why readers wait for the object store
 	MustLead     []MustLead
+
+	DiskSpare uint64            // bytes of spare segments, which it can free at once
+	Freeing   bool              // it has just removed a replica, and the free space may not show that yet
+	Stored    map[uint64]Stored // its replicas, by group
+}
+
+// Stored is what a replica has on disk.
+type Stored struct {
+	Bytes int64
+	Rate  float64 // bytes a second
 }
 
 // Port is what happens when the node that was asked connects to another one.
@@ -113,6 +124,7 @@ type Stream struct {
 
 // Group is the replicas of a partition, or the voters of the catalog.
 type Group struct {
+	ID       uint64 // of the Raft group
 	Leader   uint64 // the node that says that it leads; 0: none
 	Replicas []Replica
 	Earlier  uint64 // the high watermark of some seconds ago

@@ -23,7 +23,7 @@ import (
 type AuditEntry struct {
 	Time     time.Time `json:"time"`
 	Who      string    `json:"who"`
-	Method   string    `json:"method"` // how the node knows that: certificate, token or none
+	Method   string    `json:"method"` // how the node knows that: certificate, token or none; autopilot for its actions
 	Token    string    `json:"token,omitempty"`
 	From     string    `json:"from"`
 	Action   string    `json:"action"`
@@ -141,6 +141,9 @@ func (a *Audit) Acted(id *auth.Identity, action, resource, request string, err e
 // entryOf completes an entry.
 func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 	e.Time, e.Who, e.Method, e.Token, e.From = time.Now().UTC(), id.String(), id.Method, id.Token, id.Remote.String()
+	if !id.Remote.IsValid() { // the node itself
+		e.From = ""
+	}
 	e.Resource, e.Request, e.Error = shorten(e.Resource), shorten(e.Request), shorten(e.Error)
 	return e
 }

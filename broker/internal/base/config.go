@@ -1,6 +1,7 @@
 package base
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/sys"
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/objects"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -64,6 +66,16 @@ type Config struct {
 	// MoveRate is how many bytes a second the node sends to new replicas, which get all data of their partitions. What is published meanwhile
 	// comes on top. Default 50 MiB; -1: no limit.
 	MoveRate int64
+	// Zone names the place that may fail as a whole and in which the node runs, such as a rack or an availability zone. The replicas of a
+	// partition go to different zones. At most 63 letters, digits, '.', '_' and '-'. Default: none; then the node counts as a zone of its own.
+	Zone string
+	// AutopilotDownAfter is how long a node must be down before the autopilot moves its replicas. Default 15 minutes; at least a second. Of this
+	// and the next two fields, the values of the node that leads the catalog count.
+	AutopilotDownAfter time.Duration
+	// AutopilotSlowAfter is how long a disk must be slow before the autopilot moves its leaderships. Default 5 minutes; at least a second.
+	AutopilotSlowAfter time.Duration
+	// AutopilotFill is the part of a disk, without MinFree, above which it gets no new replicas and the autopilot moves some away. Default 0.8.
+	AutopilotFill float64
 	// Certs is the directory with the node's certificates (proto/creds). With them the node serves only TLS, and every client has to prove
 	// who it is. Default: DataDir/certs if that exists, and otherwise none.
 	Certs string
@@ -252,6 +264,9 @@ func (c Config) WithDefaults() Config {
 	dur(&c.SlowConsumerTimeout, 30*time.Second)
 	dur(&c.DrainTimeout, 10*time.Second)
 	dur(&c.DeleteGrace, 24*time.Hour)
+	dur(&c.AutopilotDownAfter, 15*time.Minute)
+	dur(&c.AutopilotSlowAfter, 5*time.Minute)
+	c.AutopilotFill = cmp.Or(c.AutopilotFill, 0.8)
 	dur(&c.ClockSettle, time.Hour)
 	dur(&c.KeepInterval, 10*time.Second)
 	return c
@@ -352,6 +367,18 @@ func (c Config) Validate() error {
 	}
 	if c.MoveRate < -1 {
 		bad("MoveRate", "move rate %d is below -1, which means no limit", c.MoveRate)
+	}
+	if err := cluster.ValidZone(c.Zone); err != nil {
+		bad("Zone", "%v", err)
+	}
+	if c.AutopilotDownAfter < time.Second {
+		bad("AutopilotDownAfter", "the autopilot's time for a node that is down, %v, is below a second", c.AutopilotDownAfter)
+	}
+	if c.AutopilotSlowAfter < time.Second {
+		bad("AutopilotSlowAfter", "the autopilot's time for a slow disk, %v, is below a second", c.AutopilotSlowAfter)
+	}
+	if !(c.AutopilotFill > 0 && c.AutopilotFill <= 1) {
+		bad("AutopilotFill", "the autopilot's limit for disks, %v, is not between 0 and 1", c.AutopilotFill)
 	}
 	if c.MaxConnections < 1 {
 		bad("MaxConnections", "max connections %d is below 1", c.MaxConnections)

@@ -43,6 +43,9 @@ type Space struct {
 // floor's size. So neither a burst nor another program that fills the disk can use up the floor.
 const spaceInterval = time.Second
 
+// StateAge is how old Disk.State is at most, unless the disk hangs.
+const StateAge = 2 * spaceInterval
+
 // stayTime is after how long a full disk counts as one that stays full.
 const stayTime = 2 * spaceInterval
 

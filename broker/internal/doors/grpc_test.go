@@ -40,6 +40,7 @@ var grpcDoor = &adapter[*rpc]{
 			"they concern nodes": "GetNode GetForecast GetCluster GetActivity Examine CanStop TransferLeadership DrainNode UndrainNode RemoveNode KeepNode " +
 				"Rebalance ListMoves GetConfig ReloadConfig",
 			"they concern rules and tokens": "ListRules AddRule RemoveRule Explain CreateToken ListTokens RevokeToken RevokeCertificate ListRevocations",
+			"they concern the autopilot":    "GetAutopilot SetAutopilot",
 			"they concern quotas":           "ListQuotas SetQuota RemoveQuota",
 			"they concern clients":          "ListClients GetClient DisconnectClients",
 			"no other door has them":        "UndeleteStream RedriveConsumer RejectRecord CheckQueue",

@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -33,6 +34,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		}
 	}
 	s.Starting, s.Stopping, s.DiskFloor = mg.placer.CheckReplicas() != nil, mg.Draining.Load(), uint64(disk.Floor)
+	s.DiskSpare, s.Decision = uint64(mg.disk.Pool.Bytes()), mg.placer.Decision()
 	s.Damaged, s.MoreDamaged = mg.replicas.Damaged()
 	s.Tiering, s.Unread = mg.replicas.Tiering.WhyUnmoved(), mg.replicas.Tiering.WhyUnread(time.Now())
 	for _, p := range mg.replicas.Partitions.All() {
@@ -41,6 +43,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		r.Earlier = new(p.Traffic.EarlierHigh())
 		s.Replicas = append(s.Replicas, r)
 	}
+	s.Freeing = mg.placer.Freeing() // after the list of replicas
 	if request.Activity {
 		s.Activity = mg.activity(time.Now())
 	}
@@ -60,6 +63,7 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 	statuses := mg.placer.AskStatuses(ctx, state, placement.StatusRequest{Activity: true})
 	ends := make(map[uint64]uint64) // how far any replica of a group reaches
 	for _, s := range statuses {
+		info.Decision = cmp.Or(info.Decision, s.Decision)
 		for _, r := range s.Replicas {
 			ends[r.Group] = max(ends[r.Group], r.High)
 		}
@@ -76,14 +80,14 @@ func (mg *Manager) Cluster(ctx context.Context) (admin.ClusterInfo, error) {
 	}
 	members := state.Nodes
 	if len(members) == 0 { // a lone node does not announce itself
-		members = map[uint64]*cluster.Node{mg.Identity.Node: {ID: mg.Identity.Node, Incarnation: mg.Identity.Incarnation, Address: mg.Address}}
+		members = map[uint64]*cluster.Node{mg.Identity.Node: {ID: mg.Identity.Node, Incarnation: mg.Identity.Incarnation, Address: mg.Address, Zone: mg.Config().Zone}}
 	}
 	for _, id := range slices.Sorted(maps.Keys(members)) {
 		m := members[id]
 		s, answered := statuses[id]
 		one := admin.Member{ID: id, Incarnation: m.Incarnation, Address: mg.AddressOf(m.Server()), Role: mg.roleOf(mg.Catalog.Group(), m.Server()),
 			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
-			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id)}
+			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow}
 		if id == mg.Identity.Node {
 			one.Heard = time.Now()
 		}

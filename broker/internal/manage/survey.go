@@ -55,7 +55,15 @@ var repairs = map[replica.RepairState]diagnose.Repair{replica.RepairWaits: diagn
 
 func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 	facts := diagnose.NodeFacts{Reaches: s.Reaches, Hears: s.Hears, Starting: s.Starting, Stopping: s.Stopping, DiskFloor: s.DiskFloor, Clock: time.UnixMilli(s.Now),
-		Certificates: s.Certificates, Reached: s.Reached, MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread}
+		Certificates: s.Certificates, Reached: s.Reached, MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread,
+		DiskSpare: s.DiskSpare, Freeing: s.Freeing, Stored: make(map[uint64]diagnose.Stored, len(s.Replicas))}
+	for _, r := range s.Replicas {
+		stored := diagnose.Stored{Bytes: int64(r.Bytes)}
+		if s.Activity != nil {
+			stored.Rate = s.Activity.Replicas[r.Group].Written
+		}
+		facts.Stored[r.Group] = stored
+	}
 	if s.Certificates == nil && s.CertEnds != 0 { // an older version
 		facts.Certificates = []diagnose.Certificate{{Ends: time.UnixMilli(s.CertEnds)}}
 	}
@@ -70,7 +78,7 @@ const muchLag = 100_000
 
 func (mg *Manager) groupOf(state *cluster.State, p *cluster.Partition, on placement.GroupReplicas) diagnose.Group {
 	furthest := furthestOf(on)
-	g := diagnose.Group{Bytes: furthest.Bytes + furthest.Moved}
+	g := diagnose.Group{ID: p.Group, Bytes: furthest.Bytes + furthest.Moved}
 	measured, term, elected := false, uint64(0), false
 	for id, r := range on {
 		if mg.NodeOf(r.Leader) == id && r.Term >= term { // what others say may be out of date

@@ -62,7 +62,7 @@ func build(cfg base.Config, built string) *Node {
 	n.Replicas = replica.New(n.Env, n.Disk, n.Peers)
 	n.Consumers = consume.New(n.Env, n.Peers, n.Replicas)
 	n.Keeper = upkeep.New(n.Env, n.Disk, n.Peers, n.Replicas, n.Consumers)
-	n.Placer = placement.New(n.Env, n.Disk, n.Peers, n.Replicas)
+	n.Placer = placement.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas)
 	n.Engine = engine.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Keeper, n.Placer)
 	n.Port = port.New(n.Env, n.Guard, n.Peers)
 	n.Server = native.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Engine, n.Port)
@@ -226,7 +226,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		Stable: stable, Logger: n.Log.Named("catalog"), Fatal: n.Fatal, Clock: n.Config().Clock, Changed: n.Replicas.StreamChanged, AccessChanged: n.Guard.AccessChanged}
 	if n.Clustered {
 		cfg.Peers, cfg.Full = n.Peers.Mux, n.Disk.Space.Full.Load
-		cfg.NodesChanged, cfg.Down = n.Placer.NodesChanged, n.Placer.NodesDown
+		cfg.NodesChanged, cfg.Down, cfg.TooFull = n.Placer.NodesChanged, n.Placer.NodesDown, n.Placer.TooFull
 		cfg.Join = n.Identity.Node != 1 || n.Identity.Incarnation != 1 // this node did not begin the cluster
 	}
 	if n.Catalog, err = cluster.OpenCatalog(ctx, cfg); err != nil {

@@ -114,7 +114,7 @@ func (ps *Peers) Start() (err error) {
 
 // Member describes this start of this node.
 func (ps *Peers) Member() cluster.Node {
-	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey()}
+	return cluster.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey(), Zone: ps.Config().Zone}
 }
 
 // Claim is what this node says about itself in a handshake.

@@ -70,7 +70,7 @@ func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
 	members := g.Members()
 	for _, lost := range members {
 		for _, m := range members {
-			if node := pl.MemberOf(m.Server); m.Voter && node != nil && !node.Drained && slices.Contains((*found)[lost.Server], m.Server) {
+			if node := pl.MemberOf(m.Server); m.Voter && node != nil && pl.Catalog.State().MayLead(node.ID) && slices.Contains((*found)[lost.Server], m.Server) {
 				return m.Server
 			}
 		}

@@ -74,8 +74,8 @@ const (
 // called again soon.
 func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *cluster.Partition) (again bool) {
 	l, now := &p.Lead, time.Now()
-	if pl.Drained(state) {
-		l.Preferred, l.Wanted = 0, false // as after a start, once the node is not drained any more
+	if !state.MayLead(pl.Identity.Node) {
+		l.Preferred, l.Wanted = 0, false // as after a start, once the node may lead again
 		l.Lost.Store(false)
 		return p.Raft.IsLeader() && pl.giveUp(state, p.Raft.Group(), at.Wanted()[0], l)
 	}
@@ -109,12 +109,6 @@ func (pl *Placer) followLead(state *cluster.State, p *replica.Partition, at *clu
 	return true
 }
 
-// Drained reports whether an operator has drained this node, so that it must lead nothing.
-func (pl *Placer) Drained(state *cluster.State) bool {
-	me := state.Nodes[pl.Identity.Node]
-	return me != nil && me.Drained
-}
-
 // claimLeadership asks the leader of a partition to hand the leadership over to this node, if this replica has caught up.
 func (pl *Placer) claimLeadership(p *replica.Partition) {
 	pl.leading <- struct{}{}
@@ -130,7 +124,7 @@ func (pl *Placer) claimLeadership(p *replica.Partition) {
 	}
 }
 
-// giveUp hands the leadership of a group to a node that is not drained. It does not block. It returns false if there is no such node; then
+// giveUp hands the leadership of a group to a node that may lead. It does not block. It returns false if there is no such node; then
 // this one goes on, because somebody has to lead.
 func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
 	to := pl.heir(state, g, preferred)
@@ -146,7 +140,7 @@ func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, 
 		pl.leading <- struct{}{}
 		defer func() { <-pl.leading }()
 		if err := pl.TransferGroup(pl.Ctx, g, to); err != nil && pl.Ctx.Err() == nil {
-			pl.Log.Info("this node is drained, and could not hand over a leadership yet", zap.Uint64("group", g.ID()), zap.Error(err))
+			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet", zap.Uint64("group", g.ID()), zap.Error(err))
 		}
 	})
 	if !taken {
@@ -155,12 +149,12 @@ func (pl *Placer) giveUp(state *cluster.State, g *raft.Group, preferred uint64, 
 	return true
 }
 
-// heir returns the voter that should lead the group instead of this node, or "" if every other one is drained or not connected.
+// heir returns the voter that should lead the group instead of this node, or "" if every other one may not lead or is not connected.
 func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) raft.ServerID {
 	up := pl.peers.ConnectedServers()
 	able := slices.DeleteFunc(g.Members(), func(m raft.Member) bool {
 		node := state.Nodes[pl.NodeOf(m.Server)]
-		return !m.Voter || m.Server == pl.Self || node == nil || node.Drained || !slices.Contains(up, m.Server)
+		return !m.Voter || m.Server == pl.Self || node == nil || !state.MayLead(node.ID) || !slices.Contains(up, m.Server)
 	})
 	if len(able) == 0 {
 		return ""
@@ -176,9 +170,9 @@ func (pl *Placer) heir(state *cluster.State, g *raft.Group, preferred uint64) ra
 	}).Server
 }
 
-// keepCatalogLed has another node lead the catalog if this one is drained.
+// keepCatalogLed has another node lead the catalog if this one may not lead.
 func (pl *Placer) keepCatalogLed(state *cluster.State) {
-	if g := pl.Catalog.Group(); pl.Drained(state) && g.IsLeader() {
+	if g := pl.Catalog.Group(); !state.MayLead(pl.Identity.Node) && g.IsLeader() {
 		pl.giveUp(state, g, 0, &pl.catalogLead)
 	}
 }

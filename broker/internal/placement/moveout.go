@@ -2,6 +2,7 @@ package placement
 
 import (
 	"context"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -46,6 +47,8 @@ func (pl *Placer) leave(stream uint64) {
 			left = append(left, i)
 		}
 	}
+	pl.removing.Add(1)
+	defer func() { pl.removed.Store(new(time.Now())); pl.removing.Add(-1) }()
 	pl.replicas.CloseMoved(st, left)
 	for _, i := range left {
 		group := st.Partitions[i].Group
@@ -66,4 +69,10 @@ func (pl *Placer) leave(stream uint64) {
 		}
 		log.Info("this node has removed its replica, which has moved to other nodes")
 	}
+}
+
+// Freeing reports whether the free space of the disk may still count a replica that this node no longer lists. The autopilot would then move another
+// one without need.
+func (pl *Placer) Freeing() bool {
+	return pl.removing.Load() > 0 || time.Since(*pl.removed.Load()) < disk.StateAge
 }

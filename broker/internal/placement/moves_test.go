@@ -261,7 +261,7 @@ func TestDrainedNodeLeadsNothing(t *testing.T) {
 	if _, err := nodes[0].Catalog.DrainNode(t.Context(), 2, true); err != nil {
 		t.Fatal(err)
 	}
-	Eventually(t, "it leads nothing", func() bool { return n.Placer.Drained(n.Catalog.State()) && leads(n) == 0 })
+	Eventually(t, "it leads nothing", func() bool { return !n.Catalog.State().MayLead(n.Identity.Node) && leads(n) == 0 })
 	g := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}].Raft.Group()
 	term := g.Term()
 	if err := g.Campaign(); err != nil {

@@ -3,7 +3,10 @@ package placement
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -15,6 +18,7 @@ import (
 type Placer struct {
 	*base.Env
 	disk     *disk.Disk
+	guard    *access.Guard
 	peers    *peer.Peers
 	replicas *replica.Replicas
 
@@ -25,12 +29,19 @@ type Placer struct {
 	changes        chan struct{}           // holds one item for each partition whose members are being changed
 	leading        chan struct{}           // holds one item for each leadership that is being asked for or given up
 	catalogLead    replica.Leadership
+
+	observed atomic.Pointer[observed]       // never nil
+	decision atomic.Pointer[admin.Decision] // of the autopilot; see Decision
+	removing atomic.Int32                   // streams whose replicas are being removed here
+	removed  atomic.Pointer[time.Time]      // when that last ended
 }
 
 // New returns the Placer of a node. It starts nothing.
-func New(env *base.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas) *Placer {
-	pl := &Placer{Env: env, disk: dk, peers: ps, replicas: rs}
+func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas) *Placer {
+	pl := &Placer{Env: env, disk: dk, guard: gd, peers: ps, replicas: rs}
 	pl.behind.Store(-1)
+	pl.observed.Store(new(observed))
+	pl.removed.Store(new(time.Time))
 	pl.membersChanged, pl.planChanged = make(chan struct{}, 1), make(chan struct{}, 1)
 	pl.changes, pl.leading = make(chan struct{}, membersParallel), make(chan struct{}, claimParallel)
 

@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	// movesAtOnce is how many partitions of the cluster move at the same time.
-	movesAtOnce = 8
 	// planAgain is how often the node plans while something is unfinished: nodes that were down may be back.
 	planAgain = time.Second
 	// leadersPatience is how long a rebalance waits for the preferred leaders after the last move. Some may not lead for long, such as a node
@@ -22,7 +20,8 @@ const (
 )
 
 // KeepPlan runs until the node stops. While this node leads the catalog, it decides which replicas move next: those of nodes that are being
-// removed, those of streams that shall have more or fewer, and those that spread the load. When nothing is left to do, it sleeps until the catalog changes.
+// removed, those of streams that shall have more or fewer, and those that spread the load. It also runs the autopilot. When nothing is left to do,
+// it sleeps until the catalog changes or the judge has looked at the cluster again.
 func (pl *Placer) KeepPlan() {
 	var even time.Time // since when a rebalance only waits for leaders
 	for {
@@ -52,8 +51,11 @@ func (pl *Placer) KeepPlan() {
 func (pl *Placer) plan(even *time.Time) error {
 	ctx, cancel := context.WithTimeout(pl.Ctx, base.RequestTimeout)
 	defer cancel()
+	if err := pl.pilot(ctx); err != nil {
+		return err
+	}
 	state := pl.Catalog.State()
-	moves, forget, balanced := state.Plan(movesAtOnce, pl.NodesDown()...)
+	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), cluster.MovesAtOnce, pl.NodesDown()...)
 	if len(moves) > 0 {
 		if err := pl.Catalog.MoveReplicas(ctx, moves); err != nil {
 			return err
@@ -90,7 +92,7 @@ func (pl *Placer) NodesDown() (down []uint64) {
 	return down
 }
 
-// inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or are drained do not count.
+// inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead do not count.
 func inPlace(state *cluster.State, statuses map[uint64]NodeStatus) bool {
 	if len(state.Nodes) < 2 {
 		return true
@@ -106,7 +108,7 @@ func inPlace(state *cluster.State, statuses map[uint64]NodeStatus) bool {
 				}
 			}
 			first := state.Nodes[p.Nodes[0]]
-			if first == nil || first.Drained {
+			if first == nil || !state.MayLead(first.ID) {
 				continue
 			}
 			if _, answers := statuses[first.ID]; answers && on.Leader() != first.Server() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -34,6 +35,10 @@ type NodeStatus struct {
 	DiskFloor    uint64                 `json:"disk_floor,omitempty"`
 	Certificates []diagnose.Certificate `json:"certificates,omitempty"`
 	Reached      []diagnose.Reached     `json:"reached,omitempty"`
+	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
+	Freeing      bool                   `json:"freeing,omitempty"`
+
+	Decision *admin.Decision `json:"decision,omitempty"` // of the autopilot; only from the catalog's leader
 
 	Activity *NodeActivity `json:"activity,omitempty"` // only on request; older versions do not send it
 }

@@ -463,7 +463,11 @@ type Member struct {
 	// Whether the node is leaving the cluster: its replicas move to other nodes.
 	Removing bool `protobuf:"varint,13,opt,name=removing,proto3" json:"removing,omitempty"`
 	// For a node that is leaving: the node that takes its replicas. 0 if any node may take them.
-	Successor     uint64 `protobuf:"varint,14,opt,name=successor,proto3" json:"successor,omitempty"`
+	Successor uint64 `protobuf:"varint,14,opt,name=successor,proto3" json:"successor,omitempty"`
+	// The zone in which the node runs, from its setting node.zone. Empty if it has none.
+	Zone string `protobuf:"bytes,15,opt,name=zone,proto3" json:"zone,omitempty"`
+	// Whether the autopilot has found the node's disk slow, and lets other nodes lead.
+	Slow          bool `protobuf:"varint,16,opt,name=slow,proto3" json:"slow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -594,6 +598,20 @@ func (x *Member) GetSuccessor() uint64 {
 		return x.Successor
 	}
 	return 0
+}
+
+func (x *Member) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Member) GetSlow() bool {
+	if x != nil {
+		return x.Slow
+	}
+	return false
 }
 
 type GetActivityRequest struct {
@@ -1985,7 +2003,7 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\aProblem\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"\xa4\x03\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"\xcc\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x18\n" +
@@ -2004,7 +2022,9 @@ const file_admin_v1_cluster_proto_rawDesc = "" +
 	"\x04disk\x18\v \x01(\v2\x17.tidewire.admin.v1.DiskR\x04disk\x12\x18\n" +
 	"\adrained\x18\f \x01(\bR\adrained\x12\x1a\n" +
 	"\bremoving\x18\r \x01(\bR\bremoving\x12\x1c\n" +
-	"\tsuccessor\x18\x0e \x01(\x04R\tsuccessor\"\x14\n" +
+	"\tsuccessor\x18\x0e \x01(\x04R\tsuccessor\x12\x12\n" +
+	"\x04zone\x18\x0f \x01(\tR\x04zone\x12\x12\n" +
+	"\x04slow\x18\x10 \x01(\bR\x04slow\"\x14\n" +
 	"\x12GetActivityRequest\"\xb9\x01\n" +
 	"\x13GetActivityResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x125\n" +

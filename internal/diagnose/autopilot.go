@@ -1,0 +1,67 @@
+package diagnose
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/internal/prose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// Condition is what the findings say of a node, for the autopilot. If nothing in it is set, the node is well.
+type Condition struct {
+	Down, Slow, Full bool
+	Unclear          bool          // for example, only some nodes reach it
+	FullAfter        time.Duration // 0: the disk does not fill soon
+}
+
+// Condition returns the condition of a node. The autopilot counts by itself for how long a node is down or slow.
+func (s *Snapshot) Condition(n *Node) Condition {
+	var found Findings
+	s.examineNode(&found, n)
+	has := func(kinds ...string) bool {
+		return slices.ContainsFunc(found, func(f Finding) bool { return slices.Contains(kinds, f.Kind) })
+	}
+	c := Condition{Down: has("node-down"), Slow: has("disk-slow", "disk-hangs"), Full: has("disk-full")}
+	c.Unclear = !c.Down && (!n.Reachable || n.Stopping || has("node-cut-off", "node-unmeasured"))
+	for _, f := range s.lasting(found, false) {
+		if f.Kind == "disk-filling" {
+			c.FullAfter = max(f.left, time.Second)
+		}
+	}
+	return c
+}
+
+// StepDone is the status of an action of the past.
+const StepDone = "done"
+
+// actedLately is for how long an action of the autopilot may explain what a user sees.
+const actedLately = time.Hour
+
+// examineAutopilot adds what the autopilot does about a node, or else what it has done lately.
+func (s *Snapshot) examineAutopilot(found *Findings, n *Node) {
+	about := func(step *adminv1.AutopilotStep) bool { return step.Node == n.Id }
+	steps := s.Autopilot.GetSteps()
+	for _, step := range steps {
+		if !about(step) {
+			continue
+		}
+		level := levelNote
+		if step.Status == "cannot" && s.Autopilot.Mode == "on" { // the operator relies on it
+			level = levelWarning
+		}
+		f := found.add(level, "autopilot-"+step.Status, n.About(), "%s", step.Reason).because("%s", step.Change)
+		if step.Status == "would" {
+			f.do("Let the autopilot act, now and in the future:", "autopilot", "on")
+		} else {
+			f.do("See all that the autopilot does:", "autopilot")
+		}
+	}
+	actions := s.Autopilot.GetActions()
+	if i := slices.IndexFunc(actions, about); i >= 0 && !slices.ContainsFunc(steps, about) {
+		if ago := max(s.Now.Sub(actions[i].Time.AsTime()), 0); ago < actedLately {
+			found.add(levelNote, "autopilot-"+StepDone, n.About(), "The autopilot acted on node %d %s ago.", n.Id, prose.Roughly(ago)).
+				because("It noted: %s %s", actions[i].Reason, actions[i].Change).do("See all that the autopilot has done:", "autopilot")
+		}
+	}
+}
