@@ -45,11 +45,13 @@ func TestClusterReshape(t *testing.T) {
 
 // member is a node as `cluster status` shows it.
 type member struct {
-	ID      uint64 `json:"id"`
-	Address string `json:"address"`
-	Role    string `json:"role"`
-	Leads   int    `json:"leads"`
-	Drained bool   `json:"drained"`
+	ID         uint64 `json:"id"`
+	Address    string `json:"address"`
+	Role       string `json:"role"`
+	Leads      int    `json:"leads"`
+	Partitions int    `json:"partitions"`
+	Drained    bool   `json:"drained"`
+	Slow       bool   `json:"slow"`
 }
 
 // nodes returns the nodes of the cluster, ordered by number.

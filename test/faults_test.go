@@ -138,16 +138,7 @@ func TestDiskFull(t *testing.T) {
 	})
 	t.Run("tmpfs", func(t *testing.T) {
 		t.Parallel()
-		dir := harness.Dir(t)
-		if err := unix.Mount("tidewire", dir, "tmpfs", 0, "size=160m"); err != nil {
-			t.Fatalf("tmpfs: %v", err)
-		}
-		t.Cleanup(func() {
-			if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
-				t.Error(err)
-			}
-		})
-		diskFull(t, dir)
+		diskFull(t, memoryDisk(t, 160<<20))
 	})
 }
 

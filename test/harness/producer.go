@@ -25,9 +25,10 @@ type Producer struct {
 
 // ProducerConfig says how a Producer publishes.
 type ProducerConfig struct {
-	Records      int // publish this many; 0: until Finish
-	BatchRecords int // records in a batch; default 8, so that many batches are in flight
-	InFlight     int // bytes in flight; default 2 MiB
+	Records      int           // publish this many; 0: until Finish
+	BatchRecords int           // records in a batch; default 8, so that many batches are in flight
+	InFlight     int           // bytes in flight; default 2 MiB
+	Pause        time.Duration // between two records; default none
 	Tap          bool
 	Options      []client.Option // added to those of the producer
 }
@@ -64,13 +65,16 @@ func StartProducer(t testing.TB, j *Journal, address string, cfg ProducerConfig)
 	run, stop := context.WithCancel(context.Background())
 	p.cancel = stop
 	t.Cleanup(p.Abort)
-	go p.run(run, cfg.Records)
+	go p.run(run, cfg.Records, cfg.Pause)
 	return p
 }
 
-func (p *Producer) run(ctx context.Context, records int) {
+func (p *Producer) run(ctx context.Context, records int, pause time.Duration) {
 	defer close(p.done)
 	for n := 0; ctx.Err() == nil && (records == 0 || n < records); n++ {
+		if pause > 0 {
+			<-time.After(pause)
+		}
 		sequence, m := p.writer.Next()
 		err := p.Client.PublishAsync(ctx, m, func(ack client.Ack, err error) {
 			if errors.Is(err, client.ErrClosed) {

@@ -16,8 +16,8 @@ func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *cluster.
 	for _, n := range s.Nodes {
 		c := s.Condition(n)
 		one := cluster.Observed{Health: healthOf(c), Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: make(map[uint64]cluster.Replica, len(n.Stored))}
-		if total := n.Disk.GetTotalBytes(); total > n.DiskFloor && !n.Freeing {
-			one.Used, one.Capacity = int64(total-min(n.Disk.FreeBytes+n.DiskSpare, total)), int64(total-n.DiskFloor)
+		if total := n.Disk.GetTotalBytes(); total > 0 && !n.Freeing {
+			one.Used, one.Capacity = int64(total-min(n.Disk.FreeBytes+n.DiskSpare, total)), max(int64(total)-int64(n.DiskFloor), 1)
 		}
 		for group, stored := range n.Stored {
 			one.Replicas[group] = cluster.Replica(stored)
