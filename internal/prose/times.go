@@ -31,7 +31,7 @@ func Roughly(d time.Duration) string {
 	return d.Truncate(time.Second).String()
 }
 
-// When says how far away a time is: in 18h. A forecast is not more exact than half an hour.
+// When says how far away a time is: in 18h. The further away it is, the coarser is the unit.
 func When(t *time.Time, now time.Time) string {
 	if t == nil {
 		return "not within a week"

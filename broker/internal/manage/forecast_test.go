@@ -224,21 +224,21 @@ func TestForecastOfConsumers(t *testing.T) {
 func TestClusterForecast(t *testing.T) {
 	nodes := StartCluster(t, 2)
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Partitions: 2, Replicas: 1})
-	for _, n := range nodes {
-		Eventually(t, "a node that has caught up", func() bool {
-			return n.Manager.LatestForecast() != nil && n.Placer.CheckReplicas() == nil && len(n.Replicas.Partitions.All()) == 1
-		})
-		for _, part := range n.Replicas.Partitions.All() {
-			drive(n, halfHour()).pass(5, part, 100)
-		}
-	}
 	a := Administer(t, nodes[0])
 	ask := func(assume ...*adminv1.Assumption) (*adminv1.GetClusterForecastResponse, error) {
 		return adminv1.NewForecastServiceClient(a.Conn).GetClusterForecast(a.Ctx, &adminv1.GetClusterForecastRequest{Assumptions: assume})
 	}
 	await := func(what string, ok func(*adminv1.GetClusterForecastResponse) bool, assume ...*adminv1.Assumption) {
 		t.Helper()
-		Eventually(t, what, func() bool { got, err := ask(assume...); return err == nil && ok(got) })
+		Eventually(t, what, func() bool {
+			for _, n := range nodes { // each time, as the node's own first forecast may replace this one
+				for _, part := range n.Replicas.Partitions.All() {
+					drive(n, halfHour()).pass(5, part, 100)
+				}
+			}
+			got, err := ask(assume...)
+			return err == nil && ok(got)
+		})
 	}
 	await("two nodes with twice their traffic", func(got *adminv1.GetClusterForecastResponse) bool {
 		return len(got.Nodes) == 2 && !slices.ContainsFunc(got.Nodes, func(n *adminv1.NodeOutlook) bool { return n.Peak.GetRate() < 200 || n.Peak.Fits })
@@ -251,6 +251,7 @@ func TestClusterForecast(t *testing.T) {
 	a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
 
 	StopNode(t, nodes[1])
+	nodes = nodes[:1]
 	await("a node that is down", func(got *adminv1.GetClusterForecastResponse) bool {
 		return got.Nodes[1].Unknown && got.Nodes[1].Forecast.Stored.Reason == "the node is down" && !got.Nodes[0].Unknown
 	})
