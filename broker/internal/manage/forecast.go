@@ -29,6 +29,7 @@ type forecasts struct {
 	meter
 	history
 	lesson *lesson // nil before the first forecast
+	full   bool    // the disk was full at the last forecast
 	failed bool    // the rates could not be kept the last time
 }
 
@@ -61,7 +62,8 @@ func (mg *Manager) Foretell() {
 	}
 }
 
-// look reads the counters. It keeps their rates at each forecast.Step of the clock, and forecasts each minute.
+// look reads the counters. It keeps their rates at each forecast.Step of the clock, and forecasts each minute, and when the
+// disk has become full or has room again.
 func (f *forecasts) look(now time.Time) {
 	mg := f.manager
 	step, minuteOver := f.count(mg, now)
@@ -75,7 +77,8 @@ func (f *forecasts) look(now time.Time) {
 		}
 		f.failed = err != nil
 	}
-	if minuteOver || f.lesson == nil {
+	if full := mg.freeBytes() < 0; minuteOver || f.lesson == nil || full != f.full {
+		f.full = full
 		f.update(now)
 	}
 }

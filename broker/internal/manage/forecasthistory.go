@@ -92,30 +92,34 @@ func (h *history) keep(t *tally, state *cluster.State, now time.Time) error {
 	return err
 }
 
-// asNow returns the rates of the node and of its streams as if it had always had the replicas that it has now. So a move leaves no jump in
-// them. step is forecast.Slot for all rates, or forecast.Step for those of the last day.
-func (h *history) asNow(step time.Duration, state *cluster.State, here []*streamHere, now time.Time) (all []float64, streams map[uint64][]float64) {
-	read := (*forecast.Store).History
+// ratesOf returns a series. step is forecast.Slot for all its rates, or forecast.Step for those of the last day.
+func ratesOf(s *forecast.Store, series string, step time.Duration, now time.Time) []float64 {
 	if step == forecast.Step {
-		read = (*forecast.Store).Recent
+		return s.Recent(series, now)
 	}
+	return s.History(series, now)
+}
+
+// asNow returns the rates of the node and of its streams as if it had always had the replicas that it has now. So a move leaves no jump in
+// them. step is as for ratesOf.
+func (h *history) asNow(step time.Duration, state *cluster.State, here []*streamHere, now time.Time) (all []float64, streams map[uint64][]float64) {
 	byID := make(map[uint64]*streamHere)
 	for _, s := range here {
 		byID[s.ID] = s
 	}
-	all, streams = read(h.stored, storedSeries, now), make(map[uint64][]float64)
+	all, streams = ratesOf(h.stored, storedSeries, step, now), make(map[uint64][]float64)
 	for _, name := range h.stored.Names() {
 		st := state.Streams[streamOf(name)]
 		if st == nil || st.Deleted != 0 {
 			continue
 		}
-		was := read(h.stored, name, now)
+		was := ratesOf(h.stored, name, step, now)
 		addRates(all, was, -1)
 		s := byID[st.ID]
 		if s == nil {
 			continue
 		}
-		is := rescale(was, read(h.replicas, name, now), s.arrived)
+		is := rescale(was, ratesOf(h.replicas, name, step, now), s.arrived)
 		if s.moved {
 			is = backfill(is, min(len(all), int(now.Sub(time.UnixMilli(st.Created))/step)), int(24*time.Hour/step))
 		}
@@ -180,9 +184,9 @@ func meanOfKnown(rates []float64) (mean float64, known bool) {
 	return mean / max(n, 1), n > 0
 }
 
-// highest returns the highest half hour that the node has stored, and the highest in which it has kept up.
-func (h *history) highest(now time.Time) (ever, untroubled float64) {
-	all, troubled := h.stored.History(storedSeries, now), h.stored.History(troubledSeries, now)
+// highest returns the highest rate that the node has stored in a step, and the highest at which it has kept up.
+func (h *history) highest(step time.Duration, now time.Time) (ever, untroubled float64) {
+	all, troubled := ratesOf(h.stored, storedSeries, step, now), ratesOf(h.stored, troubledSeries, step, now)
 	for i, v := range all {
 		if v > ever { // not for NaN
 			ever = v

@@ -77,7 +77,7 @@ func TestProvenRate(t *testing.T) {
 		return &tally{seconds: 1, troubled: troubled, streams: map[uint64]count{1: {rate, 1, 1}}}
 	}
 	h, now := historyOf(t, new(cluster.State), at(10, false), at(90, true), at(30, false), at(20, false))
-	if ever, proven := h.highest(now); ever != 90 || proven != 30 {
+	if ever, proven := h.highest(forecast.Slot, now); ever != 90 || proven != 30 {
 		t.Errorf("%v at most, %v without trouble", ever, proven)
 	}
 }

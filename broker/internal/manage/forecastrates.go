@@ -55,7 +55,7 @@ func (f *forecasts) learn(streams []*streamHere, now time.Time) {
 		}
 	}
 	l.all = learn(all)
-	l.highest, l.proven = f.highest(now)
+	l.highest, l.proven = f.highest(forecast.Slot, now)
 	f.lesson = l
 }
 

@@ -114,7 +114,8 @@ func (f *forecasts) report(streams []*streamHere, window *tally, now time.Time) 
 			behind[b.Stream] = append(behind[b.Stream], b)
 		}
 	}
-	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: f.lesson.proven}
+	_, proven := f.highest(forecast.Step, now)
+	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.lesson.proven)}
 	for _, s := range streams {
 		one := outlook.Stream{Name: s.Name, Replicas: s.replicas}
 		if len(behind[s.Name]) > 0 && s.led.part > 0 && s.records > 0 {
