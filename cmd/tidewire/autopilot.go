@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -149,13 +150,15 @@ func (a *app) showAutopilot(j *autopilotJSON, wide bool, now time.Time) {
 	if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" }) {
 		fmt.Fprintln(a.out, "\n`tidewire autopilot on` lets it act")
 	}
-	for i := range j.Actions {
+	earlier := slices.DeleteFunc(slices.Clone(j.Actions), func(action stepJSON) bool { // without those that go on
+		return slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Time != nil && s.Time.Equal(*action.Time) && s.Node == action.Node })
+	})
+	for i := range earlier {
 		if i == mostActions && !wide {
-			fmt.Fprintf(a.out, "\n-o wide shows %s\n", prose.Numbered(len(j.Actions)-i, "earlier action", "earlier actions"))
+			fmt.Fprintf(a.out, "\n-o wide shows %s\n", prose.Numbered(len(earlier)-i, "earlier action", "earlier actions"))
 			break
 		}
-		s := &j.Actions[i]
-		a.showStep("began:", prose.Roughly(max(now.Sub(*s.Time), 0))+" ago. ", s)
+		a.showStep("earlier:", prose.Roughly(max(now.Sub(*earlier[i].Time), 0))+" ago: ", &earlier[i])
 	}
 }
 
@@ -163,18 +166,17 @@ func (a *app) showStep(label, when string, s *stepJSON) {
 	fmt.Fprintln(a.out)
 	a.paragraph(label, when+s.Reason+" "+s.Change)
 	for _, m := range s.Moves {
-		fmt.Fprintf(a.out, "%*s%s, partition %d: %s\n", labelWidth+2, "", m.Stream, m.Partition, m.way())
+		fmt.Fprintf(a.out, "%*s%s, partition %d: %s\n", labelWidth+2, "", m.Stream, m.Partition, m.way(s.Kind))
 	}
 }
 
 // way says which node loses the replica, and which one gets it.
-func (m *stepMoveJSON) way() string {
-	only := func(nodes, others []uint64) []uint64 {
-		return slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool { return slices.Contains(others, id) })
-	}
-	from, to := only(m.Before, m.After), only(m.After, m.Before)
-	if len(from) == 0 || len(to) == 0 { // a change of the number of replicas was given up
+func (m *stepMoveJSON) way(kind string) string {
+	if kind == string(cluster.KindGiveUp) {
 		return "stays on nodes " + numbers(m.After)
 	}
-	return fmt.Sprintf("from node %s to node %s", numbers(from), numbers(to))
+	only := func(nodes, others []uint64) string {
+		return numbers(slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool { return slices.Contains(others, id) }))
+	}
+	return fmt.Sprintf("from node %s to node %s", only(m.Before, m.After), only(m.After, m.Before))
 }

@@ -1,6 +1,7 @@
 package diagnose_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -22,6 +23,7 @@ var update = flag.Bool("update", false, "write the texts of the findings into th
 //	? why [KIND NAME] => the kinds of the findings
 //	? can-stop NODE [few] => yes, no or never
 //	? wait => the kinds for whose end cluster status --wait waits
+//	? condition NODE => what the autopilot learns of the node
 //	? at-risk => how many partitions stop if one more replica fails
 //
 // After why, and after any can-stop but a plain yes, follow the texts of the findings, indented.
@@ -95,6 +97,9 @@ func ask(s *diagnose.Snapshot, words []string) (answer string, shown diagnose.Fi
 		return kinds(s.Why(diagnose.Target{}).Findings.Unsettling()), nil
 	case "at-risk":
 		return strconv.Itoa(s.AtRisk()), nil
+	case "condition":
+		id, _ := strconv.ParseUint(words[1], 10, 64)
+		return describe(s.Condition(s.Node(id))), nil
 	case "can-stop":
 		id, _ := strconv.ParseUint(words[1], 10, 64)
 		v := s.CanStop(s.Node(id), len(words) > 2)
@@ -115,4 +120,19 @@ func kinds(found diagnose.Findings) string {
 		all = append(all, f.Kind)
 	}
 	return strings.Join(all, " ")
+}
+
+func describe(c diagnose.Condition) string {
+	var all []string
+	for word, is := range map[string]bool{"down": c.Down, "slow": c.Slow, "full": c.Full, "unclear": c.Unclear} {
+		if is {
+			all = append(all, word)
+		}
+	}
+	slices.Sort(all)
+	said := cmp.Or(strings.Join(all, ", "), "well")
+	if c.FullAfter > 0 {
+		said += ", full after " + c.FullAfter.String()
+	}
+	return said
 }
