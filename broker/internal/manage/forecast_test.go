@@ -1,6 +1,7 @@
 package manage_test
 
 import (
+	"fmt"
 	"maps"
 	"math"
 	"os"
@@ -279,6 +280,19 @@ func TestPlaceAhead(t *testing.T) {
 		}
 		if !maps.Equal(got, x.want) {
 			t.Errorf("%s: %v, want %v", name, got, x.want)
+		}
+	}
+}
+
+// The forecast of the cluster counts only the streams that the caller may see.
+func TestClusterForecastHides(t *testing.T) {
+	t.Parallel()
+	m := NewMatrix(t)
+	for role, want := range map[Role]string{Administrator: "orders and 1", Publisher: "orders and 0", NobodyKnown: " and 0"} {
+		got, err := adminv1.NewForecastServiceClient(m.Grpc(role)).GetClusterForecast(t.Context(),
+			&adminv1.GetClusterForecastRequest{Assumptions: []*adminv1.Assumption{{LoseNode: 1}}})
+		if loss := got.GetMajorityLoss(); err != nil || fmt.Sprintf("%s and %d", loss.GetStream(), loss.GetOthers()) != want {
+			t.Errorf("%s: %v, %v", role, got, err)
 		}
 	}
 }
