@@ -55,7 +55,7 @@ func (a *app) showForecast(r *adminv1.GetClusterForecastResponse, assumed []*adm
 	paragraph(t.plots())
 	table(t.consumers())
 	notes := t.notes()
-	if len(assumed) == 0 {
+	if len(assumed) == 0 && !slices.ContainsFunc(t.known, byPresentRate) { // a few minutes are no reason to move replicas
 		notes = append(notes, uneven(t.known)...)
 	}
 	paragraph(notes)
