@@ -28,38 +28,44 @@ type space struct {
 // so far. So observations stay right if moves have begun or ended since.
 func (p *planner) measure(o *Observations) {
 	p.limit, p.disks = o.Fill, make(map[uint64]*space)
-	growths := make(map[uint64]float64) // by node: bytes within lookAhead for each byte a second
+	parts := make(map[uint64]*planned, len(p.parts)) // by group
+	for _, part := range p.parts {
+		parts[part.Group] = part
+	}
 	for id, n := range o.Nodes {
+		d, growth := &space{capacity: float64(n.Capacity), settled: amount{now: float64(n.Used)}, peak: float64(n.Used)}, n.growth()
 		if n.Capacity > 0 {
-			p.disks[id], growths[id] = &space{capacity: float64(n.Capacity), settled: amount{now: float64(n.Used)}, peak: float64(n.Used)}, n.growth()
-			if n.Full {
-				p.disks[id].peak = max(p.disks[id].peak, float64(n.Capacity))
+			p.disks[id] = d
+		}
+		if n.Full {
+			d.peak = max(d.peak, d.capacity)
+		}
+		for group, r := range n.Replicas {
+			part := parts[group]
+			if part == nil { // of a deleted stream, so it cannot move
+				continue
+			}
+			part.size.now = max(part.size.now, float64(r.Bytes))
+			switch {
+			case !slices.Contains(part.want, id):
+				d.settled.now -= float64(r.Bytes) // whole numbers, so the order does not matter
+			case !slices.Contains(part.Joining, id):
+				part.size.growth = max(part.size.growth, r.Rate*growth)
 			}
 		}
 	}
-	for _, part := range p.parts {
-		for _, id := range part.Nodes {
-			r := o.Nodes[id].Replicas[part.Group]
-			part.size.now = max(part.size.now, float64(r.Bytes))
-			if !slices.Contains(part.Joining, id) {
-				part.size.growth = max(part.size.growth, r.Rate*growths[id])
-			}
+	for _, id := range p.nodes {
+		d, replicas := p.disks[id], o.Nodes[id].Replicas
+		if d == nil {
+			continue
 		}
-		for _, nodes := range [...][]uint64{part.Nodes, part.Leaving} {
-			for _, id := range nodes {
-				d, has := p.disks[id], float64(o.Nodes[id].Replicas[part.Group].Bytes)
-				switch {
-				case d == nil:
-				case !slices.Contains(part.want, id):
-					d.settled.now -= has
-				case slices.Contains(part.Joining, id) || has == 0:
-					d.add(part.size.minus(amount{now: has}))
-					d.replicas += has
-				default:
-					d.settled.growth += part.size.growth
-					d.replicas += has
-				}
+		for _, part := range p.held[id] {
+			has, arrives := float64(replicas[part.Group].Bytes), amount{growth: part.size.growth}
+			if has == 0 || slices.Contains(part.Joining, id) {
+				arrives.now = part.size.now - has
 			}
+			d.add(arrives)
+			d.replicas += has
 		}
 	}
 }
