@@ -44,8 +44,8 @@ func (d *decider) relieveDisks() {
 	}
 }
 
-// relief returns the move after which the fuller of the two disks is emptiest. The new disk must not be too full afterwards, or else be no fuller
-// than the old one, so that no replica comes back. With now, relief leaves out the moves that have to wait. part is nil if there is none.
+// relief returns the move after which the fuller of the two disks is emptiest. With now, it leaves out the moves that have to wait.
+// part is nil if there is none.
 func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 	targets := slices.DeleteFunc(slices.Clone(d.nodes), func(id uint64) bool { return !d.well(id) || now && d.gains(id) })
 	lowest := d.pressure(from, amount{})
@@ -58,7 +58,7 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 			gets := d.pressure(id, next.size)
 			fuller := max(left, gets)
 			better := fuller < lowest || fuller == lowest && part == next && gets < d.pressure(to, next.size)
-			if better && gets <= max(1, left) && d.takes(id, next) && d.zones.gain(next.want, from, id) >= 0 {
+			if better && d.takes(id, next) && d.suits(next, from, id) {
 				part, to, lowest = next, id, fuller
 			}
 		}

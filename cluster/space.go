@@ -115,6 +115,22 @@ func (p *planner) pressure(id uint64, more amount) float64 {
 // level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can decide between them.
 func (p *planner) level(id uint64, more amount) int { return int(8 * p.pressure(id, more)) }
 
+// eases reports whether a replica may move from one disk to another without need. The new disk must not be too full afterwards, or else be no
+// fuller than the old one, both at once and within lookAhead. So no replica has to come back. Unknown disks count as empty.
+func (p *planner) eases(size amount, from, to uint64) bool {
+	left := amount{}.minus(size)
+	return p.holds(to, size) && p.pressure(to, size) <= max(1, p.pressure(from, left)) && p.fill(to, size) <= max(p.limit, p.fill(from, left))
+}
+
+// fill returns the part of a disk that is used when all moves have ended, and it has got more.
+func (p *planner) fill(id uint64, more amount) float64 {
+	d := p.disks[id]
+	if d == nil {
+		return 0
+	}
+	return (d.settled.now + more.now) / d.capacity
+}
+
 // holds reports whether a disk can take the copy of a replica without being full. An unknown disk can.
 func (p *planner) holds(id uint64, size amount) bool {
 	d := p.disks[id]

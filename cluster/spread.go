@@ -17,11 +17,9 @@ func (p *planner) spreadZones() (done bool) {
 	return done
 }
 
-// suits reports whether a replica may move only for a better spread. It must not join another one in a zone, or make a disk too full while the
-// one that it leaves is emptier.
+// suits reports whether a replica may move although it could stay. It must not join another one in a zone, or burden a disk.
 func (p *planner) suits(part *planned, from, to uint64) bool {
-	return p.zones.gain(part.want, from, to) >= 0 && p.holds(to, part.size) &&
-		(p.pressure(to, part.size) <= 1 || p.level(to, part.size) <= p.level(from, amount{}))
+	return p.eases(part.size, from, to) && p.zones.gain(part.want, from, to) >= 0
 }
 
 // spreadReplicas plans moves from the nodes with the most replicas to those with the fewest. It reports whether all have equally many. Each
