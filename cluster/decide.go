@@ -41,7 +41,7 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	if !o.fresh(now) {
 		return nil
 	}
-	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), seen: o, now: now, mode: s.CurrentAutopilot().Mode}
+	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), now: now, mode: s.CurrentAutopilot().Mode}
 	d.measure(o)
 	for _, id := range d.nodes {
 		if n := o.Nodes[id]; n.Health != Well && n.Health != Slow || n.Capacity == 0 {
@@ -64,7 +64,6 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 // decider applies the rules of the autopilot. The planner's down has all nodes that cannot take a replica now.
 type decider struct {
 	*planner
-	seen     *Observations
 	now      time.Time
 	mode     Mode
 	waitsFor string // what keeps the autopilot from beginning anything; empty: nothing
@@ -141,9 +140,9 @@ func (d *decider) giveUp() {
 	}
 	for _, id := range d.nodes {
 		a := Action{Kind: KindGiveUp, Node: id}
-		switch down := d.seen.lasted(id, Down); {
-		case down >= d.seen.DownAfter:
-			a.Reason = downFor(id, down)
+		switch {
+		case d.longDown(id):
+			a.Reason = downFor(id, d.seen.lasted(id, Down))
 		case !d.holds(id, amount{}):
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:

@@ -29,7 +29,7 @@ func (d *decider) replaceDown() {
 			d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot moves nothing while more than one node is down: %s. Start them, or remove those that are lost.", nodeNames(down))
 		case d.Nodes[id].Drained:
 			d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot leaves it alone, because it is drained.")
-		case lasted < d.seen.DownAfter && !d.Mark(id).Lost:
+		case !d.longDown(id) && !d.Mark(id).Lost:
 			d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot waits until that has lasted %s.", prose.Roughly(d.seen.DownAfter))
 		default:
 			d.evacuate(id, reason)

@@ -77,8 +77,8 @@ type planner struct {
 
 	moving []*planned // those of parts that move, or will
 	zones  zones
-	disks  map[uint64]*space // by node, as far as they are known; see measure
-	limit  float64           // Limits.Fill
+	seen   *Observations     // nil until measure
+	disks  map[uint64]*space // by node, as far as they are known
 }
 
 // planned is a partition of a living stream.
@@ -112,7 +112,13 @@ func newPlanner(s *State, most int, down []uint64) *planner {
 
 // takes reports whether a node can get a new replica of a partition.
 func (p *planner) takes(id uint64, part *planned) bool {
-	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id) && p.holds(id, part.size)
+	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id) &&
+		p.holds(id, part.size) && !p.longDown(id)
+}
+
+// longDown reports whether a node has been down for so long that moves give it up. It may answer again, but the observations do not have that yet.
+func (p *planner) longDown(id uint64) bool {
+	return p.seen != nil && p.seen.lasted(id, Down) >= p.seen.DownAfter
 }
 
 // repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of them.

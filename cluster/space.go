@@ -27,7 +27,7 @@ type space struct {
 // measure sets the size of each partition and the space of each node. It counts a replica where the catalog wants it, whatever the node has of it
 // so far. So observations stay right if moves have begun or ended since.
 func (p *planner) measure(o *Observations) {
-	p.limit, p.disks = o.Fill, make(map[uint64]*space)
+	p.seen, p.disks = o, make(map[uint64]*space)
 	parts := make(map[uint64]*planned, len(p.parts)) // by group
 	for _, part := range p.parts {
 		parts[part.Group] = part
@@ -109,7 +109,7 @@ func (p *planner) pressure(id uint64, more amount) float64 {
 		return 0
 	}
 	a := d.settled.plus(more)
-	return max(a.now/p.limit, a.now+a.growth) / d.capacity
+	return max(a.now/p.seen.Fill, a.now+a.growth) / d.capacity
 }
 
 // level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can decide between them.
@@ -119,7 +119,8 @@ func (p *planner) level(id uint64, more amount) int { return int(8 * p.pressure(
 // fuller than the old one, both at once and within lookAhead. So no replica has to come back. Unknown disks count as empty.
 func (p *planner) eases(size amount, from, to uint64) bool {
 	left := amount{}.minus(size)
-	return p.holds(to, size) && p.pressure(to, size) <= max(1, p.pressure(from, left)) && p.fill(to, size) <= max(p.limit, p.fill(from, left))
+	return p.disks[to] == nil ||
+		p.holds(to, size) && p.pressure(to, size) <= max(1, p.pressure(from, left)) && p.fill(to, size) <= max(p.seen.Fill, p.fill(from, left))
 }
 
 // fill returns the part of a disk that is used when all moves have ended, and it has got more.
