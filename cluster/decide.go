@@ -41,16 +41,21 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	if !o.fresh(now) {
 		return nil
 	}
-	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), now: now, mode: s.CurrentAutopilot().Mode}
+	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), now: now, mode: s.CurrentAutopilot().Mode, gaining: map[uint64]bool{}, losing: map[uint64]bool{}}
 	d.measure(o)
 	for _, id := range d.nodes {
-		if n := o.Nodes[id]; n.Health != Well && n.Health != Slow || n.Capacity == 0 {
+		if n := o.Nodes[id]; !n.answers() || n.Capacity == 0 {
 			d.down = append(d.down, id)
 		}
 	}
 	d.giveUp()
 	if d.mode == ModeOff {
 		return d.steps
+	}
+	for _, part := range d.parts {
+		if part.moves {
+			d.noteMove(part)
+		}
 	}
 	d.waitsFor = d.obstacle()
 	d.showMoves()
@@ -68,6 +73,18 @@ type decider struct {
 	mode     Mode
 	waitsFor string // what keeps the autopilot from beginning anything; empty: nothing
 	steps    []Step
+
+	gaining, losing map[uint64]bool // the nodes to which, and from which, a replica is moving
+}
+
+// noteMove sets gaining and losing for a partition that moves.
+func (d *decider) noteMove(part *planned) {
+	for _, id := range without(part.want, part.old()...) {
+		d.gaining[id] = true
+	}
+	for _, id := range without(part.old(), part.want...) {
+		d.losing[id] = true
+	}
 }
 
 // obstacle returns what the autopilot has to wait for, or "".
@@ -115,6 +132,7 @@ func (d *decider) begin(a Action, change string) {
 func (d *decider) replace(part *planned, from, to uint64) Shift {
 	before := part.want
 	d.move(part, append(without(part.want, from), to))
+	d.noteMove(part)
 	return Shift{part.Group, before, part.want}
 }
 
@@ -143,7 +161,7 @@ func (d *decider) giveUp() {
 		switch {
 		case d.longDown(id):
 			a.Reason = downFor(id, d.seen.lasted(id, Down))
-		case !d.holds(id, amount{}):
+		case !d.disks[id].holds(amount{}):
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:
 			continue
@@ -152,7 +170,9 @@ func (d *decider) giveUp() {
 			if slices.Contains(part.Joining, id) && slices.Contains(part.want, id) {
 				a.Shifts = append(a.Shifts, Shift{part.Group, part.want, part.old()})
 				d.shiftSpace(part, part.old())
+				addLoad(d.loads, part.want, -1)
 				part.want = part.old()
+				addLoad(d.loads, part.want, 1)
 			}
 		}
 		if len(a.Shifts) > 0 {

@@ -14,7 +14,7 @@ func (d *decider) replaceDown() {
 	var down []uint64 // those that the cluster misses
 	for _, id := range d.nodes {
 		switch n, lost := d.seen.Nodes[id], d.Mark(id).Lost; {
-		case lost && (n.Health == Well || n.Health == Slow):
+		case lost && n.answers():
 			d.steps = append(d.steps, Step{Action{Kind: KindNodeBack, Node: id, Reason: fmt.Sprintf("Node %d is back.", id),
 				Change: "The autopilot lets it vote again if the catalog needs that. Replicas that have moved stay where they are, until a rebalance."}, StatusDue})
 		case n.Health == Down && (d.hasReplicas(id) || n.Votes && !lost):
@@ -38,11 +38,7 @@ func (d *decider) replaceDown() {
 }
 
 // hasReplicas reports whether a node has a replica that the cluster still counts.
-func (d *decider) hasReplicas(id uint64) bool {
-	return slices.ContainsFunc(d.parts, func(part *planned) bool {
-		return slices.Contains(part.Nodes, id) && (slices.Contains(part.want, id) || !slices.Contains(part.Joining, id))
-	})
-}
+func (d *decider) hasReplicas(id uint64) bool { return d.losing[id] || d.loads[id].replicas > 0 }
 
 // evacuate finds a place for each replica of a node, the largest first, and begins as many moves as may run.
 func (d *decider) evacuate(id uint64, reason string) {
@@ -103,7 +99,7 @@ func (d *decider) spare(part *planned, down uint64) (best uint64) {
 	rest := without(part.want, down)
 	for _, id := range d.nodes {
 		switch {
-		case !d.takes(id, part) || d.pressure(id, part.size) > 1:
+		case !d.takes(id, part) || d.disks[id].pressure(part.size) > 1:
 		case best == 0, d.well(id) && !d.well(best), d.well(id) == d.well(best) && d.better(id, best, part, rest):
 			best = id
 		}
@@ -118,6 +114,6 @@ func (d *decider) well(id uint64) bool { return d.seen.Nodes[id].Health == Well 
 func (d *decider) spareVoter() bool {
 	return slices.ContainsFunc(d.nodes, func(id uint64) bool {
 		n := d.seen.Nodes[id]
-		return !n.Votes && (n.Health == Well || n.Health == Slow) && d.Nodes[id].stays()
+		return !n.Votes && n.answers() && d.Nodes[id].stays()
 	})
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -19,7 +20,7 @@ const (
 func (d *decider) relieveDisks() {
 	for _, id := range d.tooFull() {
 		n := d.seen.Nodes[id]
-		if d.loses(id) || n.Health != Well && n.Health != Slow {
+		if d.losing[id] || !n.answers() {
 			continue
 		}
 		reason := fmt.Sprintf("The disk of node %d is %.0f%% full", id, min(100*float64(n.Used)/float64(n.Capacity), 100))
@@ -32,14 +33,14 @@ func (d *decider) relieveDisks() {
 			d.say(StatusCannot, KindDiskFills, id, reason, "Its replicas use only %s, so moving them does not help. Remove other files, or enlarge the disk.", prose.Size(int64(disk.replicas)))
 			continue
 		}
-		if part, to := d.relief(id, true); part != nil && d.room > 0 {
+		if part, to := d.relief(id, true); part != nil {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
 			d.begin(a, "move a replica "+d.copying(part.size.now, []uint64{to}))
 		} else if part, _ = d.relief(id, false); part != nil {
 			d.say(StatusWaits, KindDiskFills, id, reason, "The autopilot waits, because other moves are under way, or because it has moved the replicas that would help within the last day.")
 		} else {
 			d.say(StatusCannot, KindDiskFills, id, reason, "No other node can take one of its replicas. Add a node, enlarge the disk by at least %s, or shorten retention.",
-				prose.Size(int64((d.pressure(id, amount{})-1)*disk.capacity)))
+				prose.Size(int64((disk.pressure(amount{})-1)*disk.capacity)))
 		}
 	}
 }
@@ -47,23 +48,42 @@ func (d *decider) relieveDisks() {
 // relief returns the move after which the fuller of the two disks is emptiest. With now, it leaves out the moves that have to wait.
 // part is nil if there is none.
 func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
-	targets := slices.DeleteFunc(slices.Clone(d.nodes), func(id uint64) bool { return !d.well(id) || now && d.gains(id) })
-	lowest := d.pressure(from, amount{})
+	if now && d.room <= 0 {
+		return nil, 0
+	}
+	source := d.disks[from]
+	lowest := source.pressure(amount{})
+	targets := d.targets(func(id uint64) bool { return d.disks[id].pressure(amount{}) < lowest && !(now && d.gaining[id]) })
+	all, tooLarge := slices.Concat(targets...), math.Inf(1) // no disk takes a replica of this size
 	for _, next := range d.held[from] {
-		if next.size.now == 0 || !slices.Contains(next.want, from) || !d.sound(next) || now && !d.rested(next) {
+		left := source.pressure(amount{}.minus(next.size))
+		if left >= lowest || next.size.now >= tooLarge || !slices.Contains(next.want, from) || now && !d.rested(next) || !d.sound(next) {
 			continue
 		}
-		left := d.pressure(from, amount{}.minus(next.size))
-		for _, id := range targets {
-			gets := d.pressure(id, next.size)
-			fuller := max(left, gets)
-			better := fuller < lowest || fuller == lowest && part == next && gets < d.pressure(to, next.size)
-			if better && d.takes(id, next) && d.suits(next, from, id) {
-				part, to, lowest = next, id, fuller
+		if !slices.ContainsFunc(all, func(to *space) bool { return source.eases(amount{now: next.size.now}, to) }) {
+			tooLarge = next.size.now
+			continue
+		}
+		for _, zone := range targets {
+			if d.zones.gain(next.want, from, d.zones[zone[0].node]) < 0 {
+				continue
+			}
+			for _, target := range zone {
+				gets := target.pressure(next.size)
+				fuller := max(left, gets)
+				better := fuller < lowest || fuller == lowest && part == next && gets < d.disks[to].pressure(next.size)
+				if better && source.eases(next.size, target) && d.takes(target.node, next) {
+					part, to, lowest = next, target.node, fuller
+				}
 			}
 		}
 	}
 	return part, to
+}
+
+// targets returns the disks of the nodes that are well, take new replicas and pass a test, by zone.
+func (d *decider) targets(may func(id uint64) bool) [][]*space {
+	return d.byZone(func(id uint64) bool { return d.well(id) && d.mayLead(id) && may(id) })
 }
 
 // separateZones moves replicas out of zones in which their partition has another one.
@@ -71,14 +91,18 @@ func (d *decider) separateZones() {
 	if d.zones == nil {
 		return
 	}
+	targets := d.targets(func(id uint64) bool { return !d.gaining[id] && d.disks[id].pressure(amount{}) <= 1 })
 	for _, part := range d.parts {
 		if d.room <= 0 {
 			return
 		}
-		from, to := d.otherZone(part, func(from, to uint64) bool {
-			return d.rested(part) && d.well(to) && d.takes(to, part) && d.pressure(to, part.size) <= 1 && d.sound(part) && !d.loses(from) && !d.gains(to)
+		if !d.rested(part) {
+			continue
+		}
+		from, to := d.otherZone(part, targets, func(from uint64, to *space) bool {
+			return to.pressure(part.size) <= 1 && !d.losing[from] && !d.gaining[to.node] && d.takes(to.node, part)
 		})
-		if from != 0 {
+		if from != 0 && d.sound(part) {
 			reason := fmt.Sprintf("A partition has %d of its %d replicas in zone %s, one of them on node %d.", d.zones.beside(from, part.want)+1, len(part.want), d.zones[from], from)
 			a := Action{Kind: KindZone, Node: from, Reason: reason, Shifts: []Shift{d.replace(part, from, to)}}
 			d.begin(a, "move that replica "+d.copying(part.size.now, []uint64{to}))
@@ -88,23 +112,10 @@ func (d *decider) separateZones() {
 
 // sound reports whether a partition commits and all its replicas answer, so that a move is safe and can end.
 func (d *decider) sound(part *planned) bool {
-	return !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, func(id uint64) bool {
-		h := d.seen.Nodes[id].Health
-		return h != Well && h != Slow
-	})
+	return !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, func(id uint64) bool { return !d.seen.Nodes[id].answers() })
 }
 
 // rested reports whether a partition does not move, and the autopilot has not moved it lately.
 func (d *decider) rested(part *planned) bool {
 	return !part.moves && (part.Piloted == 0 || d.now.Sub(time.UnixMilli(part.Piloted)).Abs() >= moveAgainAfter)
-}
-
-// loses reports whether a replica is moving away from a node.
-func (d *decider) loses(id uint64) bool {
-	return slices.ContainsFunc(d.moving, func(part *planned) bool { return slices.Contains(part.old(), id) && !slices.Contains(part.want, id) })
-}
-
-// gains reports whether a replica is moving to a node.
-func (d *decider) gains(id uint64) bool {
-	return slices.ContainsFunc(d.moving, func(part *planned) bool { return slices.Contains(part.want, id) && !slices.Contains(part.old(), id) })
 }

@@ -44,6 +44,9 @@ type Observed struct {
 	Replicas       map[uint64]Replica // by group
 }
 
+// answers reports whether all nodes reach the node.
+func (n Observed) answers() bool { return n.Health == Well || n.Health == Slow }
+
 // Replica is what is known of one replica.
 type Replica struct {
 	Bytes int64

@@ -75,10 +75,9 @@ type planner struct {
 	held  map[uint64][]*planned // by node; does not follow changes of want
 	loads map[uint64]nodeLoad   // of parts
 
-	moving []*planned // those of parts that move, or will
-	zones  zones
-	seen   *Observations     // nil until measure
-	disks  map[uint64]*space // by node, as far as they are known
+	zones zones
+	seen  *Observations     // nil until measure
+	disks map[uint64]*space // of all nodes
 }
 
 // planned is a partition of a living stream.
@@ -92,18 +91,30 @@ type planned struct {
 
 func newPlanner(s *State, most int, down []uint64) *planner {
 	p := &planner{State: s, room: most, down: down, nodes: slices.Sorted(maps.Keys(s.Nodes)), zones: s.zones(),
-		held: make(map[uint64][]*planned), loads: make(map[uint64]nodeLoad)}
+		held: make(map[uint64][]*planned, len(s.Nodes)), loads: maps.Clone(s.loads)}
+	for _, st := range s.Streams {
+		if st.Deleted != 0 {
+			addStream(p.loads, st, -1)
+		}
+	}
+	p.disks = make(map[uint64]*space, len(s.Nodes))
+	for id := range s.Nodes {
+		p.disks[id] = &space{node: id}
+	}
+	for id, load := range p.loads {
+		p.held[id] = make([]*planned, 0, load.replicas)
+	}
 	for _, st := range s.living {
-		for i := range st.Partitions {
-			part := &planned{Partition: &st.Partitions[i], stream: st}
-			part.want, part.moves = part.Wanted(), part.Target != nil
+		parts := make([]planned, len(st.Partitions))
+		for i := range parts {
+			part, at := &parts[i], &st.Partitions[i]
+			*part = planned{Partition: at, stream: st, want: at.Wanted(), moves: at.Target != nil}
 			if part.moves {
-				p.room, p.moving = p.room-1, append(p.moving, part)
+				p.room--
 			}
 			for _, id := range part.want {
 				p.held[id] = append(p.held[id], part)
 			}
-			addLoad(p.loads, part.want, 1)
 			p.parts = append(p.parts, part)
 		}
 	}
@@ -113,7 +124,7 @@ func newPlanner(s *State, most int, down []uint64) *planner {
 // takes reports whether a node can get a new replica of a partition.
 func (p *planner) takes(id uint64, part *planned) bool {
 	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id) &&
-		p.holds(id, part.size) && !p.longDown(id)
+		p.disks[id].holds(part.size) && !p.longDown(id)
 }
 
 // longDown reports whether a node has been down for so long that moves give it up. It may answer again, but the observations do not have that yet.
@@ -188,7 +199,7 @@ func (p *planner) better(a, b uint64, part *planned, others []uint64) bool {
 		return has(a)
 	}
 	x, y := p.loads[a], p.loads[b]
-	return cmp.Or(cmp.Compare(p.zones.beside(a, others), p.zones.beside(b, others)), cmp.Compare(p.level(a, part.size), p.level(b, part.size)),
+	return cmp.Or(cmp.Compare(p.zones.beside(a, others), p.zones.beside(b, others)), cmp.Compare(p.disks[a].level(part.size), p.disks[b].level(part.size)),
 		cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a, b)) < 0
 }
 
@@ -215,7 +226,8 @@ func (p *planner) fewer(nodes []uint64, count int) []uint64 {
 // partitions.
 func (p *planner) move(part *planned, nodes []uint64) {
 	if !part.moves {
-		part.moves, p.room, p.moving = true, p.room-1, append(p.moving, part)
+		part.moves = true
+		p.room--
 	}
 	p.shiftSpace(part, nodes)
 	addLoad(p.loads, part.want, -1)

@@ -18,7 +18,9 @@ func (a amount) minus(b amount) amount { return amount{a.now - b.now, a.growth -
 
 // space is the disk of a node, as the planner counts it.
 type space struct {
-	capacity float64
+	node     uint64
+	capacity float64 // 0: not known. Such a disk counts as empty
+	limit    float64 // Limits.Fill
 	settled  amount  // when all moves have ended
 	peak     float64 // if all new replicas arrive before an old one leaves
 	replicas float64 // the part of settled that can move
@@ -27,16 +29,15 @@ type space struct {
 // measure sets the size of each partition and the space of each node. It counts a replica where the catalog wants it, whatever the node has of it
 // so far. So observations stay right if moves have begun or ended since.
 func (p *planner) measure(o *Observations) {
-	p.seen, p.disks = o, make(map[uint64]*space)
+	p.seen = o
 	parts := make(map[uint64]*planned, len(p.parts)) // by group
 	for _, part := range p.parts {
 		parts[part.Group] = part
 	}
-	for id, n := range o.Nodes {
-		d, growth := &space{capacity: float64(n.Capacity), settled: amount{now: float64(n.Used)}, peak: float64(n.Used)}, n.growth()
-		if n.Capacity > 0 {
-			p.disks[id] = d
-		}
+	for id, d := range p.disks {
+		n := o.Nodes[id]
+		growth := n.growth()
+		d.capacity, d.limit, d.settled.now, d.peak = float64(n.Capacity), o.Fill, float64(n.Used), float64(n.Used)
 		if n.Full {
 			d.peak = max(d.peak, d.capacity)
 		}
@@ -54,11 +55,8 @@ func (p *planner) measure(o *Observations) {
 			}
 		}
 	}
-	for _, id := range p.nodes {
-		d, replicas := p.disks[id], o.Nodes[id].Replicas
-		if d == nil {
-			continue
-		}
+	for id, d := range p.disks {
+		replicas := o.Nodes[id].Replicas
 		for _, part := range p.held[id] {
 			has, arrives := float64(replicas[part.Group].Bytes), amount{growth: part.size.growth}
 			if has == 0 || slices.Contains(part.Joining, id) {
@@ -101,47 +99,41 @@ func (p *planner) shiftSpace(part *planned, nodes []uint64) {
 	}
 }
 
-// pressure says how full a disk is when all moves have ended, and it has got more. Above 1 it is too full, or will be full within lookAhead.
-// An unknown disk has 0.
-func (p *planner) pressure(id uint64, more amount) float64 {
-	d := p.disks[id]
-	if d == nil {
-		return 0
-	}
-	a := d.settled.plus(more)
-	return max(a.now/p.seen.Fill, a.now+a.growth) / d.capacity
-}
-
-// level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can decide between them.
-func (p *planner) level(id uint64, more amount) int { return int(8 * p.pressure(id, more)) }
-
-// eases reports whether a replica may move from one disk to another without need. The new disk must not be too full afterwards, or else be no
-// fuller than the old one, both at once and within lookAhead. So no replica has to come back. Unknown disks count as empty.
-func (p *planner) eases(size amount, from, to uint64) bool {
-	left := amount{}.minus(size)
-	return p.disks[to] == nil ||
-		p.holds(to, size) && p.pressure(to, size) <= max(1, p.pressure(from, left)) && p.fill(to, size) <= max(p.seen.Fill, p.fill(from, left))
-}
-
-// fill returns the part of a disk that is used when all moves have ended, and it has got more.
-func (p *planner) fill(id uint64, more amount) float64 {
-	d := p.disks[id]
-	if d == nil {
+// fill returns the part of the disk that is used when all moves have ended, and it has got more.
+func (d *space) fill(more amount) float64 {
+	if d.capacity == 0 {
 		return 0
 	}
 	return (d.settled.now + more.now) / d.capacity
 }
 
-// holds reports whether a disk can take the copy of a replica without being full. An unknown disk can.
-func (p *planner) holds(id uint64, size amount) bool {
-	d := p.disks[id]
-	return d == nil || d.peak+size.now < d.capacity
+// pressure says how full the disk is when all moves have ended, and it has got more. Above 1 it is too full, or will be full within lookAhead.
+func (d *space) pressure(more amount) float64 {
+	if d.capacity == 0 {
+		return 0
+	}
+	a := d.settled.plus(more)
+	return max(a.now/d.limit, a.now+a.growth) / d.capacity
 }
+
+// level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can decide between them.
+func (d *space) level(more amount) int { return int(8 * d.pressure(more)) }
+
+// eases reports whether a replica that could stay may move to another disk. That disk must not be too full afterwards, or else be no fuller than
+// this one, both at once and within lookAhead. So no replica has to come back.
+func (d *space) eases(size amount, to *space) bool {
+	left := amount{}.minus(size)
+	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(left)) && to.fill(size) <= max(to.limit, d.fill(left))
+}
+
+// holds reports whether the disk can take the copy of a replica without being full.
+func (d *space) holds(size amount) bool { return d.capacity == 0 || d.peak+size.now < d.capacity }
 
 // tooFull returns the nodes whose disks are too full, the fullest first.
 func (p *planner) tooFull() []uint64 {
-	full := slices.DeleteFunc(slices.Clone(p.nodes), func(id uint64) bool { return p.pressure(id, amount{}) <= 1 })
-	slices.SortStableFunc(full, func(a, b uint64) int { return cmp.Compare(p.pressure(b, amount{}), p.pressure(a, amount{})) })
+	pressure := func(id uint64) float64 { return p.disks[id].pressure(amount{}) }
+	full := slices.DeleteFunc(slices.Clone(p.nodes), func(id uint64) bool { return pressure(id) <= 1 })
+	slices.SortStableFunc(full, func(a, b uint64) int { return cmp.Compare(pressure(b), pressure(a)) })
 	return full
 }
 
@@ -155,7 +147,8 @@ func (s *State) TooFull(o *Observations, now time.Time) []uint64 {
 	p.measure(o)
 	return slices.DeleteFunc(p.tooFull(), func(id uint64) bool {
 		return !slices.ContainsFunc(p.nodes, func(other uint64) bool {
-			return p.disks[other] != nil && (p.pressure(other, amount{}) <= 1 || p.level(other, amount{}) < p.level(id, amount{}))
+			d := p.disks[other]
+			return d.capacity > 0 && (d.pressure(amount{}) <= 1 || d.level(amount{}) < p.disks[id].level(amount{}))
 		})
 	})
 }

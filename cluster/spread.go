@@ -7,19 +7,21 @@ import (
 
 // spreadZones plans moves out of the zones in which a partition has several replicas. It reports whether none is left to plan.
 func (p *planner) spreadZones() (done bool) {
+	targets := p.byZone(p.mayLead)
 	done = true
 	for _, part := range p.parts {
-		from, to := p.otherZone(part, func(from, to uint64) bool { return p.mayLead(to) && p.suits(part, from, to) })
-		if done = done && from == 0; from != 0 && p.room > 0 && p.rests(part) && p.takes(to, part) {
+		from, to := p.otherZone(part, targets, func(from uint64, to *space) bool { return p.disks[from].eases(part.size, to) })
+		switch {
+		case from == 0:
+			continue
+		case p.room <= 0:
+			return false
+		case p.rests(part) && p.takes(to, part):
 			p.move(part, append(without(part.want, from), to))
 		}
+		done = false
 	}
 	return done
-}
-
-// suits reports whether a replica may move although it could stay. It must not join another one in a zone, or burden a disk.
-func (p *planner) suits(part *planned, from, to uint64) bool {
-	return p.eases(part.size, from, to) && p.zones.gain(part.want, from, to) >= 0
 }
 
 // spreadReplicas plans moves from the nodes with the most replicas to those with the fewest. It reports whether all have equally many. Each
@@ -53,7 +55,7 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 				continue
 			}
 			for _, next := range p.held[high] {
-				if slices.Contains(next.Wanted(), low) || !p.suits(next, high, low) {
+				if slices.Contains(next.Wanted(), low) || !p.disks[high].eases(next.size, p.disks[low]) || p.zones.gain(next.want, high, p.zones[low]) < 0 {
 					continue
 				}
 				if from, to = high, low; p.rests(next) && p.takes(low, next) {

@@ -37,24 +37,25 @@ func (s *State) zones() zones {
 	return all
 }
 
-// beside returns how many of the other nodes are in the zone of node id. A node without a zone is alone.
-func (z zones) beside(id uint64, nodes []uint64) (count int) {
-	if zone := z[id]; zone != "" {
-		for _, other := range nodes {
-			if other != id && z[other] == zone {
-				count++
-			}
+// count returns how many of the nodes are in a zone, apart from one. A node without a zone is alone.
+func (z zones) count(zone string, nodes []uint64, apart uint64) (count int) {
+	if zone == "" {
+		return 0
+	}
+	for _, id := range nodes {
+		if id != apart && z[id] == zone {
+			count++
 		}
 	}
 	return count
 }
 
-// gain returns by how much the replicas on nodes are spread better if the one on node from moves to node to. Below 0 they are spread worse.
-func (z zones) gain(nodes []uint64, from, to uint64) int {
-	if z == nil {
-		return 0
-	}
-	return z.beside(from, nodes) - z.beside(to, without(nodes, from))
+// beside returns how many of the other nodes are in the zone of node id.
+func (z zones) beside(id uint64, nodes []uint64) int { return z.count(z[id], nodes, id) }
+
+// gain returns by how much the replicas on nodes are spread better if the one on node from moves to a zone. Below 0 they are spread worse.
+func (z zones) gain(nodes []uint64, from uint64, to string) int {
+	return z.beside(from, nodes) - z.count(to, nodes, from)
 }
 
 // spread returns count of the nodes, which are sorted with the best first. It passes over a node for one in a zone that has fewer of the chosen
@@ -73,19 +74,39 @@ func (z zones) spread(nodes []uint64, count int, equal func(a, b uint64) bool) (
 	return chosen
 }
 
-// otherZone returns the move that spreads a partition better over the zones. from is 0 if there is none. may says which moves are allowed.
-func (p *planner) otherZone(part *planned, may func(from, to uint64) bool) (from, to uint64) {
+// byZone returns the disks of the nodes that pass a test, with a list for each zone. So a search can leave out a whole zone at once.
+func (p *planner) byZone(may func(id uint64) bool) (all [][]*space) {
+	places := make(map[string]int)
+	for _, id := range p.nodes {
+		if !may(id) {
+			continue
+		}
+		i, known := places[p.zones[id]]
+		if !known {
+			i, places[p.zones[id]], all = len(all), len(all), append(all, nil)
+		}
+		all[i] = append(all[i], p.disks[id])
+	}
+	return all
+}
+
+// otherZone returns the move to one of targets that spreads a partition better over the zones. from is 0 if there is none. may says which moves
+// are allowed.
+func (p *planner) otherZone(part *planned, targets [][]*space, may func(from uint64, to *space) bool) (from, to uint64) {
 	for _, old := range part.want {
 		if p.zones.beside(old, part.want) == 0 {
 			continue
 		}
-		rest := without(part.want, old)
-		for _, id := range p.nodes {
-			if slices.Contains(part.want, id) || p.zones.gain(part.want, old, id) <= 0 || !may(old, id) {
+		for _, zone := range targets {
+			if p.zones.gain(part.want, old, p.zones[zone[0].node]) <= 0 {
 				continue
 			}
-			if from == 0 || p.better(id, to, part, rest) || id == to && p.better(from, old, part, nil) {
-				from, to = old, id
+			rest := without(part.want, old)
+			for _, target := range zone {
+				id := target.node
+				if !slices.Contains(part.want, id) && may(old, target) && (from == 0 || p.better(id, to, part, rest) || id == to && p.better(from, old, part, nil)) {
+					from, to = old, id
+				}
 			}
 		}
 	}
