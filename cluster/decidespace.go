@@ -14,6 +14,8 @@ const (
 	moveAgainAfter = 24 * time.Hour
 	// leastShare is the part of a disk that its replicas must use together. Otherwise other files fill it, and moves do not help.
 	leastShare = 0.01
+	// tinyShare is the part of the mean size of a disk's replicas up to which a replica is not worth a move.
+	tinyShare = 0.01
 )
 
 // relieveDisks moves one replica away from each disk that is too full, the fullest first.
@@ -55,9 +57,10 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 	lowest := source.pressure(amount{})
 	targets := d.targets(func(id uint64) bool { return d.disks[id].pressure(amount{}) < lowest && !(now && d.gaining[id]) })
 	all, tooLarge := slices.Concat(targets...), math.Inf(1) // no disk takes a replica of this size
+	tiny := tinyShare * source.replicas / float64(len(d.held[from]))
 	for _, next := range d.held[from] {
 		left := source.pressure(amount{}.minus(next.size))
-		if left >= lowest || next.size.now >= tooLarge || !slices.Contains(next.want, from) || now && !d.rested(next) || !d.sound(next) {
+		if left >= lowest || next.size.now <= tiny || next.size.now >= tooLarge || !slices.Contains(next.want, from) || now && !d.rested(next) || !d.sound(next) {
 			continue
 		}
 		if !slices.ContainsFunc(all, func(to *space) bool { return source.eases(amount{now: next.size.now}, to) }) {
