@@ -175,8 +175,10 @@ func (p *Autopilot) continues(a *Action) bool {
 // after returns the mark after an action at a time, in Unix ms.
 func (m Mark) after(kind Kind, now int64) Mark {
 	switch {
-	case kind == KindNodeDown || kind == KindNodeBack:
-		m.Lost = kind == KindNodeDown
+	case kind == KindNodeDown:
+		m.Lost, m.Slow = true, false // a slow node keeps the autopilot from sparing another one, and this one may never be well again
+	case kind == KindNodeBack:
+		m.Lost = false
 	case kind == KindDiskSlow && !m.Slow:
 		if now-m.Restored > forgiveAfter.Milliseconds() {
 			m.Slowed = 0
