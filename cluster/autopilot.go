@@ -153,7 +153,7 @@ func act(s *State, cmd *command) (*State, error) {
 	maps.DeleteFunc(pilot.Marks, func(id uint64, m Mark) bool { return m == Mark{} || s.Nodes[id] == nil })
 
 	a.Time, a.Shifts = cmd.Now, done
-	if !pilot.continues(&a) {
+	if mark != before || !pilot.continues(&a) {
 		pilot.Actions = slices.Concat(pilot.Actions[max(len(pilot.Actions)+1-MaxActions, 0):], []Action{a})
 	}
 	next := *shifted
