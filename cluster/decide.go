@@ -160,7 +160,7 @@ func (d *decider) giveUp() {
 		a := Action{Kind: KindGiveUp, Node: id}
 		switch {
 		case d.longDown(id):
-			a.Reason = downFor(id, d.seen.lasted(id, Down))
+			a.Reason = d.downFor(id)
 		case !d.disks[id].holds(amount{}):
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:
@@ -182,8 +182,12 @@ func (d *decider) giveUp() {
 	}
 }
 
-func downFor(node uint64, d time.Duration) string {
-	return fmt.Sprintf("Node %d has been down for %s.", node, prose.Roughly(d))
+// downFor says for how long a node has been down. A new leader of the catalog does not know that of a node that is lost already.
+func (d *decider) downFor(node uint64) string {
+	if d.Mark(node).Lost && !d.longDown(node) {
+		return fmt.Sprintf("Node %d is still down.", node)
+	}
+	return fmt.Sprintf("Node %d has been down for %s.", node, prose.Roughly(d.seen.lasted(node, Down)))
 }
 
 // copying describes a copy of bytes to some nodes, such as "(310 GiB) to nodes 2 and 5, which takes about 53 minutes".

@@ -22,8 +22,7 @@ func (d *decider) replaceDown() {
 		}
 	}
 	for _, id := range down {
-		lasted := d.seen.lasted(id, Down)
-		switch reason := downFor(id, lasted); {
+		switch reason := d.downFor(id); {
 		case d.Nodes[id].Removing: // Plan moves its replicas
 		case len(down) > 1:
 			d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot moves nothing while more than one node is down: %s. Start them, or remove those that are lost.", nodeNames(down))
@@ -48,6 +47,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 	var targets []uint64
 	var moving, stopped, homeless int
 	var bytes, lacking float64
+	begun := false // a replica is leaving the node already
 	for _, part := range parts {
 		switch to := uint64(0); {
 		case slices.Contains(part.Joining, id) || !slices.Equal(part.want, part.Wanted()): // giveUp takes care of it
@@ -64,6 +64,8 @@ func (d *decider) evacuate(id uint64, reason string) {
 			if shift := d.replace(part, id, to); may {
 				a.Shifts = append(a.Shifts, shift)
 			}
+		default:
+			begun = true
 		}
 		moving, bytes, targets = moving+1, bytes+part.size.now, append(targets, without(part.want, part.old()...)...)
 	}
@@ -79,10 +81,13 @@ func (d *decider) evacuate(id uint64, reason string) {
 		d.begin(a, change+". Its vote in the catalog goes to another node")
 	case vote:
 		d.begin(a, "give its vote in the catalog to another node")
-	case len(a.Shifts) > 0:
+	case change == "":
+	case len(a.Shifts) > 0 || d.waitsFor != "":
 		d.begin(a, change)
-	case change != "" && d.mode == ModeOn:
+	case begun:
 		d.say(StatusDoing, KindNodeDown, id, reason, "The autopilot moves %s %s.", prose.Plural(moving, "replica"), d.copying(bytes, targets))
+	default:
+		d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot waits until other moves have ended.")
 	}
 	if stopped > 0 {
 		d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot cannot move %s, because too few other replicas are left to agree on that. Start the node again.",
