@@ -23,15 +23,15 @@ func ValidZone(zone string) error {
 // zones has the zone of each node that has one.
 type zones map[uint64]string
 
-// zones returns the zones of the nodes, or nil if there are fewer than two.
+// zones returns the zones of the nodes. It returns nil if they make no difference: if there are fewer than two, or each has only one node.
 func (s *State) zones() zones {
-	all, several, last := make(zones), false, ""
+	all, names := make(zones), make(map[string]bool)
 	for id, n := range s.Nodes {
 		if n.Zone != "" {
-			all[id], several, last = n.Zone, several || last != "" && last != n.Zone, n.Zone
+			all[id], names[n.Zone] = n.Zone, true
 		}
 	}
-	if !several {
+	if len(names) < 2 || len(names) == len(all) {
 		return nil
 	}
 	return all
