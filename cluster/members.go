@@ -76,8 +76,8 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 	for _, m := range now {
 		name, _, _ := strings.Cut(string(m.Server), ".")
 		id, _ := strconv.ParseUint(name, 10, 64)
-		switch stays := s.Nodes[id].stays(); {
-		case m.Voter && stays && !s.Mark(id).Lost:
+		switch stays := s.Nodes[id].stays() && !s.Mark(id).Lost; {
+		case m.Voter && stays:
 			rank[id] = -3
 		case m.Voter:
 			rank[id] = -1
