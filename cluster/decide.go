@@ -34,7 +34,8 @@ type Step struct {
 // Decide returns what the autopilot does, would do and cannot do. The catalog's leader calls it again and again, and passes the steps that are due to
 // Act, in their order. Without fresh observations it returns nothing. o may be nil.
 //
-// No step removes a node, changes a number of replicas or deletes a record. Unless the mode is ModeOn, only steps of KindGiveUp are due.
+// No step removes a node, changes a number of replicas or deletes a record. Unless the mode is ModeOn, only steps of KindGiveUp are due. Such
+// a step comes alone, because it changes what the other rules would count on.
 //
 // The result depends only on the arguments.
 func Decide(s *State, o *Observations, now time.Time) []Step {
@@ -48,8 +49,7 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 			d.down = append(d.down, id)
 		}
 	}
-	d.giveUp()
-	if d.mode == ModeOff {
+	if d.giveUp() || d.mode == ModeOff {
 		return d.steps
 	}
 	for _, part := range d.parts {
@@ -150,11 +150,11 @@ func (d *decider) showMoves() {
 	}
 }
 
-// giveUp ends the moves to nodes that have been down for long, or have no room for the rest. It does so for the moves of operators too, and in
-// every mode, because these moves would never end. The next plan or decision looks for another node.
-func (d *decider) giveUp() {
+// giveUp ends the moves to a node that has been down for long, or has no room for the rest. It does so for the moves of operators too, and in
+// every mode, because these moves would never end. It reports whether there is such a node. The next plan or decision looks for another one.
+func (d *decider) giveUp() bool {
 	if d.AllRead(FormatAutopilot) != nil {
-		return
+		return false
 	}
 	for _, id := range d.nodes {
 		a := Action{Kind: KindGiveUp, Node: id}
@@ -167,19 +167,17 @@ func (d *decider) giveUp() {
 			continue
 		}
 		for _, part := range d.held[id] {
-			if slices.Contains(part.Joining, id) && slices.Contains(part.want, id) {
+			if slices.Contains(part.Joining, id) {
 				a.Shifts = append(a.Shifts, Shift{part.Group, part.want, part.old()})
-				d.shiftSpace(part, part.old())
-				addLoad(d.loads, part.want, -1)
-				part.want = part.old()
-				addLoad(d.loads, part.want, 1)
 			}
 		}
 		if len(a.Shifts) > 0 {
 			a.Change = fmt.Sprintf("The cluster gives up moving %s there.", prose.Plural(len(a.Shifts), "replica"))
-			d.steps, d.down = append(d.steps, Step{a, StatusDue}), append(d.down, id)
+			d.steps = append(d.steps, Step{a, StatusDue})
+			return true
 		}
 	}
+	return false
 }
 
 // downFor says for how long a node has been down. A new leader of the catalog does not know that of a node that is lost already.

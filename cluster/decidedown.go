@@ -50,7 +50,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 	begun := false // a replica is leaving the node already
 	for _, part := range parts {
 		switch to := uint64(0); {
-		case slices.Contains(part.Joining, id) || !slices.Equal(part.want, part.Wanted()): // giveUp takes care of it
+		case slices.Contains(part.Joining, id): // giveUp takes care of it
 			continue
 		case d.seen.Stopped[part.Group] || len(part.old()) < 3:
 			stopped++
