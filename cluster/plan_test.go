@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 )
@@ -20,6 +21,8 @@ type planModel struct {
 	down   map[uint64]bool
 	voters map[uint64][]uint64        // of each partition's Raft group
 	data   map[uint64]map[uint64]bool // by group: the nodes with a replica on disk
+	zoned  int                        // the number of zones
+	sized  bool                       // replicas have bytes, and disks have room for only some
 }
 
 const plannedAtOnce = 3
@@ -85,8 +88,9 @@ func (m *planModel) check() {
 // plan carries out one plan, and checks that it asks for nothing that would do harm.
 func (m *planModel) plan() (idle bool) {
 	down := slices.Sorted(maps.Keys(m.down))
-	moves, forget, balanced := m.Plan(plannedAtOnce, down...)
-	if again, _, _ := m.Plan(plannedAtOnce, down...); !reflect.DeepEqual(again, moves) {
+	seen := m.observe()
+	moves, forget, balanced := m.PlanWith(seen, simEpoch, plannedAtOnce, down...)
+	if again, _, _ := m.PlanWith(seen, simEpoch, plannedAtOnce, down...); !reflect.DeepEqual(again, moves) {
 		m.Fatalf("two plans for one state: %v, %v", moves, again)
 	}
 	for _, move := range moves {
@@ -124,6 +128,32 @@ func (m *planModel) plan() (idle bool) {
 		m.Fatalf("the state is settled, but planned are %v, %v", moves, forget)
 	}
 	return idle
+}
+
+// observe returns disks of different sizes. Each holds all replicas that a run can have, but the limit for a disk that is too full is low.
+func (m *planModel) observe() *Observations {
+	if !m.sized {
+		return nil
+	}
+	o := &Observations{Time: simEpoch, Nodes: map[uint64]Observed{}, Limits: Limits{DownAfter: time.Hour, Fill: 1e-5}}
+	for id := range m.Nodes {
+		n := Observed{Health: Well, Capacity: int64(1+id%3) * 1e6, Replicas: map[uint64]Replica{}}
+		for group, has := range m.data {
+			if has[id] {
+				n.Replicas[group], n.Used = Replica{Bytes: int64(1 + group%7)}, n.Used+int64(1+group%7)
+			}
+		}
+		o.Nodes[id] = n
+	}
+	return o
+}
+
+// zone returns the zone of a node. One in five has none.
+func (m *planModel) zone(id uint64) string {
+	if m.zoned == 0 || id%5 == 0 {
+		return ""
+	}
+	return fmt.Sprint(int(id) % m.zoned)
 }
 
 // moving counts the partitions that move.
@@ -194,15 +224,17 @@ func (m *planModel) workAll() (worked bool) {
 func (m *planModel) start(id uint64) {
 	n := *m.Nodes[id]
 	m.do(command{Op: opAnnounce, Member: &Node{ID: id, Incarnation: n.Incarnation, Address: fmt.Sprintf("n%d:1", id), Boot: n.Boot + 1,
-		Run: fmt.Sprint(m.now), Formats: commandFormat}})
+		Run: fmt.Sprint(m.now), Formats: commandFormat, Zone: m.zone(id)}})
 	delete(m.down, id)
 }
 
-// Whatever happens to a cluster, its replicas always end where they shall be, and evenly. Meanwhile no partition is in danger.
+// Whatever happens to a cluster, its replicas always end where they shall be, and evenly as far as zones and disks allow that.
+// Meanwhile no partition is in danger.
 func TestPlansEndBalanced(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		m := &planModel{T: t, State: newState(), down: map[uint64]bool{}, voters: map[uint64][]uint64{}, data: map[uint64]map[uint64]bool{}}
-		m.do(command{Op: opAnnounce, Member: &Node{ID: 1, Incarnation: 1, Address: "n1:1", Boot: 1, Run: "r", Formats: commandFormat}})
+		m := &planModel{T: t, State: newState(), down: map[uint64]bool{}, voters: map[uint64][]uint64{}, data: map[uint64]map[uint64]bool{},
+			zoned: rapid.SampledFrom([]int{0, 0, 2, 3}).Draw(t, "zones"), sized: rapid.IntRange(0, 2).Draw(t, "sized") == 2}
+		m.do(command{Op: opAnnounce, Member: &Node{ID: 1, Incarnation: 1, Address: "n1:1", Boot: 1, Run: "r", Formats: commandFormat, Zone: m.zone(1)}})
 		join := func(replace uint64) {
 			r := m.do(command{Op: opAddNode, Member: &Node{ID: replace, Address: fmt.Sprintf("new%d:1", m.now)}})
 			if r.err == nil && rapid.IntRange(0, 4).Draw(m.T, "starts") > 0 {
@@ -304,7 +336,7 @@ func (m *planModel) settled() {
 		}
 		loads = append(loads, m.loads[id].replicas)
 	}
-	if !m.Settled() || len(m.Purged) != 0 || slices.Max(loads)-slices.Min(loads) > 1 {
+	if !m.Settled() || len(m.Purged) != 0 || slices.Max(loads)-slices.Min(loads) > 1 && m.zoned == 0 && !m.sized {
 		data, _ := json.Marshal(m.State)
 		m.Fatalf("loads %v, %s", m.loads, data)
 	}
@@ -312,6 +344,13 @@ func (m *planModel) settled() {
 		for _, p := range st.Partitions {
 			if !m.fits(st, p.Nodes) || p.Target != nil || p.Leaving != nil {
 				m.Fatalf("%s with %d replicas: %+v", st.Name, st.Replicas, p)
+			}
+			for _, from := range p.Nodes {
+				for to := range m.Nodes {
+					if !m.sized && !slices.Contains(p.Nodes, to) && m.zones().gain(p.Nodes, from, m.zone(to)) > 0 {
+						m.Fatalf("%s is on %v, and node %d is in a better zone than node %d", st.Name, p.Nodes, to, from)
+					}
+				}
 			}
 		}
 	}
