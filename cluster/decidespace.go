@@ -22,7 +22,7 @@ const (
 func (d *decider) relieveDisks() {
 	for _, id := range d.tooFull() {
 		n := d.seen.Nodes[id]
-		if d.losing[id] || !n.answers() {
+		if d.losing[id] || !n.answers() || d.disks[id].fill(amount{}) <= d.seen.Fill && (n.FullAfter <= 0 || n.FullAfter > lookAhead) {
 			continue
 		}
 		reason := fmt.Sprintf("The disk of node %d is %.0f%% full", id, min(100*float64(n.Used)/float64(n.Capacity), 100))

@@ -123,6 +123,9 @@ func (d *space) level(more amount) int { return int(8 * d.pressure(more)) }
 // this one, both at once and within lookAhead. So no replica has to come back.
 func (d *space) eases(size amount, to *space) bool {
 	left := amount{}.minus(size)
+	if d.fill(amount{}) <= d.limit {
+		return to.holds(size) && to.pressure(size) <= 1
+	}
 	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(left)) && to.fill(size) <= max(to.limit, d.fill(left))
 }
 
