@@ -161,7 +161,7 @@ func (d *decider) giveUp() bool {
 		switch {
 		case d.longDown(id):
 			a.Reason = d.downFor(id)
-		case !d.disks[id].holds(amount{}):
+		case !d.disks[id].holds(0):
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:
 			continue

@@ -42,7 +42,7 @@ func (d *decider) hasReplicas(id uint64) bool { return d.losing[id] || d.loads[i
 // evacuate finds a place for each replica of a node, the largest first, and begins as many moves as may run.
 func (d *decider) evacuate(id uint64, reason string) {
 	parts := slices.DeleteFunc(slices.Clone(d.parts), func(part *planned) bool { return !slices.Contains(part.Nodes, id) })
-	slices.SortStableFunc(parts, func(a, b *planned) int { return cmp.Compare(b.size.now, a.size.now) })
+	slices.SortStableFunc(parts, func(a, b *planned) int { return cmp.Compare(b.size, a.size) })
 	a := Action{Kind: KindNodeDown, Node: id, Reason: reason}
 	var targets []uint64
 	var moving, stopped, homeless int
@@ -57,7 +57,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 			continue
 		case slices.Contains(part.want, id):
 			if to = d.spare(part, id); to == 0 {
-				homeless, lacking = homeless+1, lacking+part.size.now
+				homeless, lacking = homeless+1, lacking+part.size
 				continue
 			}
 			may := part.moves || d.room > 0
@@ -67,7 +67,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 		default:
 			begun = true
 		}
-		moving, bytes, targets = moving+1, bytes+part.size.now, append(targets, without(part.want, part.old()...)...)
+		moving, bytes, targets = moving+1, bytes+part.size, append(targets, without(part.want, part.old()...)...)
 	}
 	slices.Sort(targets)
 	targets = slices.Compact(targets)

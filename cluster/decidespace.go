@@ -22,7 +22,7 @@ const (
 func (d *decider) relieveDisks() {
 	for _, id := range d.tooFull() {
 		n := d.seen.Nodes[id]
-		if d.losing[id] || !n.answers() || d.disks[id].fill(amount{}) <= d.seen.Fill && (n.FullAfter <= 0 || n.FullAfter > lookAhead) {
+		if d.losing[id] || !n.answers() {
 			continue
 		}
 		reason := fmt.Sprintf("The disk of node %d is %.0f%% full", id, min(100*float64(n.Used)/float64(n.Capacity), 100))
@@ -37,12 +37,12 @@ func (d *decider) relieveDisks() {
 		}
 		if part, to := d.relief(id, true); part != nil {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
-			d.begin(a, "move a replica "+d.copying(part.size.now, []uint64{to}))
+			d.begin(a, "move a replica "+d.copying(part.size, []uint64{to}))
 		} else if part, _ = d.relief(id, false); part != nil {
 			d.say(StatusWaits, KindDiskFills, id, reason, "The autopilot waits, because other moves are under way, or because it has moved the replicas that would help within the last day.")
 		} else {
 			d.say(StatusCannot, KindDiskFills, id, reason, "No other node can take one of its replicas. Add a node, enlarge the disk by at least %s, or shorten retention.",
-				prose.Size(int64((disk.pressure(amount{})-1)*disk.capacity)))
+				prose.Size(int64((disk.pressure(0)-1)*disk.capacity)))
 		}
 	}
 }
@@ -54,17 +54,17 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 		return nil, 0
 	}
 	source := d.disks[from]
-	lowest := source.pressure(amount{})
-	targets := d.targets(func(id uint64) bool { return d.disks[id].pressure(amount{}) < lowest && !(now && d.gaining[id]) })
+	lowest := source.pressure(0)
+	targets := d.targets(func(id uint64) bool { return d.disks[id].pressure(0) < lowest && !(now && d.gaining[id]) })
 	all, tooLarge := slices.Concat(targets...), math.Inf(1) // no disk takes a replica of this size
 	tiny := tinyShare * source.replicas / float64(len(d.held[from]))
 	for _, next := range d.held[from] {
-		left := source.pressure(amount{}.minus(next.size))
-		if left >= lowest || next.size.now <= tiny || next.size.now >= tooLarge || !slices.Contains(next.want, from) || now && !d.rested(next) || !d.sound(next) {
+		left := source.pressure(-next.size)
+		if left >= lowest || next.size <= tiny || next.size >= tooLarge || !slices.Contains(next.want, from) || now && !d.rested(next) || !d.sound(next) {
 			continue
 		}
-		if !slices.ContainsFunc(all, func(to *space) bool { return source.eases(amount{now: next.size.now}, to) }) {
-			tooLarge = next.size.now
+		if !slices.ContainsFunc(all, func(to *space) bool { return source.mayGive(next.size, to) }) {
+			tooLarge = next.size
 			continue
 		}
 		for _, zone := range targets {
@@ -75,7 +75,7 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 				gets := target.pressure(next.size)
 				fuller := max(left, gets)
 				better := fuller < lowest || fuller == lowest && part == next && gets < d.disks[to].pressure(next.size)
-				if better && source.eases(next.size, target) && d.takes(target.node, next) {
+				if better && source.mayGive(next.size, target) && d.takes(target.node, next) {
 					part, to, lowest = next, target.node, fuller
 				}
 			}
@@ -94,7 +94,7 @@ func (d *decider) separateZones() {
 	if d.zones == nil {
 		return
 	}
-	targets := d.targets(func(id uint64) bool { return !d.gaining[id] && d.disks[id].pressure(amount{}) <= 1 })
+	targets := d.targets(func(id uint64) bool { return !d.gaining[id] && d.disks[id].pressure(0) <= 1 })
 	for _, part := range d.parts {
 		if d.room <= 0 {
 			return
@@ -108,7 +108,7 @@ func (d *decider) separateZones() {
 		if from != 0 && d.sound(part) {
 			reason := fmt.Sprintf("A partition has %d of its %d replicas in zone %s, one of them on node %d.", d.zones.beside(from, part.want)+1, len(part.want), d.zones[from], from)
 			a := Action{Kind: KindZone, Node: from, Reason: reason, Shifts: []Shift{d.replace(part, from, to)}}
-			d.begin(a, "move that replica "+d.copying(part.size.now, []uint64{to}))
+			d.begin(a, "move that replica "+d.copying(part.size, []uint64{to}))
 		}
 	}
 }

@@ -40,7 +40,7 @@ type Observed struct {
 	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
 	Used, Capacity int64
 	Full           bool               // the node refuses publishes
-	FullAfter      time.Duration      // when it will; 0: not soon, or not known
+	FullAfter      time.Duration      // when it will; 0: not soon, or not known. It is only for the sentences
 	Replicas       map[uint64]Replica // by group
 }
 

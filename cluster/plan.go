@@ -86,7 +86,7 @@ type planned struct {
 	stream *Stream
 	want   []uint64 // where the planner wants the replicas, the preferred leader first
 	moves  bool     // the replicas already move, or will
-	size   amount   // of one replica; 0: not known
+	size   float64  // bytes of one replica; 0: not known
 }
 
 func newPlanner(s *State, most int, down []uint64) *planner {

@@ -64,10 +64,7 @@ func simulate(t *testing.T, seed uint64, series [][]float64, lasts, faultsEvery 
 	if faultsEvery == 0 {
 		faultsEvery = 30 * time.Minute << w.rng.IntN(5)
 	}
-	w.foresight, w.now, w.onMove = realForecast, 3*simDay, w.injureTarget
-	if w.rng.IntN(3) == 0 {
-		w.foresight = noForecast
-	}
+	w.forecasts, w.now, w.onMove = w.rng.IntN(3) == 0, 3*simDay, w.injureTarget
 	end := w.now + lasts
 	for _, n := range w.nodes {
 		n.capacity *= []float64{1, 1, 1, 0.6, 2}[w.rng.IntN(5)]

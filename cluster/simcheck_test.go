@@ -4,6 +4,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -115,19 +116,41 @@ func (w *simWorld) checkAdvice(steps []Step) {
 	if mode != ModeAdvise {
 		return
 	}
-	actions := func(steps []Step) (all []Action) {
-		for _, s := range steps {
-			if s.Status == StatusDue || s.Status == StatusWould {
-				s.Change = ""
-				all = append(all, s.Action)
-			}
-		}
-		return all
-	}
 	on, _ := step(w.State, &command{Op: opSetAutopilot, Mode: ModeOn})
-	if would, does := actions(steps), actions(Decide(on, w.seen, w.time())); !reflect.DeepEqual(would, does) {
+	if would, does := deeds(steps), deeds(Decide(on, w.seen, w.time())); !reflect.DeepEqual(would, does) {
 		w.fail("the advice is %+v, and the autopilot does %+v", would, does)
 	}
+}
+
+// checkForecasts checks that a forecast, right or wrong, changes no action, and that a step for a filling disk says how long is left.
+func (w *simWorld) checkForecasts(steps []Step) {
+	if !w.checker.foretold || w.seen == nil {
+		return
+	}
+	blind := *w.seen
+	blind.Nodes = make(map[uint64]Observed)
+	for id, n := range w.seen.Nodes {
+		n.FullAfter = 0
+		blind.Nodes[id] = n
+	}
+	if with, without := deeds(steps), deeds(Decide(w.State, &blind, w.time())); !reflect.DeepEqual(with, without) {
+		w.fail("with forecasts it does %+v, and without %+v", with, without)
+	}
+	for _, s := range steps {
+		if s.Kind == KindDiskFills && s.Status != StatusDoing && w.seen.Nodes[s.Node].FullAfter > 0 && !strings.Contains(s.Reason, "has room for about") {
+			w.fail("%+v does not say how long is left", s)
+		}
+	}
+}
+
+// deeds returns the actions that are due or would be, without their sentences.
+func deeds(steps []Step) (all []Action) {
+	for _, s := range steps {
+		if s.Status == StatusDue || s.Status == StatusWould {
+			all = append(all, Action{Kind: s.Kind, Node: s.Node, Shifts: s.Shifts})
+		}
+	}
+	return all
 }
 
 // checkAction checks an action before the catalog applies it.
@@ -157,7 +180,7 @@ func (w *simWorld) checkAction(a *Action) {
 			}
 		}
 	case KindDiskFills:
-		if settled, _ := w.usage(a.Node); !w.checker.foretold && settled+slack < 0.8*w.node(a.Node).capacity {
+		if settled, _ := w.usage(a.Node); settled+slack < 0.8*w.node(a.Node).capacity {
 			w.fail("it overshoots: node %d needs only %.0f GB", a.Node, settled/1e9)
 		}
 		for p := range w.all {
@@ -193,7 +216,7 @@ func (w *simWorld) checkShift(a *Action, sh Shift) {
 		return
 	}
 	_, p := w.partition(sh.Group)
-	if w.checker.foretold || slices.Contains(p.old(), added[0]) {
+	if slices.Contains(p.old(), added[0]) {
 		return
 	}
 	earlier := 0.0 // the replicas that may have taken the room

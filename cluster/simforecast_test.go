@@ -7,15 +7,6 @@ import (
 	"github.com/tidewire/tidewire/forecast"
 )
 
-// foresight is where Observed.FullAfter comes from in a simulation.
-type foresight int
-
-const (
-	noForecast      foresight = iota // it is always 0
-	realForecast                     // from package forecast, as the judge of health combines its answers
-	perfectForecast                  // from the load that will come
-)
-
 const (
 	// The judge believes the present rate if that fills a disk within fullSoon, and a learned forecast within fullLater.
 	fullSoon  = time.Hour
@@ -39,29 +30,22 @@ type simForecaster struct {
 
 // fullAfter returns the finding of the judge for a node that has a share of each load.
 func (w *simWorld) fullAfter(n *simNode, shares []float64) time.Duration {
-	if w.foresight == noForecast || w.steady {
+	if !w.forecasts || w.steady {
 		return 0
 	}
 	f, free := &n.forecaster, n.capacity-n.needs
 	if w.now/forecast.Slot != f.updated/forecast.Slot || !slices.Equal(f.shares, shares) && w.now/forecast.Step != f.updated/forecast.Step {
 		f.shares, f.updated = shares, w.now
-		if w.foresight == perfectForecast {
-			f.alarm = w.trueAlarm(n, shares)
-		} else {
-			f.learn(w.loads, w.now)
-			f.alarm = f.learnedAlarm(w.loads, w.now, free)
-		}
+		f.learn(w.loads, w.now)
+		f.alarm = f.learnedAlarm(w.loads, w.now, free)
 	}
-	if w.foresight == realForecast {
-		var logs []forecast.Growth
-		for i, l := range w.loads {
-			rate := shares[i] * l.rate(w.now)
-			logs = append(logs, forecast.Growth{Rate: rate, Most: rate*l.keeps.Seconds() - shares[i]*l.size(w.now)})
-		}
-		after, _ := forecast.FullAtPresentRates(free, logs)
-		if after != forecast.Never && (after < fullSoon || f.learned == nil || f.learned.Record.Worse()) {
-			return after
-		}
+	var logs []forecast.Growth
+	for i, l := range w.loads {
+		rate := shares[i] * l.rate(w.now)
+		logs = append(logs, forecast.Growth{Rate: rate, Most: rate*l.keeps.Seconds() - shares[i]*l.size(w.now)})
+	}
+	if after, _ := forecast.FullAtPresentRates(free, logs); after != forecast.Never && (after < fullSoon || f.learned == nil || f.learned.Record.Worse()) {
+		return after
 	}
 	if f.alarm == 0 {
 		return 0
@@ -106,20 +90,6 @@ func (f *simForecaster) learnedAlarm(loads []*simLoad, now time.Duration, free f
 	}
 	if after := disk.Full().Alarm; after < fullLater {
 		return now + after
-	}
-	return 0
-}
-
-// trueAlarm returns when a disk will be full if no replica moves.
-func (w *simWorld) trueAlarm(n *simNode, shares []float64) time.Duration {
-	for at := w.now + forecast.Step; at < w.now+fullLater; at += forecast.Step {
-		needs := n.other
-		for i, l := range w.loads {
-			needs += shares[i] * l.size(at)
-		}
-		if needs >= n.capacity {
-			return at
-		}
 	}
 	return 0
 }

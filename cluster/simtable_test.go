@@ -3,7 +3,6 @@ package cluster
 import (
 	"flag"
 	"fmt"
-	"math"
 	"strings"
 	"testing"
 	"time"
@@ -11,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/forecast"
 )
 
-var simTable = flag.Int("sim.table", 0, "compare the ways to keep disks from filling, with that many runs of four weeks for each load")
+var simTable = flag.Int("sim.table", 0, "compare doing nothing with the autopilot, with that many runs of four weeks for each load")
 
 // simScenario is a kind of load. shape changes the streams of a world after they have their unit.
 type simScenario struct {
@@ -50,80 +49,49 @@ func (w *simWorld) flood(usual, more float64, lasts time.Duration) {
 	}
 }
 
-// simPolicies are the rows of the table.
-var simPolicies = []struct {
-	name      string
-	mode      Mode
-	foresight foresight
-}{
-	{"nothing", ModeOff, noForecast},
-	{"the threshold alone", ModeOn, noForecast},
-	{"threshold and forecast", ModeOn, realForecast},
-	{"threshold and a perfect forecast", ModeOn, perfectForecast},
-}
-
-// TestComparison compares the policies on six nodes with disks of 0.7 to 1.3 TB and 48 partitions. They begin empty and have no faults. This
-// prints the table of the guide:
+// TestComparison compares doing nothing with the autopilot, on six nodes with disks of 0.7 to 1.3 TB and 48 partitions. They begin empty and have
+// no faults. This prints the rows of the guide's table that use no forecast:
 //
-//	TIDEWIRE_SERIES=DIR go test ./cluster -run TestComparison -v -sim.table 20
+//	TIDEWIRE_SERIES=DIR go test ./cluster -run TestComparison -v -sim.table 10
 func TestComparison(t *testing.T) {
 	runs, lasts, scenarios := 1, 4*simDay, simScenarios[4:]
+	var series [][]float64
 	if *simTable > 0 {
-		runs, lasts, scenarios = *simTable, 28*simDay, simScenarios
+		runs, lasts, scenarios, series = *simTable, 28*simDay, simScenarios, realSeries(t)
 	}
-	series := realSeries(t)
-	table := []string{"| load | moves by | runs with a full disk | hours with a full disk | GB moved | moves | runs better, worse than the threshold |", "|---|---|---|---|---|---|---|"}
-	var full [2]time.Duration // with the first two policies
+	table := []string{"| load | autopilot | runs with a full disk | hours with a full disk | GB moved | moves |", "|---|---|---|---|---|---|"}
 	for _, scenario := range scenarios {
-		scores := make([][]simScore, len(simPolicies))
-		for i, policy := range simPolicies {
+		full := make(map[Mode]time.Duration)
+		for _, mode := range []Mode{ModeOff, ModeOn} {
+			var failed, copied, moves float64
 			for seed := *simFirst; seed < *simFirst+uint64(runs); seed++ {
-				t.Run(fmt.Sprintf("%s/%s/seed=%d", scenario.name, policy.name, seed), func(t *testing.T) {
-					w := newWorld(t, seed, 6, 0)
-					for _, n := range w.nodes {
-						n.capacity *= 0.7 + 0.6*w.rng.Float64()
-					}
-					for _, partitions := range []int{24, 12, 8, 4} {
-						w.addStream(newLoad(w.rng, series, int((lasts+4*simDay)/forecast.Slot)), partitions, 3)
-					}
-					scenario.shape(w, lasts)
-					w.foresight = policy.foresight
-					w.setMode(policy.mode)
-					w.run(lasts, func() {})
-					if scores[i] = append(scores[i], w.score); i < len(full) {
-						full[i] += w.score.full
+				t.Run(fmt.Sprintf("%s/%s/seed=%d", scenario.name, mode, seed), func(t *testing.T) {
+					score := scenario.run(t, seed, series, mode, lasts)
+					if full[mode], copied, moves = full[mode]+score.full, copied+score.copied, moves+float64(score.moves); score.full > 0 {
+						failed++
 					}
 				})
 			}
+			n := float64(runs)
+			table = append(table, fmt.Sprintf("| %s | %s | %.0f | %.2f | %.0f | %.1f |", scenario.name, mode, failed, full[mode].Hours()/n, copied/n/1e9, moves/n))
 		}
-		if t.Failed() {
-			return
-		}
-		for i, policy := range simPolicies {
-			table = append(table, fmt.Sprintf("| %s | %s | %s |", scenario.name, policy.name, tableRow(scores[i], scores[1])))
+		if full[ModeOn] > full[ModeOff]/2 {
+			t.Errorf("%s: disks are full for %v with the autopilot, and for %v without", scenario.name, full[ModeOn], full[ModeOff])
 		}
 	}
 	t.Logf("%d runs of %.0f days; hours, GB and moves are means of a run\n%s", runs, lasts.Hours()/24, strings.Join(table, "\n"))
-	if full[1] >= full[0]/2 {
-		t.Errorf("disks are full for %v with the threshold, and for %v without", full[1], full[0])
-	}
 }
 
-// tableRow sums up the runs of a policy, and compares their times with a full disk to those of other runs with the same seeds.
-func tableRow(scores, others []simScore) string {
-	var failed, better, worse int
-	var hours, copied, moves float64
-	for i, s := range scores {
-		hours, copied, moves = hours+s.full.Hours(), copied+s.copied, moves+float64(s.moves)
-		if s.full > 0 {
-			failed++
-		}
-		if i < len(others) && s.full < others[i].full {
-			better++
-		} else if i < len(others) && s.full > others[i].full {
-			worse++
-		}
+func (s *simScenario) run(t *testing.T, seed uint64, series [][]float64, mode Mode, lasts time.Duration) simScore {
+	w := newWorld(t, seed, 6, 0)
+	for _, n := range w.nodes {
+		n.capacity *= 0.7 + 0.6*w.rng.Float64()
 	}
-	n := math.Max(float64(len(scores)), 1)
-	return fmt.Sprintf("%d | %.2f | %.0f | %.1f | %d, %d", failed, hours/n, copied/n/1e9, moves/n, better, worse)
+	for _, partitions := range []int{24, 12, 8, 4} {
+		w.addStream(newLoad(w.rng, series, int((lasts+4*simDay)/forecast.Slot)), partitions, 3)
+	}
+	s.shape(w, lasts)
+	w.setMode(mode)
+	w.run(lasts, func() {})
+	return w.score
 }

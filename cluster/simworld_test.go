@@ -31,7 +31,7 @@ type simWorld struct {
 	*testing.T
 	*State
 	rng       *rand.Rand
-	foresight foresight
+	forecasts bool // the nodes say when their disks are full
 	now       time.Duration
 	steady    bool // the sizes of the partitions stay as they are
 
@@ -68,11 +68,11 @@ type simNode struct {
 
 // simPart is a Raft group.
 type simPart struct {
-	load       int     // index in simWorld.loads
-	share      float64 // of that load
-	size, rate float64
-	voters     []uint64
-	copies     []simCopy
+	load   int     // index in simWorld.loads
+	share  float64 // of that load
+	size   float64
+	voters []uint64
+	copies []simCopy
 }
 
 // simCopy is a replica on a disk.
@@ -286,7 +286,7 @@ func (w *simWorld) grow() {
 	}
 	for _, part := range w.all {
 		if l := w.loads[part.load]; !w.steady {
-			part.size, part.rate = math.Round(part.share*l.size(w.now)), part.share*l.rate(w.now)
+			part.size = math.Round(part.share * l.size(w.now))
 		}
 		for _, c := range part.copies {
 			c.node.needs += max(part.size-c.lacks, 0)
@@ -370,14 +370,12 @@ func (w *simWorld) observe() {
 			o.Stopped[p.Group] = true
 		}
 		for _, c := range part.copies {
-			n, r := c.node, Replica{int64(max(part.size-c.lacks, 0)), part.rate}
+			n, r := c.node, Replica{Bytes: int64(max(part.size-c.lacks, 0))}
 			if n.needs > n.capacity {
 				r.Bytes = int64(float64(r.Bytes) * max(n.capacity-n.other, 0) / (n.needs - n.other + 1))
 			}
 			if c.lacks == 0 {
 				shares[n.id][part.load] += part.share
-			} else if slices.Contains(p.Target, n.id) {
-				r.Rate += float64(defaultLimits.MoveRate)
 			}
 			replicas[n.id][p.Group] = r
 		}
@@ -406,6 +404,7 @@ func (w *simWorld) react() {
 		before := w.State
 		steps := Decide(w.State, w.seen, w.time())
 		w.checkAdvice(steps)
+		w.checkForecasts(steps)
 		for _, s := range steps {
 			if s.Status == StatusDue {
 				w.act(s.Action)
