@@ -47,8 +47,8 @@ func (d *decider) relieveDisks() {
 	}
 }
 
-// relief returns the move after which the fuller of the two disks is emptiest. With now, it leaves out the moves that have to wait.
-// part is nil if there is none.
+// relief returns the move after which the fuller of the two disks is emptiest. With now, it leaves out the moves that have to wait. part is nil
+// if there is none.
 func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 	if now && d.room <= 0 {
 		return nil, 0

@@ -12,7 +12,7 @@ import (
 
 var (
 	simSeeds = flag.Int("sim.seeds", 0, "simulate that many clusters for -sim.days each, in place of a few short runs")
-	simFirst = flag.Uint64("sim.seed", 1, "the first seed of -sim.seeds")
+	simFirst = flag.Uint64("sim.seed", 1, "the first seed of -sim.seeds and -sim.table")
 	simDays  = flag.Int("sim.days", 60, "how long each run of -sim.seeds lasts; clusters of more than 12 nodes run for a part of that")
 )
 
@@ -23,8 +23,13 @@ var simShapes = []struct{ nodes, zones int }{{3, 0}, {4, 0}, {5, 0}, {6, 3}, {5,
 // directory TIDEWIRE_SERIES if that is set. This replays seed 7 of a long run:
 //
 //	go test ./cluster -run TestSimulation -sim.seed 7 -sim.seeds 1
+//
+// For a short run, -run TestSimulation/seed=7$ does that.
 func TestSimulation(t *testing.T) {
 	first, seeds, lasts, faultsEvery := uint64(1), len(simShapes), 18*time.Hour, 20*time.Minute
+	if raceEnabled { // it is five times as slow, and a simulation has one goroutine
+		seeds = 7
+	}
 	if *simSeeds > 0 {
 		first, seeds, lasts, faultsEvery = *simFirst, *simSeeds, time.Duration(*simDays)*simDay, 0
 	}

@@ -8,7 +8,7 @@ import (
 
 // space is the disk of a node, as the planner counts it. Sizes are bytes.
 //
-// Forecasts do not count here. In the simulation they moved more bytes than the limit alone, and disks were not full for a shorter time.
+// Forecasts do not count here. Their false alarms move replicas without need, and each of these then has to stay where it is for a day.
 type space struct {
 	node     uint64
 	capacity float64 // 0: not known. Such a disk counts as empty
