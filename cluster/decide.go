@@ -34,23 +34,28 @@ type Step struct {
 // Decide returns what the autopilot does, would do and cannot do. The catalog's leader calls it again and again, and passes the steps that are due to
 // Act, in their order. Without fresh observations it returns nothing. o may be nil.
 //
-// No step removes a node, changes a number of replicas or deletes a record. Unless the mode is ModeOn, only steps of KindGiveUp are due.
+// No step removes a node, changes a number of replicas or deletes a record. Unless the mode is ModeOn, only steps of KindGiveUp are due. Such
+// a step comes alone, because it changes what the other rules would count on.
 //
 // The result depends only on the arguments.
 func Decide(s *State, o *Observations, now time.Time) []Step {
 	if !o.fresh(now) {
 		return nil
 	}
-	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), seen: o, now: now, mode: s.CurrentAutopilot().Mode}
+	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), now: now, mode: s.CurrentAutopilot().Mode, gaining: map[uint64]bool{}, losing: map[uint64]bool{}}
 	d.measure(o)
 	for _, id := range d.nodes {
-		if n := o.Nodes[id]; n.Health != Well && n.Health != Slow || n.Capacity == 0 {
+		if n := o.Nodes[id]; !n.answers() || n.Capacity == 0 {
 			d.down = append(d.down, id)
 		}
 	}
-	d.giveUp()
-	if d.mode == ModeOff {
+	if d.giveUp() || d.mode == ModeOff {
 		return d.steps
+	}
+	for _, part := range d.parts {
+		if part.moves {
+			d.noteMove(part)
+		}
 	}
 	d.waitsFor = d.obstacle()
 	d.showMoves()
@@ -64,11 +69,22 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 // decider applies the rules of the autopilot. The planner's down has all nodes that cannot take a replica now.
 type decider struct {
 	*planner
-	seen     *Observations
 	now      time.Time
 	mode     Mode
 	waitsFor string // what keeps the autopilot from beginning anything; empty: nothing
 	steps    []Step
+
+	gaining, losing map[uint64]bool // the nodes to which, and from which, a replica is moving
+}
+
+// noteMove sets gaining and losing for a partition that moves.
+func (d *decider) noteMove(part *planned) {
+	for _, id := range without(part.want, part.old()...) {
+		d.gaining[id] = true
+	}
+	for _, id := range without(part.old(), part.want...) {
+		d.losing[id] = true
+	}
 }
 
 // obstacle returns what the autopilot has to wait for, or "".
@@ -116,6 +132,7 @@ func (d *decider) begin(a Action, change string) {
 func (d *decider) replace(part *planned, from, to uint64) Shift {
 	before := part.want
 	d.move(part, append(without(part.want, from), to))
+	d.noteMove(part)
 	return Shift{part.Group, before, part.want}
 }
 
@@ -133,38 +150,42 @@ func (d *decider) showMoves() {
 	}
 }
 
-// giveUp ends the moves to nodes that have been down for long, or have no room for the rest. It does so for the moves of operators too, and in
-// every mode, because these moves would never end. The next plan or decision looks for another node.
-func (d *decider) giveUp() {
+// giveUp ends the moves to a node that has been down for long, or has no room for the rest. It does so for the moves of operators too, and in
+// every mode, because these moves would never end. It reports whether there is such a node. The next plan or decision looks for another one.
+func (d *decider) giveUp() bool {
 	if d.AllRead(FormatAutopilot) != nil {
-		return
+		return false
 	}
 	for _, id := range d.nodes {
 		a := Action{Kind: KindGiveUp, Node: id}
-		switch down := d.seen.lasted(id, Down); {
-		case down >= d.seen.DownAfter:
-			a.Reason = downFor(id, down)
-		case !d.holds(id, amount{}):
+		switch {
+		case d.longDown(id):
+			a.Reason = d.downFor(id)
+		case !d.disks[id].holds(0):
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:
 			continue
 		}
 		for _, part := range d.held[id] {
-			if slices.Contains(part.Joining, id) && slices.Contains(part.want, id) {
+			if slices.Contains(part.Joining, id) {
 				a.Shifts = append(a.Shifts, Shift{part.Group, part.want, part.old()})
-				d.shiftSpace(part, part.old())
-				part.want = part.old()
 			}
 		}
 		if len(a.Shifts) > 0 {
 			a.Change = fmt.Sprintf("The cluster gives up moving %s there.", prose.Plural(len(a.Shifts), "replica"))
-			d.steps, d.down = append(d.steps, Step{a, StatusDue}), append(d.down, id)
+			d.steps = append(d.steps, Step{a, StatusDue})
+			return true
 		}
 	}
+	return false
 }
 
-func downFor(node uint64, d time.Duration) string {
-	return fmt.Sprintf("Node %d has been down for %s.", node, prose.Roughly(d))
+// downFor says for how long a node has been down. A new leader of the catalog does not know that of a node that is lost already.
+func (d *decider) downFor(node uint64) string {
+	if d.Mark(node).Lost && !d.longDown(node) {
+		return fmt.Sprintf("Node %d is still down.", node)
+	}
+	return fmt.Sprintf("Node %d has been down for %s.", node, prose.Roughly(d.seen.lasted(node, Down)))
 }
 
 // copying describes a copy of bytes to some nodes, such as "(310 GiB) to nodes 2 and 5, which takes about 53 minutes".

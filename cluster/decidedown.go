@@ -14,7 +14,7 @@ func (d *decider) replaceDown() {
 	var down []uint64 // those that the cluster misses
 	for _, id := range d.nodes {
 		switch n, lost := d.seen.Nodes[id], d.Mark(id).Lost; {
-		case lost && (n.Health == Well || n.Health == Slow):
+		case lost && n.answers():
 			d.steps = append(d.steps, Step{Action{Kind: KindNodeBack, Node: id, Reason: fmt.Sprintf("Node %d is back.", id),
 				Change: "The autopilot lets it vote again if the catalog needs that. Replicas that have moved stay where they are, until a rebalance."}, StatusDue})
 		case n.Health == Down && (d.hasReplicas(id) || n.Votes && !lost):
@@ -22,14 +22,13 @@ func (d *decider) replaceDown() {
 		}
 	}
 	for _, id := range down {
-		lasted := d.seen.lasted(id, Down)
-		switch reason := downFor(id, lasted); {
+		switch reason := d.downFor(id); {
 		case d.Nodes[id].Removing: // Plan moves its replicas
 		case len(down) > 1:
 			d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot moves nothing while more than one node is down: %s. Start them, or remove those that are lost.", nodeNames(down))
 		case d.Nodes[id].Drained:
 			d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot leaves it alone, because it is drained.")
-		case lasted < d.seen.DownAfter && !d.Mark(id).Lost:
+		case !d.longDown(id) && !d.Mark(id).Lost:
 			d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot waits until that has lasted %s.", prose.Roughly(d.seen.DownAfter))
 		default:
 			d.evacuate(id, reason)
@@ -38,38 +37,37 @@ func (d *decider) replaceDown() {
 }
 
 // hasReplicas reports whether a node has a replica that the cluster still counts.
-func (d *decider) hasReplicas(id uint64) bool {
-	return slices.ContainsFunc(d.parts, func(part *planned) bool {
-		return slices.Contains(part.Nodes, id) && (slices.Contains(part.want, id) || !slices.Contains(part.Joining, id))
-	})
-}
+func (d *decider) hasReplicas(id uint64) bool { return d.losing[id] || d.loads[id].replicas > 0 }
 
 // evacuate finds a place for each replica of a node, the largest first, and begins as many moves as may run.
 func (d *decider) evacuate(id uint64, reason string) {
 	parts := slices.DeleteFunc(slices.Clone(d.parts), func(part *planned) bool { return !slices.Contains(part.Nodes, id) })
-	slices.SortStableFunc(parts, func(a, b *planned) int { return cmp.Compare(b.size.now, a.size.now) })
+	slices.SortStableFunc(parts, func(a, b *planned) int { return cmp.Compare(b.size, a.size) })
 	a := Action{Kind: KindNodeDown, Node: id, Reason: reason}
 	var targets []uint64
 	var moving, stopped, homeless int
 	var bytes, lacking float64
+	begun := false // a replica is leaving the node already
 	for _, part := range parts {
 		switch to := uint64(0); {
-		case slices.Contains(part.Joining, id) || !slices.Equal(part.want, part.Wanted()): // giveUp takes care of it
+		case slices.Contains(part.Joining, id): // giveUp takes care of it
 			continue
 		case d.seen.Stopped[part.Group] || len(part.old()) < 3:
 			stopped++
 			continue
 		case slices.Contains(part.want, id):
 			if to = d.spare(part, id); to == 0 {
-				homeless, lacking = homeless+1, lacking+part.size.now
+				homeless, lacking = homeless+1, lacking+part.size
 				continue
 			}
 			may := part.moves || d.room > 0
 			if shift := d.replace(part, id, to); may {
 				a.Shifts = append(a.Shifts, shift)
 			}
+		default:
+			begun = true
 		}
-		moving, bytes, targets = moving+1, bytes+part.size.now, append(targets, without(part.want, part.old()...)...)
+		moving, bytes, targets = moving+1, bytes+part.size, append(targets, without(part.want, part.old()...)...)
 	}
 	slices.Sort(targets)
 	targets = slices.Compact(targets)
@@ -83,10 +81,13 @@ func (d *decider) evacuate(id uint64, reason string) {
 		d.begin(a, change+". Its vote in the catalog goes to another node")
 	case vote:
 		d.begin(a, "give its vote in the catalog to another node")
-	case len(a.Shifts) > 0:
+	case change == "":
+	case len(a.Shifts) > 0 || d.waitsFor != "":
 		d.begin(a, change)
-	case change != "" && d.mode == ModeOn:
+	case begun:
 		d.say(StatusDoing, KindNodeDown, id, reason, "The autopilot moves %s %s.", prose.Plural(moving, "replica"), d.copying(bytes, targets))
+	default:
+		d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot waits until other moves have ended.")
 	}
 	if stopped > 0 {
 		d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot cannot move %s, because too few other replicas are left to agree on that. Start the node again.",
@@ -103,7 +104,7 @@ func (d *decider) spare(part *planned, down uint64) (best uint64) {
 	rest := without(part.want, down)
 	for _, id := range d.nodes {
 		switch {
-		case !d.takes(id, part) || d.pressure(id, part.size) > 1:
+		case !d.takes(id, part) || d.disks[id].pressure(part.size) > 1:
 		case best == 0, d.well(id) && !d.well(best), d.well(id) == d.well(best) && d.better(id, best, part, rest):
 			best = id
 		}
@@ -118,6 +119,6 @@ func (d *decider) well(id uint64) bool { return d.seen.Nodes[id].Health == Well 
 func (d *decider) spareVoter() bool {
 	return slices.ContainsFunc(d.nodes, func(id uint64) bool {
 		n := d.seen.Nodes[id]
-		return !n.Votes && (n.Health == Well || n.Health == Slow) && d.Nodes[id].stays()
+		return !n.Votes && n.answers() && d.Nodes[id].stays()
 	})
 }

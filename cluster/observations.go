@@ -40,9 +40,12 @@ type Observed struct {
 	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
 	Used, Capacity int64
 	Full           bool               // the node refuses publishes
-	FullAfter      time.Duration      // when it will; 0: not soon, or not known
+	FullAfter      time.Duration      // when it will; 0: not soon, or not known. It is only for the sentences
 	Replicas       map[uint64]Replica // by group
 }
+
+// answers reports whether all nodes reach the node.
+func (n Observed) answers() bool { return n.Health == Well || n.Health == Slow }
 
 // Replica is what is known of one replica.
 type Replica struct {
