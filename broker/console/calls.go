@@ -27,6 +27,9 @@ func (c *Console) allCalls() map[string]call {
 	return map[string]call{
 		"Session":       callOf(adminv1.NodeService_GetNode_FullMethodName, c.session),
 		"Pulses":        callOf(adminv1.NodeService_GetForecast_FullMethodName, c.pulses),
+		"PastPulses":    callOf(adminv1.NodeService_GetForecast_FullMethodName, c.pastPulses),
+		"StreamPast":    callOf(adminv1.StreamService_GetStream_FullMethodName, c.pastOfStream),
+		"ConsumerPast":  callOf(adminv1.ConsumerService_GetConsumer_FullMethodName, c.pastOfConsumer),
 		"GetCluster":    callOf(adminv1.ClusterService_GetCluster_FullMethodName, c.admin.GetCluster),
 		"Examine":       callOf(adminv1.FindingService_Examine_FullMethodName, c.admin.Examine),
 		"ListMoves":     callOf(adminv1.ClusterService_ListMoves_FullMethodName, c.admin.ListMoves),

@@ -51,10 +51,11 @@ func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {
 
 // A browser may talk only to the node that served the console. So that node collects the pulses of all nodes.
 
-// pulses is what a node needs to measure its pulse.
+// pulses is what a node needs to measure its pulse, and to remember it.
 type pulses struct {
 	ready     atomic.Bool        // the metrics can be collected; other nodes may ask before
 	measuring singleflight.Group // calls at the same time share one measurement
+	history   history
 }
 
 // pulseAnswer is a pulse on its way between nodes.
@@ -66,17 +67,32 @@ type pulseAnswer struct {
 // pulseTime is how long a node waits for the pulses of the others.
 const pulseTime = time.Second
 
-// answerPulse answers AskPulse.
-func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, err error) {
+// handleConsole lets the node answer the questions of other nodes' consoles.
+func (mg *Manager) handleConsole() {
+	peer.Handle(mg.peers, peer.AskPulse, mg.answerPulse)
+	peer.Handle(mg.peers, peer.AskPastPulse, mg.answerPastPulses)
+	peer.Handle(mg.peers, peer.AskPastSums, mg.answerPastSums)
+}
+
+// measurePulse returns the pulse of this node, without a forecast. The caller must not change its maps.
+func (mg *Manager) measurePulse() (p console.Pulse, err error) {
 	if !mg.pulses.ready.Load() {
-		return a, fmt.Errorf("%w: this node is starting", raft.ErrRefused)
+		return p, fmt.Errorf("%w: this node is starting", raft.ErrRefused)
 	}
 	shared, err, _ := mg.pulses.measuring.Do("", func() (any, error) { return console.Measure(mg.Metrics.Gatherer()) })
 	if err != nil {
+		return p, err
+	}
+	p = shared.(console.Pulse)
+	p.Node = mg.Identity.Node
+	return p, nil
+}
+
+// answerPulse answers AskPulse.
+func (mg *Manager) answerPulse(context.Context, peer.Nothing) (a pulseAnswer, err error) {
+	if a.Pulse, err = mg.measurePulse(); err != nil {
 		return a, err
 	}
-	a.Pulse = shared.(console.Pulse)
-	a.Pulse.Node = mg.Identity.Node
 	a.Forecast, err = proto.Marshal(mg.latestForecast())
 	return a, err
 }

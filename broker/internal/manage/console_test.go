@@ -16,6 +16,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	"github.com/tidewire/tidewire/broker/telemetry"
+	"github.com/tidewire/tidewire/cluster"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -98,6 +100,7 @@ func TestMatrixOfConsole(t *testing.T) {
 	m := NewMatrix(t)
 	setConsole(t, m.Node, base.ConsoleWrite, "")
 	consumer := m.Consumer("orders")
+	m.Node.Manager.NoteHistory()
 	browsers := make(map[Role]*Browser)
 	for _, r := range Roles {
 		browsers[r] = m.Browse(r)
@@ -110,6 +113,10 @@ func TestMatrixOfConsole(t *testing.T) {
 		{"GetCluster", `{}`, Clients},
 		{"ListMoves", `{}`, Clients},
 		{"GetStream", `{"name": "orders"}`, Involved},
+		{"StreamPast", `{"name": "orders"}`, Involved},
+		{"StreamPast", `{"name": "secret"}`, Admins},
+		{"ConsumerPast", fmt.Sprintf(`{"consumer": %q}`, consumer), Subscribers},
+		{"PastPulses", `{}`, Clients},
 		{"Produce", publishOne, Publishers},
 		{"Produce", `{"message": {"subject": "secret.plan"}}`, Admins},
 		{"Search", `{"stream": "orders", "limit": 1}`, Subscribers},
@@ -134,6 +141,9 @@ func TestMatrixOfConsole(t *testing.T) {
 				t.Errorf("%s %s by %s: %d %s", c.call, c.request, r, status, body)
 			}
 			if lists := c.call == "ListStreams" || c.call == "Pulses"; lists && strings.Contains(body, `"secret"`) != (r == Administrator) {
+				t.Errorf("%s by %s: %s", c.call, r, body)
+			}
+			if c.call == "PastPulses" && strings.Contains(body, "secret") {
 				t.Errorf("%s by %s: %s", c.call, r, body)
 			}
 		}
@@ -223,5 +233,40 @@ func TestConsolePulses(t *testing.T) {
 			}
 		}
 		return first.Streams["orders"].Published+second.Streams["orders"].Published > 0
+	})
+}
+
+// One node answers with the past of all, also for a stream that only the other node holds.
+func TestConsoleHistory(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 2)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Replicas: 1})
+	leader := LeaderOf(t, nodes, st)
+	b := Browse(t, nodes[2-leader.Identity.Node])
+	Until(t, "the leader takes records", func() bool {
+		status, _, _ := b.Do(http.MethodPost, "/console/api/Produce", publishOne)
+		return status == http.StatusOK
+	})
+	PutConsumer(t, leader, st.ID, "mail", Positions("orders.>"))
+	newest := func(call, request string) (point struct {
+		Value  float64
+		Pulses []struct{ Node uint64 }
+	}) {
+		var all []json.RawMessage
+		if _, body, _ := b.Do(http.MethodPost, "/console/api/"+call, request); json.Unmarshal([]byte(body), &all) == nil && len(all) > 0 {
+			if err := json.Unmarshal(all[len(all)-1], &point); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return point
+	}
+	Until(t, "the past of both nodes, the stream and the consumer", func() bool { // a node may be too slow for one call
+		b.Do(http.MethodPost, "/console/api/Produce", publishOne)
+		leader.Consumers.Backlogs.Store(&[]telemetry.Backlog{{Stream: "orders", Consumer: "mail", Records: 1234}})
+		for _, n := range nodes {
+			n.Manager.NoteHistory()
+		}
+		return len(newest("PastPulses", `{}`).Pulses) == 2 && newest("StreamPast", `{"name": "orders"}`).Value > 0 &&
+			newest("ConsumerPast", `{"consumer": "mail"}`).Value == 1234
 	})
 }

@@ -44,3 +44,5 @@ func (mg *Manager) AccessService() *accessService { return &accessService{manage
 func (mg *Manager) AdminNode() *adminNode         { return &adminNode{manager: mg} }
 
 func (mg *Manager) JudgeNow() { mg.judge() }
+
+func (mg *Manager) NoteHistory() { mg.noteHistory() }

@@ -53,7 +53,7 @@ func New(env *base.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *rep
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})
-	peer.Handle(mg.peers, peer.AskPulse, mg.answerPulse)
+	mg.handleConsole()
 	peer.Handle(mg.peers, peer.AskClients, mg.answerClients)
 	return mg
 }

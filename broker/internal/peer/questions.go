@@ -34,6 +34,8 @@ const (
 	AskRestore   Question = 25 // admin.Restore; where the partition ends
 	AskSettle    Question = 26 // a stream's id; nothing, when its leader has stored what the limits have dropped
 	AskPulse     Question = 30 // nothing; the node's figures for the console
+	AskPastPulse Question = 31 // nothing; the node's earlier figures for the console
+	AskPastSums  Question = 32 // console.Series; the node's earlier shares of it
 	AskReached   Question = 35 // nothing; the servers that the node reaches
 	AskClients   Question = 45 // roster.Query; roster.Answer
 	AskUsage     Question = 50 // a quota, or all; what their clients use at the node

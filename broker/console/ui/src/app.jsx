@@ -1,6 +1,7 @@
 // The frame around all pages: who the user is, the navigation, and the data that several pages show.
 import { useEffect, useState } from 'preact/hooks'
 import { call, hasToken, setToken } from './api.js'
+import { remember } from './history.js'
 import { Client, Clients } from './pages/clients.jsx'
 import { Consumer } from './pages/consumer.jsx'
 import { Consumers } from './pages/consumers.jsx'
@@ -14,7 +15,6 @@ import { Streams } from './pages/streams.jsx'
 import { Keys } from './parts/keys.jsx'
 import { Failure, Page } from './parts/page.jsx'
 import { Paused, usePoll } from './poll.js'
-import { remember } from './rates.js'
 import { href, useRoute } from './route.js'
 import { Session } from './session.js'
 import { useTheme } from './theme.js'
@@ -91,9 +91,10 @@ export function App() {
 
 // Live collects the pulses on every page, so that the charts have no gap when the user comes back to them.
 function Live({ route, View }) {
-  const pulses = usePoll(async (signal, samples) => {
-    const all = await call('Pulses', {}, signal)
-    return remember(samples, { time: Date.now(), pulses: all })
+  const pulses = usePoll(async (signal, previous) => {
+    const latest = await call('Pulses', {}, signal)
+    const counters = latest.map(({ node, time, values }) => ({ node, time, values }))
+    return { latest, samples: await remember(previous?.samples, { pulses: counters }, 'PastPulses', {}, signal) }
   }, 'pulses', 2000)
   return <View key={`${route.page} ${route.params.name}`} params={route.params} pulses={pulses} />
 }

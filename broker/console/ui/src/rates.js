@@ -1,15 +1,11 @@
 // Rates from the counters in the pulses of the nodes (pulse.go). A sample is {time, pulses}, with the time in ms by the browser's clock.
+// A gap has no pulses.
 import { sum } from './format.js'
-
-const keptMs = 10 * 60_000
-
-// remember returns the list with one more point, and without those that are too old for a chart.
-export const remember = (points = [], point) => [...points.filter((p) => p.time > point.time - keptMs), point]
 
 // changes returns, for each node that is in both samples, by how much its counters have grown. It leaves out a node that has started again.
 export function changes(before, after) {
-  return after.pulses.flatMap((now) => {
-    const then = before.pulses.find((p) => p.node === now.node)
+  return (after.pulses ?? []).flatMap((now) => {
+    const then = before.pulses?.find((p) => p.node === now.node)
     const grown = (name) => (now.values[name] ?? 0) - (then.values[name] ?? 0)
     if (!then || now.time <= then.time || ['published', 'delivered', 'fsyncCount'].some((name) => grown(name) < 0)) return []
     return [{ node: now.node, seconds: (now.time - then.time) / 1000, grown, then, now }]
@@ -27,6 +23,12 @@ export function mean(all, name) {
 
 // steps returns the changes from each sample to the next.
 export const steps = (samples) => samples.slice(1).map((sample, i) => ({ time: sample.time, all: changes(samples[i], sample) }))
+
+// lacking returns the nodes of which the samples have no pulses at first. With each comes the time of its first pulse, if it has one.
+export function lacking(samples, nodes) {
+  const first = nodes.map((node) => ({ node, time: samples.find((s) => s.pulses?.some((p) => String(p.node) === node))?.time }))
+  return samples.length > 2 ? first.filter(({ time }) => !(time <= samples[2].time)) : [] // nodes that start together differ a little
+}
 
 // totals sums the partitions of a stream. end is null if a partition has no leader, as its offsets may then be unknown.
 export function totals(stream) {

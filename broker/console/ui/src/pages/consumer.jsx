@@ -1,5 +1,6 @@
 import { call } from '../api.js'
 import { age, compact, count, counted, foretold, span } from '../format.js'
+import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { lagColumns } from '../parts/consumertable.jsx'
@@ -7,7 +8,6 @@ import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Seek } from '../parts/seek.jsx'
 import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
-import { remember } from '../rates.js'
 import { href } from '../route.js'
 
 const hangs = 10 // seconds without progress after which the page points at a member
@@ -30,9 +30,10 @@ const latest = (times) => (times.every(Boolean) ? times.sort().at(-1) : undefine
 export function Consumer({ params: { name = '' }, pulses }) {
   const got = usePoll(async (signal, previous) => {
     const { consumer } = await call('GetConsumer', { consumer: name }, signal)
-    return { consumer, looks: remember(previous?.looks, { time: Date.now(), left: Number(consumer.lag?.records ?? 0) }) }
+    const value = Number(consumer.lag?.records ?? 0)
+    return { consumer, looks: await remember(previous?.looks, { value }, 'ConsumerPast', { consumer: name }, signal) }
   }, name, 2000)
-  const forecasts = (pulses.data?.at(-1).pulses ?? []).flatMap((p) => p.forecast.consumers).filter((f) => f.consumer === name)
+  const forecasts = (pulses.data?.latest ?? []).flatMap((p) => p.forecast.consumers).filter((f) => f.consumer === name)
   return (
     <Page kind="Consumer" title={name}>
       <Loaded from={got}>
@@ -57,7 +58,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   c.expire && ['Forgotten after', `${span(parseFloat(c.expire))} without members`],
                 ]} />
               </div>
-              <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records left', values: looks.map((l) => l.left) }]} />
+              <Chart title="Lag" times={looks.map((l) => l.time)} format={compact} lines={[{ label: 'records left', values: looks.map((l) => l.value ?? null) }]} />
             </div>
             <Section title="Partitions">
               <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty="No partition answers." />

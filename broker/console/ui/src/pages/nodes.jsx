@@ -56,7 +56,7 @@ export function Nodes({ pulses }) {
     const [{ cluster }, moving] = await Promise.all([call('GetCluster', {}, signal), call('ListMoves', {}, signal)])
     return { ...cluster, ...moving }
   }, 'cluster', 3000)
-  const moves = steps(pulses.data ?? [])
+  const moves = steps(pulses.data?.samples ?? [])
   const times = moves.map((s) => s.time)
   const lines = (of, name) => (status.data?.nodes ?? []).map((n) =>
     ({ label: `node ${n.id}`, values: moves.map((s) => of(s.all.filter((c) => String(c.node) === n.id), name)) }))

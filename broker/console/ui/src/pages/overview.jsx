@@ -1,16 +1,15 @@
 import { call } from '../api.js'
-import { count, rate, size, sizeRate, span, sum } from '../format.js'
+import { clock, count, rate, size, sizeRate, span, sum } from '../format.js'
 import { Chart } from '../parts/chart.jsx'
 import { Findings } from '../parts/findings.jsx'
 import { Forecasts } from '../parts/forecasts.jsx'
 import { Facts, Failure, Page, Section } from '../parts/page.jsx'
 import { usePoll } from '../poll.js'
-import { mean, perSecond, steps } from '../rates.js'
+import { lacking, mean, perSecond, steps } from '../rates.js'
 
 export function Overview({ pulses }) {
   const examined = usePoll((signal) => call('Examine', { withState: true }, signal), 'examined', 5000)
-  const samples = pulses.data ?? []
-  const latest = samples.at(-1)?.pulses ?? []
+  const { samples = [], latest = [] } = pulses.data ?? {}
   const error = examined.error ?? pulses.error
   const { report, state } = examined.data ?? {}
   const nodes = state?.nodes
@@ -18,6 +17,7 @@ export function Overview({ pulses }) {
   const moves = steps(samples)
   const times = moves.map((s) => s.time)
   const line = (label, of, name) => ({ label, values: moves.map((s) => of(s.all, name)) })
+  const lacks = lacking(samples, nodes?.map((n) => n.id) ?? []).map(({ node, time }) => `node ${node}${time ? ` before ${clock(time).slice(11, 19)}` : ''}`)
   return (
     <Page title="Overview">
       <Failure error={error} stale={examined.data} />
@@ -39,6 +39,7 @@ export function Overview({ pulses }) {
           <Chart title="Bytes" times={times} format={sizeRate} lines={[line('in', perSecond, 'publishedBytes'), line('out', perSecond, 'deliveredBytes')]} />
           <Chart title="Mean time" times={times} format={span} lines={[line('to ack', mean, 'ack'), line('of a sync', mean, 'fsync')]} />
         </div>
+        {lacks.length > 0 && <p class="muted">The charts lack the figures of {lacks.join(', ')}.</p>}
       </Section>
       <Section title="Forecasts"><Forecasts all={latest.map((p) => p.forecast)} /></Section>
     </Page>

@@ -1,12 +1,13 @@
 import { call, listConsumers } from '../api.js'
 import { clock, count, counted, rate, size, span } from '../format.js'
+import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { ConsumerTable } from '../parts/consumertable.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
-import { growth, remember, totals } from '../rates.js'
+import { growth, totals } from '../rates.js'
 import { href } from '../route.js'
 
 function replica(r) {
@@ -37,7 +38,8 @@ export function Stream({ params: { name = '' } }) {
   const got = usePoll(async (signal, previous) => {
     const { stream } = await call('GetStream', { name }, signal)
     const look = { time: Date.now(), ...totals(stream) }
-    return { stream, looks: remember(previous?.looks, { ...look, rate: growth(previous?.looks.at(-1), look) }) }
+    const value = growth(previous?.look, look)
+    return { stream, look, rates: await remember(previous?.rates, { value }, 'StreamPast', { name }, signal) }
   }, name, 2000)
   const consumers = usePoll((signal) => listConsumers({ stream: name }, signal), name, 5000)
   const subject = got.data?.stream.subjects[0].replace(/[*>]/g, 'new')
@@ -45,22 +47,22 @@ export function Stream({ params: { name = '' } }) {
   return (
     <Page kind="Stream" title={name} actions={got.data && actions}>
       <Loaded from={got}>
-        {({ stream, looks }) => (
+        {({ stream, look, rates }) => (
           <>
             {stream.restoring && <p class="notice warning">The stream is being restored from a backup, and takes no publishes.</p>}
             <div class="charts">
               <div class="card">
                 <Facts of={[
                   ['Subjects', <code>{stream.subjects.join(' ')}</code>],
-                  ['Records', count(looks.at(-1).records)],
-                  ['Size', size(looks.at(-1).bytes)],
-                  stream.tiering && ['In the object store', size(looks.at(-1).archived)],
+                  ['Records', count(look.records)],
+                  ['Size', size(look.bytes)],
+                  stream.tiering && ['In the object store', size(look.archived)],
                   ['Acks', `after fsync on ${Math.floor(stream.replicas / 2) + 1} of ${stream.replicas}`],
                   ['Keeps', keeps(stream)],
                   ['Created', clock(stream.createTime).slice(0, 16)],
                 ]} />
               </div>
-              <Chart title="Records" times={looks.map((l) => l.time)} format={rate} lines={[{ label: 'in', values: looks.map((l) => l.rate) }]} />
+              <Chart title="Records" times={rates.map((p) => p.time)} format={rate} lines={[{ label: 'in', values: rates.map((p) => p.value ?? null) }]} />
             </div>
             <Section title="Partitions and replicas">
               <Table label="Partitions" columns={columns(name)} rows={stream.partitionStates} id={(p) => p.number} />

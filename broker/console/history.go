@@ -1,0 +1,92 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// HistoryStep is the time between two points of a history.
+const HistoryStep = 10 * time.Second
+
+// Historian is a Node that knows the recent past of its cluster. With any other Node, the charts begin empty.
+//
+// Both methods return one element for each HistoryStep, the newest first. They do not authorize.
+type Historian interface {
+	// PastPulses returns the pulses of the nodes that remember each step, without streams and forecasts.
+	PastPulses(ctx context.Context) [][]Pulse
+	// PastSums returns the sum of a series over all nodes.
+	PastSums(ctx context.Context, of Series) []Sum
+}
+
+// Series names the records a second that were published to some streams. With a consumer, it names the records that the consumer had left there.
+type Series struct {
+	Streams  []uint64 `json:"streams"` // ids
+	Consumer string   `json:"consumer"`
+}
+
+// Sum is the value of a series at one time.
+type Sum struct {
+	Value      float64 `json:"value"`
+	Partitions int     `json:"partitions"` // how many partitions Value covers
+}
+
+// pastPoint is one step of a history for the page. A point with only an age is a gap.
+type pastPoint struct {
+	Age    int64    `json:"age"` // ms; so the clocks of the nodes and of the browser need not agree
+	Pulses []Pulse  `json:"pulses,omitempty"`
+	Value  *float64 `json:"value,omitempty"`
+}
+
+// ageOf returns the age of a step in ms. The newest point of a node is half a step old on average.
+func ageOf(step int) int64 { return (time.Duration(step)*HistoryStep + HistoryStep/2).Milliseconds() }
+
+func (c *Console) pastPulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]pastPoint, error) {
+	out := []pastPoint{}
+	if h, ok := c.node.(Historian); ok {
+		for step, pulses := range slices.Backward(h.PastPulses(ctx)) {
+			out = append(out, pastPoint{Age: ageOf(step), Pulses: pulses})
+		}
+	}
+	return out, nil
+}
+
+// pastOfStream answers a caller who may get the stream.
+func (c *Console) pastOfStream(ctx context.Context, r *adminv1.GetStreamRequest) ([]pastPoint, error) {
+	got, err := c.admin.GetStream(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return c.pastOf(ctx, Series{Streams: []uint64{got.Stream.Id}}, int(got.Stream.Partitions)), nil
+}
+
+// pastOfConsumer answers a caller who may get the consumer. It covers only the streams in which the caller may see it.
+func (c *Console) pastOfConsumer(ctx context.Context, r *adminv1.GetConsumerRequest) ([]pastPoint, error) {
+	got, err := c.admin.GetConsumer(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	of := Series{Consumer: r.Consumer}
+	for _, p := range got.Consumer.PartitionStates {
+		of.Streams = append(of.Streams, p.StreamId)
+	}
+	of.Streams = slices.Compact(of.Streams)
+	return c.pastOf(ctx, of, len(got.Consumer.PartitionStates)), nil
+}
+
+// pastOf returns the points of a series, the oldest first. A sum that lacks one of the partitions would be too low, so it is a gap.
+func (c *Console) pastOf(ctx context.Context, of Series, partitions int) []pastPoint {
+	out := []pastPoint{}
+	if h, ok := c.node.(Historian); ok {
+		for step, sum := range slices.Backward(h.PastSums(ctx, of)) {
+			if sum.Partitions >= partitions {
+				out = append(out, pastPoint{Age: ageOf(step), Value: &sum.Value})
+			} else if len(out) > 0 {
+				out = append(out, pastPoint{Age: ageOf(step)})
+			}
+		}
+	}
+	return out
+}
