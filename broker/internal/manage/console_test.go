@@ -13,11 +13,13 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
 	"github.com/tidewire/tidewire/broker/telemetry"
 	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -243,11 +245,10 @@ func TestConsoleHistory(t *testing.T) {
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "orders", Replicas: 1})
 	leader := LeaderOf(t, nodes, st)
 	b := Browse(t, nodes[2-leader.Identity.Node])
-	Until(t, "the leader takes records", func() bool {
-		status, _, _ := b.Do(http.MethodPost, "/console/api/Produce", publishOne)
-		return status == http.StatusOK
+	Until(t, "the leader has a consumer", func() bool {
+		config := Positions("orders.>")
+		return consume.Of(ReplicaOn(t, leader, st)).Command(func(c *consumers.Commands) { c.Configure("mail", 0, &config) }) == nil
 	})
-	PutConsumer(t, leader, st.ID, "mail", Positions("orders.>"))
 	newest := func(call, request string) (point struct {
 		Value  float64
 		Pulses []struct{ Node uint64 }
