@@ -17,7 +17,10 @@ ip link set lo up
 etcd --data-dir "$work/etcd" --unsafe-no-fsync >"$work/etcd.log" 2>&1 &
 openssl genrsa -out "$work/key" 2048 2>/dev/null
 echo 'admin,admin,1,"system:masters"' >"$work/tokens"
-kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir="$work/pki" \
+# Kubernetes copies the zone of a machine to its pods from 1.35 on, and in 1.34 with a feature gate.
+minor=$(kube-apiserver --version | cut -d . -f 2) gates=()
+((minor != 34)) || gates=(--feature-gates=PodTopologyLabelsAdmission=true)
+kube-apiserver "${gates[@]}" --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir="$work/pki" \
 	--token-auth-file="$work/tokens" --service-cluster-ip-range=10.96.0.0/16 --service-account-issuer=https://check --service-account-key-file="$work/key" \
 	--service-account-signing-key-file="$work/key" --disable-admission-plugins=ServiceAccount,Priority >"$work/server.log" 2>&1 &
 kube() { kubectl --server=https://127.0.0.1:6443 --token=admin --insecure-skip-tls-verify "$@"; }
@@ -37,6 +40,16 @@ for values in values/*.yaml; do
 	helm lint --strict --quiet tidewire --values "$values"
 	check "$(basename "$values" .yaml)" --values "$values"
 done
+
+fail() { echo "$*" >&2; exit 1; }
+label=$(sed -n "/name: TIDEWIRE_NODE_ZONE/{n;s/.*metadata.labels\['\(.*\)'\].*/\1/p}" "$work/defaults.yaml")
+[ -n "$label" ] || fail "a node does not get its zone from a label of its pod"
+grep -q "topologyKey: $label$" "$work/defaults.yaml" || fail "the pods are not spread by the label $label"
+grep -q 'whenUnsatisfiable: ScheduleAnyway' "$work/defaults.yaml" || fail "a pod needs a machine with a zone"
+grep -q -F 'config/$(POD_NAME).yaml' "$work/everything.yaml" || fail "with zone.pods, a pod does not read its own file"
+! grep -q TIDEWIRE_NODE_ZONE "$work/everything.yaml" || fail "the environment overrides zone.pods"
+zones=$(awk '/^  everything-tidewire-[0-9]+.yaml:/ { printf " %d:", pod++ } /^    node.zone:/ { printf "%s", $2 }' "$work/everything.yaml")
+[ "$zones" = ' 0:"eu-1a" 1:"2" 2: 3:"eu-1a" 4:' ] || fail "zone.pods gives the pods these zones:$zones"
 
 # job_of RELEASE prints the job as the Prometheus operator names it: after the service that it scrapes, unless a relabeling replaces that.
 job_of() {
@@ -66,6 +79,12 @@ for ((i = 0; i < 100; i++)); do ! kube get servicemonitors >/dev/null 2>&1 || br
 for file in "$work"/*.yaml; do
 	[ "${file##*/}" = tidewire.yaml ] || kube create --dry-run=server --validate=strict -f "$file" >/dev/null
 done
+if ((minor >= 34)); then
+	kube create -f - >/dev/null <<<'{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "machine", "labels": {"topology.kubernetes.io/zone": "eu-1a"}}}'
+	zone_of_pod() { kube run pod --image=none --overrides='{"spec": {"nodeName": "machine"}}' --dry-run=server -o "go-template={{index .metadata.labels \"$label\"}}"; }
+	for ((i = 0; i < 100; i++)); do [ "$(zone_of_pod)" != eu-1a ] || break; sleep 0.1; done
+	((i < 100)) || fail "Kubernetes does not put the zone into the label $label of a pod"
+fi
 sed 's/readOnlyRootFilesystem/readOnlyRoot/' "$work/defaults.yaml" >"$work/wrong"
 if kube create --dry-run=server --validate=strict -f "$work/wrong" >/dev/null 2>&1; then
 	echo "the API server does not notice an unknown field, so this check proves nothing" >&2

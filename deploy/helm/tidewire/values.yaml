@@ -8,7 +8,7 @@ image:
   pullSecrets: []        # names of secrets
 
 # Settings of the nodes, as in a configuration file (docs/reference/configuration.md). The chart itself sets listen, admin.listen, advertise, data,
-# certs, join and cluster.nodes. A change restarts one node after the other.
+# certs, join, cluster.nodes and node.zone. A change restarts one node after the other.
 config: {}
 #  limits:
 #    max-requests: 512
@@ -43,6 +43,12 @@ service:
 spread:
   hosts: preferred       # required: two nodes never share a machine
   zones: preferred
+
+# Where a node learns its zone, so that the replicas of a partition go to different zones. A node that learns none runs without a zone.
+zone:
+  # A label or annotation of the pod. Kubernetes 1.35 and later copy this label from the pod's machine. "": none.
+  from: metadata.labels['topology.kubernetes.io/zone']
+  pods: []               # instead: the zones of pod 0, pod 1 and so on. The chart does not move the pods there
 
 # How long a node may take to recover its data after a start, before Kubernetes restarts it.
 startupSeconds: 3600

@@ -9,6 +9,7 @@ tls: {secret: certs, clientSecret: client}
 nats: {enabled: true}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 spread: {hosts: required, zones: required}
+zone: {from: "metadata.annotations['example.org/zone']", pods: [eu-1a, "2", "", eu-1a]}
 startupSeconds: 600
 stopWaitSeconds: 3600
 terminationSeconds: 120

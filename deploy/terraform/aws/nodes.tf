@@ -68,6 +68,7 @@ resource "aws_instance" "node" {
           CLUSTER        = var.name
           AWS_REGION     = data.aws_region.this.name
           VOLUME         = aws_ebs_volume.data[each.key].id
+          ZONE           = aws_ebs_volume.data[each.key].availability_zone # the instance is always where its disk is
           SNAPSHOT       = aws_ebs_volume.data[each.key].snapshot_id == null ? "" : aws_ebs_volume.data[each.key].snapshot_id
           BALANCER       = aws_lb.this.dns_name
           NODE           = each.key

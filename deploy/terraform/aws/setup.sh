@@ -108,6 +108,8 @@ write_settings() {
 		echo "cluster.nodes: $ADDRESSES"
 		cat $etc/setup.yaml
 	} >$etc/tidewire.yaml
+	# An older package does not know zones, and would not start with this setting.
+	if TIDEWIRE_NODE_ZONE=$ZONE tidewire config check $etc/tidewire.yaml >/dev/null 2>&1; then echo "node.zone: $ZONE" >>$etc/tidewire.yaml; fi
 	tidewire config check $etc/tidewire.yaml
 
 	mkdir -p /etc/systemd/system/tidewire.service.d

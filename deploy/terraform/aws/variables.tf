@@ -128,8 +128,8 @@ variable "settings" {
   type        = map(string)
   default     = {}
   validation {
-    condition     = length(setintersection(keys(var.settings), ["listen", "data", "join", "advertise", "certs", "token", "replace", "insecure", "cluster.secret"])) == 0
-    error_message = "The module itself sets listen, data, join, advertise, certs, token, replace, insecure and cluster.secret."
+    condition     = length(setintersection(keys(var.settings), ["listen", "data", "join", "advertise", "certs", "token", "replace", "insecure", "cluster.secret", "node.zone"])) == 0
+    error_message = "The module itself sets listen, data, join, advertise, certs, token, replace, insecure, cluster.secret and node.zone."
   }
 }
 

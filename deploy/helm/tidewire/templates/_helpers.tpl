@@ -36,7 +36,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- /* the file tidewire.yaml: the settings of the user, and those of the chart */}}
 {{- define "tidewire.config" -}}
 {{- $config := deepCopy .Values.config -}}
-{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "insecure" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" }}
+{{- range list "listen" "advertise" "data" "certs" "join" "replace" "token" "insecure" "admin.listen" "nats.listen" "cluster.nodes" "cluster.secret" "node.zone" }}
 {{- $parts := splitList "." . -}}
 {{- $at := $config -}}
 {{- if eq (len $parts) 2 }}{{ $at = get $config (first $parts) | default dict }}{{ end -}}

@@ -2,8 +2,9 @@
 {{- define "tidewire.pod" -}}
 {{- $name := include "tidewire.name" . -}}
 {{- $port := dict "port" "admin" "scheme" (include "tidewire.scheme" .) -}}
-{{- /* With --reuse-values, a release of an older chart lacks this value. */ -}}
+{{- /* With --reuse-values, a release of an older chart lacks these two values. */ -}}
 {{- $wait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 300 | int -}}
+{{- $zone := .Values.zone | default (dict "from" "metadata.labels['topology.kubernetes.io/zone']") -}}
 {{- $clientSecret := and .Values.tls.secret .Values.tls.clientSecret -}}
 {{- if and .Values.tls.secret (not $clientSecret) }}{{ $wait = 0 }}{{ end -}}
 automountServiceAccountToken: false
@@ -56,12 +57,16 @@ containers:
   - name: tidewire
     image: {{ include "tidewire.image" . }}
     imagePullPolicy: {{ .Values.image.pullPolicy }}
-    args: [server, --config, /etc/tidewire/config/tidewire.yaml, --advertise, "$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:7420"]
+    args: [server, --config, "/etc/tidewire/config/{{ if $zone.pods }}$(POD_NAME){{ else }}tidewire{{ end }}.yaml", --advertise, "$(POD_NAME).{{ $name }}-nodes.{{ .Release.Namespace }}.svc:7420"]
     env:
       - name: POD_NAME
         valueFrom: {fieldRef: {fieldPath: metadata.name}}
       - name: TIDEWIRE_CLUSTER_SECRET
         valueFrom: {secretKeyRef: {name: {{ include "tidewire.clusterSecret" . }}, key: cluster.secret}}
+      {{- if and $zone.from (not $zone.pods) }}
+      - name: TIDEWIRE_NODE_ZONE  # empty if the pod lacks the label
+        valueFrom: {fieldRef: {fieldPath: {{ quote $zone.from }}}}
+      {{- end }}
       {{- with .Values.env }}{{ toYaml . | nindent 6 }}{{ end }}
     ports:
       - {name: tidewire, containerPort: 7420}

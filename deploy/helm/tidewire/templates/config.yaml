@@ -1,3 +1,18 @@
+{{- define "tidewire.file" -}}
+listen: ":7420"
+admin.listen: ":7421"
+{{- if .Values.nats.enabled }}
+nats.listen: ":4222"
+{{- end }}
+data: /var/lib/tidewire
+cluster.nodes: {{ include "tidewire.nodes" . }}
+{{- if .Values.tls.secret }}
+certs: /etc/tidewire/certs
+{{- else }}
+insecure: true
+{{- end }}
+{{- with include "tidewire.config" . }}{{ if ne . "{}" }}{{ . | nindent 0 }}{{ end }}{{ end }}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -6,16 +21,14 @@ metadata:
 data:
   # cluster.nodes changes with the number of replicas. That restarts nothing: only new nodes need the list.
   tidewire.yaml: |
-    listen: ":7420"
-    admin.listen: ":7421"
-    {{- if .Values.nats.enabled }}
-    nats.listen: ":4222"
+    {{- include "tidewire.file" . | nindent 4 }}
+  {{- /* The pods of a StatefulSet differ only in their names. So with zone.pods, each has a file of its own. */}}
+  {{- with $zones := (.Values.zone).pods }}
+  {{- range $i := until (int $.Values.replicas) }}
+  {{ include "tidewire.name" $ }}-{{ $i }}.yaml: |
+    {{- include "tidewire.file" $ | nindent 4 }}
+    {{- if and (lt $i (len $zones)) (index $zones $i) }}
+    node.zone: {{ index $zones $i | quote }}
     {{- end }}
-    data: /var/lib/tidewire
-    cluster.nodes: {{ include "tidewire.nodes" . }}
-    {{- if .Values.tls.secret }}
-    certs: /etc/tidewire/certs
-    {{- else }}
-    insecure: true
-    {{- end }}
-    {{- with include "tidewire.config" . }}{{ if ne . "{}" }}{{ . | nindent 4 }}{{ end }}{{ end }}
+  {{- end }}
+  {{- end }}

@@ -61,6 +61,12 @@ run "three_nodes" {
     error_message = "The nodes are not in three zones."
   }
   assert {
+    condition = alltrue([for k, i in aws_instance.node :
+      contains(split("\n", yamldecode(i.user_data).write_files[0].content), "ZONE=${aws_ebs_volume.data[k].availability_zone}")
+    ])
+    error_message = "A node does not learn the zone of its disk."
+  }
+  assert {
     condition     = alltrue([for i in aws_instance.node : i.metadata_options[0].http_tokens == "required"])
     error_message = "An instance accepts IMDSv1."
   }
