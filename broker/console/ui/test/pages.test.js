@@ -62,20 +62,33 @@ test('the overview shows forecasts', async (t) => {
   await page.getByText(/No forecast for node 1/).waitFor()
   await page.getByText('Nothing is wrong').waitFor()
 
-  // A node needs a day before it foretells anything, so the test adds a forecast to its answers.
+  // A node needs a day before it has learned a forecast, so the test adds a forecast to its answers.
   const inHours = (hours) => new Date(Date.now() + hours * 3600_000).toISOString()
   const mean = Array.from({ length: 48 }, (_, i) => 6e6 - 5e6 * Math.cos((i * Math.PI) / 24))
+  const past = mean.map((v, i) => (i >= 20 && i < 26 ? 'NaN' : v * (1 + 0.2 * Math.sin(i * i))))
   const forecast = {
     node: '1',
-    stored: { reason: '', startTime: inHours(0), mean, low: mean.map((v) => 0.8 * v), high: mean.map((v) => 1.3 * v), sure: true, compared: 300, error: 0.12 },
+    stored: {
+      reason: '', startTime: inHours(0), mean, low: mean.map((v) => 0.8 * v), high: mean.map((v) => 1.3 * v), sure: true, compared: 300, error: 0.12,
+      basis: 'FORECAST_BASIS_LEARNED', past, pastStartTime: inHours(-24), pastStep: '1800s',
+    },
     disk: { fullTime: inHours(18), earlyTime: inHours(16), lateTime: inHours(31), alarmTime: inHours(17), stream: 'orders', freeBytes: '400000000000' },
     consumers: [{ stream: 'orders', consumer: 'mail', leftRecords: '1234567', speed: 0, losesTime: inHours(72) }],
   }
   await page.route('**/api/Pulses', async (route) => route.fulfill({ json: (await (await route.fetch()).json()).map((pulse) => ({ ...pulse, forecast })) }))
   await page.getByRole('cell', { name: 'in 18 h' }).waitFor()
   assert.deepEqual(await column(page, 'Forecasts of consumers', 'Loses records', 1), ['in 3 days'])
-  await page.getByText('peak of 10.5 MiB/s').waitFor()
+  await page.getByText('learned: peak of 10.5 MiB/s').waitFor()
   await inspect(page, 'forecasts')
+
+  const chart = page.getByRole('figure').filter({ hasText: 'Node 1 stores' })
+  const { width } = await chart.locator('.u-over').boundingBox()
+  for (const [part, caption] of [[0.1, /measured \d/], [0.75, /expected 10.\d MiB\/s.* to 13.\d MiB\/s/]]) {
+    await chart.locator('.u-over').hover({ position: { x: part * width, y: 20 } })
+    await chart.locator('.legend').filter({ hasText: caption }).waitFor()
+  }
+  Object.assign(forecast.stored, { basis: 'FORECAST_BASIS_PRESENT_RATE', mean: mean.map(() => 2 ** 20) })
+  await chart.getByText('from the present rate of 1 MiB/s').waitFor()
 })
 
 test('10,000 streams scroll', async (t) => {

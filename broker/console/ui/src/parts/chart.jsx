@@ -9,15 +9,17 @@ const byteSteps = Array.from({ length: 45 }, (_, i) => 2 ** i) // so that the ax
 const height = 170 // px
 const leastSeconds = 60 // that the axis of time spans
 
-// Chart draws lines over times, which are in ms. A line has a label and values, with null for one that is not known. With band, the second
-// and third line are the edges of a range around the first.
+// Chart draws lines over times, which are in ms. A line has a label and values, with null for one that is not known. The caption has the last
+// values as text, or those under the pointer.
 //
-// The caption has the last values as text, or those under the pointer; with summary, it has that text until the pointer is in the chart.
-export function Chart({ title, times, lines, format, band, summary }) {
+// A chart with a range shows the future too. It shades the room between range.low and range.high, which belong to the last line, and marks the
+// present. Its caption has values only under the pointer.
+export function Chart({ title, times, lines, format, range, children }) {
   const box = useRef()
   const plot = useRef()
   const [pointed, setPointed] = useState(null)
-  const data = [times.map((t) => t / 1000), ...lines.map((line) => line.values)]
+  const data = [times.map((t) => t / 1000), ...lines.map((line) => line.values), ...(range ? [range.low, range.high] : [])]
+  const shade = `${colours[(lines.length - 1) % colours.length]}33`
   const labels = lines.map((line) => line.label).join()
   useEffect(() => {
     const ink = () => getComputedStyle(box.current).color
@@ -25,7 +27,7 @@ export function Chart({ title, times, lines, format, band, summary }) {
     const u = new uPlot({
       width: box.current.clientWidth,
       height,
-      padding: [10, 30, 0, 0],
+      padding: [range ? 18 : 10, 30, 0, 0],
       legend: { show: false },
       cursor: { y: false, drag: { x: false } },
       scales: {
@@ -33,14 +35,14 @@ export function Chart({ title, times, lines, format, band, summary }) {
         y: { range: (_, min, max) => [0, max > 0 ? 1.1 * max : 1] },
       },
       axes: [
-        { ...axis, size: 28, space: 80, values: (_, at) => at.map((t) => clock(t * 1000).slice(11, band ? 16 : 19)) },
+        { ...axis, size: 28, space: 80, values: (_, at) => at.map((t) => (range ? hourOrDay(t * 1000) : clock(t * 1000).slice(11, 19))) },
         { ...axis, size: 80, space: 36, ...(format === sizeRate && { incrs: byteSteps }), values: (_, at) => at.map(format) },
       ],
-      series: [{}, ...lines.map((_, i) => (band && i > 0
+      series: [{}, ...data.slice(1).map((_, i) => (i >= lines.length
         ? { stroke: 'transparent', points: { show: false } }
         : { stroke: colours[i % colours.length], dash: dashes[i % dashes.length], width: 2, points: { show: true, size: 4, filter: alone } }))],
-      bands: band ? [{ series: [3, 2], fill: `${colours[0]}33` }] : [],
-      hooks: { setCursor: [(self) => setPointed(self.cursor.idx)] },
+      bands: range ? [{ series: [lines.length + 2, lines.length + 1], fill: shade }] : [],
+      hooks: { setCursor: [(self) => setPointed(self.cursor.idx)], draw: range ? [(self) => markNow(self, ink())] : [] },
     }, data, box.current)
     plot.current = u
     const resized = new ResizeObserver(([entry]) => u.setSize({ width: entry.contentRect.width, height }))
@@ -53,26 +55,44 @@ export function Chart({ title, times, lines, format, band, summary }) {
       u.destroy()
     }
   }, [labels])
-  useEffect(() => plot.current.setData(data), [labels, times.at(-1), band && lines[0].values.join()])
+  useEffect(() => plot.current.setData(data), [labels, times.at(-1), range && `${data} ${clock(Date.now()).slice(0, 16)}`])
 
-  const at = pointed ?? times.length - 1
+  const at = pointed ?? (range ? null : times.length - 1)
+  const shown = (values) => (values[at] == null ? '–' : format(values[at]))
   return (
     <figure class="card">
       <figcaption>
         <strong>{title}</strong>
+        {children}
         <span class="legend">
-          {pointed != null && times[at] && <span>{clock(times[at]).slice(11, 19)}</span>}
-          {summary && pointed == null ? summary : lines.map((line, i) => (
+          {pointed != null && times[at] && <span>{clock(times[at]).slice(11, range ? 16 : 19)}</span>}
+          {lines.map((line, i) => (!range || at == null || line.values[at] != null) && (
             <span>
-              {!band && <i style={{ borderColor: colours[i % colours.length], borderStyle: ['solid', 'dashed', 'dotted'][i % dashes.length] }} />}
-              {line.label} <b>{line.values[at] == null ? '–' : format(line.values[at])}</b>
+              <i style={{ borderColor: colours[i % colours.length], borderStyle: ['solid', 'dashed', 'dotted'][i % dashes.length] }} />
+              {line.label} {at != null && <b>{shown(line.values)}</b>}
             </span>
           ))}
+          {range && at == null && <span><i class="range" style={{ background: shade }} />{range.label}</span>}
+          {range?.low[at] != null && <b>{shown(range.low)} to {shown(range.high)}</b>}
         </span>
       </figcaption>
       <div class="plot" ref={box} aria-hidden="true" />
     </figure>
   )
+}
+
+// hourOrDay writes a time on an axis that spans days.
+const hourOrDay = (time) => clock(time).slice(11, 16).replace('00:00', new Date(time).toLocaleDateString('en-US', { weekday: 'short' }))
+
+// markNow draws a line at the present, and names it.
+function markNow({ ctx, bbox, valToPos }, ink) {
+  const x = Math.round(valToPos(Date.now() / 1000, 'x', true))
+  if (x < bbox.left || x > bbox.left + bbox.width) return
+  ctx.save()
+  Object.assign(ctx, { fillStyle: ink, font: `${12 * devicePixelRatio}px system-ui, sans-serif`, textAlign: 'center', textBaseline: 'bottom' })
+  ctx.fillRect(x, bbox.top, devicePixelRatio, bbox.height)
+  ctx.fillText('now', x, bbox.top - devicePixelRatio)
+  ctx.restore()
 }
 
 // timeRange ends the axis at the last point. It does not use the range that uPlot offers, which spans days for a single point.

@@ -1,10 +1,9 @@
 import { clock, count, foretold, rate, sizeRate } from '../format.js'
+import { byPresentRate, outlook, peak } from '../outlook.js'
 import { href } from '../route.js'
 import { Chart } from './chart.jsx'
 import { Command } from './command.jsx'
 import { Table, numbers } from './table.jsx'
-
-const halfHour = 30 * 60_000
 
 const diskColumns = [
   { title: 'Node', cell: (f) => f.node },
@@ -39,18 +38,24 @@ export function Forecasts({ all }) {
       {[...missing].map(([why, nodes]) => <p class="muted">No forecast for node {nodes.join(', ')}: {why}</p>)}
       {known.length > 0 && <Table label="Forecasts of disks" columns={diskColumns} rows={known} id={(f) => f.node} />}
       {consumers.length > 0 && <Table label="Forecasts of consumers" columns={consumerColumns} rows={consumers} id={(c) => `${c.node} ${c.stream} ${c.consumer}`} />}
-      <div class="charts">{known.map((f) => <NextDay key={f.node} node={f.node} stored={f.stored} />)}</div>
+      <div class="charts">{known.map((f) => <Stored key={f.node} node={f.node} stored={f.stored} />)}</div>
       <Command verb="forecast" />
     </>
   )
 }
 
-function NextDay({ node, stored: { startTime, mean, low, high } }) {
-  const times = mean.map((_, i) => Date.parse(startTime) + i * halfHour)
-  const peak = mean.indexOf(Math.max(...mean))
+// Stored draws what a node has stored, and what it will store.
+function Stored({ node, stored }) {
+  const points = outlook(stored)
+  const values = (name) => points.map((p) => p[name] ?? null)
+  const { value, time } = peak(stored)
   return (
-    <Chart title={`Node ${node} will store`} times={times} format={sizeRate} band
-      summary={`peak of ${sizeRate(mean[peak])} at ${clock(times[peak]).slice(11, 16)}`}
-      lines={[{ label: 'expected', values: mean }, { label: 'low', values: low }, { label: 'high', values: high }]} />
+    <Chart title={`Node ${node} stores`} times={values('time')} format={sizeRate}
+      lines={[{ label: 'measured', values: values('measured') }, { label: 'expected', values: values('mean') }]}
+      range={{ label: '90% range', low: values('low'), high: values('high') }}>
+      <small class="basis">
+        {byPresentRate(stored) ? `from the present rate of ${sizeRate(value)}` : `learned: peak of ${sizeRate(value)} at ${clock(time).slice(11, 16)}`}
+      </small>
+    </Chart>
   )
 }
