@@ -13,8 +13,8 @@ export function join(points, more) {
   return [...points, ...gap, ...later].filter((p) => p.time > later.at(-1).time - keptMs)
 }
 
-// remember returns the points with one more, which has these fields and the present time. At first, and after the page has rested, it
-// fills the time before with the answer to a call for the past (history.go).
+// remember returns the points with one more, which has these fields and the present time; without fields, it adds none. At first, and after
+// the page has rested, it fills the time before with the answer to a call for the past (history.go).
 export async function remember(points = [], fields, name, request, signal) {
   const time = Date.now()
   points = points.filter((p) => p.time < time) // the clock may have gone back
@@ -23,5 +23,5 @@ export async function remember(points = [], fields, name, request, signal) {
     // The newest point may be only a moment old, which is too short for a rate.
     points = join(points, past.slice(0, -1).map(({ age, ...point }) => ({ ...point, time: time - age })))
   }
-  return join(points, [{ ...fields, time }])
+  return fields ? join(points, [{ ...fields, time }]) : points
 }

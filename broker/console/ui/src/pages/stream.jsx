@@ -38,8 +38,8 @@ export function Stream({ params: { name = '' } }) {
   const got = usePoll(async (signal, previous) => {
     const { stream } = await call('GetStream', { name }, signal)
     const look = { time: Date.now(), ...totals(stream) }
-    const value = growth(previous?.look, look)
-    return { stream, look, rates: await remember(previous?.rates, { value }, 'StreamPast', { name }, signal) }
+    const point = previous && { value: growth(previous.look, look) } // the first look has no rate
+    return { stream, look, rates: await remember(previous?.rates, point, 'StreamPast', { name }, signal) }
   }, name, 2000)
   const consumers = usePoll((signal) => listConsumers({ stream: name }, signal), name, 5000)
   const subject = got.data?.stream.subjects[0].replace(/[*>]/g, 'new')
