@@ -55,7 +55,7 @@ func (c consoleNode) Refused(id *auth.Identity, action auth.Action, err error) {
 type pulses struct {
 	ready     atomic.Bool        // the metrics can be collected; other nodes may ask before
 	measuring singleflight.Group // calls at the same time share one measurement
-	history   history
+	history   chartHistory
 }
 
 // pulseAnswer is a pulse on its way between nodes.

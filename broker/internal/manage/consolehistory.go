@@ -19,8 +19,8 @@ const (
 	historySeries = 200
 )
 
-// history is the recent past of this node, for the charts of the console. It is only in memory, and safe for concurrent use.
-type history struct {
+// chartHistory is the recent past of this node, for the charts of the console. It is only in memory, and safe for concurrent use.
+type chartHistory struct {
 	mu     sync.Mutex
 	points []historyPoint // the oldest first
 }
@@ -39,7 +39,7 @@ type share struct {
 	led      int32 // the partitions of the stream that this node leads
 }
 
-func (h *history) add(p historyPoint) {
+func (h *chartHistory) add(p historyPoint) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.points) == historySteps {
@@ -49,7 +49,7 @@ func (h *history) add(p historyPoint) {
 }
 
 // steps returns the points by how many steps they are older than the newest. A step is missing if the process did not run at that time.
-func (h *history) steps() map[int]historyPoint {
+func (h *chartHistory) steps() map[int]historyPoint {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	out := make(map[int]historyPoint)
@@ -69,7 +69,7 @@ func (mg *Manager) KeepHistory() {
 	}
 }
 
-// noteHistory adds a point. It reads only what the node counts anyway.
+// noteHistory adds a point. It reads only what the node counts anyway, and costs a little more than one scrape of the metrics.
 func (mg *Manager) noteHistory() {
 	pulse, err := mg.measurePulse()
 	if err != nil {
@@ -106,7 +106,7 @@ func (mg *Manager) noteHistory() {
 
 // largest sorts the shares, and returns those that a point keeps.
 func largest(all []share) []share {
-	slices.SortStableFunc(all, func(a, b share) int { return cmp.Or(cmp.Compare(b.value, a.value), cmp.Compare(a.stream, b.stream)) })
+	slices.SortFunc(all, func(a, b share) int { return cmp.Or(cmp.Compare(b.value, a.value), cmp.Compare(a.stream, b.stream)) })
 	return all[:min(len(all), historySeries)]
 }
 

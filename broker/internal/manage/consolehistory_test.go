@@ -23,7 +23,7 @@ func TestHistorySteps(t *testing.T) {
 		"a night's sleep":     {[]int64{0, 10_000, 30_000_000}, []int{0}},
 		"a clock set back":    {[]int64{0, 900_000, 10_000}, []int{0, 1}},
 	} {
-		var h history
+		var h chartHistory
 		for _, ms := range c.times {
 			h.add(pointAt(ms))
 		}
@@ -34,7 +34,7 @@ func TestHistorySteps(t *testing.T) {
 }
 
 func TestHistoryIsBounded(t *testing.T) {
-	var h history
+	var h chartHistory
 	for i := range int64(3 * historySteps) {
 		h.add(pointAt(i * console.HistoryStep.Milliseconds()))
 	}
