@@ -114,6 +114,8 @@ func TestMatrixOfConsole(t *testing.T) {
 		{"Session", `{}`, Clients},
 		{"GetCluster", `{}`, Clients},
 		{"ListMoves", `{}`, Clients},
+		{"GetClusterForecast", `{}`, Clients},
+		{"GetAutopilot", `{}`, Clients},
 		{"GetStream", `{"name": "orders"}`, Involved},
 		{"StreamPast", `{"name": "orders"}`, Involved},
 		{"StreamPast", `{"name": "secret"}`, Admins},

@@ -16,7 +16,7 @@ export function outlook(rate) {
   const last = byPresentRate(rate) ? ended + Math.max(past.length * step || 0, 2 * halfHour) : Infinity
   const all = rate.mean.map((mean, i) => ({ time: start + (i + 0.5) * halfHour, mean, low: rate.low[i], high: rate.high[i] }))
   const present = all.find((p) => p.time + halfHour / 2 > ended)
-  return [...past, ...(present ? [{ ...present, time: ended }] : []), ...all.filter((p) => p.time > ended && p.time <= last)]
+  return [...past, ...(present ? [{ ...past.at(-1), ...present, time: ended }] : []), ...all.filter((p) => p.time > ended && p.time <= last)]
 }
 
 // peak returns the highest rate of a forecast, and when its half hour begins.

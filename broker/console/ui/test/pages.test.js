@@ -91,6 +91,31 @@ test('the overview shows forecasts', async (t) => {
   await chart.getByText('from the present rate of 1 MiB/s').waitFor()
 })
 
+test('the overview shows the forecast for the cluster', async (t) => {
+  const node = await dev(t)
+  const page = await open(t, node, 'nodes', phone)
+  const inHours = (hours) => new Date(Date.now() + hours * 3600_000).toISOString()
+  const outlook = (id, rate, fits) => ({ forecast: { node: id, stored: {} }, peak: { time: inHours(5), rate, proven: 2 ** 20, fits } })
+  const json = {
+    nodes: [outlook('1', 2 ** 19, true), outlook('2', 2 ** 21, false), { forecast: { node: '3' }, unknown: true }],
+    majorityLoss: { stream: 'orders', partition: 2, time: inHours(18), earlyTime: inHours(16), nodes: ['3', '1'], others: 4 },
+    firstLoss: { consumer: 'mail', speed: 20, losesTime: inHours(72) },
+    neededSpeed: 350,
+    fixes: [[{ addNodes: 2 }], [{ keep: { stream: 'orders', maxAge: '259200s' } }], [{ addDisk: { node: '1', bytes: String(2 ** 33) } }]].map((assumptions) => ({ assumptions })),
+  }
+  await page.route('**/api/GetClusterForecast', (route) => route.fulfill({ json }))
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await page.locator('.answers').waitFor()
+  assert.deepEqual((await page.locator('.answers dd').allTextContents()).map((text) => text.replace(/\d\d:\d\d/, 'TIME')), [
+    'in 18 h orders/2 and 4 others, without node 3, 1. Early: in 16 h. Late: not within a week.',
+    'in 3 days mail finishes 20/s, and needs 350/s.',
+    'not proven Node 2 expects 2 MiB/s at TIME, and has stored 1 MiB/s without trouble.',
+    'add 2 nodes, or keep the records of orders for 3 days, or add 8 GiB to the disk of node 1',
+    'node 3',
+  ])
+  await inspect(page, 'cluster-forecast')
+})
+
 test('10,000 streams scroll', async (t) => {
   // So many streams need more open files than most machines allow. So the test makes the pages of the list from one real stream.
   const node = await dev(t)

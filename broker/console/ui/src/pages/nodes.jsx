@@ -1,6 +1,7 @@
 import { useMemo, useState } from 'preact/hooks'
 import { call, listStreams } from '../api.js'
 import { age, count, counted, rate, size, sizeRate, span } from '../format.js'
+import { Autopilot } from '../parts/autopilot.jsx'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { Badge, Field, Loaded, Page, Prose, Section } from '../parts/page.jsx'
@@ -12,7 +13,8 @@ import { href } from '../route.js'
 function state(n) {
   if (!n.reachable) return <Badge level="problem">down{n.heardTime && ` for ${age(n.heardTime)}`}</Badge>
   if (n.removing) return <Badge level="warning">leaving</Badge>
-  return n.drained ? <Badge level="warning">drained</Badge> : <Badge level="good">up</Badge>
+  if (n.drained) return <Badge level="warning">drained</Badge>
+  return n.slow ? <Badge level="warning">slow disk</Badge> : <Badge level="good">up</Badge>
 }
 
 function disk({ id, disk: d }) {
@@ -20,9 +22,10 @@ function disk({ id, disk: d }) {
   return <><meter aria-label={`Used part of the disk of node ${id}`} high={0.85} value={1 - d.freeBytes / d.totalBytes} /> {size(d.freeBytes)} of {size(d.totalBytes)} free</>
 }
 
-const nodeColumns = [
+const nodeColumns = (nodes) => [
   { title: 'Node', cell: (n) => n.id },
   { title: 'State', cell: state },
+  ...(nodes.some((n) => n.zone) ? [{ title: 'Zone', cell: (n) => n.zone || '–' }] : []),
   { title: 'Address', cell: (n) => <code>{n.address}</code> },
   { title: 'In the catalog', class: 'minor', cell: (n) => n.role },
   numbers('Replicas', (n) => n.partitions, count),
@@ -66,7 +69,7 @@ export function Nodes({ pulses }) {
         {(cluster) => (
           <>
             {cluster.problems.map((text) => <p class="notice problem"><Prose text={text} /></p>)}
-            <Table label="Nodes" columns={nodeColumns} rows={cluster.nodes} id={(n) => n.id} />
+            <Table label="Nodes" columns={nodeColumns(cluster.nodes)} rows={cluster.nodes} id={(n) => n.id} />
             <Command verb="cluster status" />
             {cluster.moves.length > 0 && (
               <Section title={`Moving: ${counted(cluster.left.partitions, 'partition')} and ${size(cluster.left.bytes)} are left`}>
@@ -77,6 +80,7 @@ export function Nodes({ pulses }) {
               <Chart title="Records in" times={times} format={rate} lines={lines(perSecond, 'published')} />
               <Chart title="Mean time of a sync" times={times} format={span} lines={lines(mean, 'fsync')} />
             </div>
+            <Autopilot />
             <Partitions nodes={cluster.nodes} />
           </>
         )}

@@ -1,6 +1,7 @@
 import { call } from '../api.js'
 import { clock, count, rate, size, sizeRate, span, sum } from '../format.js'
 import { Chart } from '../parts/chart.jsx'
+import { ClusterForecast } from '../parts/clusterforecast.jsx'
 import { Findings } from '../parts/findings.jsx'
 import { Forecasts } from '../parts/forecasts.jsx'
 import { Facts, Failure, Page, Section } from '../parts/page.jsx'
@@ -41,7 +42,7 @@ export function Overview({ pulses }) {
         </div>
         {lacks.length > 0 && <p class="muted">The charts lack the figures of {lacks.join(', ')}.</p>}
       </Section>
-      <Section title="Forecasts"><Forecasts all={latest.map((p) => p.forecast)} /></Section>
+      <Section title="Forecasts"><ClusterForecast /><Forecasts all={latest.map((p) => p.forecast)} /></Section>
     </Page>
   )
 }

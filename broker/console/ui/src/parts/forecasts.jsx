@@ -11,7 +11,7 @@ const diskColumns = [
   { title: 'Early (10%)', class: 'minor', cell: (f) => foretold(f.disk.earlyTime) },
   { title: 'Late (90%)', class: 'minor', cell: (f) => foretold(f.disk.lateTime) },
   { title: 'Grows most', cell: (f) => (f.disk.stream ? <a href={href('stream', { name: f.disk.stream })}>{f.disk.stream}</a> : '–') },
-  { title: 'Error so far', cell: ({ stored }) => (stored.compared ? `${Math.round(100 * stored.error)}%` : 'not known yet') + (stored.sure ? '' : ', not sure yet') },
+  { title: 'Error so far', cell: ({ stored }) => (stored.compared ? `${Math.round(100 * stored.error)}%${stored.sure ? '' : ', not sure yet'}` : 'not known yet') },
 ]
 
 const consumerColumns = [
