@@ -62,20 +62,58 @@ test('the overview shows forecasts', async (t) => {
   await page.getByText(/No forecast for node 1/).waitFor()
   await page.getByText('Nothing is wrong').waitFor()
 
-  // A node needs a day before it foretells anything, so the test adds a forecast to its answers.
+  // A node needs a day before it has learned a forecast, so the test adds a forecast to its answers.
   const inHours = (hours) => new Date(Date.now() + hours * 3600_000).toISOString()
   const mean = Array.from({ length: 48 }, (_, i) => 6e6 - 5e6 * Math.cos((i * Math.PI) / 24))
+  const past = mean.map((v, i) => (i >= 20 && i < 26 ? 'NaN' : v * (1 + 0.2 * Math.sin(i * i))))
   const forecast = {
     node: '1',
-    stored: { reason: '', startTime: inHours(0), mean, low: mean.map((v) => 0.8 * v), high: mean.map((v) => 1.3 * v), sure: true, compared: 300, error: 0.12 },
+    stored: {
+      reason: '', startTime: inHours(0), mean, low: mean.map((v) => 0.8 * v), high: mean.map((v) => 1.3 * v), sure: true, compared: 300, error: 0.12,
+      basis: 'FORECAST_BASIS_LEARNED', past, pastStartTime: inHours(-24), pastStep: '1800s',
+    },
     disk: { fullTime: inHours(18), earlyTime: inHours(16), lateTime: inHours(31), alarmTime: inHours(17), stream: 'orders', freeBytes: '400000000000' },
     consumers: [{ stream: 'orders', consumer: 'mail', leftRecords: '1234567', speed: 0, losesTime: inHours(72) }],
   }
   await page.route('**/api/Pulses', async (route) => route.fulfill({ json: (await (await route.fetch()).json()).map((pulse) => ({ ...pulse, forecast })) }))
   await page.getByRole('cell', { name: 'in 18 h' }).waitFor()
   assert.deepEqual(await column(page, 'Forecasts of consumers', 'Loses records', 1), ['in 3 days'])
-  await page.getByText('peak of 10.5 MiB/s').waitFor()
+  await page.getByText('learned: peak of 10.5 MiB/s').waitFor()
   await inspect(page, 'forecasts')
+
+  const chart = page.getByRole('figure').filter({ hasText: 'Node 1 stores' })
+  const { width } = await chart.locator('.u-over').boundingBox()
+  for (const [part, caption] of [[0.1, /measured \d/], [0.75, /expected 10.\d MiB\/s.* to 13.\d MiB\/s/]]) {
+    await chart.locator('.u-over').hover({ position: { x: part * width, y: 20 } })
+    await chart.locator('.legend').filter({ hasText: caption }).waitFor()
+  }
+  Object.assign(forecast.stored, { basis: 'FORECAST_BASIS_PRESENT_RATE', mean: mean.map(() => 2 ** 20) })
+  await chart.getByText('from the present rate of 1 MiB/s').waitFor()
+})
+
+test('the overview shows the forecast for the cluster', async (t) => {
+  const node = await dev(t)
+  const page = await open(t, node, 'nodes', phone)
+  const inHours = (hours) => new Date(Date.now() + hours * 3600_000).toISOString()
+  const outlook = (id, rate, fits) => ({ forecast: { node: id, stored: {} }, peak: { time: inHours(5), rate, proven: 2 ** 20, fits } })
+  const json = {
+    nodes: [outlook('1', 2 ** 19, true), outlook('2', 2 ** 21, false), { forecast: { node: '3' }, unknown: true }],
+    majorityLoss: { stream: 'orders', partition: 2, time: inHours(18), earlyTime: inHours(16), nodes: ['3', '1'], others: 4 },
+    firstLoss: { consumer: 'mail', speed: 20, losesTime: inHours(72) },
+    neededSpeed: 350,
+    fixes: [[{ addNodes: 2 }], [{ keep: { stream: 'orders', maxAge: '259200s' } }], [{ addDisk: { node: '1', bytes: String(2 ** 33) } }]].map((assumptions) => ({ assumptions })),
+  }
+  await page.route('**/api/GetClusterForecast', (route) => route.fulfill({ json }))
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await page.locator('.answers').waitFor()
+  assert.deepEqual((await page.locator('.answers dd').allTextContents()).map((text) => text.replace(/\d\d:\d\d/, 'TIME')), [
+    'in 18 h orders/2 and 4 others, without node 3, 1. Early: in 16 h. Late: not within a week.',
+    'in 3 days mail finishes 20/s, and needs 350/s.',
+    'not proven Node 2 expects 2 MiB/s at TIME, and has stored 1 MiB/s without trouble.',
+    'add 2 nodes, or keep the records of orders for 3 days, or add 8 GiB to the disk of node 1',
+    'node 3',
+  ])
+  await inspect(page, 'cluster-forecast')
 })
 
 test('10,000 streams scroll', async (t) => {
