@@ -745,7 +745,7 @@ type NodeActivity struct {
 	ClockDistrusted bool `protobuf:"varint,13,opt,name=clock_distrusted,json=clockDistrusted,proto3" json:"clock_distrusted,omitempty"`
 	// Whether the node deletes nothing, because its catalog is older than its data.
 	CatalogOlder bool `protobuf:"varint,14,opt,name=catalog_older,json=catalogOlder,proto3" json:"catalog_older,omitempty"`
-	// What the node foretells of its disk, as in GetForecast. Absent if it has no forecast.
+	// What the node foretells of its disk, as in GetForecast. Absent if it has no learned forecast.
 	DiskForecast *DiskForecast `protobuf:"bytes,15,opt,name=disk_forecast,json=diskForecast,proto3" json:"disk_forecast,omitempty"`
 	// What the node foretells of consumers, as in GetForecast.
 	ConsumerForecasts []*ConsumerForecast `protobuf:"bytes,16,rep,name=consumer_forecasts,json=consumerForecasts,proto3" json:"consumer_forecasts,omitempty"`
