@@ -182,10 +182,14 @@ func (d *decider) giveUp() bool {
 
 // downFor says for how long a node has been down. A new leader of the catalog does not know that of a node that is lost already.
 func (d *decider) downFor(node uint64) string {
-	if d.Mark(node).Lost && !d.longDown(node) {
+	switch lasted := prose.Roughly(d.seen.lasted(node, Down)); {
+	case d.seen.Nodes[node].Hangs:
+		return fmt.Sprintf("The disk of node %d hangs, so the node has counted as down for %s.", node, lasted)
+	case d.Mark(node).Lost && !d.longDown(node):
 		return fmt.Sprintf("Node %d is still down.", node)
+	default:
+		return fmt.Sprintf("Node %d has been down for %s.", node, lasted)
 	}
-	return fmt.Sprintf("Node %d has been down for %s.", node, prose.Roughly(d.seen.lasted(node, Down)))
 }
 
 // copying describes a copy of bytes to some nodes, such as "(310 GiB) to nodes 2 and 5, which takes about 53 minutes".

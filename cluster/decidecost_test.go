@@ -42,11 +42,11 @@ func BenchmarkDecide(b *testing.B) {
 				s, _ = step(s, &command{Op: opCreate, Zones: s.zones(), Create: &StreamSpec{Name: name, Subjects: []string{name}, Partitions: partitions, Replicas: 3}})
 			}
 			for id := range s.Nodes {
-				n := Observed{Health: Well, Capacity: 1 << 40, Replicas: map[uint64]Replica{}}
+				n := Observed{Health: Well, Capacity: 1 << 40, Replicas: map[uint64]int64{}}
 				for _, st := range s.living {
 					for _, p := range st.Partitions {
 						if slices.Contains(p.Nodes, id) {
-							n.Replicas[p.Group], n.Used = Replica{Bytes: replica}, n.Used+replica
+							n.Replicas[p.Group], n.Used = replica, n.Used+replica
 						}
 					}
 				}

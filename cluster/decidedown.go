@@ -30,6 +30,9 @@ func (d *decider) replaceDown() {
 			d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot leaves it alone, because it is drained.")
 		case !d.longDown(id) && !d.Mark(id).Lost:
 			d.say(StatusWaits, KindNodeDown, id, reason, "The autopilot waits until that has lasted %s.", prose.Roughly(d.seen.DownAfter))
+		case d.seen.Time.Sub(d.seen.returned) < d.seen.DownAfter && !d.Mark(id).Lost: // after an outage, the nodes come back one by one
+			d.say(StatusWaits, KindNodeDown, id, reason, "Another node has come back %s ago, so this one may follow. The autopilot waits until that is %s ago.",
+				prose.Roughly(d.seen.Time.Sub(d.seen.returned)), prose.Roughly(d.seen.DownAfter))
 		default:
 			d.evacuate(id, reason)
 		}

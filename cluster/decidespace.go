@@ -29,7 +29,9 @@ func (d *decider) relieveDisks() {
 		if n.FullAfter > 0 && !n.Full {
 			reason += ", and has room for about " + prose.Roughly(n.FullAfter)
 		}
-		reason += "."
+		if reason += "."; d.hasDeleted(id) {
+			reason += " Deleted streams use a part of it until they are purged."
+		}
 		disk := d.disks[id]
 		if disk.replicas < leastShare*disk.capacity {
 			d.say(StatusCannot, KindDiskFills, id, reason, "Its replicas use only %s, so moving them does not help. Remove other files, or enlarge the disk.", prose.Size(int64(disk.replicas)))
@@ -39,12 +41,30 @@ func (d *decider) relieveDisks() {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
 			d.begin(a, "move a replica "+d.copying(part.size, []uint64{to}))
 		} else if part, _ = d.relief(id, false); part != nil {
-			d.say(StatusWaits, KindDiskFills, id, reason, "The autopilot waits, because other moves are under way, or because it has moved the replicas that would help within the last day.")
+			d.wait(KindDiskFills, id, reason, part, "The autopilot has moved the partition that would help within the last day, so it waits.")
 		} else {
 			d.say(StatusCannot, KindDiskFills, id, reason, "No other node can take one of its replicas. Add a node, enlarge the disk by at least %s, or shorten retention.",
 				prose.Size(int64((disk.pressure(0)-1)*disk.capacity)))
 		}
 	}
+}
+
+// hasDeleted reports whether a node has a replica of a deleted stream.
+func (d *decider) hasDeleted(id uint64) bool {
+	for _, st := range d.Streams {
+		if st.Deleted != 0 && slices.ContainsFunc(st.Partitions, func(p Partition) bool { return slices.Contains(p.Nodes, id) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// wait says why a partition does not move yet: resting, if the autopilot has moved it lately.
+func (d *decider) wait(kind Kind, id uint64, reason string, part *planned, resting string) {
+	if part.moves || d.rested(part) {
+		resting = "The autopilot waits until other moves have ended."
+	}
+	d.say(StatusWaits, kind, id, reason, "%s", resting)
 }
 
 // relief returns the move after which the fuller of the two disks is emptiest. With now, it leaves out the moves that have to wait. part is nil
@@ -87,30 +107,6 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 // targets returns the disks of the nodes that are well, take new replicas and pass a test, by zone.
 func (d *decider) targets(may func(id uint64) bool) [][]*space {
 	return d.byZone(func(id uint64) bool { return d.well(id) && d.mayLead(id) && may(id) })
-}
-
-// separateZones moves replicas out of zones in which their partition has another one.
-func (d *decider) separateZones() {
-	if d.zones == nil {
-		return
-	}
-	targets := d.targets(func(id uint64) bool { return !d.gaining[id] && d.disks[id].pressure(0) <= 1 })
-	for _, part := range d.parts {
-		if d.room <= 0 {
-			return
-		}
-		if !d.rested(part) {
-			continue
-		}
-		from, to := d.otherZone(part, targets, func(from uint64, to *space) bool {
-			return to.pressure(part.size) <= 1 && !d.losing[from] && !d.gaining[to.node] && d.takes(to.node, part)
-		})
-		if from != 0 && d.sound(part) {
-			reason := fmt.Sprintf("A partition has %d of its %d replicas in zone %s, one of them on node %d.", d.zones.beside(from, part.want)+1, len(part.want), d.zones[from], from)
-			a := Action{Kind: KindZone, Node: from, Reason: reason, Shifts: []Shift{d.replace(part, from, to)}}
-			d.begin(a, "move that replica "+d.copying(part.size, []uint64{to}))
-		}
-	}
 }
 
 // sound reports whether a partition commits and all its replicas answer, so that a move is safe and can end.

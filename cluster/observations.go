@@ -10,6 +10,8 @@ type Observations struct {
 	Stopped map[uint64]bool // the groups that cannot commit
 	Mixed   bool            // the nodes run different versions
 	Limits
+
+	returned time.Time // when a node that was down has last begun to answer; see Continue
 }
 
 // Limits are the settings of the autopilot.
@@ -27,7 +29,7 @@ type Health uint8
 const (
 	Unknown Health = iota // for example, only some nodes reach it
 	Well
-	Slow // its disk is slow or hangs
+	Slow // its disk is slow
 	Down
 )
 
@@ -35,23 +37,18 @@ const (
 type Observed struct {
 	Health Health
 	Since  time.Time // from when on all observations have had this Health; Continue sets it
+	Hangs  bool      // it is Down because its disk hangs
 	Votes  bool      // in the catalog
 
 	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
 	Used, Capacity int64
-	Full           bool               // the node refuses publishes
-	FullAfter      time.Duration      // when it will; 0: not soon, or not known. It is only for the sentences
-	Replicas       map[uint64]Replica // by group
+	Full           bool             // the node refuses publishes
+	FullAfter      time.Duration    // when it will; 0: not soon, or not known. It is only for the sentences
+	Replicas       map[uint64]int64 // bytes, by group
 }
 
 // answers reports whether all nodes reach the node.
 func (n Observed) answers() bool { return n.Health == Well || n.Health == Slow }
-
-// Replica is what is known of one replica.
-type Replica struct {
-	Bytes int64
-	Rate  float64 // bytes a second that it stores
-}
 
 // staleAfter is the age from which on observations count as unknown.
 const staleAfter = 2 * time.Minute
@@ -63,12 +60,17 @@ func (o *Observations) fresh(now time.Time) bool {
 
 // Continue sets since when each node has its health, from the observations before. All times begin anew if before is nil or stale.
 func (o *Observations) Continue(before *Observations) {
+	if !before.fresh(o.Time) {
+		before = new(Observations)
+	}
+	o.returned = before.returned
 	for id, n := range o.Nodes {
 		n.Since = o.Time
-		if before.fresh(o.Time) {
-			if old, known := before.Nodes[id]; known && old.Health == n.Health {
-				n.Since = old.Since
-			}
+		switch old, known := before.Nodes[id]; {
+		case known && old.Health == n.Health:
+			n.Since = old.Since
+		case old.Health == Down:
+			o.returned = o.Time
 		}
 		o.Nodes[id] = n
 	}

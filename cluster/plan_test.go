@@ -137,10 +137,10 @@ func (m *planModel) observe() *Observations {
 	}
 	o := &Observations{Time: simEpoch, Nodes: map[uint64]Observed{}, Limits: Limits{DownAfter: time.Hour, Fill: 1e-5}}
 	for id := range m.Nodes {
-		n := Observed{Health: Well, Capacity: int64(1+id%3) * 1e6, Replicas: map[uint64]Replica{}}
+		n := Observed{Health: Well, Capacity: int64(1+id%3) * 1e6, Replicas: map[uint64]int64{}}
 		for group, has := range m.data {
 			if has[id] {
-				n.Replicas[group], n.Used = Replica{Bytes: int64(1 + group%7)}, n.Used+int64(1+group%7)
+				n.Replicas[group], n.Used = int64(1+group%7), n.Used+int64(1+group%7)
 			}
 		}
 		o.Nodes[id] = n

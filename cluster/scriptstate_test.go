@@ -14,13 +14,14 @@ import (
 // script is a catalog and what is observed of its cluster. Disks have 100 GiB, so that a GiB is a percent.
 type script struct {
 	*stateTest
-	now     time.Time
-	machine map[uint64]Observed // Used has only the other files
-	sizes   map[uint64]int64    // by group
-	stopped map[uint64]bool
-	voters  []uint64
-	mixed   bool
-	kept    *Observations // used in place of new ones
+	now      time.Time
+	machine  map[uint64]Observed // Used has only the other files
+	sizes    map[uint64]int64    // by group
+	stopped  map[uint64]bool
+	voters   []uint64
+	mixed    bool
+	returned time.Time
+	kept     *Observations // used in place of new ones
 }
 
 // newScript returns a script after some changes.
@@ -34,13 +35,14 @@ func newScript(t *testing.T, changes ...string) *script {
 //
 //	nodes COUNT [ZONE...]       the first line. The lowest ids vote, and the autopilot is on
 //	part IDS GIB [COUNT]        partitions on these nodes. Groups count from 1
-//	down|slow|well|unknown IDS [DURATION]   the health of nodes, and for how long they have had it
+//	down|hangs|slow|well|unknown IDS [DURATION]   the health of nodes, and for how long they have had it
 //	other IDS GIB               other files on disks
 //	full-after IDS DURATION
 //	drain|remove|old IDS        old: these nodes do not read the format of the autopilot
 //	stopped GROUPS, replicas GROUP COUNT, delete GROUP, move GROUP IDS
 //	mode MODE, mixed, rebalance, voters IDS, wait DURATION
 //	arrive                      all moves end, and the old replicas are removed
+//	returned DURATION           a node came back so long ago
 //	keep, observe               no new observations arrive; they arrive again
 func (s *script) change(lines ...string) {
 	for _, line := range lines {
@@ -76,6 +78,8 @@ func (s *script) change(lines ...string) {
 			s.now = s.now.Add(s.duration(words[1]))
 		case "arrive":
 			s.arriveAll()
+		case "returned":
+			s.returned = s.now.Add(-s.duration(words[1]))
 		case "keep":
 			s.kept = s.observe()
 		case "observe":
@@ -93,6 +97,8 @@ func (s *script) changeNode(id uint64, what, value string) {
 	switch what {
 	case "down", "slow", "well", "unknown":
 		n.Health, n.Since = map[string]Health{"down": Down, "slow": Slow, "well": Well}[what], s.now.Add(-s.duration(value))
+	case "hangs":
+		n.Health, n.Hangs, n.Since = Down, true, s.now.Add(-s.duration(value))
 	case "other":
 		n.Used = s.bytes(value)
 	case "full-after":
@@ -160,19 +166,19 @@ func (s *script) observe() *Observations {
 	if s.kept != nil {
 		return s.kept
 	}
-	o := &Observations{Time: s.now, Nodes: map[uint64]Observed{}, Stopped: maps.Clone(s.stopped), Mixed: s.mixed, Limits: defaultLimits}
+	o := &Observations{Time: s.now, Nodes: map[uint64]Observed{}, Stopped: maps.Clone(s.stopped), Mixed: s.mixed, Limits: defaultLimits, returned: s.returned}
 	for id, n := range s.machine {
-		n.Votes, n.Replicas = slices.Contains(s.voters, id), map[uint64]Replica{}
+		n.Votes, n.Replicas = slices.Contains(s.voters, id), map[uint64]int64{}
 		for group, size := range s.sizes {
 			if _, p := s.partition(group); slices.Contains(p.Nodes, id) {
 				if slices.Contains(p.Joining, id) {
 					size /= 2
 				}
-				n.Replicas[group], n.Used = Replica{Bytes: size}, n.Used+size
+				n.Replicas[group], n.Used = size, n.Used+size
 			}
 		}
 		if n.Full = n.Used >= n.Capacity; !n.answers() {
-			n = Observed{Health: n.Health, Since: n.Since, Votes: n.Votes}
+			n = Observed{Health: n.Health, Hangs: n.Hangs, Since: n.Since, Votes: n.Votes}
 		}
 		o.Nodes[id] = n
 	}

@@ -36,7 +36,7 @@ func (c *simChecker) observed(w *simWorld, o *Observations) {
 		c.sizes[p.Group] = 0
 		for i, replica := range part.copies {
 			part.copies[i].lacked = replica.lacks
-			c.sizes[p.Group] = max(c.sizes[p.Group], float64(o.Nodes[replica.node.id].Replicas[p.Group].Bytes))
+			c.sizes[p.Group] = max(c.sizes[p.Group], float64(o.Nodes[replica.node.id].Replicas[p.Group]))
 		}
 	}
 	anew := w.seen == nil || o.Time.Sub(w.seen.Time) > 2*time.Minute
@@ -87,7 +87,7 @@ func (w *simWorld) hasRoom(n *simNode, bytes float64) bool {
 	_, peak := w.usage(n.id)
 	for p := range w.all {
 		if !slices.Contains(p.old(), n.id) && !slices.Contains(p.Wanted(), n.id) {
-			peak += float64(w.seen.Nodes[n.id].Replicas[p.Group].Bytes)
+			peak += float64(w.seen.Nodes[n.id].Replicas[p.Group])
 		}
 	}
 	return w.Nodes[n.id].open() && w.checker.health[n.id] == Well && !w.Mark(n.id).Slow && peak+bytes+slack < 0.8*n.capacity

@@ -361,18 +361,18 @@ func (w *simWorld) finish(group uint64) {
 // observe does what the judge of health does.
 func (w *simWorld) observe() {
 	o := &Observations{Time: w.time(), Nodes: make(map[uint64]Observed, len(w.nodes)), Stopped: map[uint64]bool{}, Limits: defaultLimits}
-	replicas, shares := make([]map[uint64]Replica, w.LastNode+1), make([][]float64, w.LastNode+1)
+	replicas, shares := make([]map[uint64]int64, w.LastNode+1), make([][]float64, w.LastNode+1)
 	for _, n := range w.nodes {
-		replicas[n.id], shares[n.id] = make(map[uint64]Replica, w.State.loads[n.id].replicas), make([]float64, len(w.loads))
+		replicas[n.id], shares[n.id] = make(map[uint64]int64, w.State.loads[n.id].replicas), make([]float64, len(w.loads))
 	}
 	for p, part := range w.all {
 		if !w.commits(part) {
 			o.Stopped[p.Group] = true
 		}
 		for _, c := range part.copies {
-			n, r := c.node, Replica{Bytes: int64(max(part.size-c.lacks, 0))}
+			n, r := c.node, int64(max(part.size-c.lacks, 0))
 			if n.needs > n.capacity {
-				r.Bytes = int64(float64(r.Bytes) * max(n.capacity-n.other, 0) / (n.needs - n.other + 1))
+				r = int64(float64(r) * max(n.capacity-n.other, 0) / (n.needs - n.other + 1))
 			}
 			if c.lacks == 0 {
 				shares[n.id][part.load] += part.share

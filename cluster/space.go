@@ -32,20 +32,20 @@ func (p *planner) measure(o *Observations) {
 		if n.Full {
 			d.peak = max(d.peak, d.capacity)
 		}
-		for group, r := range n.Replicas {
+		for group, bytes := range n.Replicas {
 			part := parts[group]
 			if part == nil { // of a deleted stream, so it cannot move
 				continue
 			}
-			if part.size = max(part.size, float64(r.Bytes)); !slices.Contains(part.want, id) {
-				d.settled -= float64(r.Bytes) // whole numbers, so the order does not matter
+			if part.size = max(part.size, float64(bytes)); !slices.Contains(part.want, id) {
+				d.settled -= float64(bytes) // whole numbers, so the order does not matter
 			}
 		}
 	}
 	for id, d := range p.disks {
 		replicas := o.Nodes[id].Replicas
 		for _, part := range p.held[id] {
-			has := float64(replicas[part.Group].Bytes)
+			has := float64(replicas[part.Group])
 			if d.replicas += has; has == 0 || slices.Contains(part.Joining, id) {
 				d.add(part.size - has)
 			}
@@ -88,6 +88,13 @@ func (d *space) holds(size float64) bool { return d.capacity == 0 || d.peak+size
 // than this one. So no replica has to come back.
 func (d *space) mayGive(size float64, to *space) bool {
 	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(-size))
+}
+
+// mayShare is mayGive for a rebalance. Its moves end when the numbers are even, so the other disk may get a little fuller than this one. Otherwise
+// nothing could move between disks that are all equally full.
+func (d *space) mayShare(size float64, to *space) bool {
+	const little = 0.05
+	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(-size)+little)
 }
 
 // tooFull returns the nodes whose disks are too full, the fullest first.

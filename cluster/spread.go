@@ -10,7 +10,7 @@ func (p *planner) spreadZones() (done bool) {
 	targets := p.byZone(p.mayLead)
 	done = true
 	for _, part := range p.parts {
-		from, to := p.otherZone(part, targets, func(from uint64, to *space) bool { return p.disks[from].mayGive(part.size, to) })
+		from, to := p.otherZone(part, targets, func(from uint64, to *space) bool { return p.disks[from].mayShare(part.size, to) })
 		switch {
 		case from == 0:
 			continue
@@ -55,7 +55,7 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 				continue
 			}
 			for _, next := range p.held[high] {
-				if slices.Contains(next.Wanted(), low) || !p.disks[high].mayGive(next.size, p.disks[low]) || p.zones.gain(next.want, high, p.zones[low]) < 0 {
+				if slices.Contains(next.Wanted(), low) || !p.disks[high].mayShare(next.size, p.disks[low]) || p.zones.gain(next.want, high, p.zones[low]) < 0 {
 					continue
 				}
 				if from, to = high, low; p.rests(next) && p.takes(low, next) {

@@ -45,6 +45,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 						return "moves that have begun are finished, and no others begin"
 					case w.Partitions == 0 && unequalShares(now) != "":
 						return "no replica has to move, but " + unequalShares(now)
+					case w.Partitions == 0 && unequalReplicas(now):
+						return "replicas are spread as evenly as the zones and the disks allow: nothing has to move"
 					case w.Partitions == 0:
 						return "replicas and leaderships are spread evenly: nothing has to move"
 					case w.Replicas == 0:
@@ -60,6 +62,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 						return "the moves are stopped"
 					case unequalShares(now) != "":
 						return "the rebalance has ended, but " + unequalShares(now) + ": see `tidewire cluster status`, and run the command again later"
+					case unequalReplicas(now):
+						return "replicas are spread as evenly as the zones and the disks allow"
 					}
 					return "replicas and leaderships are spread evenly"
 				},
@@ -88,4 +92,15 @@ func unequalShares(c *adminv1.Cluster) string {
 		return ""
 	}
 	return fmt.Sprintf("the nodes lead between %d and %d partitions", slices.Min(leads), slices.Max(leads))
+}
+
+// unequalReplicas reports whether a node has clearly more replicas than another one that could take them.
+func unequalReplicas(c *adminv1.Cluster) bool {
+	var holds []uint32
+	for _, n := range c.Nodes {
+		if n.Reachable && !n.Drained && !n.Slow && !n.Removing {
+			holds = append(holds, n.Partitions)
+		}
+	}
+	return len(holds) > 0 && slices.Max(holds)-slices.Min(holds) >= 2
 }

@@ -172,6 +172,9 @@ func (t *forecastText) peak() string {
 		if slices.ContainsFunc(t.Nodes, byPresentRate) {
 			fits += " if the present rate goes on"
 		}
+		if slices.ContainsFunc(t.known, (*adminv1.NodeOutlook).GetAdded) {
+			return fits + t.asKnown() + ": each of the present nodes has stored as much without trouble."
+		}
 		return fits + t.asKnown() + ": each node has stored as much without trouble."
 	}
 	n := slices.MaxFunc(over, func(a, b *adminv1.NodeOutlook) int {
@@ -204,11 +207,14 @@ func (t *forecastText) nodes() [][]string {
 		if s.Compared > 0 {
 			off = fmt.Sprintf("%.0f%%", 100*s.Error)
 		}
-		basis := basisText(s.Basis)
+		basis, filler := basisText(s.Basis), ""
+		if d.FullTime != nil || d.EarlyTime != nil {
+			filler = d.Stream
+		}
 		if !s.Sure && !n.Added && !byPresentRate(n) {
 			basis += ", not sure yet"
 		}
-		rows = append(rows, []string{node, t.when(d.FullTime, t.within()), prose.OrDash(t.between(d.EarlyTime, d.LateTime)), prose.OrDash(d.Stream), byteRate(peak), at, proven, basis, off})
+		rows = append(rows, []string{node, t.when(d.FullTime, t.within()), prose.OrDash(t.between(d.EarlyTime, d.LateTime)), prose.OrDash(filler), byteRate(peak), at, proven, basis, off})
 	}
 	return rows
 }

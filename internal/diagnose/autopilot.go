@@ -10,9 +10,9 @@ import (
 
 // Condition is what the findings say of a node, for the autopilot. If nothing in it is set, the node is well.
 type Condition struct {
-	Down, Slow, Full bool
-	Unclear          bool          // for example, only some nodes reach it
-	FullAfter        time.Duration // 0: the disk does not fill soon
+	Down, Hangs, Slow, Full bool
+	Unclear                 bool          // for example, only some nodes reach it
+	FullAfter               time.Duration // 0: the disk does not fill soon
 }
 
 // Condition returns the condition of a node. The autopilot counts by itself for how long a node is down or slow.
@@ -22,7 +22,7 @@ func (s *Snapshot) Condition(n *Node) Condition {
 	has := func(kinds ...string) bool {
 		return slices.ContainsFunc(found, func(f Finding) bool { return slices.Contains(kinds, f.Kind) })
 	}
-	c := Condition{Down: has("node-down"), Slow: has("disk-slow", "disk-hangs"), Full: has("disk-full")}
+	c := Condition{Down: has("node-down"), Hangs: has("disk-hangs"), Slow: has("disk-slow"), Full: has("disk-full")}
 	c.Unclear = !c.Down && (!n.Reachable || n.Stopping || has("node-cut-off", "node-unmeasured"))
 	for _, f := range s.lasting(found, false) {
 		if f.Kind == "disk-filling" {

@@ -124,7 +124,7 @@ func kinds(found diagnose.Findings) string {
 
 func describe(c diagnose.Condition) string {
 	var all []string
-	for word, is := range map[string]bool{"down": c.Down, "slow": c.Slow, "full": c.Full, "unclear": c.Unclear} {
+	for word, is := range map[string]bool{"down": c.Down, "hangs": c.Hangs, "slow": c.Slow, "full": c.Full, "unclear": c.Unclear} {
 		if is {
 			all = append(all, word)
 		}

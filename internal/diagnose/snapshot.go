@@ -60,15 +60,9 @@ type NodeFacts struct {
 	Unread       string // why readers wait for the object store
 	MustLead     []MustLead
 
-	DiskSpare uint64            // bytes of spare segments, which it can free at once
-	Freeing   bool              // it has just removed a replica, and the free space may not show that yet
-	Stored    map[uint64]Stored // its replicas, by group
-}
-
-// Stored is what a replica has on disk.
-type Stored struct {
-	Bytes int64
-	Rate  float64 // bytes a second
+	DiskSpare uint64           // bytes of spare segments, which it can free at once
+	Freeing   bool             // it has just removed a replica, and the free space may not show that yet
+	Stored    map[uint64]int64 // bytes of its replicas, by group
 }
 
 // Port is what happens when the node that was asked connects to another one.

@@ -39,7 +39,12 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	s.Tiering, s.Unread = mg.replicas.Tiering.WhyUnmoved(), mg.replicas.Tiering.WhyUnread(time.Now())
 	for _, p := range mg.replicas.Partitions.All() {
 		r := p.State()
-		r.Votes = slices.ContainsFunc(p.Raft.Group().Members(), func(m raft.Member) bool { return m.Server == mg.Self && m.Voter })
+		for _, m := range p.Raft.Group().Members() {
+			r.Votes = r.Votes || m.Server == mg.Self && m.Voter
+			if !m.Voter && p.Raft.IsLeader() {
+				r.Learners = append(r.Learners, mg.NodeOf(m.Server))
+			}
+		}
 		r.Earlier = new(p.Traffic.EarlierHigh())
 		s.Replicas = append(s.Replicas, r)
 	}

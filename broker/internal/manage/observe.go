@@ -15,12 +15,9 @@ func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *cluster.
 		Limits: cluster.Limits{DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate}}
 	for _, n := range s.Nodes {
 		c := s.Condition(n)
-		one := cluster.Observed{Health: healthOf(c), Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: make(map[uint64]cluster.Replica, len(n.Stored))}
+		one := cluster.Observed{Health: healthOf(c), Hangs: c.Hangs, Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: n.Stored}
 		if total := n.Disk.GetTotalBytes(); total > 0 && !n.Freeing {
 			one.Used, one.Capacity = int64(total-min(n.Disk.FreeBytes+n.DiskSpare, total)), max(int64(total)-int64(n.DiskFloor), 1)
-		}
-		for group, stored := range n.Stored {
-			one.Replicas[group] = cluster.Replica(stored)
 		}
 		o.Nodes[n.Id] = one
 		o.Mixed = o.Mixed || n.Version != "" && n.Version != mg.Built
@@ -35,7 +32,7 @@ func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *cluster.
 
 func healthOf(c diagnose.Condition) cluster.Health {
 	switch {
-	case c.Down:
+	case c.Down, c.Hangs:
 		return cluster.Down
 	case c.Unclear:
 		return cluster.Unknown

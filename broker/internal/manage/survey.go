@@ -56,13 +56,9 @@ var repairs = map[replica.RepairState]diagnose.Repair{replica.RepairWaits: diagn
 func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 	facts := diagnose.NodeFacts{Reaches: s.Reaches, Hears: s.Hears, Starting: s.Starting, Stopping: s.Stopping, DiskFloor: s.DiskFloor, Clock: time.UnixMilli(s.Now),
 		Certificates: s.Certificates, Reached: s.Reached, MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread,
-		DiskSpare: s.DiskSpare, Freeing: s.Freeing, Stored: make(map[uint64]diagnose.Stored, len(s.Replicas))}
+		DiskSpare: s.DiskSpare, Freeing: s.Freeing, Stored: make(map[uint64]int64, len(s.Replicas))}
 	for _, r := range s.Replicas {
-		stored := diagnose.Stored{Bytes: int64(r.Bytes)}
-		if s.Activity != nil {
-			stored.Rate = s.Activity.Replicas[r.Group].Written
-		}
-		facts.Stored[r.Group] = stored
+		facts.Stored[r.Group] = int64(r.Bytes)
 	}
 	if s.Certificates == nil && s.CertEnds != 0 { // an older version
 		facts.Certificates = []diagnose.Certificate{{Ends: time.UnixMilli(s.CertEnds)}}

@@ -86,6 +86,17 @@ func ReplicasOf(statuses map[uint64]NodeStatus) map[uint64]GroupReplicas {
 			by[r.Group][node] = r
 		}
 	}
+	// A replica that moves back to a node reads in the log that it has voted before. Until it has caught up, only the leader knows better.
+	for _, on := range by {
+		for _, leader := range on {
+			for _, node := range leader.Learners {
+				if r, answers := on[node]; answers && r.Term <= leader.Term {
+					r.Votes = false
+					on[node] = r
+				}
+			}
+		}
+	}
 	return by
 }
 

@@ -35,6 +35,8 @@ type State struct {
 	Moved  uint64        `json:"moved,omitempty"` // size of the records in the object store
 
 	Earlier *uint64 `json:"earlier,omitempty"` // Traffic.EarlierHigh; only in NodeStatus, and not from older versions
+	// Learners are the nodes that do not vote yet, as the leader knows them. Only in the NodeStatus of a leader, and not from older versions.
+	Learners []uint64 `json:"learners,omitempty"`
 }
 
 // ConfirmTime bounds the wait for a leader's confirmation. An election takes less.
