@@ -56,6 +56,9 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 		if part.moves {
 			d.noteMove(part)
 		}
+		if part.moves && d.seen.Stopped[part.Group] { // it copies nothing, so it need not keep another move waiting
+			d.room++
+		}
 	}
 	d.waitsFor = d.obstacle()
 	d.showMoves()
@@ -92,6 +95,9 @@ func (d *decider) obstacle() string {
 	if d.seen.Mixed || d.AllRead(FormatAutopilot) != nil {
 		return "all nodes run the same version"
 	}
+	if !d.operatorMoves() {
+		return ""
+	}
 	for _, id := range d.nodes {
 		if d.Nodes[id].Removing {
 			return fmt.Sprintf("node %d has left the cluster", id)
@@ -100,12 +106,28 @@ func (d *decider) obstacle() string {
 	if d.Rebalance {
 		return "the rebalance has ended"
 	}
-	if len(d.nodes) > 0 && slices.ContainsFunc(d.parts, func(part *planned) bool {
-		return part.Target != nil && !part.ByAutopilot || !d.fits(part.stream, part.want)
-	}) {
-		return "the moves that an operator has asked for have ended"
+	return "the moves that an operator has asked for have ended"
+}
+
+// operatorMoves reports whether a change that an operator has asked for goes on. One that is stuck does not count: it may wait for the very node
+// that the autopilot has to replace.
+func (d *decider) operatorMoves() bool {
+	if d.Settled() {
+		return false
 	}
-	return ""
+	if slices.ContainsFunc(d.parts, func(part *planned) bool {
+		return part.Target != nil && !part.ByAutopilot && !d.seen.Stopped[part.Group] &&
+			!slices.ContainsFunc(part.Joining, func(id uint64) bool { return slices.Contains(part.want, id) && !d.seen.Nodes[id].answers() })
+	}) {
+		return true
+	}
+	moves, forget, balanced := d.PlanWith(d.seen, d.now, MovesAtOnce, d.down...)
+	return len(moves)+len(forget) > 0 || balanced
+}
+
+// mine reports whether the autopilot may move a partition, because no change of an operator concerns it.
+func (d *decider) mine(part *planned) bool {
+	return (part.Target == nil || part.ByAutopilot) && d.fits(part.stream, part.want)
 }
 
 // say adds a step that changes nothing.

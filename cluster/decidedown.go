@@ -48,7 +48,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 	slices.SortStableFunc(parts, func(a, b *planned) int { return cmp.Compare(b.size, a.size) })
 	a := Action{Kind: KindNodeDown, Node: id, Reason: reason}
 	var targets []uint64
-	var moving, stopped, homeless int
+	var moving, stopped, changing, homeless int
 	var bytes, lacking float64
 	begun := false // a replica is leaving the node already
 	for _, part := range parts {
@@ -57,6 +57,11 @@ func (d *decider) evacuate(id uint64, reason string) {
 			continue
 		case d.seen.Stopped[part.Group] || len(part.old()) < 3:
 			stopped++
+			continue
+		case !d.mine(part):
+			if slices.Contains(part.want, id) {
+				changing++
+			}
 			continue
 		case slices.Contains(part.want, id):
 			if to = d.spare(part, id); to == 0 {
@@ -95,6 +100,12 @@ func (d *decider) evacuate(id uint64, reason string) {
 	if stopped > 0 {
 		d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot cannot move %s, because too few other replicas are left to agree on that. Start the node again.",
 			prose.Plural(stopped, "replica"))
+	}
+	if changing > 0 && d.waitsFor != "" && change == "" {
+		d.begin(a, "")
+	} else if changing > 0 && d.waitsFor == "" {
+		d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot cannot move %s, because a change that an operator has asked for is stuck there. Take that change back, start the node again, or add one.",
+			prose.Plural(changing, "replica"))
 	}
 	if homeless > 0 {
 		d.say(StatusCannot, KindNodeDown, id, reason, "The autopilot cannot move %s (%s), because no other node can take more. Start the node again, or add one.",

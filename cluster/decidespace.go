@@ -40,11 +40,17 @@ func (d *decider) relieveDisks() {
 		if part, to := d.relief(id, true); part != nil {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
 			d.begin(a, "move a replica "+d.copying(part.size, []uint64{to}))
+		} else if d.waitsFor != "" { // which partitions can move is known only afterwards
+			d.begin(Action{Kind: KindDiskFills, Node: id, Reason: reason}, "")
 		} else if part, _ = d.relief(id, false); part != nil {
 			d.wait(KindDiskFills, id, reason, part, "The autopilot has moved the partition that would help within the last day, so it waits.")
 		} else {
-			d.say(StatusCannot, KindDiskFills, id, reason, "No other node can take one of its replicas. Add a node, enlarge the disk by at least %s, or shorten retention.",
-				prose.Size(int64((disk.pressure(0)-1)*disk.capacity)))
+			where := ""
+			if d.zones[id] != "" { // a node in another zone may not take the replica
+				where = " in zone " + d.zones[id]
+			}
+			d.say(StatusCannot, KindDiskFills, id, reason, "No other node can take one of its replicas. Add a node%s, enlarge the disk by at least %s, or shorten retention.",
+				where, prose.Size(int64((disk.pressure(0)-1)*disk.capacity)))
 		}
 	}
 }
@@ -109,9 +115,9 @@ func (d *decider) targets(may func(id uint64) bool) [][]*space {
 	return d.byZone(func(id uint64) bool { return d.well(id) && d.mayLead(id) && may(id) })
 }
 
-// sound reports whether a partition commits and all its replicas answer, so that a move is safe and can end.
+// sound reports whether a partition is the autopilot's, commits and has all its replicas, so that a move is safe and can end.
 func (d *decider) sound(part *planned) bool {
-	return !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, func(id uint64) bool { return !d.seen.Nodes[id].answers() })
+	return d.mine(part) && !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, func(id uint64) bool { return !d.seen.Nodes[id].answers() })
 }
 
 // rested reports whether a partition does not move, and the autopilot has not moved it lately.

@@ -118,6 +118,9 @@ func (s *State) cancelMove(p *Partition) bool {
 		return false
 	}
 	s.beginMove(p, p.old())
+	if p.ByAutopilot {
+		p.Piloted = 0 // it has not moved, so it may move elsewhere at once
+	}
 	return true
 }
 

@@ -35,7 +35,7 @@ type Partition struct {
 
 	// Since format 12.
 	ByAutopilot bool  `json:"by_autopilot,omitempty"` // the autopilot has set Target
-	Piloted     int64 `json:"piloted,omitempty"`      // when it last did, Unix ms
+	Piloted     int64 `json:"piloted,omitempty"`      // when it last did, Unix ms; 0 if that move was cancelled
 }
 
 // old returns the nodes that had the replicas before the present move.

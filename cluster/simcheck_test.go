@@ -160,6 +160,9 @@ func (w *simWorld) checkAction(a *Action) {
 	}
 	switch a.Kind {
 	case KindGiveUp, KindNodeBack:
+		for _, sh := range a.Shifts {
+			delete(w.checker.piloted, sh.Group)
+		}
 		return
 	case KindDiskWell:
 		if !w.seenFor(a.Node, Well, 30*time.Minute) {
@@ -189,8 +192,11 @@ func (w *simWorld) checkAction(a *Action) {
 			}
 		}
 	}
-	if w.Rebalance || slices.ContainsFunc(w.nodes, func(n *simNode) bool { return w.Nodes[n.id].Removing }) {
-		w.fail("it does not wait for the operator")
+	for p := range w.all {
+		stuck := w.seen.Stopped[p.Group] || slices.ContainsFunc(p.Joining, func(id uint64) bool { return !w.seen.Nodes[id].answers() })
+		if p.Target != nil && !p.ByAutopilot && !stuck {
+			w.fail("it does not wait for the operator")
+		}
 	}
 	for _, sh := range a.Shifts {
 		w.checkShift(a, sh)

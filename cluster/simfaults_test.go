@@ -128,6 +128,11 @@ func (w *simWorld) replace(n *simNode) {
 
 func (w *simWorld) setMode(mode Mode) {
 	w.note("the mode is %s", mode)
+	for p := range w.all {
+		if mode == ModeOff && p.ByAutopilot {
+			delete(w.checker.piloted, p.Group) // a move that is cancelled does not count
+		}
+	}
 	w.must(command{Op: opSetAutopilot, Mode: mode})
 	for p := range w.all {
 		if mode == ModeOff && p.ByAutopilot && !slices.Equal(p.Target, p.old()) {

@@ -125,7 +125,7 @@ func (t *forecastText) majority() string {
 		case n.Lost:
 			causes = append(causes, fmt.Sprintf("node %d is lost", id))
 		case n.Unknown:
-			causes = append(causes, fmt.Sprintf("node %d stores nothing", id))
+			causes = append(causes, fmt.Sprintf("node %d does not answer", id))
 		default:
 			full = append(full, strconv.FormatUint(id, 10))
 		}

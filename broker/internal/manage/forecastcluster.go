@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -47,6 +48,12 @@ func (mg *Manager) outlook(ctx context.Context) *outlook.Cluster {
 		c.Nodes = append(c.Nodes, outlookNode(ids[r.From], r.Reply, r.Err))
 	}
 	slices.SortFunc(c.Nodes, func(a, b outlook.Node) int { return cmp.Compare(a.ID, b.ID) })
+	down := slices.DeleteFunc(slices.Clone(c.Nodes), func(n outlook.Node) bool { return !n.Down })
+	if 2*len(down) >= len(c.Nodes) {
+		for _, n := range down {
+			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is cut off", mg.Identity.Node)
+		}
+	}
 	for _, st := range state.Living() {
 		for i, p := range st.Partitions {
 			c.Partitions = append(c.Partitions, outlook.Partition{Stream: st.Name, Number: uint32(i), Group: p.Group, Limited: st.Retention != wire.Retention{}, Sealed: st.Sealed,
