@@ -26,6 +26,7 @@ var consoleDoor = &adapter[*browser]{
 			newest: "a search does not promise the newest record", consume: "the console is no member of a consumer"},
 		beside: map[string]string{
 			"they describe, and return no record": "Session Pulses Examine GetCluster ListMoves ListStreams GetStream ListConsumers GetConsumer",
+			"they return figures, and no record":  "PastPulses StreamPast ConsumerPast GetClusterForecast GetAutopilot",
 			"they concern clients":                "ListClients GetClient Disconnect",
 		},
 	},

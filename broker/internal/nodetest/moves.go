@@ -23,7 +23,11 @@ func AwaitPlace(t *testing.T, nodes []*node.Node, st *cluster.Stream, want ...ui
 		}
 		here := slices.Contains(want, n.Identity.Node)
 		Eventually(t, fmt.Sprintf("node %d sees the replicas on %v", n.Identity.Node, want), func() bool {
-			at := n.Catalog.State().Streams[st.ID].Partitions[0]
+			known := n.Catalog.State().Streams[st.ID]
+			if known == nil {
+				return false
+			}
+			at := known.Partitions[0]
 			now := slices.Clone(at.Nodes)
 			slices.Sort(now)
 			p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]

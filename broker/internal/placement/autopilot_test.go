@@ -27,9 +27,9 @@ func votes(n *node.Node, server raft.ServerID) bool {
 // By default the autopilot only says what it would do about a node that is down. When it is on, the replica and the vote go to the spare node.
 func TestAutopilotReplacesVoter(t *testing.T) {
 	t.Parallel()
-	nodes := StartCluster(t, 4, quickAutopilot)
+	nodes := StartCluster(t, 3, quickAutopilot) // these vote, and get the replicas
 	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "s", Replicas: 3})
-	Move(t, nodes[0], st, 1, 2, 3)
+	nodes = append(nodes, StartNode(t, t.TempDir(), InCluster(nodes[0]), quickAutopilot))
 	AwaitPlace(t, nodes, st, 1, 2, 3)
 	Publish(t, LeaderOf(t, nodes[:3], st), st, Values("s", 3, "%d")...)
 	a := Administer(t, nodes[3]) // it does not vote, so it does not lead the catalog
@@ -86,12 +86,16 @@ func TestMoveGivesUpTarget(t *testing.T) {
 				t.Fatal(err)
 			}
 			at := func() cluster.Partition { return nodes[0].Catalog.State().Stream("orders").Partitions[0] }
-			Eventually(t, "node 2 gets the replica", func() bool { return slices.Contains(at().Target, 2) })
-			harm(t, nodes[1])
-			Eventually(t, "node 3 gets it instead", func() bool { return slices.Contains(at().Target, 3) })
+			Eventually(t, "a node gets the replica", func() bool { return at().Target != nil })
+			first, other := nodes[1], nodes[2]
+			if !slices.Contains(at().Target, 2) {
+				first, other = other, first
+			}
+			harm(t, first)
+			Eventually(t, "the other node gets it instead", func() bool { return slices.Contains(at().Target, other.Identity.Node) })
 			nodes[0].Replicas.MoveRate.SetRate(-1)
-			AwaitPlace(t, []*node.Node{nodes[0], nodes[2]}, st, 1, 3)
-			CheckAll(t, nodes[2], st, count)
+			AwaitPlace(t, []*node.Node{nodes[0], other}, st, 1, other.Identity.Node)
+			CheckAll(t, other, st, count)
 		})
 	}
 }
