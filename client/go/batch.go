@@ -37,6 +37,15 @@ type batch struct {
 // size returns the bytes that count against the node's limits.
 func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes + b.extra }
 
+// putHeader completes the frame in buf. It writes nothing if a batch is sent again as it was. The kernel has read the batch before the node can
+// refuse it, but the race detector notes that read only after the system call, and would report the write.
+func (b *batch) putHeader(corr uint32) {
+	var header [wire.HeaderBytes]byte
+	if wire.PutPublishHeader(header[:], corr, b.size()); header != [wire.HeaderBytes]byte(b.buf) {
+		copy(b.buf, header[:])
+	}
+}
+
 // batches keeps batches and their buffers for reuse. Each client has its own:
 // after Close, an outbox of the client may still use a batch that has failed.
 type batches struct{ pool sync.Pool }

@@ -275,7 +275,7 @@ func (p *producer) sendLocked() (queued bool) {
 		}
 		b.wasSent, b.resend = true, false
 		if conditions == nil {
-			wire.PutPublishHeader(b.buf, s.corr, b.size())
+			b.putHeader(s.corr)
 			s.cn.out.add(b.buf)
 		} else {
 			s.cn.out.add(b.conditionalFrame(s.corr, conditions))
