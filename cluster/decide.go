@@ -63,8 +63,11 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	d.waitsFor = d.obstacle()
 	d.showMoves()
 	d.replaceDown()
-	d.relieveDisks()
 	d.spareSlow()
+	if d.Rebalance && d.waitsFor == "" { // even if it is stuck: it would undo the moves below, and these would keep it from ending
+		d.waitsFor = rebalanceEnds
+	}
+	d.relieveDisks()
 	d.separateZones()
 	return d.steps
 }
@@ -90,6 +93,8 @@ func (d *decider) noteMove(part *planned) {
 	}
 }
 
+const rebalanceEnds = "the rebalance has ended"
+
 // obstacle returns what the autopilot has to wait for, or "".
 func (d *decider) obstacle() string {
 	if d.seen.Mixed || d.AllRead(FormatAutopilot) != nil {
@@ -104,7 +109,7 @@ func (d *decider) obstacle() string {
 		}
 	}
 	if d.Rebalance {
-		return "the rebalance has ended"
+		return rebalanceEnds
 	}
 	return "the moves that an operator has asked for have ended"
 }

@@ -192,6 +192,9 @@ func (w *simWorld) checkAction(a *Action) {
 			}
 		}
 	}
+	if w.Rebalance && (a.Kind == KindDiskFills || a.Kind == KindZone) {
+		w.fail("it works against the rebalance")
+	}
 	for p := range w.all {
 		stuck := w.seen.Stopped[p.Group] || slices.ContainsFunc(p.Joining, func(id uint64) bool { return !w.seen.Nodes[id].answers() })
 		if p.Target != nil && !p.ByAutopilot && !stuck {

@@ -90,11 +90,11 @@ func (d *space) mayGive(size float64, to *space) bool {
 	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(-size))
 }
 
-// mayShare is mayGive for a rebalance. Its moves end when the numbers are even, so the other disk may get a little fuller than this one. Otherwise
-// nothing could move between disks that are all equally full.
+// mayShare is mayGive for a rebalance. Its moves end when the numbers are even, so a disk that is too full already may get a little fuller than
+// this one. Otherwise nothing could move between disks that are all equally full.
 func (d *space) mayShare(size float64, to *space) bool {
 	const little = 0.05
-	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(-size)+little)
+	return d.mayGive(size, to) || to.holds(size) && to.pressure(0) > 1 && to.pressure(size) <= d.pressure(-size)+little
 }
 
 // tooFull returns the nodes whose disks are too full, the fullest first.
