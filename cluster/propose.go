@@ -49,11 +49,15 @@ func (p *proposals) answer(id string, r result) {
 	}
 }
 
+// answerAll sends r to all callers that have no result yet. The first node of a cluster restores a snapshot right after it has added the second
+// one, and the caller may not have read that result by then.
 func (p *proposals) answerAll(r result) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.waiting {
-		deliver(c, r)
+		if len(c) == 0 {
+			deliver(c, r)
+		}
 	}
 }
 
