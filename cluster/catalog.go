@@ -220,6 +220,8 @@ type StreamUpdate struct {
 	RemoveSubjects bool     `json:"remove_subjects,omitempty"` // Subjects may lack some of the stream's
 	Seal           bool     `json:"seal,omitempty"`            // sets Stream.Sealed, after the other changes
 	Former         []string `json:"former,omitempty"`          // to add to Stream.Former; only for a mirror
+
+	IDWindow *time.Duration `json:"id_window,omitempty"` // since format 13
 }
 
 // validate refuses values that are invalid in every catalog.
@@ -231,6 +233,11 @@ func (u *StreamUpdate) validate(name string) error {
 	}
 	if len(u.Former) > 0 {
 		if err := validSubjects(name, u.Former); err != nil {
+			return err
+		}
+	}
+	if u.IDWindow != nil {
+		if err := validIDWindow(name, *u.IDWindow); err != nil {
 			return err
 		}
 	}

@@ -31,6 +31,8 @@ const (
 	FormatTeams = 11 // quotas, revoked certificates, and rules for a subject with all below it
 
 	FormatAutopilot = 12 // the autopilot, moves that are given up, and new partitions that are spread over zones
+
+	FormatDelays = 13 // queues obey the delays of records; Stream.IDWindow
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

@@ -26,12 +26,13 @@ import (
 //   - 10: sealed streams, streams that lose subjects, mirrors; what formats.go lists
 //   - 11: quotas, revoked certificates; what formats.go lists
 //   - 12: the autopilot, new partitions that are spread over zones
+//   - 13: streams that remember ids for longer; what formats.go lists
 //
 // A node stops when it reads an entry whose format it does not know. So each command is written in the lowest format that can
 // express it, and a change is refused while a node does not read its format (State.readable). A state has the highest format of its
 // commands.
 const (
-	commandFormat = 12 // the newest
+	commandFormat = 13 // the newest
 	clusterFormat = 4  // the lowest format of a snapshot: all nodes of a cluster read it
 )
 
@@ -170,6 +171,9 @@ func (c *command) format() int {
 	}
 	if len(c.Zones) > 0 {
 		format = max(format, FormatAutopilot)
+	}
+	if c.Create != nil && c.Create.IDWindow != 0 || c.Update != nil && c.Update.IDWindow != nil {
+		format = max(format, FormatDelays)
 	}
 	return format
 }

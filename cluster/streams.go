@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -65,6 +67,9 @@ type Stream struct {
 	Sealed bool `json:"sealed,omitempty"`
 	// Mirror is set, together with Restoring, while the stream gets its records from another one. Retention runs meanwhile.
 	Mirror *Mirror `json:"mirror,omitempty"`
+
+	// IDWindow is how long the partitions remember the id of a record at least; 0: two minutes. Since format 13.
+	IDWindow time.Duration `json:"id_window,omitempty"`
 }
 
 // ETag returns a value that differs between streams and changes with every change of the stream.
@@ -137,6 +142,8 @@ type StreamSpec struct {
 	Tiering *Tiering `json:",omitempty"` // default: all records stay on the nodes
 	Former  []string `json:",omitempty"` // of a restored stream; see Stream
 	Mirror  *Mirror  `json:",omitempty"` // sets Restoring too
+
+	IDWindow time.Duration `json:",omitempty"` // see Stream
 }
 
 // validate fills in defaults and refuses values that are invalid in every catalog.
@@ -176,7 +183,14 @@ func (s *StreamSpec) validate() error {
 	if s.Tiering != nil && s.KeepLatest > 0 {
 		return noTiering(s.Name)
 	}
-	return s.Notes.validate(s.Name)
+	return cmp.Or(validIDWindow(s.Name, s.IDWindow), s.Notes.validate(s.Name))
+}
+
+func validIDWindow(name string, window time.Duration) error {
+	if window != 0 && (window < wire.MinIDWindow || window > wire.MaxIDWindow) {
+		return &StreamError{name, uint64(wire.MaxIDWindow.Milliseconds()), fmt.Sprintf("can remember ids for 2 minutes to 365 days, not for %s", window), ErrLimit}
+	}
+	return nil
 }
 
 func validSubjects(name string, subjects []string) error {
@@ -209,7 +223,8 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 		return nil, old, err
 	}
 	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Mirror: spec.Mirror, Replicas: spec.Replicas,
-		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering}
+		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering,
+		IDWindow: spec.IDWindow}
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
 	}
@@ -282,6 +297,9 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 				"create another stream that keeps the newest ones, and copy the records there", ErrUnsupported}
 		}
 		st.KeepLatest = *cmd.Update.KeepLatest
+	}
+	if cmd.Update.IDWindow != nil {
+		st.IDWindow = *cmd.Update.IDWindow
 	}
 	if len(cmd.Update.Former) > 0 {
 		if old.Mirror == nil {

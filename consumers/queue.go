@@ -14,7 +14,8 @@ const (
 	// DefaultBackoff is the delay after a failed delivery if the queue does not say it.
 	DefaultBackoff = time.Second
 
-	// MaxOpen is how many records of a partition may be with workers or wait for a retry. Until some are done, the queue takes no later ones.
+	// MaxOpen is how many records of a partition may be with workers, or wait for a retry or for their delay. Until some are done, the queue
+	// takes no later ones.
 	MaxOpen = 1 << 16
 	// MaxRuns is how many runs of records may wait for an earlier record of their key. A run is any number of records with one key and
 	// consecutive offsets. The limit bounds the memory of the queue, and the ranges in the replicated state.
@@ -121,7 +122,7 @@ func (q *Queue) Join(w *Worker) { q.workers = append(q.workers, w) }
 // Workers returns how many workers there are.
 func (q *Queue) Workers() int { return len(q.workers) }
 
-// InFlight returns how many records workers have, and how many wait for a retry or for an earlier record of their key.
+// InFlight returns how many records workers have, and how many wait for a retry, their delay or an earlier record of their key.
 func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held + q.blocked }
 
 // Full reports whether the queue has reached MaxOpen or MaxRuns, and so takes no later records.

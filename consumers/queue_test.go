@@ -16,6 +16,7 @@ import (
 type source struct {
 	keys   []uint64
 	wanted []bool
+	due    map[uint64]int64 // of the records with a delay
 }
 
 // serve does what the leader does: it reads from where the queue says, and gives out what it can.
@@ -28,12 +29,17 @@ func (s *source) serve(q *Queue, now int64, chunk uint64, out *Commands, got fun
 		at, end := from, min(from+chunk, uint64(len(s.keys)))
 		for more := true; more && at < end; at++ {
 			if s.wanted[at] {
-				more = q.Offer(at, s.keys[at], now)
+				if more = q.Offer(at, s.keys[at], now); s.due[at] > now {
+					more = q.Delay(at, s.due[at], now)
+				}
 			}
 		}
 		q.Skip(at, out)
 		for {
 			q.Exist(Range{from, end}, func(offset uint64) bool { return s.wanted[offset] }, out)
+			for at := from; at < end; at++ {
+				q.Delay(at, s.due[at], now)
+			}
 			w, records := q.Take(Range{from, end}, now, nil)
 			if w == nil {
 				break
@@ -73,6 +79,8 @@ func (w *queueTest) serve(t *rapid.T) {
 			switch {
 			case !w.wanted[r.Offset] || w.done[r.Offset]:
 				t.Fatalf("record %d was delivered, although it is done or not wanted", r.Offset)
+			case w.due[r.Offset] > w.now:
+				t.Fatalf("record %d was delivered before it was due", r.Offset)
 			case w.has[r.Offset] != nil:
 				t.Fatalf("record %d was given to two workers", r.Offset)
 			case r.Deliveries > queueConfig.MaxDeliveries:
@@ -128,13 +136,15 @@ func (w *queueTest) join(t *rapid.T) {
 	w.queue.Join(worker)
 }
 
-// Whatever workers do, each record is with one worker at a time, those of a key are in order, and none is lost, also if the leader changes.
+// Whatever workers do, each record is with one worker at a time, those of a key are in order, and none is early or lost, also if the leader
+// changes.
 func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &queueTest{now: 1_000_000, has: map[uint64]*Worker{}, done: map[uint64]bool{}, removed: map[uint64]bool{}, given: map[uint64]uint32{}}
 		n := rapid.IntRange(0, 60).Draw(t, "records")
 		w.keys = rapid.SliceOfN(rapid.Uint64Range(0, 3), n, n).Draw(t, "keys")
 		w.wanted = rapid.SliceOfN(rapid.Bool(), n, n).Draw(t, "wanted")
+		w.due = rapid.MapOf(rapid.Uint64Range(0, 60), rapid.Int64Range(w.now, w.now+200_000)).Draw(t, "due")
 		var c Commands
 		c.Configure("workers", 0, &queueConfig)
 		w.apply(t, &c)
@@ -147,10 +157,11 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 			return rapid.SampledFrom(w.workers).Draw(t, "worker")
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"join":  w.join,
-			"serve": w.serve,
-			"bury":  w.bury,
-			"pause": func(t *rapid.T) { worker := pick(t); worker.Paused = !worker.Paused },
+			"join":    w.join,
+			"serve":   w.serve,
+			"bury":    w.bury,
+			"recheck": func(*rapid.T) { w.queue.Recheck(Range{0, 60}, w.now) },
+			"pause":   func(t *rapid.T) { worker := pick(t); worker.Paused = !worker.Paused },
 			"leave": func(t *rapid.T) {
 				worker := pick(t)
 				var c Commands
@@ -255,6 +266,20 @@ func TestQueueGivesEachRecordToOneWorker(t *testing.T) {
 					if at := uint64(at); wanted && w.done[at] != (w.queue.consumer.next(at) != at) {
 						t.Fatalf("record %d is done: %t, but the state has %+v", at, w.done[at], w.queue.consumer)
 					}
+				}
+				delays, counted := w.queue.Delayed(w.now), uint64(0)
+				for _, r := range delays.Ranges {
+					for at := r.Start; at < r.End; at++ {
+						if !w.wanted[at] || w.done[at] {
+							continue
+						}
+						if counted++; w.due[at] <= w.now && !w.blocked(at) {
+							t.Fatalf("record %d counts as delayed", at)
+						}
+					}
+				}
+				if counted > delays.Records || counted < delays.Records && len(w.removed) == 0 {
+					t.Fatalf("%d records are delayed, but the queue says %+v", counted, delays)
 				}
 				held := 0
 				for _, worker := range w.workers {

@@ -127,6 +127,8 @@ type Pending struct {
 	// KeepIDs has all replicas keep the times of ids, and each id for at least Window, as long as it is among the last 262,144. Without it, ids
 	// last two minutes, and after a restart one may count for longer than Window. Older programs cannot read such entries.
 	KeepIDs bool
+	// KeepFor, if above 0, does what KeepIDs does, with this time in the place of Window.
+	KeepFor time.Duration
 	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
 	Keys *Keys
 	// Times, if not nil, receives the times of the entry that held the batch, unless Err or Duplicate is set.

@@ -127,7 +127,9 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	o := p.gatherLocked(pend, b, len(ids)/wire.IDBytes)
 	o.charged += int64(len(b)) + overhead
 	o.addIDs(ids)
-	if pend.KeepIDs && pend.Window > 0 {
+	if pend.KeepFor > 0 {
+		o.window = windowMillis(pend.KeepFor)
+	} else if pend.KeepIDs && pend.Window > 0 {
 		o.window = windowMillis(pend.Window)
 	}
 	p.addKeysLocked(keys, pend.Count)

@@ -16,4 +16,9 @@ import (
 	"github.com/tidewire/tidewire/test/harness"
 )
 
-func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
+func TestMain(m *testing.M) {
+	if addresses := os.Getenv(bookkeeperAt); addresses != "" {
+		keepBooks(addresses)
+	}
+	os.Exit(harness.Main(m))
+}

@@ -72,7 +72,7 @@ type ConsumerState struct {
 	MadeFor           []uint64      `json:",omitempty"` // only in an answer to another stream: the streams in which the start of a join holds; nil from an older node
 	Counted           bool          // false if an older node has sent this; then Left is not known
 	Bytes             uint64        // about how many are unfinished
-	Oldest            int64         // when the broker got the first unfinished record, Unix ms; 0: not known, or there is none
+	Oldest            int64         // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
 	Speed             float64       // records a second that it finishes, with those that its filters leave out
 	Idle              time.Duration // it has had unfinished records for so long and finished none
 	To                uint64        // after a move: the new position
@@ -90,6 +90,9 @@ type ConsumerState struct {
 	Rejoining    bool              `json:",omitempty"`
 	PausedUntil  int64             `json:",omitempty"` // Unix ms
 	Halted       string            `json:",omitempty"`
+	Delayed      uint64            `json:",omitempty"`
+	NextDue      int64             `json:",omitempty"` // Unix ms
+	OldestDelay  int64             `json:",omitempty"` // ms
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 }
@@ -182,6 +185,15 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
 			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full,
 			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining, Halted: st.Halted}
+		if st.Delayed > 0 {
+			one.Delayed, one.NextDue = st.Delayed, timestamppb.New(time.UnixMilli(st.NextDue))
+			if c.Delayed += st.Delayed; c.NextDue == nil || one.NextDue.AsTime().Before(c.NextDue.AsTime()) {
+				c.NextDue = one.NextDue
+			}
+		}
+		if st.OldestDelay > 0 {
+			one.OldestDelay = durationpb.New(time.Duration(st.OldestDelay) * time.Millisecond)
+		}
 		if st.PausedUntil != 0 {
 			one.PausedUntil = timestamppb.New(time.UnixMilli(st.PausedUntil))
 		}

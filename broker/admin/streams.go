@@ -49,6 +49,9 @@ func (s *Server) toProto(st *cluster.Stream, partitions bool) *adminv1.Stream {
 	if age := st.Retention.MaxAge; age != 0 {
 		p.Retention.MaxAge = durationpb.New(age)
 	}
+	if st.IDWindow != 0 {
+		p.IdWindow = durationpb.New(st.IDWindow)
+	}
 	if st.Deleted != 0 {
 		at := time.UnixMilli(st.Deleted)
 		p.DeleteTime, p.PurgeTime = timestamppb.New(at), timestamppb.New(at.Add(s.cfg.Node.DeleteGrace()))
@@ -174,6 +177,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 		return nil, err
 	}
 	spec := cluster.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
+	spec.IDWindow = in.IdWindow.AsDuration()
 	if m := in.Mirror; m != nil {
 		spec.Mirror = &cluster.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings}
 	}
@@ -261,6 +265,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		if in.KeepLatest != 0 {
 			paths = append(paths, "keep_latest")
 		}
+		if in.IdWindow != nil {
+			paths = append(paths, "id_window")
+		}
 		if in.Tiering != nil {
 			paths = append(paths, "tiering")
 		}
@@ -289,6 +296,8 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			onlyFields = true
 		case "keep_latest":
 			update.KeepLatest = &in.KeepLatest
+		case "id_window":
+			update.IDWindow = new(in.IdWindow.AsDuration())
 		case "tiering":
 			if update.Tiering = tiers; tiers == nil {
 				update.Tiering = &cluster.Tiering{} // nothing more moves

@@ -284,7 +284,7 @@ func (p *publication) publishIf(condition client.Condition, done func(client.Ack
 	var err error
 	switch ctx := p.conn.server.ctx; {
 	case p.batch != nil:
-		err = p.publisher.PublishAll(ctx, p.batch.Messages, condition, answered)
+		err = p.publisher.PublishAllAsync(ctx, p.batch.Messages, condition, answered)
 	case condition == (client.Condition{}):
 		err = p.publisher.PublishAsync(ctx, p.Message, answered)
 	default:

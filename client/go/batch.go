@@ -26,6 +26,7 @@ type batch struct {
 
 	compress bool // a record asks for it
 	whole    bool // all records are stored, or none (PublishAll)
+	delayed  bool // a record has a delay
 
 	conditions *wire.Conditions // nil: none, as for ordinary records. Skipped is not used
 	extra      int              // size of the conditions with which it was sent last

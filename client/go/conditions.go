@@ -55,16 +55,16 @@ var errNoKeyConditions = errors.New("the node is too old for conditions on keys"
 
 func (cn *conn) keyConditions() bool { return cn.welcome.Features&wire.FeatureKeys != 0 }
 
-// dropKeyConditionsLocked fails the queued records that have a condition on their key. The new leader is too old for these.
-func (p *producer) dropKeyConditionsLocked() {
+// dropLocked fails the queued batches for which the new leader is too old, with this error.
+func (p *producer) dropLocked(tooNew func(*batch) bool, tooOld error) {
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
-		if b.finished || b.conditions == nil || b.conditions.Key == 0 {
+		if b.finished || !tooNew(b) {
 			continue
 		}
-		err := errNoKeyConditions
+		err := tooOld
 		if b.maybeStored {
-			err = &Error{Code: wire.CodeUnknownOutcome, Message: "the leader has changed, and the new one does not know the condition of the record"}
+			err = &Error{Code: wire.CodeUnknownOutcome, Message: "the leader has changed, and the new one is too old for the record"}
 		}
 		p.gaps = true
 		p.finishLocked(b, Ack{}, err)

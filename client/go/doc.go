@@ -27,7 +27,8 @@
 //	ack, err := c.Publish(ctx, client.Message{ID: "payment-815", Subject: "payments.new", Value: value})
 //	if ack.Duplicate { // it was stored before, at ack.Offset
 //
-// PublishAt publishes only if nobody else has published to the partition in between.
+// PublishAt publishes only if nobody else has published to the partition in between. PublishAll stores several messages of one partition, all
+// or none.
 //
 // There is nothing to tune. If nothing is in flight, the client sends a batch at once. Otherwise it collects records until
 // the next answer comes, so batches grow with the load. If the answer takes long, it sends a large batch earlier.
@@ -62,7 +63,8 @@
 //	jobs, err := c.Queue(ctx, "workers", "jobs.>")
 //	err = jobs.Each(ctx, func(job client.Delivery) error { return work(job.Value) })
 //
-// Both deliver each record at least once. After a crash or a new leader, some records come again.
+// Both deliver each record at least once. After a crash or a new leader, some records come again. If a program turns records
+// into other records, Delivery.Forward and Consumer.Forward store each of these once. Message.Delay has queues deliver a record later.
 //
 // # Key-value stores
 //

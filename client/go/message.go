@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -23,27 +24,41 @@ type Message struct {
 	// ID, it does not store another one, and the Ack has the offset of the first. So a program that was restarted can publish again what may
 	// not have been stored. It must use the same Key too.
 	//
-	// A partition remembers the IDs of its last 262,144 records that had one, each for at least two minutes. Pauses in which nobody publishes
-	// to the partition do not count. Readers do not get the ID. Empty: none.
+	// A partition remembers the IDs of its last 262,144 records that had one, each for at least two minutes, or for the --id-window of its
+	// stream. Pauses in which nobody publishes to the partition do not count for the two minutes. Readers do not get the ID. Empty: none.
 	ID string
 
 	// TTL is how long the record lives, in milliseconds, from when the broker stores it. After that, nobody gets it, and the broker removes it
 	// in the background. Readers see it as the header Tidewire-TTL. Zero: as long as the stream keeps it.
 	TTL time.Duration
 
+	// Delay is how long queues wait before they deliver the record, from when the broker stores it. Later records with the same Key wait too.
+	// All other readers get the record at once, with the header Tidewire-Delay. It must be shorter than the TTL and the MaxAge of the stream;
+	// otherwise the error is ErrLimit. Zero or less: none, so time.Until gives a Delay for any time.
+	Delay time.Duration
+
 	// Compress has the client compress the batch of this record, as WithCompression does for all batches.
 	Compress bool
 }
 
-// expiring gives the message the header for its TTL.
-func (m *Message) expiring() error {
-	if m.TTL < time.Millisecond {
+// addTimes gives the message the headers for its TTL and its Delay.
+func (m *Message) addTimes() error {
+	switch {
+	case m.TTL != 0 && m.TTL < time.Millisecond:
 		return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("a TTL of %s is not at least 1 ms", m.TTL)}
+	case m.TTL != 0:
+		m.setMillis(wire.TTLHeader, m.TTL)
 	}
-	value := strconv.AppendInt(nil, m.TTL.Milliseconds(), 10)
-	own := slices.DeleteFunc(slices.Clone(m.Headers), func(h Header) bool { return h.Name == wire.TTLHeader }) // the caller keeps its slice
-	m.Headers = append(own, Header{wire.TTLHeader, value})
+	if m.Delay > 0 {
+		m.setMillis(wire.DelayHeader, wholeMs(min(m.Delay, math.MaxInt64-time.Millisecond)))
+	}
 	return nil
+}
+
+// setMillis replaces the headers with a name by one that has a time in milliseconds.
+func (m *Message) setMillis(name string, d time.Duration) {
+	own := slices.DeleteFunc(slices.Clone(m.Headers), func(h Header) bool { return h.Name == name }) // the caller keeps its slice
+	m.Headers = append(own, Header{name, strconv.AppendInt(nil, d.Milliseconds(), 10)})
 }
 
 // Header is a name of 1 to 255 bytes and a value, stored with a record.

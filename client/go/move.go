@@ -2,6 +2,7 @@ package client
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/proto/wire"
@@ -72,7 +73,7 @@ func (m *move) run() {
 // batchLocked moves the records of one batch. It returns false if Close has come first and has failed the remaining records.
 func (m *move) batchLocked(b *batch) bool {
 	if b.whole { // its subjects may belong to several streams now
-		m.p.c.fail(b.calls[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
+		m.p.c.fail(slices.Concat(b.waits, b.calls)[0], 0, unknownStream("stream %s was deleted", m.p.stream.name))
 		return true
 	}
 	encoded, raw := b.decode()

@@ -100,7 +100,15 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 		ms = m.Time.UnixMilli()
 	}
 	headers := p.headersOf(m)
-	err := wire.ErrFull
+	delayed, doubtful, err := p.checkDelayLocked(headers)
+	if err != nil {
+		p.mu.Unlock()
+		return err
+	}
+	if doubtful && p.building() {
+		p.sealLocked()
+	}
+	err = wire.ErrFull
 	for err == wire.ErrFull {
 		if p.open == nil || p.builder.Count() == 0 {
 			p.beginLocked(int(cost))
@@ -123,7 +131,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 	}
 	index := uint32(p.builder.Count() - 1)
 	b.cost += cost
-	b.compress = b.compress || m.Compress
+	b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
 	if w != nil {
 		w.producer.Store(p)
 		w.batch, w.cost = b, cost
@@ -134,7 +142,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, w *waiter, done func
 		}
 		b.calls = append(b.calls, completion{index: index, call: done})
 	}
-	if n := p.builder.Count(); n >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes || b.full(n) {
+	if n := p.builder.Count(); n >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes || b.full(n) || doubtful {
 		p.sealLocked()
 	}
 	var out *outbox
@@ -325,7 +333,7 @@ func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	b.finished = true
 	p.c.budget.release(b.cost)
 	if err != nil {
-		if n := int(b.count) - len(b.waits); n > 0 {
+		if n := int(b.count) - len(b.waits); n > 0 && !(b.whole && len(b.waits) > 0) {
 			p.c.failures.add(err, uint64(n))
 		}
 	}

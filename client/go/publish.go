@@ -30,6 +30,11 @@ func (c *Client) publishAndWait(ctx context.Context, m *Message, t *terms) (Ack,
 		waiters.Put(w)
 		return Ack{}, err
 	}
+	return c.await(ctx, w)
+}
+
+// await waits for the answer to what was published with w. The caller must not use w afterwards.
+func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
 	select {
 	case <-w.done:
 	case <-ctx.Done():
@@ -64,8 +69,8 @@ func (c *Client) PublishAsync(ctx context.Context, m Message, done func(Ack, err
 }
 
 func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, done func(Ack, error)) error {
-	if m.TTL != 0 {
-		if err := m.expiring(); err != nil {
+	if m.TTL != 0 || m.Delay != 0 {
+		if err := m.addTimes(); err != nil {
 			return err
 		}
 	}

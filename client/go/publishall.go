@@ -9,29 +9,46 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// PublishAll does what PublishAsync does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or
-// none. Together they have at most 1 MiB. The client calls done once, with the Ack of the first message.
+// PublishAll does what Publish does, for 1 to 4,096 messages of one partition. The partition stores all of them, one after the other, or none.
+// Together they have at most 1 MiB. Messages belong to one partition if they are for one stream and have the same Key, or if the stream has
+// one partition. The Ack is that of the first message, and the others have the next offsets.
 //
-// condition is the zero Condition, or AtOffset for the first message. If the partition remembers the ID of any message, it stores none. Then
-// the Ack says Duplicate, and has the offset of the earlier record with the first such ID.
+// If the partition remembers the ID of any message, it stores none. Then the Ack says Duplicate, and has the offset of the earlier record with
+// the first such ID. So an ID in the first message makes the call safe to repeat.
 //
-// Errors: those of PublishAsync; ErrTooLarge; an *Error if the messages belong to different partitions, or two of them have the same ID. If the
-// stream is deleted meanwhile, done gets ErrUnknownStream.
-func (c *Client) PublishAll(ctx context.Context, messages []Message, condition Condition, done func(Ack, error)) error {
+// Errors: those of Publish; ErrTooLarge; ErrMalformed if the messages belong to different partitions, or two of them have the same ID;
+// ErrUnknownStream if the stream is deleted meanwhile.
+func (c *Client) PublishAll(ctx context.Context, messages ...Message) (Ack, error) {
+	w := waiters.Get().(*waiter)
+	if err := c.publishAll(ctx, messages, Condition{}, completion{wait: w}); err != nil {
+		waiters.Put(w)
+		return Ack{}, err
+	}
+	return c.await(ctx, w)
+}
+
+// PublishAllAsync does what PublishAll does, and waits as little as PublishAsync. The client calls done once. condition is the zero Condition,
+// or AtOffset for the first message.
+func (c *Client) PublishAllAsync(ctx context.Context, messages []Message, condition Condition, done func(Ack, error)) error {
+	if done == nil {
+		done = func(Ack, error) {}
+	}
+	return c.publishAll(ctx, messages, condition, completion{call: done})
+}
+
+func (c *Client) publishAll(ctx context.Context, messages []Message, condition Condition, done completion) error {
 	switch {
 	case len(messages) > wire.MaxIDs:
 		return publicError(&wire.TooLargeError{What: "number of messages", Size: uint64(len(messages)), Limit: wire.MaxIDs})
 	case len(messages) == 0 || condition.key != 0:
 		return &Error{Code: wire.CodeMalformed, Message: "PublishAll needs at least one message, and takes no condition on a key"}
 	}
-	messages = slices.Clone(messages) // expiring changes them
+	messages = slices.Clone(messages) // addTimes changes them
 	cost, ids := int64(0), make(map[string]bool)
 	for i := range messages {
 		m := &messages[i]
-		if m.TTL != 0 {
-			if err := m.expiring(); err != nil {
-				return err
-			}
+		if err := m.addTimes(); err != nil {
+			return err
 		}
 		if ids[m.ID] {
 			return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("two messages have the ID %q", m.ID)}
@@ -70,7 +87,8 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message) (all *pr
 			return nil, err
 		}
 		if all != nil && p != all {
-			return nil, &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("message %d belongs to another partition than those before it", i)}
+			return nil, &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
+				"message %d belongs to another partition than those before it: PublishAll needs messages of one stream with the same Key", i)}
 		}
 		all = p
 	}
@@ -78,7 +96,7 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message) (all *pr
 }
 
 // appendAll queues the messages as one batch. t has the condition of the batch.
-func (p *producer) appendAll(messages []Message, t terms, cost int64, done func(Ack, error)) error {
+func (p *producer) appendAll(messages []Message, t terms, cost int64, done completion) error {
 	p.mu.Lock()
 	var out *outbox
 	err := p.sealAllLocked(messages, t, cost, done)
@@ -92,7 +110,7 @@ func (p *producer) appendAll(messages []Message, t terms, cost int64, done func(
 	return err
 }
 
-func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done func(Ack, error)) error {
+func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done completion) error {
 	conditional := t.atOffset || slices.ContainsFunc(messages, func(m Message) bool { return m.ID != "" })
 	switch {
 	case p.closed != nil:
@@ -112,8 +130,13 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done f
 		if !m.Time.IsZero() {
 			ms = m.Time.UnixMilli()
 		}
-		if err := p.builder.Append(m.Subject, m.Key, m.Value, p.headersOf(m), ms); err != nil {
-			b.conditions, b.compress = nil, false
+		headers := p.headersOf(m)
+		delayed, _, err := p.checkDelayLocked(headers)
+		if err == nil {
+			err = p.builder.Append(m.Subject, m.Key, m.Value, headers, ms)
+		}
+		if err != nil {
+			b.conditions, b.compress, b.delayed = nil, false, false
 			p.beginLocked(0) // the next record finds the batch empty
 			if err == wire.ErrFull {
 				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
@@ -123,12 +146,16 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, done f
 		if t.id = wire.IDOf(m.ID); conditional {
 			p.addTermsLocked(&t)
 		}
-		b.compress = b.compress || m.Compress
+		b.compress, b.delayed = b.compress || m.Compress, b.delayed || delayed
 	}
-	if done == nil {
-		done = func(Ack, error) {}
+	b.whole, b.cost = true, cost
+	if w := done.wait; w != nil {
+		w.producer.Store(p)
+		w.batch, w.cost = b, cost
+		b.waits = append(b.waits, done)
+	} else {
+		b.calls = append(p.c.callbacks.slice(), done)
 	}
-	b.whole, b.cost, b.calls = true, cost, append(p.c.callbacks.slice(), completion{call: done})
 	p.sealLocked()
 	return nil
 }

@@ -294,7 +294,10 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		return errNoConditions
 	}
 	if !s.cn.keyConditions() {
-		p.dropKeyConditionsLocked()
+		p.dropLocked(func(b *batch) bool { return b.conditions != nil && b.conditions.Key != 0 }, errNoKeyConditions)
+	}
+	if !s.cn.delays() {
+		p.dropDelayedLocked()
 	}
 	p.stream.setLeader(p.partition, s.cn.welcome.Node, o.LeaderEpoch)
 	if p.c.cfg.idempotent {

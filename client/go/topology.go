@@ -45,6 +45,7 @@ type stream struct {
 	filters  []string      // guarded by topology.mu
 	namedFor []string      // see learnNamed; guarded by topology.mu
 	deleted  atomic.Bool   // deleted: the client must ask the cluster again
+	maxAge   atomic.Int64  // of its retention, as the client has last heard it
 	drained  chan struct{} // closed when the stream was deleted and its producers have no records left
 
 	mu         sync.Mutex
@@ -96,6 +97,7 @@ func (t *topology) learn(top *wire.Topology) {
 			t.names[info.Name] = st
 		}
 		st.filters = withFilters(st.filters, info.Subjects)
+		st.maxAge.Store(int64(info.Retention.MaxAge))
 		st.learn(t.c, info)
 	}
 }

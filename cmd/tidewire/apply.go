@@ -34,7 +34,7 @@ tidewire export writes such a file. Each section may be missing:
       publish_bytes: 1MiB
 
 A stream has the keys subjects, partitions, replicas, max_age, max_bytes, max_records,
-keep_latest, tier_after, tier_bytes and sealed. A consumer has filter, expire and from (first
+keep_latest, id_window, tier_after, tier_bytes and sealed. A consumer has filter, expire and from (first
 or next). With kind: queue, it also has ack_wait, max_deliveries, backoff and dead_letter. A
 quota has the limits of tidewire quota set. A missing key means its default, but a stream
 keeps its partitions and replicas.

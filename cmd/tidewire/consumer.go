@@ -52,6 +52,8 @@ type consumerJSON struct {
 	Members       []string                `json:"members" doc:"the programs that use the consumer now"`
 	Lag           lagJSON                 `json:"lag" doc:"how far the consumer is behind"`
 	Lost          uint64                  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
+	Delayed       uint64                  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key; they are not in lag"`
+	NextDue       float64                 `json:"next_due_s,omitempty" doc:"a queue: seconds until the first of these is due"`
 	AckWait       float64                 `json:"ack_wait_s,omitempty" doc:"a queue: how long a worker may take for a record, in seconds"`
 	MaxDeliveries uint32                  `json:"max_deliveries,omitempty" doc:"a queue: after so many deliveries a record becomes a dead letter"`
 	DeadLetter    string                  `json:"dead_letter,omitempty" doc:"a queue: the subject of dead letters"`
@@ -64,7 +66,7 @@ type lagJSON struct {
 	Records uint64  `json:"records" doc:"unfinished records"`
 	AtMost  bool    `json:"at_most,omitempty" doc:"records is an upper limit: the nodes have not counted yet which records match the filters"`
 	Bytes   uint64  `json:"bytes" doc:"about how many bytes these use on disk"`
-	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them; 0 if there is none"`
+	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them, or since its delay ended; 0 if there is none"`
 }
 
 type consumerPartitionJSON struct {
@@ -74,6 +76,7 @@ type consumerPartitionJSON struct {
 	Above     uint64  `json:"finished_above,omitempty" doc:"a queue: finished records above the position"`
 	InFlight  uint64  `json:"in_flight,omitempty" doc:"a queue: records that workers have"`
 	Waiting   uint64  `json:"waiting,omitempty" doc:"a queue: records that wait for another delivery, or for an earlier record with the same key"`
+	Delayed   uint64  `json:"delayed,omitempty" doc:"a queue: records that are not due, or wait for such a record of their key"`
 	Full      bool    `json:"full,omitempty" doc:"a queue: so many records wait that it takes no later ones"`
 	Lost      uint64  `json:"lost,omitempty" doc:"records that retention has deleted before the consumer had finished them"`
 	Owner     string  `json:"owner,omitempty" doc:"the member that reads the partition"`
@@ -125,10 +128,13 @@ func (l *lagJSON) text() []string {
 func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
 	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
 		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
-		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost}
+		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost, Delayed: c.Delayed}
+	if c.NextDue != nil {
+		out.NextDue = max(0, c.NextDue.AsTime().Sub(now).Truncate(time.Millisecond).Seconds())
+	}
 	for _, p := range c.PartitionStates {
 		out.Partitions = append(out.Partitions, consumerPartitionJSON{Stream: p.Stream, Partition: p.Partition, Position: p.Position, Above: p.FinishedAbove,
-			InFlight: p.InFlight, Waiting: p.Waiting, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now),
+			InFlight: p.InFlight, Waiting: p.Waiting, Delayed: p.Delayed, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now),
 			Oldest: unfinishedOf(p.Oldest)})
 	}
 	return out
@@ -277,6 +283,9 @@ func (a *app) showConsumer(one *consumerJSON) {
 		behind += fmt.Sprintf("; %s not known", prose.Plural(one.Unknown, "partition"))
 	}
 	rows = append(rows, []string{"behind", behind})
+	if one.Delayed > 0 {
+		rows = append(rows, []string{"later", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
+	}
 	if one.Lost > 0 {
 		rows = append(rows, []string{"lost", prose.Plural(one.Lost, "record") + " that retention deleted first"})
 	}

@@ -39,8 +39,11 @@ for another reason, the command says which lines are stored. If you press Ctrl-C
 command waits for input, it stores all complete lines and ends.
 
 --from-json publishes the records that "tidewire sub --json" printed, with their subjects,
-keys, headers and times. SUBJECT, --key and --ttl replace those of the records, and --header
-adds a header. Publishing stops at a line that is not such a record; earlier lines are stored.
+keys, headers and times. SUBJECT, --key, --ttl and --delay replace those of the records, and
+--header adds a header. Publishing stops at a line that is not such a record; earlier lines
+are stored.
+
+With --delay, work queues deliver the records after that time. Other readers get them at once.
 
 With --id, you can repeat the command after a failure, and no record is stored twice. Use the
 same subject and key. Each partition remembers an id for two minutes or longer. Line number N
@@ -52,6 +55,7 @@ const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub pictures.cat --whole < cat.png
   tidewire pub logs.host1 - --compress < access.log
   tidewire pub payments.new "$payment" --id payment-815
+  tidewire pub mails.remind anna --delay 10m
   tidewire sub 'orders.>' --no-follow --json | tidewire pub --from-json --server 10.0.0.7`
 
 type pub struct {
@@ -67,7 +71,7 @@ type pub struct {
 	view         *view
 	quiet        bool
 	id           string
-	ttl          age
+	ttl, delay   age
 	offset       uint64 // --expect-offset
 	atOffset     bool   // it was given
 
@@ -94,6 +98,7 @@ func (a *app) pubCommand() *cobra.Command {
 	f.Var(&v.inFlight, "in-flight", "most bytes without an ack; beyond that, reading waits (default 4MiB)")
 	f.StringVar(&v.id, "id", "", "`ID` of the record: the partition stores only the first one with it")
 	f.Var(&v.ttl, "ttl", "nobody gets the records after that time, and the node removes them: 90s, 36h, 7d")
+	f.Var(&v.delay, "delay", "work queues deliver the records after that time: 30s, 10m, 2d")
 	f.Uint64Var(&v.offset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")
 	f.BoolVar(&v.whole, "whole", false, "publish standard input as one record, to the byte")
 	f.BoolVar(&v.fromJSON, "from-json", false, "publish the records that sub --json printed; SUBJECT may be left out")
@@ -135,7 +140,7 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		}
 	}
 	v.atOffset = c.Flags().Changed("expect-offset")
-	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl)}
+	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay)}
 	for _, h := range v.headers {
 		name, value, ok := strings.Cut(h, "=")
 		if !ok || name == "" {
@@ -379,6 +384,11 @@ func valueLimit(m *client.Message, batchLimit int) int {
 	headers := make([]wire.Header, len(m.Headers))
 	for i, h := range m.Headers {
 		headers[i] = wire.Header{Name: []byte(h.Name), Value: h.Value}
+	}
+	for name, d := range map[string]time.Duration{wire.TTLHeader: m.TTL, wire.DelayHeader: m.Delay} {
+		if d > 0 {
+			headers = append(headers, wire.Header{Name: []byte(name), Value: strconv.AppendInt(nil, d.Milliseconds(), 10)})
+		}
 	}
 	var b wire.Builder
 	value, buf := make([]byte, batchLimit), make([]byte, batchLimit)

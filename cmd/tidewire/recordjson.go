@@ -173,7 +173,7 @@ func parseRecordJSON(line []byte, given, m *client.Message) error {
 	if r.Value == nil {
 		return bad("it has no value")
 	}
-	*m = client.Message{Subject: r.Subject, Key: textOr(r.Key, r.KeyBase64), Value: []byte(*r.Value), Time: r.Time, TTL: given.TTL, Headers: m.Headers[:0]}
+	*m = client.Message{Subject: r.Subject, Key: textOr(r.Key, r.KeyBase64), Value: []byte(*r.Value), Time: r.Time, TTL: given.TTL, Delay: given.Delay, Headers: m.Headers[:0]}
 	switch r.Encoding {
 	case "", "utf8":
 	case "base64":

@@ -45,6 +45,7 @@ type streamJSON struct {
 	MaxBytes   uint64          `json:"max_bytes,omitempty" doc:"each partition keeps at least this many of its newest bytes"`
 	MaxRecords uint64          `json:"max_records,omitempty" doc:"each partition keeps at least this many of its newest records"`
 	KeepLatest uint32          `json:"keep_latest,omitempty" doc:"the stream keeps only this many of the newest records of each key"`
+	IDWindow   float64         `json:"id_window_s,omitempty" doc:"how long each partition remembers the id of a record at least, in seconds; missing: two minutes"`
 	Restoring  bool            `json:"restoring,omitempty" doc:"the stream is being restored from a backup, and takes no new records until that is done; only in stream show"`
 	Finished   string          `json:"removes_finished,omitempty" doc:"workqueue or interest: the stream removes the records that one or all of its consumers have finished, and the field records counts them until their segment is deleted"`
 	MirrorOf   string          `json:"mirror_of,omitempty" doc:"the stream is a mirror of the stream with its name at this source, and takes no publishes; only in stream show"`
@@ -240,6 +241,7 @@ func (a *app) printStreams(ctx context.Context, cn *connection, v *view, streams
 	for i := range streams {
 		st := toJSON(&streams[i])
 		st.KeepLatest, st.Finished = described[st.ID].GetKeepLatest(), described[st.ID].GetRemovesFinished()
+		st.setIDWindow(described[st.ID])
 		out = append(out, st)
 	}
 	return v.print(out, func() {

@@ -23,6 +23,7 @@ func (a *app) streamCreateCommand() *cobra.Command {
 	var maxAge age
 	var maxBytes byteCount
 	var tiers tierFlags
+	var ids idWindow
 	var v *view
 	var cn *connection
 	c := &cobra.Command{
@@ -77,13 +78,16 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 				if err == nil {
 					err = tiers.apply(ctx, c, cn, &j)
 				}
+				if err == nil {
+					err = ids.apply(ctx, c, cn, &j)
+				}
 				if err != nil {
 					return err
 				}
 				return v.print(j, func() {
 					there := map[bool]string{true: "already exists: it "}[existed]
 					fmt.Fprintf(a.out, "stream %s %scaptures %s in %s and keeps %s\n", st.Name, there, strings.Join(st.Subjects, " and "),
-						spreadOver(&st), keepsOf(&st, j.KeepLatest)+tierText(j.tiering, "; "))
+						spreadOver(&st), keepsOf(&st, j.KeepLatest)+tierText(j.tiering, "; ")+idWindowText(j.IDWindow, "; "))
 				})
 			})
 		},
@@ -98,6 +102,7 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 	f.IntVar(&cfg.KeepLatest, "keep-latest", 0, "keep only the newest `N` records of each key, at most 64 (default all)")
 	f.Uint64Var(&cfg.MaxRecords, "max-records", 0, "each partition keeps at least the newest `N` records (default all)")
 	tiers.flags(c)
+	ids.flag(c)
 	v = a.view(c, streamJSON{})
 	return c
 }

@@ -38,6 +38,7 @@ func (a *app) streamEditCommand() *cobra.Command {
 	var seal bool
 	var spread spread
 	var tiers tierFlags
+	var ids idWindow
 	var yes answer
 	var v *view
 	var cn *connection
@@ -76,10 +77,11 @@ for both ends that.`,
 			if maxAge.age > 0 {
 				with.Retention.MaxAge = durationpb.New(time.Duration(maxAge.age))
 			}
+			with.IdWindow = ids.value()
 			mask := &fieldmaskpb.FieldMask{}
 			for flag, path := range map[string]string{"max-age": "retention.max_age", "max-bytes": "retention.max_bytes", "max-records": "retention.max_records",
 				"keep-latest": "keep_latest", "add-subject": "subjects", "remove-subject": "subjects", "replicas": "replicas", "partitions": "partitions",
-				"tier-after": "tiering", "tier-bytes": "tiering"} {
+				"tier-after": "tiering", "tier-bytes": "tiering", "id-window": "id_window"} {
 				if c.Flags().Changed(flag) && !slices.Contains(mask.Paths, path) {
 					mask.Paths = append(mask.Paths, path)
 				}
@@ -88,7 +90,7 @@ for both ends that.`,
 				mask.Paths = append(mask.Paths, "sealed")
 			}
 			if len(mask.Paths) == 0 {
-				return usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --add-subject, --remove-subject, --seal, --tier-after, --tier-bytes, --replicas or --partitions"))
+				return usage(c, errors.New("nothing to change: give --max-age, --max-bytes, --max-records, --keep-latest, --id-window, --add-subject, --remove-subject, --seal, --tier-after, --tier-bytes, --replicas or --partitions"))
 			}
 			if err := spread.check(c); err != nil {
 				return usage(c, err)
@@ -157,7 +159,8 @@ for both ends that.`,
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
-				fmt.Fprintf(a.out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, keepsOf(&st, now.KeepLatest)+untilFinished(now.RemovesFinished), tierText(now.Tiering, "; "))
+				fmt.Fprintf(a.out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, keepsOf(&st, now.KeepLatest)+untilFinished(now.RemovesFinished),
+					tierText(now.Tiering, "; ")+idWindowText(now.IdWindow.AsDuration().Seconds(), "; "))
 				if now.Sealed {
 					fmt.Fprintln(a.out, "it is sealed, and takes no more records")
 				}
@@ -174,6 +177,7 @@ for both ends that.`,
 	f.StringArrayVar(&removed, "remove-subject", nil, "stop capturing this `FILTER`; its records stay; repeatable")
 	f.BoolVar(&seal, "seal", false, "take no more records, for ever")
 	tiers.flags(c)
+	ids.flag(c)
 	spread.flags(c)
 	a.progressFlags(c)
 	yes.flag(c)

@@ -78,6 +78,7 @@ func (cn *connection) addDetails(ctx context.Context, st *streamJSON) {
 			st.MirrorOf, st.Restoring = m.Source, false
 		}
 		st.setTiering(got.GetStream())
+		st.setIDWindow(got.GetStream())
 		for i, p := range got.GetStream().GetPartitionStates() {
 			if i >= len(st.Partitions) || st.Replicas < 2 {
 				break
@@ -155,6 +156,9 @@ func (a *app) showStream(st *client.Stream, j *streamJSON, wide bool) {
 	}
 	if len(j.Former) > 0 {
 		facts = slices.Insert(facts, 2, []string{"captured before", strings.Join(j.Former, " ")})
+	}
+	if j.IDWindow > 0 {
+		facts = append(facts, []string{"ids", idWindowText(j.IDWindow, "")})
 	}
 	if j.MirrorOf != "" {
 		facts = append(facts, []string{"mirror of", j.MirrorOf + "; it takes no publishes until `tidewire mirror promote`"})

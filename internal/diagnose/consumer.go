@@ -29,7 +29,20 @@ func AboutConsumer(c *adminv1.Consumer) string { return "consumer " + c.Name }
 
 // describeConsumer says what a consumer does at present.
 func (s *Snapshot) describeConsumer(c *adminv1.Consumer) string {
-	return fmt.Sprintf("reads %s with %s; finishes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c))
+	return fmt.Sprintf("reads %s with %s; finishes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c)) + s.delayed(c, "; ")
+}
+
+// delayed says after a separator what a queue holds back because of delays; "" if nothing.
+func (s *Snapshot) delayed(c *adminv1.Consumer, separator string) string {
+	if c.Delayed == 0 {
+		return ""
+	}
+	return separator + DescribeDelayed(c.Delayed, c.NextDue.AsTime().Sub(s.Now))
+}
+
+// DescribeDelayed says how many records a queue holds back, and how long it is until the first one is due.
+func DescribeDelayed(records uint64, next time.Duration) string {
+	return fmt.Sprintf("%s delayed, the next due in %s", prose.Plural(records, "record"), prose.Roughly(max(next, 0)))
 }
 
 // left says what a consumer has not finished.
@@ -84,6 +97,10 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	case c.Full:
 		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it gives out no later ones.", c.Name).
 			because("Each partition has %s.", QueueLimits())
+		if c.Delayed > 0 {
+			f.because("It has %s. Delayed records count for these limits, and hold back later ones that are due.", s.delayed(c, "")).
+				do("Give records with long delays a stream of their own, or give the stream more partitions.")
+		}
 		if len(blocked) > 0 {
 			s.explainRecord(f, c, blocked[0])
 		}
@@ -236,7 +253,7 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) {
 }
 
 // examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.
-func examineMembers(found *Findings, c *adminv1.Consumer) {
+func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
 		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
 			do("Look at the whole cluster:", "why")
@@ -246,7 +263,10 @@ func examineMembers(found *Findings, c *adminv1.Consumer) {
 		found.add(levelNote, "consumer-spare", AboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
 			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", c.Name)
 	}
-	if c.Lag.GetRecords() == 0 && c.Lost == 0 {
+	if c.Delayed > 0 {
+		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.delayed(c, "")).
+			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", c.Name)
+	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
 		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has finished all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
 			because("Its programs get only new records.").do("To get old records again:", "consumer", "seek", c.Name, "WHERE")
 	}
@@ -254,5 +274,5 @@ func examineMembers(found *Findings, c *adminv1.Consumer) {
 
 // QueueLimits says when a queue is full.
 func QueueLimits() string {
-	return fmt.Sprintf("limits: %s records with workers or waiting for a retry, %s runs of records waiting for their key", prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
+	return fmt.Sprintf("limits: %s records with workers, waiting for a retry or delayed, %s runs of records waiting for their key", prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
 }

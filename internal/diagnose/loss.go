@@ -32,11 +32,7 @@ func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, p
 			l, part = other, used/most
 		}
 	}
-	age := time.Duration(0)
-	if p.Lag.GetOldest() != nil {
-		age = s.Now.Sub(p.Lag.Oldest.AsTime())
-	}
-	consider(ageLimit, float64(age), float64(st.Retention.GetMaxAge().AsDuration()))
+	consider(ageLimit, float64(s.storedFor(p)), float64(st.Retention.GetMaxAge().AsDuration()))
 	if st.KeepsWhenFull || p.HighWatermark <= p.StartOffset {
 		return l, part
 	}
@@ -48,6 +44,14 @@ func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, p
 	return l, part
 }
 
+// storedFor is how long a partition has had the oldest record of a consumer's lag.
+func (s *Snapshot) storedFor(p *adminv1.ConsumerPartition) time.Duration {
+	if p.Lag.GetOldest() == nil {
+		return 0
+	}
+	return s.Now.Sub(p.Lag.Oldest.AsTime()) + p.OldestDelay.AsDuration()
+}
+
 // nearestOf is nearest for all partitions of a stream that a consumer reads. at is nil if it has nothing left there.
 func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part float64, at *adminv1.ConsumerPartition) {
 	for _, p := range c.PartitionStates {
@@ -55,7 +59,7 @@ func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part flo
 			continue
 		}
 		other, near := s.nearest(st, p)
-		if p.Lag.GetRecords() > 0 && (at == nil || near > part) {
+		if p.Lag.GetRecords()+p.Delayed > 0 && (at == nil || near > part) {
 			l, part, at = other, near, p
 		} else if l == (limit{}) {
 			l = other
@@ -82,13 +86,13 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 				}
 			}
 		}
-		near := part >= nearLimit && (l == ageLimit || len(c.Members) == 0 && !p.Rejoining || s.Lag(c) >= burstAge)
+		near := part >= nearLimit && (l == ageLimit || len(c.Members) == 0 && !p.Rejoining || s.Lag(c) >= burstAge || p.Delayed > 0)
 		when := ""
 		switch {
 		case near && part >= 1:
 			when = "at any moment"
 		case near && l == ageLimit:
-			when = "in " + prose.Roughly(p.Lag.Oldest.AsTime().Add(st.Retention.MaxAge.AsDuration()).Sub(s.Now))
+			when = "in " + prose.Roughly(st.Retention.MaxAge.AsDuration()-s.storedFor(p))
 		case near:
 			when = "soon"
 		case at != nil:

@@ -32,7 +32,7 @@ func (s *Snapshot) examine(t Target) *Report {
 		if i := slices.IndexFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name }); i >= 0 {
 			r.State = s.describeConsumer(s.Consumers[i])
 			s.examineConsumer(found, s.Consumers[i])
-			examineMembers(found, s.Consumers[i])
+			s.examineMembers(found, s.Consumers[i])
 			s.examineStreams(found, s.streamsOf(s.Consumers[i]))
 		}
 	case KindNode:

@@ -56,6 +56,7 @@ type Stream struct {
 	MaxAge               time.Duration
 	MaxBytes, MaxRecords uint64
 	KeepLatest           uint64
+	IDWindow             time.Duration // 0: the usual two minutes
 	TierAfter            time.Duration
 	TierBytes            uint64
 	Sealed               bool

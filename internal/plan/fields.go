@@ -32,6 +32,7 @@ func (s *Stream) fields() []field {
 		size("max_bytes", &s.MaxBytes).at("retention.max_bytes"),
 		count("max_records", &s.MaxRecords, 0, math.MaxUint64).at("retention.max_records"),
 		count("keep_latest", &s.KeepLatest, 0, wire.MaxKeepLatest).at("keep_latest"),
+		duration("id_window", &s.IDWindow, wire.MaxIDWindow).at("id_window"),
 		duration("tier_after", &s.TierAfter, math.MaxInt64).at("tiering"),
 		size("tier_bytes", &s.TierBytes).at("tiering"),
 		either("sealed", &s.Sealed, "false", "true").at("sealed"),

@@ -179,6 +179,9 @@ func (r *reader) stream(name string, n ast.Node) error {
 		s.Subjects = nil
 	}
 	r.file.Streams = append(r.file.Streams, s)
+	if s.IDWindow > 0 && s.IDWindow < wire.MinIDWindow {
+		return errors.New("id_window is below 2m, for which every stream remembers ids")
+	}
 	if s.KeepLatest > 0 && (s.TierAfter > 0 || s.TierBytes > 0) {
 		return errors.New("keep_latest excludes tier_after and tier_bytes: the newest records of each key have to stay on the nodes")
 	}

@@ -116,7 +116,7 @@ func (f *File) Reads(st *adminv1.Stream) bool {
 func streamOf(st *adminv1.Stream) Stream {
 	return Stream{Name: st.Name, Subjects: st.Subjects, Partitions: uint64(st.Partitions), Replicas: uint64(st.Replicas),
 		MaxAge: st.Retention.GetMaxAge().AsDuration(), MaxBytes: st.Retention.GetMaxBytes(), MaxRecords: st.Retention.GetMaxRecords(),
-		KeepLatest: uint64(st.KeepLatest), TierAfter: st.Tiering.GetAfter().AsDuration(), TierBytes: st.Tiering.GetLocalBytes(), Sealed: st.Sealed}
+		KeepLatest: uint64(st.KeepLatest), IDWindow: st.IdWindow.AsDuration(), TierAfter: st.Tiering.GetAfter().AsDuration(), TierBytes: st.Tiering.GetLocalBytes(), Sealed: st.Sealed}
 }
 
 // message converts a stream for the admin API.
@@ -128,7 +128,7 @@ func (s *Stream) message() *adminv1.Stream {
 		return durationpb.New(d)
 	}
 	st := &adminv1.Stream{Name: s.Name, Subjects: s.Filters(), Partitions: uint32(s.Partitions), Replicas: uint32(s.Replicas), KeepLatest: uint32(s.KeepLatest),
-		Retention: &adminv1.Retention{MaxAge: limit(s.MaxAge), MaxBytes: s.MaxBytes, MaxRecords: s.MaxRecords}, Sealed: s.Sealed}
+		Retention: &adminv1.Retention{MaxAge: limit(s.MaxAge), MaxBytes: s.MaxBytes, MaxRecords: s.MaxRecords}, IdWindow: limit(s.IDWindow), Sealed: s.Sealed}
 	if s.TierAfter > 0 || s.TierBytes > 0 {
 		st.Tiering = &adminv1.Tiering{After: limit(s.TierAfter), LocalBytes: s.TierBytes}
 	}

@@ -1,5 +1,57 @@
 package wire
 
+import (
+	"bytes"
+	"fmt"
+	"time"
+)
+
 // DelayHeader is the header of a record that queues deliver later. Its value is the delay in milliseconds, in decimal digits. The time begins
 // when the node stores the record. Other readers get the record at once.
 const DelayHeader = "Tidewire-Delay"
+
+var delayHeader = []byte(DelayHeader)
+
+// Delay returns the delay of the record in milliseconds. It returns 0 if the record has none, or if the header is not a number.
+func (r *Record) Delay() int64 {
+	if r.headerCount > 0 {
+		for h := range r.Headers {
+			if bytes.Equal(h.Name, delayHeader) {
+				return parseMillis(h.Value)
+			}
+		}
+	}
+	return 0
+}
+
+// MayDelay reports whether raw, which Raw returned, may have records with a delay. It is fast, and rarely wrong.
+func MayDelay(raw []byte) bool { return bytes.Contains(raw, delayHeader) }
+
+// CheckDelay reports whether a record with these headers has a delay. It returns an *Error if the delay is not a number, or if the record would
+// be gone before it is due. maxAge is that of the stream; 0: none.
+func CheckDelay(headers []Header, maxAge time.Duration) (delayed bool, err error) {
+	first := func(name []byte) (value []byte, d time.Duration, found bool) {
+		for _, h := range headers {
+			if bytes.Equal(h.Name, name) {
+				return h.Value, time.Duration(parseMillis(h.Value)) * time.Millisecond, true
+			}
+		}
+		return nil, 0, false
+	}
+	digits, delay, found := first(delayHeader)
+	if delay == 0 {
+		if found && (len(digits) == 0 || len(bytes.TrimLeft(digits, "0")) > 0) {
+			err = &Error{Code: CodeMalformed, Message: "the header " + DelayHeader + " is not a number of milliseconds: write 600000 for ten minutes"}
+		}
+		return false, err
+	}
+	switch _, ttl, _ := first(ttlHeader); {
+	case maxAge > 0 && delay >= maxAge:
+		err = &Error{Code: CodeLimit, Value: uint64(maxAge.Milliseconds()), Message: fmt.Sprintf(
+			"retention would delete this record before it is due: its delay is %s, and the stream keeps records for %s", delay, maxAge)}
+	case ttl > 0 && delay >= ttl:
+		err = &Error{Code: CodeLimit, Value: uint64(ttl.Milliseconds()), Message: fmt.Sprintf(
+			"this record would expire before it is due: its delay is %s, and its time to live of %s begins when it is stored", delay, ttl)}
+	}
+	return true, err
+}

@@ -47,6 +47,8 @@ const (
 	FeatureChanges Features = 2048
 	// FeatureRates tells a client how fast it may publish (RATES), and lets the node send it a batch in pieces if it may only read slowly.
 	FeatureRates Features = 4096
+	// FeatureDelays says that the queues of the node obey DelayHeader, and that the node refuses the header while another node does not.
+	FeatureDelays Features = 8192
 )
 
 // MechanismToken is the authentication mechanism for tokens. The credentials are the id of the token, _ and the secret.

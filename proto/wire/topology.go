@@ -377,6 +377,12 @@ type CreateStream struct {
 // MaxKeepLatest is the largest value of KeepLatest.
 const MaxKeepLatest = 64
 
+// A stream remembers the ids of records for at least MinIDWindow. The admin API can raise that up to MaxIDWindow.
+const (
+	MinIDWindow = 2 * time.Minute
+	MaxIDWindow = 365 * 24 * time.Hour
+)
+
 // AppendTo appends a STREAM_CREATE frame.
 func (c *CreateStream) AppendTo(dst []byte, corr uint32) []byte {
 	version := uint8(0)

@@ -12,7 +12,7 @@ var ttlHeader = []byte(TTLHeader)
 func (r *Record) TTL() int64 {
 	for h := range r.Headers {
 		if bytes.Equal(h.Name, ttlHeader) {
-			return parseTTL(h.Value)
+			return parseMillis(h.Value)
 		}
 	}
 	return 0
@@ -21,7 +21,7 @@ func (r *Record) TTL() int64 {
 // maxTTL is 100 years. Nothing overflows below it.
 const maxTTL = 100 * 366 * 24 * 3600 * 1000
 
-func parseTTL(digits []byte) (ms int64) {
+func parseMillis(digits []byte) (ms int64) {
 	for _, c := range digits {
 		if c < '0' || c > '9' {
 			return 0

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"testing"
 
 	"github.com/tidewire/tidewire/auth/ca"
 	client "github.com/tidewire/tidewire/client/go"
@@ -28,6 +29,19 @@ var certs = sync.OnceValues(func() (*creds.Dir, error) {
 	}
 	return creds.Open(dir, creds.Client)
 })
+
+// Certificates returns the directory with which another process connects to a cluster; "" if the nodes of clusters use no TLS.
+func Certificates(t testing.TB) string {
+	t.Helper()
+	if !secure() {
+		return ""
+	}
+	dir, err := certs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir.Path()
+}
 
 // Secure returns a dialer for clients of a cluster. It adds TLS to dial if the nodes of clusters use TLS.
 func Secure(dial client.DialFunc) client.DialFunc {

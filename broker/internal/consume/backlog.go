@@ -48,7 +48,9 @@ func (cs *Consumers) countBacklogs() {
 			if found[k] == nil {
 				found[k] = &telemetry.Backlog{Stream: k.stream, Consumer: k.consumer}
 			}
-			found[k].Add(s.Left, s.Oldest)
+			if found[k].Add(s.Left, s.Oldest); found[k].Oldest == s.Oldest {
+				found[k].OldestDelay = s.OldestDelay
+			}
 		}
 	}
 	all := make([]telemetry.Backlog, 0, len(found))

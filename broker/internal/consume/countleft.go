@@ -83,6 +83,7 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 		if s.Left > 0 && len(all) <= mostAged {
 			c.budget = forOldest
 			s.Oldest = c.oldest(s.left)
+			s.addOldestDelay(&c)
 		}
 	}
 }

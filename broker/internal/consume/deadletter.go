@@ -142,7 +142,8 @@ func header(name, value string) wire.Header {
 func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *cluster.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
-		if !letterHeaders[string(h.Name)] && string(h.Name) != wire.TTLHeader { // it was a dead letter before, and was published again
+		// A record has letterHeaders if it was a dead letter before, and was published again. Its times are over with the letter.
+		if name := string(h.Name); !letterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
 			own = append(own, h)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
@@ -46,6 +47,7 @@ type State struct {
 	ID      uint64             `json:"-"` // of the consumer
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
 	failure *consumers.Failure // of the oldest record of a queue that has failed
+	delays  bool               // it waits for the delays of records
 }
 
 // routineBytes is countBytes for a routine request.
@@ -160,6 +162,7 @@ func (a *Partition) States(name string) (all []State) {
 				held, waiting := g.queue.InFlight()
 				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
 				s.Full = g.queue.Full()
+				s.addDelays(g.queue.Delayed(nowMs()))
 				if f := s.failure; f != nil && !f.Rejected {
 					f.Reason = g.queue.LastError(f.Offset)
 				}
@@ -167,6 +170,8 @@ func (a *Partition) States(name string) (all []State) {
 		}
 		if ofDoor(p.Stream(), c) {
 			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
+		} else {
+			s.delays = c.Config.Kind == wire.KindQueue
 		}
 		all = append(all, s)
 	}

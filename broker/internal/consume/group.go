@@ -34,6 +34,8 @@ type group struct {
 	again    bool // it has to look again
 	caughtUp bool // it has ended, and waits for later records
 	burying  bool // a goroutine publishes dead letters
+
+	rechecked recheck
 }
 
 // groupLocked returns the group of a consumer. It makes one if no member was connected.

@@ -32,7 +32,8 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		granted := min(*budget, lookBytes)
 		left, together, seen := granted, make(map[any]int), 0
 		c := leftCounter{part: a.part, filters: s.Config.Filters, budget: &left}
-		c.each(s.left, func(offset uint64, subject string, key []byte) bool {
+		c.each(s.left, func(offset uint64, subject string, rec *wire.Record) bool {
+			key := rec.Key
 			if seen++; seen == 1 {
 				s.OldestRecord = &admin.UnfinishedRecord{Offset: offset, Subject: subject, Key: bytes.Clone(key)}
 			}
@@ -69,9 +70,9 @@ func (s *State) addFailure(mayBeErased bool) {
 	}
 }
 
-// each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. key is
+// each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. rec is
 // only valid during the call.
-func (c *leftCounter) each(ranges []consumers.Range, visit func(offset uint64, subject string, key []byte) bool) {
+func (c *leftCounter) each(ranges []consumers.Range, visit func(offset uint64, subject string, rec *wire.Record) bool) {
 	more := true
 	for _, r := range ranges {
 		until := c.runs(r, 1, func(run replica.Run, within consumers.Range) bool {
@@ -84,7 +85,7 @@ func (c *leftCounter) each(ranges []consumers.Range, visit func(offset uint64, s
 	}
 }
 
-func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(offset uint64, subject string, key []byte) bool) (more bool) {
+func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(offset uint64, subject string, rec *wire.Record) bool) (more bool) {
 	for baseOffset, rest := run.Base, run.Batches; len(rest) > 0 && baseOffset < r.End; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
@@ -101,7 +102,7 @@ func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(o
 				if b.Mixed() {
 					subject = rec.Subject
 				}
-				if at >= r.Start && at < r.End && base.Matches(c.filters, subject) && !visit(at, string(subject), rec.Key) {
+				if at >= r.Start && at < r.End && base.Matches(c.filters, subject) && !visit(at, string(subject), &rec) {
 					return false
 				}
 			}

@@ -69,19 +69,24 @@ var pumps = sync.Pool{New: func() any { return new(pump) }}
 type pump struct {
 	reader  *replica.Reader
 	filters []string // of the consumer
+	skew    int64    // see Consumers.skew
 	records []found
-	bytes   int // of their keys and values
+	bytes   int  // of their keys and values
+	delays  bool // some of them have a delay
 	taken   []consumers.Delivery
 	frameBuilder
 }
 
 // found is a record that a queue wants.
-type found struct{ offset, key uint64 }
+type found struct {
+	offset, key uint64
+	due         int64 // see dueOf
+}
 
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
-	p.reader = a.part.Reader(0)
+	p.reader, p.skew = a.part.Reader(0), a.consumers.skew()
 	defer func() { p.reader.Close(); p.reader = nil }()
 	for range pumpRounds {
 		a.mu.Lock()
@@ -161,7 +166,7 @@ func (g *group) wakeAfter(wait time.Duration) {
 
 // look finds the records from offset from on that the queue wants.
 func (p *pump) look(chunk replica.Chunk, from uint64) error {
-	p.records, p.bytes = p.records[:0], 0
+	p.records, p.bytes, p.delays = p.records[:0], 0, false
 	for run := range chunk.Runs {
 		baseOffset := run.Base
 		for rest := run.Batches; len(rest) > 0; {
@@ -172,7 +177,7 @@ func (p *pump) look(chunk replica.Chunk, from uint64) error {
 			rest = rest[len(b.Bytes):]
 			end := baseOffset + uint64(b.Span)
 			if end > from && (b.Mixed() || base.Matches(p.filters, b.Subject)) {
-				if err := p.lookInto(&b, baseOffset, from); err != nil {
+				if err := p.lookInto(&b, baseOffset, from, run.Time); err != nil {
 					return err
 				}
 			}
@@ -182,7 +187,7 @@ func (p *pump) look(chunk replica.Chunk, from uint64) error {
 	return nil
 }
 
-func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
+func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
 	raw, err := p.open(b)
 	if err != nil {
 		return err
@@ -197,7 +202,9 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from uint64) error {
 		if len(rec.Key) > 0 {
 			key = max(maphash.Bytes(replica.KeySeed, rec.Key), 1)
 		}
-		p.records, p.bytes = append(p.records, found{offset, key}), p.bytes+len(rec.Key)+len(rec.Value)
+		due := p.dueOf(&rec, stored)
+		p.records, p.bytes = append(p.records, found{offset, key, due}), p.bytes+len(rec.Key)+len(rec.Value)
+		p.delays = p.delays || due != 0
 	}
 	return it.Err()
 }
@@ -245,7 +252,11 @@ func (p *pump) offer(g *group, end uint64) {
 		return
 	}
 	for _, r := range p.records {
-		if !g.queue.Offer(r.offset, r.key, now) {
+		more := g.queue.Offer(r.offset, r.key, now)
+		if r.due > now {
+			more = g.queue.Delay(r.offset, r.due, now)
+		}
+		if !more {
 			end = r.offset + 1
 			break
 		}
@@ -265,6 +276,9 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		return found
 	}, &g.partition.commands)
 	now := nowMs()
+	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
+		g.queue.Delay(p.records[i].offset, p.records[i].due, now)
+	}
 	w := g.queue.Turn(now)
 	if w == nil {
 		return nil

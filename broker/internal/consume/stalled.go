@@ -5,7 +5,8 @@ import (
 )
 
 // WatchProgress notes since when the owners of partitions have not finished any of the records that they have. Such a program may hang while
-// its connection lives. Then nobody else reads the partition, so an operator has to know.
+// its connection lives. Then nobody else reads the partition, so an operator has to know. It also has queues forget delayed records that
+// are gone.
 func (cs *Consumers) WatchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range cs.replicas.Partitions.All() {
@@ -21,6 +22,7 @@ func (a *Partition) watchProgress(now time.Time) (first time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, g := range a.groups {
+		g.recheckLocked(now)
 		switch {
 		case g.owner == nil || g.granting || g.owner.Sent.Load() <= g.finishedLocked():
 			g.stalled = time.Time{}

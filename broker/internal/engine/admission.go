@@ -42,6 +42,7 @@ type Workspace struct {
 	ids      []byte              // the result of scopeIDs
 	named    []byte              // scratch of scopeIDs
 	keys     raft.Keys           // the result of keysOf
+	headers  []wire.Header       // scratch of allowDelays
 }
 
 // pass decides about the records of a batch whose checksum is right. It returns them; they are valid until the next use of w.

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -12,11 +13,15 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/placement"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
+	"github.com/tidewire/tidewire/cluster"
 )
 
 // Engine does what clients ask for, whatever protocol they speak.
 type Engine struct {
 	*base.Env
+	// NATSWindow returns for how long the id of a message from a NATS client counts in a stream. The gateway sets it.
+	NATSWindow func(*cluster.Stream) time.Duration
+
 	disk      *disk.Disk
 	guard     *access.Guard
 	peers     *peer.Peers

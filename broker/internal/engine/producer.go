@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -22,6 +23,9 @@ type Producer struct {
 	engine *Engine
 	part   *replica.Partition
 	gate   gate
+
+	window   time.Duration // Engine.NATSWindow of windowOf
+	windowOf *cluster.Stream
 }
 
 // Batch is a batch on its way to the log. It belongs to Raft from Append until the hook Committed gets it.
@@ -99,6 +103,11 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		return err
 	}
 	if b.Headers() {
+		if wire.MayDelay(raw) {
+			if err := p.engine.allowDelays(w, p.part.Stream(), b.Iterate(raw)); err != nil {
+				return err
+			}
+		}
 		if err := expectExpiry(p.part, raw); err != nil {
 			return err
 		}
@@ -112,6 +121,9 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	}
 	keys, err := p.keysOf(w, b, raw, conditions)
 	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, If: conditions, Keys: keys}
+	if err == nil && conditions != nil && len(conditions.IDs) > 0 {
+		err = p.setWindows(into)
+	}
 	return err
 }
 

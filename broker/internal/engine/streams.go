@@ -57,6 +57,9 @@ func withCheck(check bool, options []cluster.Option) []cluster.Option {
 // CreateStream creates a stream, and returns when its partitions take publishes. With an error it returns the stream if the catalog has it.
 func (c *Caller) CreateStream(ctx context.Context, spec cluster.StreamSpec, check bool, options ...cluster.Option) (*cluster.Stream, error) {
 	details := fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", spec.Subjects, spec.Partitions, spec.Replicas, spec.Retention, spec.KeepLatest)
+	if spec.IDWindow != 0 {
+		details += fmt.Sprintf(", id window %s", spec.IDWindow)
+	}
 	return c.create(ctx, spec, details, check, options)
 }
 
@@ -138,6 +141,9 @@ func detailsOf(u *cluster.StreamUpdate) string {
 	}
 	if u.KeepLatest != nil {
 		all = append(all, fmt.Sprintf("keep latest %d", *u.KeepLatest))
+	}
+	if u.IDWindow != nil {
+		all = append(all, fmt.Sprintf("id window %s", *u.IDWindow))
 	}
 	if u.Seal {
 		all = append(all, "sealed")

@@ -156,7 +156,9 @@ func (f *forecasts) addReaders(to *outlook.Stream, s *streamHere, behind []telem
 	for _, b := range behind {
 		r := forecast.Reader{Left: float64(b.Records), Scale: s.led.part * perByte, OldestAge: now.Sub(time.UnixMilli(b.Oldest))}
 		if r.Past = f.lesson.past(s.ID, &r); !s.Sealed {
-			r.MaxAge = s.Retention.MaxAge
+			if r.MaxAge = s.Retention.MaxAge; r.MaxAge > 0 { // retention counts the delay too
+				r.MaxAge = max(r.MaxAge-time.Duration(b.OldestDelay)*time.Millisecond, time.Millisecond)
+			}
 		}
 		if !held.RulesOf(s.Stream).KeepsWhenFull() {
 			r.MaxLeft = s.led.maxBytes * perByte

@@ -2,14 +2,12 @@ package native
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/broker/telemetry"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -24,9 +22,6 @@ type producer struct {
 	overrun bool // a batch had no room to wait for the rate of a quota
 	ack     wire.Ack
 	gather  bool // ack holds a range that is not written yet
-
-	window   time.Duration // Server.IDWindow of windowOf
-	windowOf *cluster.Stream
 }
 
 // publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls committed, then to the loop.
@@ -247,13 +242,7 @@ func (p *producer) admit(b *wire.Batch, conditions *wire.Conditions, into *engin
 	if err := s.meter.MayStore(); err != nil {
 		return err
 	}
-	if err := p.Admit(&s.loop.workspace, b, conditions, into); err != nil || !p.StreamIDs || conditions == nil || len(conditions.IDs) == 0 {
-		return err
-	}
-	if st := p.Partition().Stream(); st != p.windowOf {
-		p.window, p.windowOf = s.server.IDWindow(st), st
-	}
-	return p.SetWindow(into, p.window)
+	return p.Admit(&s.loop.workspace, b, conditions, into)
 }
 
 // open serves OPEN.

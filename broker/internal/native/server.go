@@ -20,14 +20,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/sys"
-	"github.com/tidewire/tidewire/cluster"
 )
 
 // Server serves Tidewire's protocol on event loops.
 type Server struct {
 	*base.Env
-	// IDWindow returns for how long the id of a message from a NATS client counts in a stream. The gateway sets it.
-	IDWindow func(*cluster.Stream) time.Duration
 
 	disk      *disk.Disk
 	guard     *access.Guard

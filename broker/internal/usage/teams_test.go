@@ -263,7 +263,7 @@ var rates = map[string]func(m *team){
 	"native reads a large batch in pieces": func(m *team) {
 		c := must(m.native(0))(m.t)
 		all := slices.Repeat([]client.Message{{Subject: m.subject(), Value: value[:100], Compress: true}}, records)
-		if err := errors.Join(c.PublishAll(m.t.Context(), all, client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
+		if err := errors.Join(c.PublishAllAsync(m.t.Context(), all, client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
 			m.t.Fatal(err)
 		}
 		m.limit(auth.Amounts{auth.ReadRecords: records})
@@ -279,7 +279,7 @@ var rates = map[string]func(m *team){
 	"a queue gives out few records at once": func(m *team) {
 		c := must(m.native(0))(m.t)
 		publish := func(count int) {
-			if err := errors.Join(c.PublishAll(m.t.Context(), slices.Repeat([]client.Message{{Subject: m.subject()}}, count), client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
+			if err := errors.Join(c.PublishAllAsync(m.t.Context(), slices.Repeat([]client.Message{{Subject: m.subject()}}, count), client.Condition{}, nil), c.Flush(m.t.Context())); err != nil {
 				m.t.Fatal(err)
 			}
 		}

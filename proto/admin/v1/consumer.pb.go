@@ -58,8 +58,12 @@ type Consumer struct {
 	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
 	// The partitions have different settings for the queue. queue and expire are those of the first one.
 	SettingsDiffer bool `protobuf:"varint,16,opt,name=settings_differ,json=settingsDiffer,proto3" json:"settings_differ,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Number of records that a queue holds back because of a delay, in all partitions together.
+	Delayed uint64 `protobuf:"varint,17,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	// When the first of them is due. Absent if there are none.
+	NextDue       *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Consumer) Reset() {
@@ -204,6 +208,20 @@ func (x *Consumer) GetSettingsDiffer() bool {
 	return false
 }
 
+func (x *Consumer) GetDelayed() uint64 {
+	if x != nil {
+		return x.Delayed
+	}
+	return 0
+}
+
+func (x *Consumer) GetNextDue() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NextDue
+	}
+	return nil
+}
+
 // QueueSettings are the settings that a program gave a queue.
 type QueueSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -284,7 +302,7 @@ type Lag struct {
 	Records uint64 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
 	// About how many bytes these records use on disk.
 	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// When the broker received the oldest of them. Absent if there is none.
+	// When the broker received the oldest of them; for a record with a delay in a queue, when it was due. Absent if there is none.
 	Oldest *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=oldest,proto3" json:"oldest,omitempty"`
 	// The number of records is an upper limit: a node has not counted yet which of them match the filters. Later calls tell more.
 	AtMost        bool `protobuf:"varint,4,opt,name=at_most,json=atMost,proto3" json:"at_most,omitempty"`
@@ -382,8 +400,8 @@ type ConsumerPartition struct {
 	Idle *durationpb.Duration `protobuf:"bytes,13,opt,name=idle,proto3" json:"idle,omitempty"`
 	// Number of records that retention has deleted before the consumer had finished them. It can include records that do not match the filters.
 	Lost uint64 `protobuf:"varint,14,opt,name=lost,proto3" json:"lost,omitempty"`
-	// The queue takes no later records until some are finished: 65,536 are with workers or wait for another delivery, or 524,288 runs of records wait
-	// for an earlier record with the same key.
+	// The queue takes no later records until some are finished: 65,536 are with workers or wait for another delivery or their delay, or 524,288 runs
+	// of records wait for an earlier record with the same key.
 	Full bool `protobuf:"varint,15,opt,name=full,proto3" json:"full,omitempty"`
 	// The oldest unfinished record, if it has failed or has waited for a while. ListConsumers leaves it out.
 	Oldest *UnfinishedRecord `protobuf:"bytes,16,opt,name=oldest,proto3" json:"oldest,omitempty"`
@@ -401,7 +419,14 @@ type ConsumerPartition struct {
 	// A NATS client has paused the consumer until this time. Not set if it is not paused.
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
 	// Why a NATS push consumer may deliver nothing: the client that made it has lost a right. Empty if it may deliver.
-	Halted        string `protobuf:"bytes,23,opt,name=halted,proto3" json:"halted,omitempty"`
+	Halted string `protobuf:"bytes,23,opt,name=halted,proto3" json:"halted,omitempty"`
+	// Number of records that are not due, or that wait for such a record of their key. They are not in lag or waiting. A queue knows only those
+	// that it has read, and it reads only while a worker has room.
+	Delayed uint64 `protobuf:"varint,24,opt,name=delayed,proto3" json:"delayed,omitempty"`
+	// When the first of them is due. Absent if there are none.
+	NextDue *timestamppb.Timestamp `protobuf:"bytes,25,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	// The part of a delay that lag.oldest includes. Retention counts the age of that record from so much earlier. Absent if it has no delay.
+	OldestDelay   *durationpb.Duration `protobuf:"bytes,26,opt,name=oldest_delay,json=oldestDelay,proto3" json:"oldest_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -595,6 +620,27 @@ func (x *ConsumerPartition) GetHalted() string {
 		return x.Halted
 	}
 	return ""
+}
+
+func (x *ConsumerPartition) GetDelayed() uint64 {
+	if x != nil {
+		return x.Delayed
+	}
+	return 0
+}
+
+func (x *ConsumerPartition) GetNextDue() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NextDue
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetOldestDelay() *durationpb.Duration {
+	if x != nil {
+		return x.OldestDelay
+	}
+	return nil
 }
 
 // UnfinishedRecord is a record that a consumer has not finished.
@@ -1834,7 +1880,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdf\x04\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x05\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -1854,7 +1900,9 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\astreams\x18\r \x03(\tR\astreams\x12\x12\n" +
 	"\x04lost\x18\x0e \x01(\x04R\x04lost\x12\x12\n" +
 	"\x04full\x18\x0f \x01(\bR\x04full\x12'\n" +
-	"\x0fsettings_differ\x18\x10 \x01(\bR\x0esettingsDiffer\"\xc2\x01\n" +
+	"\x0fsettings_differ\x18\x10 \x01(\bR\x0esettingsDiffer\x12\x18\n" +
+	"\adelayed\x18\x11 \x01(\x04R\adelayed\x125\n" +
+	"\bnext_due\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -1865,7 +1913,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xe2\x06\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xf1\a\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1891,7 +1939,10 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\rlost_at_least\x18\x14 \x01(\x04R\vlostAtLeast\x12\x1c\n" +
 	"\trejoining\x18\x15 \x01(\bR\trejoining\x12=\n" +
 	"\fpaused_until\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\vpausedUntil\x12\x16\n" +
-	"\x06halted\x18\x17 \x01(\tR\x06halted\"\xad\x01\n" +
+	"\x06halted\x18\x17 \x01(\tR\x06halted\x12\x18\n" +
+	"\adelayed\x18\x18 \x01(\x04R\adelayed\x125\n" +
+	"\bnext_due\x18\x19 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12<\n" +
+	"\foldest_delay\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\voldestDelay\"\xad\x01\n" +
 	"\x10UnfinishedRecord\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +
@@ -2040,41 +2091,44 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	1,  // 2: tidewire.admin.v1.Consumer.queue:type_name -> tidewire.admin.v1.QueueSettings
 	22, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
-	22, // 5: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	22, // 6: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	23, // 7: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 8: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	22, // 9: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	22, // 10: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
-	4,  // 11: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	22, // 12: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	22, // 13: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	23, // 14: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
-	0,  // 15: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	7,  // 16: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 17: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	23, // 18: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	12, // 19: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	17, // 20: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 21: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 22: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 23: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 24: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 25: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	18, // 26: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	20, // 27: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 28: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 29: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 30: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 31: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 32: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	19, // 33: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	21, // 34: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	28, // [28:35] is the sub-list for method output_type
-	21, // [21:28] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	23, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
+	22, // 6: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	22, // 7: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	23, // 8: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 9: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
+	22, // 10: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	22, // 11: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	4,  // 12: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
+	22, // 13: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	22, // 14: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	23, // 15: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	23, // 16: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
+	22, // 17: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
+	0,  // 18: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 19: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 20: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	23, // 21: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 22: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	17, // 23: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 24: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 25: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 26: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 27: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 28: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	18, // 29: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	20, // 30: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 31: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 32: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 33: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 34: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 35: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	19, // 36: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	21, // 37: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	31, // [31:38] is the sub-list for method output_type
+	24, // [24:31] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

@@ -84,8 +84,11 @@ type Stream struct {
 	Mirror *Mirror `protobuf:"bytes,21,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	// "workqueue" or "interest" if the stream removes the records that one or all of its consumers have finished; otherwise empty. Set by the node.
 	RemovesFinished string `protobuf:"bytes,22,opt,name=removes_finished,json=removesFinished,proto3" json:"removes_finished,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// How long each partition remembers the id of a record at least, among its last 262,144 ids: 2 minutes to 365 days. Absent: 2 minutes. The
+	// ids of NATS clients count for the duplicate_window that these have set.
+	IdWindow      *durationpb.Duration `protobuf:"bytes,23,opt,name=id_window,json=idWindow,proto3" json:"id_window,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Stream) Reset() {
@@ -270,6 +273,13 @@ func (x *Stream) GetRemovesFinished() string {
 		return x.RemovesFinished
 	}
 	return ""
+}
+
+func (x *Stream) GetIdWindow() *durationpb.Duration {
+	if x != nil {
+		return x.IdWindow
+	}
+	return nil
 }
 
 // Mirror says which stream a mirror follows. The node does not read these texts.
@@ -1026,8 +1036,8 @@ type UpdateStreamRequest struct {
 	// The stream, identified by its name, with the new values. If it has an etag, that must be the current one.
 	Stream *Stream `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The fields to change: subjects, retention, retention.max_age, retention.max_bytes, retention.max_records, keep_latest,
-	// tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects. Without a mask, all fields that are set in
-	// stream, except the last three. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
+	// id_window, tiering, replicas, partitions, restoring (only to false), sealed (only to true), former_subjects. Without a mask, all fields that
+	// are set in stream, except the last three. Partitions can be added, but not removed. Subjects can be removed only with remove_subjects.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Check the request, but change nothing.
 	ValidateOnly bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -2173,7 +2183,7 @@ var File_admin_v1_stream_proto protoreflect.FileDescriptor
 
 const file_admin_v1_stream_proto_rawDesc = "" +
 	"\n" +
-	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8e\a\n" +
+	"\x15admin/v1/stream.proto\x12\x11tidewire.admin.v1\x1a\x16admin/v1/cluster.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\a\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x1a\n" +
@@ -2203,7 +2213,8 @@ const file_admin_v1_stream_proto_rawDesc = "" +
 	"\x06sealed\x18\x13 \x01(\bR\x06sealed\x12'\n" +
 	"\x0fformer_subjects\x18\x14 \x03(\tR\x0eformerSubjects\x121\n" +
 	"\x06mirror\x18\x15 \x01(\v2\x19.tidewire.admin.v1.MirrorR\x06mirror\x12)\n" +
-	"\x10removes_finished\x18\x16 \x01(\tR\x0fremovesFinished\"T\n" +
+	"\x10removes_finished\x18\x16 \x01(\tR\x0fremovesFinished\x126\n" +
+	"\tid_window\x18\x17 \x01(\v2\x19.google.protobuf.DurationR\bidWindow\"T\n" +
 	"\x06Mirror\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06origin\x18\x02 \x01(\tR\x06origin\x12\x1a\n" +
@@ -2413,50 +2424,51 @@ var file_admin_v1_stream_proto_depIdxs = []int32{
 	4,  // 4: tidewire.admin.v1.Stream.partition_states:type_name -> tidewire.admin.v1.Partition
 	2,  // 5: tidewire.admin.v1.Stream.tiering:type_name -> tidewire.admin.v1.Tiering
 	1,  // 6: tidewire.admin.v1.Stream.mirror:type_name -> tidewire.admin.v1.Mirror
-	29, // 7: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
-	29, // 8: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
-	5,  // 9: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
-	0,  // 10: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 11: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 12: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 13: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
-	0,  // 14: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
-	30, // 15: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
-	0,  // 16: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	31, // 17: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
-	0,  // 18: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 19: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	0,  // 20: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
-	28, // 21: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
-	22, // 22: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	23, // 23: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
-	28, // 24: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
-	22, // 25: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
-	6,  // 26: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
-	8,  // 27: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
-	10, // 28: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
-	12, // 29: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
-	14, // 30: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
-	16, // 31: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
-	18, // 32: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
-	20, // 33: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
-	24, // 34: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
-	26, // 35: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
-	7,  // 36: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
-	9,  // 37: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
-	11, // 38: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
-	13, // 39: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
-	15, // 40: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
-	17, // 41: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
-	19, // 42: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
-	21, // 43: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
-	25, // 44: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
-	27, // 45: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
-	36, // [36:46] is the sub-list for method output_type
-	26, // [26:36] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	29, // 7: tidewire.admin.v1.Stream.id_window:type_name -> google.protobuf.Duration
+	29, // 8: tidewire.admin.v1.Tiering.after:type_name -> google.protobuf.Duration
+	29, // 9: tidewire.admin.v1.Retention.max_age:type_name -> google.protobuf.Duration
+	5,  // 10: tidewire.admin.v1.Partition.replicas:type_name -> tidewire.admin.v1.Replica
+	0,  // 11: tidewire.admin.v1.CreateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 12: tidewire.admin.v1.CreateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 13: tidewire.admin.v1.GetStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 14: tidewire.admin.v1.ListStreamsResponse.streams:type_name -> tidewire.admin.v1.Stream
+	0,  // 15: tidewire.admin.v1.UpdateStreamRequest.stream:type_name -> tidewire.admin.v1.Stream
+	30, // 16: tidewire.admin.v1.UpdateStreamRequest.update_mask:type_name -> google.protobuf.FieldMask
+	0,  // 17: tidewire.admin.v1.UpdateStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	31, // 18: tidewire.admin.v1.UpdateStreamResponse.work:type_name -> tidewire.admin.v1.Work
+	0,  // 19: tidewire.admin.v1.DeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 20: tidewire.admin.v1.UndeleteStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	0,  // 21: tidewire.admin.v1.PurgeStreamResponse.stream:type_name -> tidewire.admin.v1.Stream
+	28, // 22: tidewire.admin.v1.EraseRecordsRequest.time:type_name -> google.protobuf.Timestamp
+	22, // 23: tidewire.admin.v1.EraseRecordsResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	23, // 24: tidewire.admin.v1.Erasure.replicas:type_name -> tidewire.admin.v1.ErasingReplica
+	28, // 25: tidewire.admin.v1.Erasure.begin_time:type_name -> google.protobuf.Timestamp
+	22, // 26: tidewire.admin.v1.ListErasuresResponse.erasures:type_name -> tidewire.admin.v1.Erasure
+	6,  // 27: tidewire.admin.v1.StreamService.CreateStream:input_type -> tidewire.admin.v1.CreateStreamRequest
+	8,  // 28: tidewire.admin.v1.StreamService.GetStream:input_type -> tidewire.admin.v1.GetStreamRequest
+	10, // 29: tidewire.admin.v1.StreamService.ListStreams:input_type -> tidewire.admin.v1.ListStreamsRequest
+	12, // 30: tidewire.admin.v1.StreamService.UpdateStream:input_type -> tidewire.admin.v1.UpdateStreamRequest
+	14, // 31: tidewire.admin.v1.StreamService.DeleteStream:input_type -> tidewire.admin.v1.DeleteStreamRequest
+	16, // 32: tidewire.admin.v1.StreamService.UndeleteStream:input_type -> tidewire.admin.v1.UndeleteStreamRequest
+	18, // 33: tidewire.admin.v1.StreamService.PurgeStream:input_type -> tidewire.admin.v1.PurgeStreamRequest
+	20, // 34: tidewire.admin.v1.StreamService.EraseRecords:input_type -> tidewire.admin.v1.EraseRecordsRequest
+	24, // 35: tidewire.admin.v1.StreamService.ListErasures:input_type -> tidewire.admin.v1.ListErasuresRequest
+	26, // 36: tidewire.admin.v1.StreamService.RestoreRecords:input_type -> tidewire.admin.v1.RestoreRecordsRequest
+	7,  // 37: tidewire.admin.v1.StreamService.CreateStream:output_type -> tidewire.admin.v1.CreateStreamResponse
+	9,  // 38: tidewire.admin.v1.StreamService.GetStream:output_type -> tidewire.admin.v1.GetStreamResponse
+	11, // 39: tidewire.admin.v1.StreamService.ListStreams:output_type -> tidewire.admin.v1.ListStreamsResponse
+	13, // 40: tidewire.admin.v1.StreamService.UpdateStream:output_type -> tidewire.admin.v1.UpdateStreamResponse
+	15, // 41: tidewire.admin.v1.StreamService.DeleteStream:output_type -> tidewire.admin.v1.DeleteStreamResponse
+	17, // 42: tidewire.admin.v1.StreamService.UndeleteStream:output_type -> tidewire.admin.v1.UndeleteStreamResponse
+	19, // 43: tidewire.admin.v1.StreamService.PurgeStream:output_type -> tidewire.admin.v1.PurgeStreamResponse
+	21, // 44: tidewire.admin.v1.StreamService.EraseRecords:output_type -> tidewire.admin.v1.EraseRecordsResponse
+	25, // 45: tidewire.admin.v1.StreamService.ListErasures:output_type -> tidewire.admin.v1.ListErasuresResponse
+	27, // 46: tidewire.admin.v1.StreamService.RestoreRecords:output_type -> tidewire.admin.v1.RestoreRecordsResponse
+	37, // [37:47] is the sub-list for method output_type
+	27, // [27:37] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_stream_proto_init() }

@@ -1,0 +1,228 @@
+package consume_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/node"
+	. "github.com/tidewire/tidewire/broker/internal/nodetest"
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/internal/diagnose"
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// jobs is a client of the stream jobs, and a worker of its queue.
+type jobs struct {
+	*client.Client
+	t     *testing.T
+	ctx   context.Context
+	queue *client.Queue
+}
+
+func connectJobs(t *testing.T, n *node.Node) *jobs {
+	t.Helper()
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	return &jobs{Client: c, t: t, ctx: Short(t)}
+}
+
+func (j *jobs) add(key, value string, delay time.Duration) {
+	j.t.Helper()
+	if _, err := j.Publish(j.ctx, client.Message{Subject: "jobs", Key: []byte(key), Value: []byte(value), Delay: delay}); err != nil {
+		j.t.Fatal(err)
+	}
+}
+
+func (j *jobs) join(options ...client.QueueOption) {
+	j.t.Helper()
+	var err error
+	if j.queue, err = j.Queue(j.ctx, "workers", "jobs", options...); err != nil {
+		j.t.Fatal(err)
+	}
+}
+
+// next returns the next job, which must have this value.
+func (j *jobs) next(want string) client.Delivery {
+	j.t.Helper()
+	for d, err := range j.queue.All(j.ctx) {
+		if err != nil || string(d.Value) != want {
+			j.t.Fatalf("the worker gets %q and %v, want %q", d.Value, err, want)
+		}
+		return d
+	}
+	panic("All has yielded nothing")
+}
+
+// A job waits for its delay, and so do the later ones of its key. Others pass it, and a new leader holds it back too.
+func TestDelay(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs"})
+	leader := LeaderOf(t, nodes, st)
+	nodes = slices.DeleteFunc(nodes, func(n *node.Node) bool { return n == leader })
+	j := connectJobs(t, nodes[0])
+	j.add("a", "a1", time.Hour)
+	j.add("a", "a2", 0)
+	j.add("b", "b1", 0)
+	j.add("b", "b2", time.Hour) // the queue learns of its delay after b1 is done
+	j.add("c", "c1", 50*time.Millisecond)
+	j.add("c", "c2", -time.Hour)
+	j.join()
+	j.next("b1").Ack()
+	d := j.next("c1")
+	if waited := time.Since(d.Stored()); waited < 50*time.Millisecond || d.Deliveries != 1 {
+		t.Errorf("delivery %d after %s", d.Deliveries, waited)
+	}
+	d.Ack()
+	j.next("c2").Ack()
+	if err := j.queue.Flush(j.ctx); err != nil {
+		t.Fatal(err)
+	}
+	got, err := adminv1.NewConsumerServiceClient(Administer(t, nodes[0]).Conn).GetConsumer(j.ctx, &adminv1.GetConsumerRequest{Consumer: "workers"})
+	if c := got.GetConsumer(); err != nil || c.Delayed != 3 || c.Lag.Records != 0 || c.PartitionStates[0].Waiting != 0 || time.Until(c.NextDue.AsTime()) < 50*time.Minute {
+		t.Errorf("the queue is %v, %v", c, err)
+	}
+	if all, err := j.Fetch(j.ctx, "jobs", 0); err != nil || len(all.Records) != 6 {
+		t.Errorf("another reader gets %d records, and %v", len(all.Records), err)
+	}
+	StopNode(t, leader)
+	j.add("", "last", 0)
+	j.next("last")
+}
+
+// The delay counts from when the job was stored, and the age in the lag from when it was due. A dead letter has no delay.
+func TestDelayIsOver(t *testing.T) {
+	t.Parallel()
+	var behind atomic.Int64
+	behind.Store(int64(time.Hour + time.Second))
+	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+		c.Clock = func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) }
+	})
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	CreateOn(t, n, cluster.StreamSpec{Name: "dead"})
+	j := connectJobs(t, n)
+	j.add("", "due", time.Hour)
+	behind.Store(0)
+	j.join(client.DeadLetter("dead"))
+	d := j.next("due")
+	states, budget := consume.Of(ReplicaOn(t, n, st)).States("workers"), int64(consume.CountBytes)
+	consume.Of(ReplicaOn(t, n, st)).CountLeft(states, true, &budget)
+	if s := states[0]; s.Left != 1 || s.Oldest != d.Stored().Add(time.Hour).UnixMilli() || s.OldestDelay != time.Hour.Milliseconds() {
+		t.Errorf("the queue is %+v", s)
+	}
+	d.Reject("no")
+	letters, err := j.Queue(j.ctx, "undertakers", "dead")
+	if err != nil {
+		t.Fatal(err)
+	}
+	j.queue = letters
+	if delay, has := j.next("due").Header(wire.DelayHeader); has {
+		t.Errorf("the dead letter has the delay %s", delay)
+	}
+}
+
+// A delayed job that is erased does not hold back the later ones of its key.
+func TestDelayOfErasedJob(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	j := connectJobs(t, n)
+	j.add("anna", "remind", time.Hour)
+	j.add("ben", "remind", time.Hour)
+	j.add("", "other", 0)
+	j.join()
+	j.next("other").Ack()
+	if _, err := Administer(t, n).EraseRecords(j.ctx, &adminv1.EraseRecordsRequest{Name: "jobs", Key: []byte("anna")}); err != nil {
+		t.Fatal(err)
+	}
+	j.add("anna", "welcome", 0)
+	n.Consumers.WatchProgress(time.Now().Add(time.Minute))
+	j.next("welcome").Ack()
+	j.add("", "last", 0)
+	j.next("last")
+}
+
+// Delayed jobs can fill a queue. The judge of health then names them as the cause.
+func TestDelaysFillQueue(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	j := connectJobs(t, n)
+	for range consumers.MaxOpen {
+		if err := j.PublishAsync(j.ctx, client.Message{Subject: "jobs", Delay: time.Hour}, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	j.add("", "due", 0)
+	j.join()
+	Eventually(t, "the queue is full", func() bool {
+		return slices.ContainsFunc(Examined(t, n).Why(diagnose.Target{}).Findings, func(f diagnose.Finding) bool {
+			return f.Kind == "consumer-full" && strings.Contains(f.Why, "65,536 records delayed")
+		})
+	})
+	if c := Examined(t, n).Consumers[0]; c.Delayed != consumers.MaxOpen || c.Lag.Records != 1 {
+		t.Errorf("the queue is %v", c)
+	}
+}
+
+// The node refuses a delay that it cannot keep. The records that were published at the same time are stored.
+func TestDelayRefused(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 2)
+	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "jobs", Retention: wire.Retention{MaxAge: time.Hour}})
+	j := connectJobs(t, nodes[0])
+	header := func(value string) []client.Header {
+		return []client.Header{{Name: wire.DelayHeader, Value: []byte(value)}}
+	}
+	Announce(t, nodes, cluster.FormatDelays-1)
+	if _, err := j.Publish(j.ctx, client.Message{Subject: "jobs", Delay: time.Minute}); !errors.Is(err, client.ErrUnsupported) {
+		t.Errorf("with an older node: %v", err)
+	}
+	if _, err := nodes[0].Catalog.UpdateStream(j.ctx, "jobs", cluster.StreamUpdate{IDWindow: new(time.Hour)}); !errors.Is(err, cluster.ErrUnsupported) {
+		t.Errorf("a window for ids with an older node: %v", err)
+	}
+	Announce(t, nodes, cluster.FormatDelays)
+	cases := []struct {
+		m    client.Message
+		want string
+	}{
+		{client.Message{}, ""},
+		{client.Message{Delay: time.Hour - time.Millisecond}, ""},
+		{client.Message{Delay: time.Hour}, "retention would delete this record before it is due"},
+		{client.Message{Delay: math.MaxInt64}, "retention would delete"},
+		{client.Message{Headers: header("0")}, ""},
+		{client.Message{Delay: time.Minute, TTL: time.Minute}, "would expire before it is due"},
+		{client.Message{Delay: time.Minute, TTL: 2 * time.Minute, Compress: true}, ""},
+		{client.Message{Headers: header("10m"), Compress: true}, "not a number of milliseconds"},
+		{client.Message{Headers: header("")}, "not a number of milliseconds"},
+		{client.Message{Headers: header("10m"), Delay: time.Minute}, ""},
+	}
+	for i, c := range cases {
+		c.m.Subject = "jobs"
+		if err := j.PublishAsync(j.ctx, c.m, func(_ client.Ack, err error) {
+			if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("message %d: %v, want %q", i, err, c.want)
+			}
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := j.Flush(j.ctx); !errors.Is(err, client.ErrLimit) {
+		t.Errorf("Flush: %v", err)
+	}
+}
