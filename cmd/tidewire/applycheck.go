@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/plan"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
@@ -179,32 +180,18 @@ func (cn *connection) checkStream(ctx context.Context, what string, s *plan.Step
 	}
 	var b strings.Builder
 	mask := maskOf(s)
-	if lowers(mask, now.Retention, s.Stream.Retention) {
+	if impact.Lowers(mask, now.Retention, s.Stream.Retention) {
 		gone, err := cn.loses(ctx, now, s.Stream.Retention)
 		switch {
 		case err != nil:
 			return "", err
-		case !gone.nothing():
-			b.WriteString(gone.text(now.Name))
+		case !gone.Nothing():
+			b.WriteString(gone.Text(now.Name))
 		case protected:
 			b.WriteString("The lower limits delete no record now, but they will delete later ones.\n")
 		}
 	}
-	if s.Stream.KeepLatest < now.KeepLatest {
-		fmt.Fprintf(&b, "It keeps only %s, and permanently deletes the older ones.\n", newestOfKey(s.Stream.KeepLatest))
-	}
-	for _, old := range now.Subjects {
-		if !slices.ContainsFunc(s.Stream.Subjects, func(filter string) bool { return wire.Covers(filter, old) }) {
-			fmt.Fprintf(&b, "It stops capturing %s. The records that are stored stay.\n", prose.Printable(old))
-		}
-	}
-	if s.Stream.Sealed && !now.Sealed {
-		b.WriteString("It will never take a record again.\n")
-	}
-	moves := toWorkJSON(work)
-	if said, danger := spreadText(now, &spread{replicas: uint64(s.Stream.Replicas), partitions: uint64(s.Stream.Partitions)}, mask, &moves, st.Records() > 0); danger {
-		b.WriteString(said)
-	}
+	b.WriteString(impact.Dangers(now, s.Stream, mask, work))
 	return strings.TrimSpace(b.String()), nil
 }
 

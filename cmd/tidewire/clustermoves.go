@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -29,7 +30,7 @@ func toWorkJSON(w *adminv1.Work) workJSON {
 
 // copies is the number and the size of the replicas.
 func (w *workJSON) copies() string {
-	return fmt.Sprintf("%s (%s)", prose.Plural(w.Replicas, "replica"), prose.Size(w.Bytes))
+	return impact.Copies(w.Replicas, w.Bytes)
 }
 
 // moveJSON is a partition whose replicas are moving, as --json prints it.

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/fieldmaskpb"
-
 	"github.com/tidewire/tidewire/internal/problem"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
@@ -21,31 +19,6 @@ func TestReshapeUsage(t *testing.T) {
 	c.fails(problem.ExitUsage, []string{"stream", "edit", "a", "--replicas", "0"}, "--replicas 0 is not 1 to")
 	c.fails(problem.ExitUsage, []string{"stream", "edit", "a", "--partitions", "0"}, "--partitions 0 is not 1 to")
 	c.fails(problem.ExitUsage, []string{"stream", "edit", "a", "--partitions", "2", "--no-wait"}, "--no-wait needs --replicas")
-}
-
-// What a change of a stream's partitions and replicas means is said before the question.
-func TestSpreadText(t *testing.T) {
-	now := &adminv1.Stream{Name: "orders", Partitions: 4, Replicas: 3}
-	for _, x := range []struct {
-		spread     spread
-		paths      string
-		hasRecords bool
-		danger     bool
-		words      string
-	}{
-		{spread{replicas: 5}, "replicas", true, false, "5 replicas of each partition instead of 3: the nodes copy 8 replicas (2.00 KiB)"},
-		{spread{replicas: 3}, "replicas", true, false, "already asks for 3 replicas"},
-		{spread{partitions: 4}, "partitions", true, false, "already has 4 partitions"},
-		{spread{replicas: 1}, "replicas", true, true, "on one disk"},
-		{spread{replicas: 2}, "replicas", true, true, "need both nodes"},
-		{spread{partitions: 8}, "partitions", true, true, "A key can belong to another partition from now on"},
-		{spread{partitions: 8}, "partitions", false, false, "8 partitions instead of 4, and can never have fewer again"},
-	} {
-		got, danger := spreadText(now, &x.spread, &fieldmaskpb.FieldMask{Paths: []string{x.paths}}, &workJSON{Replicas: 8, Bytes: 2048}, x.hasRecords)
-		if danger != x.danger || !strings.Contains(got, x.words) {
-			t.Errorf("%+v: %q, dangerous %t", x.spread, got, danger)
-		}
-	}
 }
 
 // Each command says what is true of the node, and advises nothing that would do harm.

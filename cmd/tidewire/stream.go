@@ -13,6 +13,7 @@ import (
 
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/explain"
+	"github.com/tidewire/tidewire/internal/impact"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -102,7 +103,7 @@ func keepsOf(st *client.Stream, latest uint32) string {
 	if latest == 0 {
 		return keeps(st)
 	}
-	text := newestOfKey(latest)
+	text := impact.NewestOfKey(latest)
 	if st.MaxAge > 0 {
 		text = keeps(&client.Stream{MaxAge: st.MaxAge}) + ", and of these only " + text
 	}
@@ -122,13 +123,6 @@ func keepsOf(st *client.Stream, latest uint32) string {
 // untilFinished follows keepsOf. policy is RemovesFinished of the admin API.
 func untilFinished(policy string) string {
 	return map[string]string{"workqueue": ", until a consumer has finished it", "interest": ", until all its consumers have finished it"}[policy]
-}
-
-func newestOfKey(latest uint32) string {
-	if latest == 1 {
-		return "the newest record of each key"
-	}
-	return fmt.Sprintf("the newest %d records of each key", latest)
 }
 
 // keeps is a stream's retention in words.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
+	"github.com/tidewire/tidewire/internal/impact"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -122,12 +123,12 @@ for both ends that.`,
 				}
 			}
 			if c.Flags().Changed("keep-latest") && with.KeepLatest < now.KeepLatest && latest > 0 {
-				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", newestOfKey(with.KeepLatest), now.Name)
+				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", impact.NewestOfKey(with.KeepLatest), now.Name)
 				if err := cn.confirm(c, now.Name, question, yes); err != nil {
 					return err
 				}
 			}
-			if lowers(mask, now.Retention, with.Retention) {
+			if impact.Lowers(mask, now.Retention, with.Retention) {
 				if err := cn.confirmLoss(c, now, with.Retention, yes); err != nil {
 					return err
 				}
@@ -189,36 +190,14 @@ func (cn *connection) confirmLoss(c *cobra.Command, st *adminv1.Stream, keep *ad
 	if err != nil {
 		return err
 	}
-	if !gone.nothing() {
-		fmt.Fprint(cn.app.err, gone.text(st.Name))
+	if !gone.Nothing() {
+		fmt.Fprint(cn.app.err, gone.Text(st.Name))
 	} else if yes == "" {
 		if protected, err := cn.protected(c.Context()); err != nil || protected == "" {
 			return err
 		}
 	}
 	return cn.confirm(c, st.Name, fmt.Sprintf("Lower the limits of stream %s? This permanently deletes the records beyond them.", st.Name), yes)
-}
-
-// lowers reports whether next lowers a limit that mask names.
-func lowers(mask *fieldmaskpb.FieldMask, old, next *adminv1.Retention) bool {
-	less := func(old, next uint64) bool { return next != 0 && (old == 0 || next < old) }
-	for _, path := range mask.Paths {
-		switch path {
-		case "retention.max_age":
-			if less(uint64(old.GetMaxAge().AsDuration()), uint64(next.GetMaxAge().AsDuration())) {
-				return true
-			}
-		case "retention.max_bytes":
-			if less(old.GetMaxBytes(), next.GetMaxBytes()) {
-				return true
-			}
-		case "retention.max_records":
-			if less(old.GetMaxRecords(), next.GetMaxRecords()) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // withoutSubjects returns the filters of a stream that stay if removed go.

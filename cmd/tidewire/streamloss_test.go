@@ -7,38 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/problem"
-	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
-
-func TestBeyond(t *testing.T) {
-	p := &adminv1.Partition{StartOffset: 100, HighWatermark: 1100, Bytes: 50_000}
-	for _, x := range []struct {
-		keep           *adminv1.Retention
-		young          uint64
-		records, bytes uint64
-	}{
-		{&adminv1.Retention{}, 100, 0, 0},
-		{&adminv1.Retention{MaxRecords: 1000, MaxBytes: 50_000}, 100, 0, 0},
-		{&adminv1.Retention{MaxRecords: 400}, 100, 600, 30_000},
-		{&adminv1.Retention{MaxBytes: 500}, 100, 990, 49_500},
-		{&adminv1.Retention{MaxAge: durationpb.New(time.Hour)}, 350, 250, 12_500},
-		{&adminv1.Retention{MaxRecords: 400, MaxBytes: 40_000}, 1100, 1000, 50_000},
-	} {
-		if records, bytes := beyond(p, x.keep, x.young); records != x.records || bytes != x.bytes {
-			t.Errorf("%v, young from %d: %d records, %d bytes; want %d, %d", x.keep, x.young, records, bytes, x.records, x.bytes)
-		}
-	}
-	if records, bytes := beyond(&adminv1.Partition{StartOffset: 5, HighWatermark: 5, Bytes: 10}, &adminv1.Retention{MaxBytes: 1}, 5); records+bytes != 0 {
-		t.Errorf("an empty partition loses %d records, %d bytes", records, bytes)
-	}
-	if got := (&loss{unknown: true}).text("logs"); !strings.Contains(got, "may permanently delete records") {
-		t.Errorf("a stream that does not answer: %s", got)
-	}
-}
 
 // Smaller limits say what they remove before they do, and ask only then.
 func TestEditSaysWhatGoes(t *testing.T) {
@@ -78,11 +49,6 @@ func TestEditOfStoreLosesNothing(t *testing.T) {
 
 // Each preview of a loss counts the records in the object store.
 func TestPreviewsCountTieredBytes(t *testing.T) {
-	p := &adminv1.Partition{HighWatermark: 1000, Bytes: 1000, ArchivedBytes: 99_000}
-	if records, bytes := beyond(p, &adminv1.Retention{MaxBytes: 10_000}, 0); records != 900 || bytes != 90_000 {
-		t.Errorf("%d records, %d bytes; want 900, 90000", records, bytes)
-	}
-
 	n, err := broker.Start(t.Context(), broker.Config{DataDir: t.TempDir(), Address: "127.0.0.1:0", TieringStore: t.TempDir(), KeepInterval: 10 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
