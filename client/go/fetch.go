@@ -48,6 +48,7 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 		Read:      cfg.read,
 		MinOffset: cfg.min,
 		Filter:    cfg.filter,
+		Newest:    cfg.newest,
 	}
 	if cfg.start.From == wire.FromLast {
 		// The batch with the last record may begin before that record, so

@@ -184,6 +184,7 @@ type fetchConfig struct {
 	read     wire.Read
 	min      uint64
 	filter   string
+	newest   bool
 }
 
 // Start says where reading begins. It is an option of both Subscribe and Fetch.
@@ -285,6 +286,11 @@ func (f fetchFunc) fetch(c *fetchConfig) { f(c) }
 func Matching(filter string) FetchOption {
 	return fetchFunc(func(c *fetchConfig) { c.filter = filter })
 }
+
+// NewestOfKeys makes Fetch return only the newest record of each key, which may be a deletion. It leaves out keys whose value has expired.
+// With it, a program can read a large key-value store in pages. It needs a stream with KeepLatest, Matching, and FromFirst or FromOffset.
+// A node that is too old for this returns the older records too.
+func NewestOfKeys() FetchOption { return fetchFunc(func(c *fetchConfig) { c.newest = true }) }
 
 // MaxBytes limits the size of the batches that one Fetch returns.
 // Fetch returns at least one batch if there is any. Default 1 MiB.
