@@ -123,7 +123,9 @@ func (m message) MarshalJSON() ([]byte, error) {
 // failure is the answer to a call that has failed.
 type failure struct {
 	Message string `json:"message"`
-	ID      string `json:"id,omitempty"` // for `tidewire explain`
+	ID      string `json:"id,omitempty"`     // for `tidewire explain`
+	Reason  string `json:"reason,omitempty"` // the name of the error in gRPC, such as ETAG_MISMATCH
+	Field   string `json:"field,omitempty"`  // of the request, if one is wrong
 }
 
 // statuses has the status of HTTP for each code of gRPC. All others are 500.
@@ -137,8 +139,13 @@ var statuses = map[codes.Code]int{
 func fail(w http.ResponseWriter, s *status.Status) {
 	f := failure{Message: s.Message()}
 	for _, detail := range s.Details() {
-		if info, ok := detail.(*errdetails.ErrorInfo); ok {
-			f.ID = info.Metadata["id"]
+		switch d := detail.(type) {
+		case *errdetails.ErrorInfo:
+			f.ID, f.Reason = d.Metadata["id"], d.Reason
+		case *errdetails.BadRequest:
+			for _, v := range d.FieldViolations {
+				f.Field = v.Field
+			}
 		}
 	}
 	code, known := statuses[s.Code()]

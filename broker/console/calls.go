@@ -2,11 +2,9 @@ package console
 
 import (
 	"context"
-	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/broker/logapi"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
@@ -37,13 +35,22 @@ func (c *Console) allCalls() map[string]call {
 		"GetAutopilot":       callOf(adminv1.AutopilotService_GetAutopilot_FullMethodName, c.admin.GetAutopilot),
 		"ListStreams":        callOf(adminv1.StreamService_ListStreams_FullMethodName, c.admin.ListStreams),
 		"GetStream":          callOf(adminv1.StreamService_GetStream_FullMethodName, c.admin.GetStream),
+		"StreamForm":         callOf(adminv1.StreamService_GetStream_FullMethodName, c.streamForm),
+		"ParseStream":        callOf(adminv1.NodeService_GetNode_FullMethodName, parseStream),
+		"CreateStream":       callOf(adminv1.StreamService_CreateStream_FullMethodName, c.createStream),
+		"UpdateStream":       callOf(adminv1.StreamService_UpdateStream_FullMethodName, c.updateStream),
 		"ListConsumers":      callOf(adminv1.ConsumerService_ListConsumers_FullMethodName, c.admin.ListConsumers),
 		"GetConsumer":        callOf(adminv1.ConsumerService_GetConsumer_FullMethodName, c.admin.GetConsumer),
 		"SeekConsumer":       callOf(adminv1.ConsumerService_SeekConsumer_FullMethodName, c.seek),
+		"RedriveConsumer":    callOf(adminv1.ConsumerService_RedriveConsumer_FullMethodName, c.redrive),
 		"ListClients":        callOf(adminv1.ClientService_ListClients_FullMethodName, c.admin.ListClients),
 		"GetClient":          callOf(adminv1.ClientService_GetClient_FullMethodName, c.admin.GetClient),
 		"Disconnect":         callOf(adminv1.ClientService_DisconnectClients_FullMethodName, c.disconnect),
 		"Search":             callOf(logv1.LogService_Consume_FullMethodName, c.search),
+		"ListDeadLetters":    callOf(logv1.LogService_Consume_FullMethodName, c.listDeadLetters),
+		"ListKeys":           callOf(logv1.LogService_Consume_FullMethodName, c.listKeys),
+		"GetValue":           callOf(logv1.LogService_GetValue_FullMethodName, c.log.GetValue),
+		"GetHistory":         callOf(logv1.LogService_GetHistory_FullMethodName, c.keyHistory),
 		"Produce":            callOf(logv1.LogService_Produce_FullMethodName, c.produce),
 	}
 }
@@ -67,63 +74,41 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version}, nil
 }
 
-// mayWrite refuses an action if the console is read-only.
-func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource string) error {
-	if c.node.Settings().Writable {
+// mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing, so it is allowed.
+func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource string, preview bool) error {
+	if preview || c.node.Settings().Writable {
 		return nil
 	}
-	return &auth.DeniedError{Identity: admin.Caller(ctx).String(), Action: action, Resource: resource,
+	err := &auth.DeniedError{Identity: admin.Caller(ctx).String(), Action: action, Resource: resource,
 		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
+	c.node.Refused(admin.Caller(ctx), action, err)
+	return err
 }
 
-// seek also gives a preview in a console that is read-only.
 func (c *Console) seek(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
-	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer); err != nil && !r.ValidateOnly {
-		c.node.Refused(admin.Caller(ctx), auth.ChangeConsumer, err)
+	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer, r.ValidateOnly); err != nil {
 		return nil, err
 	}
 	return c.admin.SeekConsumer(ctx, r)
 }
 
+func (c *Console) redrive(ctx context.Context, r *adminv1.RedriveConsumerRequest) (*adminv1.RedriveConsumerResponse, error) {
+	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer, r.ValidateOnly); err != nil {
+		return nil, err
+	}
+	return c.admin.RedriveConsumer(ctx, r)
+}
+
 func (c *Console) disconnect(ctx context.Context, r *adminv1.DisconnectClientsRequest) (*adminv1.DisconnectClientsResponse, error) {
-	if err := c.mayWrite(ctx, auth.DisconnectClients, ""); err != nil {
-		c.node.Refused(admin.Caller(ctx), auth.DisconnectClients, err)
+	if err := c.mayWrite(ctx, auth.DisconnectClients, "", false); err != nil {
 		return nil, err
 	}
 	return c.admin.DisconnectClients(ctx, r)
 }
 
 func (c *Console) produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.ProduceResponse, error) {
-	if err := c.mayWrite(ctx, auth.Publish, ""); err != nil {
-		c.node.Refused(admin.Caller(ctx), auth.Publish, err)
+	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
 		return nil, err
 	}
 	return c.log.Produce(ctx, r)
-}
-
-// searchPatience is how long a search goes on before the page shows what it has found, and asks whether to go on.
-const searchPatience = time.Second
-
-// found is logapi.Found for the page.
-type found struct {
-	Hits []hit             `json:"hits"`
-	Next map[uint32]uint64 `json:"next"`
-}
-
-type hit struct {
-	Record     message `json:"record"`
-	ValueBytes int     `json:"valueBytes"`
-}
-
-func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
-	q.Patience = searchPatience
-	got, err := c.log.Search(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next}
-	for i, h := range got.Hits {
-		out.Hits[i] = hit{message{h.Record}, h.ValueBytes}
-	}
-	return out, nil
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sync/errgroup"
 
@@ -23,14 +24,22 @@ const (
 	searchParallel = 8   // partitions that one search reads at a time
 	mostSearches   = 4   // that run at a time; the others wait
 	previewBytes   = 256 // of a key or a value, unless the search asks for whole records
+	leadBytes      = 32  // of a preview, before the text that the search has found
 )
 
 // Search asks for a page of the records of one stream.
 type Search struct {
-	Stream    string  `json:"stream"`
+	Stream    string  `json:"stream"`    // empty: the stream that captures Filter, which must then be a subject
 	Partition *uint32 `json:"partition"` // nil: all
 	Filter    string  `json:"filter"`    // for subjects; the caller needs the right to read only these. Empty: all
 	Key       []byte  `json:"key"`       // empty: any
+	Text      []byte  `json:"text"`      // that the value contains; empty: any
+	// Newest searches only the newest record of each key, in a stream that keeps these. It needs Filter, and a forward search without Time.
+	Newest bool `json:"-"`
+	// Wants selects among the records that fit the other fields. Several goroutines call it. Nil: all.
+	Wants func(*client.Record) bool `json:"-"`
+	// Headers names the headers that a preview keeps.
+	Headers []string `json:"-"`
 	// Backward searches from the newest record to the oldest, and otherwise from the oldest to the newest.
 	Backward bool `json:"backward"`
 	// Time is the time of storing at which a forward search begins. Zero: it begins with the oldest record.
@@ -53,11 +62,13 @@ type Found struct {
 	Next map[uint32]uint64
 }
 
-// Hit is a record that a search has found. Unless the search asks for a whole record, it has no headers, and only the first previewBytes of
-// its key and value.
+// Hit is a record that a search has found. Unless the search asks for a whole record, it is a preview: it has only the headers in
+// Search.Headers, and only previewBytes of each of them, of its key and of its value.
 type Hit struct {
 	*logv1.Record
 	ValueBytes int // size of the whole value
+	ValueStart int // where the preview begins in the value: shortly before Search.Text, or at 0
+	KeyBytes   int // size of the whole key
 }
 
 // Search finds records for the caller in ctx (admin.Caller). It reads with the caller's rights, as Consume does.
@@ -78,10 +89,12 @@ func (s *Service) Search(ctx context.Context, q *Search) (*Found, error) {
 		return nil, err
 	}
 	defer release()
-	st, err := c.Stream(ctx, q.Stream)
+	st, err := q.stream(ctx, c)
 	if err != nil {
 		return nil, wireError(err)
 	}
+	named := *q
+	q, named.Stream = &named, st.Name
 	scans, err := q.plan(c, st.Partitions)
 	if err != nil {
 		return nil, err
@@ -98,7 +111,7 @@ func (s *Service) Search(ctx context.Context, q *Search) (*Found, error) {
 }
 
 func (q *Search) check() error {
-	if err := wire.ValidStreamName(q.Stream); err != nil {
+	if err := wire.ValidStreamName(q.Stream); err != nil && (q.Stream != "" || wire.ValidSubject(q.Filter) != nil) {
 		return &requestError{error: err, field: "stream"}
 	}
 	if q.Filter != "" {
@@ -115,6 +128,23 @@ func (q *Search) check() error {
 		return badField("time", "is only for a forward search")
 	}
 	return nil
+}
+
+// stream returns the stream that the search reads. It does not use StreamOf, which needs the right to publish.
+func (q *Search) stream(ctx context.Context, c *client.Client) (client.Stream, error) {
+	if q.Stream != "" {
+		return c.Stream(ctx, q.Stream)
+	}
+	all, err := c.StreamsMatching(ctx, q.Filter)
+	if err != nil {
+		return client.Stream{}, err
+	}
+	for _, st := range all {
+		if slices.ContainsFunc(st.Subjects, func(filter string) bool { return wire.Match(filter, q.Filter) }) {
+			return st, nil
+		}
+	}
+	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf("no stream captures the subject %q", q.Filter)}
 }
 
 // plan returns a scan for each partition that the search reads, ordered by partition.
@@ -283,12 +313,27 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 		return nil, 0, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
 			Message: fmt.Sprintf("no replica of partition %d that answers has offset %d: try again later", sc.number, from)}
 	}
-	return slices.DeleteFunc(got.Records, func(r client.Record) bool {
-		return r.Offset >= to || len(sc.Key) > 0 && !bytes.Equal(r.Key, sc.Key)
-	}), got.Next, nil
+	if sc.Newest { // a key that has changed since the search began has its newest record after the former end
+		sc.end = max(sc.end, got.HighWatermark)
+		to = sc.end
+	}
+	records = got.Records[:0]
+	for i := range got.Records {
+		if r := &got.Records[i]; r.Offset < to && sc.fits(r) {
+			records = append(records, *r)
+		}
+	}
+	return records, got.Next, nil
+}
+
+func (q *Search) fits(r *client.Record) bool {
+	return (len(q.Key) == 0 || bytes.Equal(r.Key, q.Key)) && bytes.Contains(r.Value, q.Text) && (q.Wants == nil || q.Wants(r))
 }
 
 func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...client.FetchOption) (*client.Fetched, error) {
+	if sc.Newest {
+		more = append(more, client.NewestOfKeys())
+	}
 	return sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(sc.Filter))...)
 }
 
@@ -297,12 +342,33 @@ func (sc *scan) hitsOf(records []client.Record) []Hit {
 	hits := make([]Hit, len(records))
 	for i := range records {
 		r := recordOf(&records[i])
-		hits[i] = Hit{r, len(r.Value)}
-		if !sc.Whole {
-			r.Key, r.Value, r.Headers = preview(r.Key), preview(r.Value), nil
+		hits[i] = Hit{Record: r, ValueBytes: len(r.Value), KeyBytes: len(r.Key)}
+		if sc.Whole {
+			continue
+		}
+		hits[i].ValueStart = previewStart(r.Value, sc.Text)
+		r.Key, r.Value, r.Headers = preview(r.Key), preview(r.Value[hits[i].ValueStart:]), nil
+		for _, name := range sc.Headers {
+			if value, has := records[i].Header(name); has {
+				r.Headers = append(r.Headers, &logv1.Header{Name: name, Value: preview(value)})
+			}
 		}
 	}
 	return hits
+}
+
+// previewStart returns where the preview of a value begins, so that it has the text: at 0, or shortly before the text. It splits no character
+// of UTF-8.
+func previewStart(value, text []byte) int {
+	at := bytes.Index(value, text)
+	if at+len(text) <= previewBytes {
+		return 0
+	}
+	start := max(0, at-leadBytes)
+	for start > 0 && start < at && !utf8.RuneStart(value[start]) {
+		start++
+	}
+	return start
 }
 
 func preview(b []byte) []byte { return bytes.Clone(b[:min(len(b), previewBytes)]) }

@@ -21,6 +21,7 @@ import (
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/consumers"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const publishOne = `{"message": {"subject": "orders.new", "value": "aGk="}}`
@@ -102,6 +103,12 @@ func TestMatrixOfConsole(t *testing.T) {
 	m := NewMatrix(t)
 	setConsole(t, m.Node, base.ConsoleWrite, "")
 	consumer := m.Consumer("orders")
+	CreateOn(t, m.Node, cluster.StreamSpec{Name: "made.users", Subjects: []string{"made.users"}, KeepLatest: 1})
+	m.Browse(Administrator).Call("Produce", `{"message": {"subject": "made.users", "key": "aw==", "value": "dg=="}}`, http.StatusOK)
+	queue := wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"orders.>"}, DeadLetter: "orders.dead"}
+	if err := consume.Of(ReplicaOn(t, m.Node, m.Node.Catalog.State().Stream("orders"))).Command(func(c *consumers.Commands) { c.Configure("workers", 0, &queue) }); err != nil {
+		t.Fatal(err)
+	}
 	m.Node.Manager.NoteHistory()
 	browsers := make(map[Role]*Browser)
 	for _, r := range Roles {
@@ -126,6 +133,20 @@ func TestMatrixOfConsole(t *testing.T) {
 		{"Search", `{"stream": "orders", "limit": 1}`, Subscribers},
 		{"Search", `{"stream": "orders", "limit": 1, "filter": "orders.new"}`, Subscribers},
 		{"Search", `{"stream": "secret", "limit": 1}`, Admins},
+		{"Search", `{"stream": "secret", "limit": 1, "text": "eA=="}`, Admins},
+		{"ListDeadLetters", `{"queue": "workers", "subject": "orders.new"}`, Subscribers},
+		{"ListDeadLetters", `{"queue": "workers", "subject": "secret.plan"}`, Admins},
+		{"RedriveConsumer", `{"consumer": "workers"}`, Admins}, // it needs the rights to read and to publish
+		{"ListKeys", `{"store": "made.users"}`, Subscribers},
+		{"GetValue", `{"stream": "made.users", "key": "aw=="}`, Subscribers},
+		{"GetHistory", `{"stream": "made.users", "key": "aw=="}`, Subscribers},
+		{"StreamForm", `{"name": "orders"}`, Involved},
+		{"StreamForm", `{"name": "secret"}`, Admins},
+		{"ParseStream", `{"name": "any"}`, Clients},
+		{"CreateStream", `{"stream": {"name": "made.new"}, "validateOnly": true}`, Creators},
+		{"CreateStream", `{"stream": {"name": "other"}}`, Admins},
+		{"UpdateStream", `{"stream": {"name": "secret", "retention": {"maxRecords": 1}}, "updateMask": "retention.maxRecords", "validateOnly": true}`, Admins},
+		{"UpdateStream", `{"stream": {"name": "secret", "retention": {"maxRecords": 9}}}`, Admins},
 		{"GetConsumer", fmt.Sprintf(`{"consumer": %q}`, consumer), Subscribers},
 		{"SeekConsumer", fmt.Sprintf(`{"consumer": %q, "first": true}`, consumer), Subscribers},
 		{"ListConsumers", `{}`, Clients},
@@ -166,12 +187,19 @@ func TestConsoleIsReadOnly(t *testing.T) {
 	path, ca := filepath.Join(t.TempDir(), "audit.log"), NewCA(t)
 	m := NewMatrixOf(t, ca, StartSecure(t, ca, func(c *base.Config) { c.AuditLog, c.Dev = path, false }))
 	b, seek := m.Browse(Administrator), fmt.Sprintf(`{"consumer": %q, "next": true`, m.Consumer("orders"))
-	for call, request := range map[string]string{"Produce": publishOne, "SeekConsumer": seek + "}"} {
+	create, update := `{"stream": {"name": "new"}`, `{"stream": {"name": "orders", "retention": {"maxRecords": 9}}`
+	for call, request := range map[string]string{"Produce": publishOne, "SeekConsumer": seek + "}", "CreateStream": create + "}", "UpdateStream": update + "}",
+		"RedriveConsumer": `{"consumer": "workers"}`} {
 		if got := b.Call(call, request, http.StatusForbidden); !strings.Contains(got, "read-only") {
 			t.Error(got)
 		}
 	}
 	b.Call("SeekConsumer", seek+`, "validateOnly": true}`, http.StatusOK)
+	b.Call("CreateStream", create+`, "validateOnly": true}`, http.StatusOK)
+	b.Call("UpdateStream", update+`, "validateOnly": true}`, http.StatusOK)
+	if state := m.Node.Catalog.State(); state.Stream("new") != nil || state.Stream("orders").Retention.MaxRecords != 0 {
+		t.Error("a read-only console has changed the streams")
+	}
 	setConsole(t, m.Node, base.ConsoleWrite, "")
 	if got := b.Call("Produce", publishOne, http.StatusOK); !strings.Contains(got, `"offset":"0"`) {
 		t.Error(got)
@@ -195,7 +223,8 @@ func TestConsoleIsReadOnly(t *testing.T) {
 		got = append(got, fmt.Sprint(e.Who, " ", e.Action, " ", e.Outcome))
 	}
 	slices.Sort(got)
-	if want := []string{"admin SeekConsumer ok", "admin SeekConsumer ok", "admin change-consumer refused", "admin publish refused", "guest describe refused"}; !slices.Equal(got, want) {
+	if want := []string{"admin CreateStream ok", "admin SeekConsumer ok", "admin SeekConsumer ok", "admin UpdateStream ok", "admin change-consumer refused",
+		"admin change-consumer refused", "admin create-stream refused", "admin publish refused", "admin update-stream refused", "guest describe refused"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }

@@ -1,6 +1,7 @@
 package manage_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -22,14 +23,19 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-func search(t *testing.T, n *node.Node, q logapi.Search) (*logapi.Found, error) {
+// intercept makes a call as the console does.
+func intercept(t *testing.T, n *node.Node, method string, request any, call func(context.Context) error) error {
 	c, other := net.Pipe()
 	defer c.Close()
 	defer other.Close()
-	var found *logapi.Found
-	_, err := n.Manager.Admin.Intercept(t.Context(), c, "", logv1.LogService_Consume_FullMethodName, &q, func(ctx context.Context, _ any) (_ any, err error) {
+	_, err := n.Manager.Admin.Intercept(t.Context(), c, "", method, request, func(ctx context.Context, _ any) (any, error) { return nil, call(ctx) })
+	return err
+}
+
+func search(t *testing.T, n *node.Node, q logapi.Search) (found *logapi.Found, err error) {
+	err = intercept(t, n, logv1.LogService_Consume_FullMethodName, &q, func(ctx context.Context) (err error) {
 		found, err = n.Gateways.LogAPI.Search(ctx, &q)
-		return nil, err
+		return err
 	})
 	return found, err
 }
@@ -64,6 +70,9 @@ func TestSearch(t *testing.T) {
 			if i%11 == 3 {
 				m.Subject = "orders.rare"
 			}
+			if i%5 == 1 {
+				copy(m.Value[10<<10:], "needle")
+			}
 			ack, err := c.Publish(t.Context(), m)
 			if err != nil {
 				t.Fatal(err)
@@ -72,6 +81,7 @@ func TestSearch(t *testing.T) {
 		}
 	}
 	one := all[0].Partition
+	hasNeedle := func(s stored) bool { return s.Value[10<<10] != 0 }
 	for name, c := range map[string]struct {
 		logapi.Search
 		fits func(stored) bool
@@ -83,6 +93,10 @@ func TestSearch(t *testing.T) {
 		"key":             {logapi.Search{Key: []byte("key2")}, func(s stored) bool { return string(s.Key) == "key2" }},
 		"key, backward":   {logapi.Search{Key: []byte("key2"), Backward: true}, func(s stored) bool { return string(s.Key) == "key2" }},
 		"no such key":     {logapi.Search{Key: []byte("key"), Backward: true}, func(stored) bool { return false }},
+		"text":            {logapi.Search{Text: []byte("needle")}, hasNeedle},
+		"text, backward":  {logapi.Search{Text: []byte("needle"), Backward: true}, hasNeedle},
+		"text and key":    {logapi.Search{Text: []byte("needle"), Key: []byte("key1")}, func(s stored) bool { return hasNeedle(s) && string(s.Key) == "key1" }},
+		"no such text":    {logapi.Search{Text: []byte("Needle")}, func(stored) bool { return false }},
 		"partition":       {logapi.Search{Partition: &one}, func(s stored) bool { return s.Partition == one }},
 		"offset":          {logapi.Search{At: map[uint32]uint64{one: 4}}, func(s stored) bool { return s.Partition == one && s.Offset >= 4 }},
 		"after the end":   {logapi.Search{At: map[uint32]uint64{one: 1 << 40}}, func(stored) bool { return false }},
@@ -106,7 +120,7 @@ func TestSearch(t *testing.T) {
 					t.Fatalf("%s: %v %v", name, found, err)
 				}
 				for _, h := range found.Hits {
-					if len(h.Value) != 256 || h.ValueBytes != 20<<10 || h.Headers != nil {
+					if len(h.Value) != 256 || h.ValueBytes != 20<<10 || h.Headers != nil || !bytes.Contains(h.Value, q.Text) {
 						t.Fatalf("%s: a preview has %d of %d bytes, and %v", name, len(h.Value), h.ValueBytes, h.Headers)
 					}
 					got[h.Partition], times = append(got[h.Partition], h.Offset), append(times, h.StoredTime.AsTime())
@@ -147,5 +161,33 @@ func TestSearch(t *testing.T) {
 		if _, err := search(t, n, c.Search); status.Code(err) != c.code || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: %v", says, err)
 		}
+	}
+}
+
+// A key that changes while a search for the newest records runs is not missed.
+func TestSearchFindsKeyThatChanges(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	c, err := client.Connect(t.Context(), n.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	put := func(key string) {
+		if _, err := c.KV("users").Put(t.Context(), key, make([]byte, 100<<10)); err != nil { // more than the first fetch takes
+			t.Error(err)
+		}
+	}
+	put("first")
+	put("second")
+	found, err := search(t, n, logapi.Search{Stream: "users", Filter: "users", Newest: true, Limit: 10, Patience: time.Hour, Wants: func(r *client.Record) bool {
+		if string(r.Key) == "first" {
+			put("second")
+		}
+		return true
+	}})
+	if err != nil || len(found.Hits) != 2 || found.Hits[1].Offset != 2 || len(found.Next) > 0 {
+		t.Error(found, err)
 	}
 }

@@ -1,4 +1,5 @@
 // The calls to the node (calls.go). Numbers of 64 bits arrive as strings, bytes in base64, and durations like "1.5s".
+import { toBase64 } from './bytes.js'
 
 const tokenKey = 'tidewire.token'
 
@@ -6,11 +7,11 @@ const tokenKey = 'tidewire.token'
 export const hasToken = () => sessionStorage.getItem(tokenKey) !== null
 export const setToken = (token) => (token ? sessionStorage.setItem(tokenKey, token) : sessionStorage.removeItem(tokenKey))
 
-// CallError is a refusal by the node. Its status is 0 if the node did not answer. id is for `tidewire explain`.
+// CallError is a refusal by the node. Its status is 0 if the node did not answer. It has the fields of failure in answer.go.
 export class CallError extends Error {
-  constructor(status, message, id) {
+  constructor(status, { message, ...details }) {
     super(message)
-    Object.assign(this, { status, id })
+    Object.assign(this, { status }, details)
   }
 }
 
@@ -23,14 +24,17 @@ export async function call(name, request = {}, signal) {
     response = await fetch(`/console/api/${name}`, { method: 'POST', headers, body: JSON.stringify(request), signal })
     text = await response.text()
   } catch {
-    throw new CallError(0, 'the node does not answer')
+    throw new CallError(0, { message: 'the node does not answer' })
   }
   const body = response.headers.get('Content-Type') === 'application/json' ? JSON.parse(text) : { message: text.trim() }
   if (response.ok) return body
-  const error = new CallError(response.status, body.message, body.id)
+  const error = new CallError(response.status, body)
   if (error.status === 401) dispatchEvent(new CustomEvent('unknown-user', { detail: error }))
   throw error
 }
+
+// newID returns an id with which a change is safe to repeat.
+export const newID = () => toBase64(crypto.getRandomValues(new Uint8Array(12)))
 
 // pages returns all pages of a list.
 async function pages(name, request, signal) {

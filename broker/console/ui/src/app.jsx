@@ -10,7 +10,9 @@ import { Overview } from './pages/overview.jsx'
 import { Publish } from './pages/publish.jsx'
 import { Records } from './pages/records.jsx'
 import { SignIn } from './pages/signin.jsx'
+import { Store, Stores } from './pages/stores.jsx'
 import { Stream } from './pages/stream.jsx'
+import { EditStream, NewStream } from './pages/streamform.jsx'
 import { Streams } from './pages/streams.jsx'
 import { Keys } from './parts/keys.jsx'
 import { Failure, Page } from './parts/page.jsx'
@@ -27,9 +29,11 @@ const sections = [
   { page: 'consumers', label: 'Consumers', View: Consumers },
   { page: 'publish', label: 'Publish', View: Publish },
   { page: 'clients', label: 'Clients', View: Clients },
+  { page: 'stores', label: 'Stores', View: Stores },
 ]
 const pages = [...sections, { page: 'stream', section: 'streams', View: Stream }, { page: 'consumer', section: 'consumers', View: Consumer },
-  { page: 'client', section: 'clients', View: Client }]
+  { page: 'client', section: 'clients', View: Client }, { page: 'store', section: 'stores', View: Store },
+  { page: 'new-stream', section: 'streams', View: NewStream }, { page: 'edit-stream', section: 'streams', View: EditStream }]
 
 export function App() {
   const [attempt, setAttempt] = useState(0) // counts sign-ins and sign-outs

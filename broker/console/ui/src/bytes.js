@@ -44,13 +44,13 @@ export function asJSON(bytes) {
 
 const pairs = (bytes) => Array.from(bytes, (b) => b.toString(16).padStart(2, '0')).join(' ')
 
-// asHex writes lines with a position, 16 bytes, and their ASCII.
-export function asHex(bytes) {
+// asHex writes lines with a position, so many bytes, and their ASCII.
+export function asHex(bytes, width) {
   const lines = []
-  for (let at = 0; at < bytes.length; at += 16) {
-    const part = bytes.subarray(at, at + 16)
+  for (let at = 0; at < bytes.length; at += width) {
+    const part = bytes.subarray(at, at + width)
     const ascii = Array.from(part, (b) => (b >= 32 && b < 127 ? String.fromCharCode(b) : '.')).join('')
-    lines.push(`${at.toString(16).padStart(6, '0')}  ${pairs(part).padEnd(47)}  ${ascii}`)
+    lines.push(`${at.toString(16).padStart(6, '0')}  ${pairs(part).padEnd(3 * width - 1)}  ${ascii}`)
   }
   return lines.join('\n')
 }

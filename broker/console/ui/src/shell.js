@@ -39,13 +39,14 @@ export function publishCommand(server, { subject, key, headers, value }) {
 }
 
 // searchCommand reads what a search finds: with one command for each filter, and with jq for what `tidewire sub` cannot select.
-// search has subject, key, partition and from; and offset or time if from says so.
+// search has subject, key, text, partition and from; and offset or time if from says so.
 export function searchCommand(server, stream, search, limit) {
   const several = stream.partitions > 1
   const conditions = [
     search.subject && !stream.subjects.includes(search.subject) && /[*>]/.test(search.subject) && `.stream == ${JSON.stringify(stream.name)}`,
     several && search.partition !== undefined && `.partition == ${search.partition}`,
     search.key && `.key == ${JSON.stringify(search.key)}`,
+    search.text && `(if .encoding == "base64" then .value | @base64d else .value end | contains(${JSON.stringify(search.text)}))`,
   ].filter(Boolean)
   const flags = []
   if (search.from === 'offset' && (several || conditions[0]?.startsWith('.stream'))) conditions.push(`.offset >= ${search.offset}`)
@@ -61,4 +62,39 @@ export function searchCommand(server, stream, search, limit) {
 export function seekCommand(server, r) {
   const where = r.first ? 'first' : r.next ? 'next' : (r.time ?? `offset:${r.offset}`)
   return command(server, 'consumer seek', [r.consumer, where], [['stream', r.stream], ['partition', r.partition]])
+}
+
+// lettersCommand reads the dead letters of a queue.
+export function lettersCommand(server, queue, subject) {
+  const ours = `select(any(.headers[]?; .name == "Tidewire-Consumer" and .value == ${JSON.stringify(queue)}))`
+  return `${command(server, 'sub', [subject], [['no-follow', true], ['json', true]])} | jq -c ${quote(ours)}`
+}
+
+// keysCommand lists the keys of a store that begin with a prefix.
+export function keysCommand(server, store, prefix) {
+  if (!prefix) return command(server, 'kv ls', [store])
+  return `${command(server, 'kv ls', [store], [['json', true]])} | jq -r ${quote(`.[].key | select(startswith(${JSON.stringify(prefix)}))`)}`
+}
+
+// keyCommand calls a verb of `tidewire kv` with the bytes of a key. It returns null for a key with a zero byte, which no argument can hold.
+export function keyCommand(server, verb, store, key) {
+  const text = asText(key)
+  if (text !== null) return command(server, verb, [store, text])
+  if (key.includes(0)) return null
+  const escaped = Array.from(key, (b) => (b === 10 ? `'\n'` : `"$(printf '${octal(b)}')"`)) // a shell drops a newline at the end of $(…)
+  return `${command(server, verb)} -- ${quote(store)} ${escaped.join('')}`
+}
+
+const flagOf = (field) => field.replace(/[A-Z]/g, (c) => `-${c.toLowerCase()}`)
+
+// streamCommand creates a stream with these settings of the form, or changes them if the stream exists. It then has the subjects in had.
+export function streamCommand(server, name, { subjects, ...settings }, had) {
+  const wanted = subjects?.split(' ').filter(Boolean) ?? had ?? []
+  const flags = Object.entries(settings).map(([field, text]) => [flagOf(field), text.trim()])
+  if (!had) return command(server, 'stream create', [name], [...wanted.map((s) => ['subject', s]), ...flags.filter(([flag, text]) => flag !== 'max-age' || !/^(none|0)$/.test(text))])
+  return command(server, 'stream edit', [name], [
+    ...wanted.filter((s) => !had.includes(s)).map((s) => ['add-subject', s]),
+    ...had.filter((s) => !wanted.includes(s)).map((s) => ['remove-subject', s]),
+    ...flags.map(([flag, text]) => [flag, text || (flag === 'max-age' ? 'none' : '0')]),
+  ])
 }

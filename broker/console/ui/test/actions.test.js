@@ -1,12 +1,9 @@
 // What a user does in the console, and that the command lines that it shows do the same.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { column, dev, inspect, open, phone, shownCommand } from './harness.js'
+import { click, column, dev, field, inspect, lines, open, phone, shownCommand } from './harness.js'
 
-const lines = (text) => text.trim().split('\n').map((line) => JSON.parse(line))
 const range = (from, to) => Array.from({ length: Math.abs(to - from) + 1 }, (_, i) => String(from + i * Math.sign(to - from)))
-const click = (page, name) => page.getByRole('button', { name, exact: true }).click()
-const field = (page, label) => page.getByLabel(label, { exact: true })
 
 test('records', async (t) => {
   const node = await dev(t)
@@ -27,6 +24,8 @@ test('records', async (t) => {
   for (const [name, fill, offsets] of [
     ['offset', async (page) => { await field(page, 'Begin with').selectOption('offset'); await field(page, 'Offset').fill('118') }, range(118, 121)],
     ['subject', (page) => field(page, 'Subject').fill('*.paid'), ['120']],
+    ['a text in the value', (page) => field(page, 'Value contains').fill('"tags"'), ['120']],
+    ['a text in bytes', (page) => field(page, 'Value contains').fill('A'), ['121']],
     ['key', (page) => field(page, 'Key').fill("it's 9"), ['120']],
   ]) {
     await t.test(`by ${name}`, async (t) => {

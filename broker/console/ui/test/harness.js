@@ -95,3 +95,7 @@ export async function column(page, table, title, rows) {
 
 // shownCommand returns the last command line on the page.
 export const shownCommand = (page) => page.locator('.command code').last().textContent()
+
+export const click = (page, name) => page.getByRole('button', { name, exact: true }).click()
+export const field = (page, label) => page.getByLabel(label, { exact: true })
+export const lines = (text) => text.trim().split('\n').map((line) => JSON.parse(line))

@@ -10,10 +10,12 @@ test('a cluster', async (t) => {
     for i in 1 2 3 4 5 6; do tidewire pub orders.eu.new '{"id": '$i', "item": "espresso", "cents": 250}' --key customer-$i --header trace=4bf92f; done
     seq 1 2000 | tidewire pub logs.web -
     tidewire sub 'orders.>' --as billing --count 2
+    tidewire kv create users; tidewire kv put users 4711 Ada
     tidewire sub 'logs.>' --queue indexers --count 100`)
   const places = {
     'overview': 'Overview', 'nodes': 'Nodes', 'streams': 'Streams', 'stream?name=orders': 'Stream orders', 'records?stream=orders': 'Records',
     'consumers': 'Consumers', 'consumer?name=billing': 'Consumer billing', 'consumer?name=indexers': 'Consumer indexers', 'publish?subject=orders.new': 'Publish',
+    'stores': 'Stores', 'store?name=users': 'Store users', 'edit-stream?name=orders': 'Edit stream orders', 'new-stream': 'New stream',
   }
 
   for (const [device, options] of [['desk', {}], ['phone', phone]]) {
@@ -198,4 +200,24 @@ test('the user chooses the colours, and learns that the node is gone', async (t)
   await page.getByText('The node does not answer. What you see may be out of date.').first().waitFor()
   await page.unrouteAll()
   await page.getByRole('alert').first().waitFor({ state: 'detached' })
+})
+
+test('the colours change while charts come and go', async (t) => {
+  const node = await dev(t)
+  const page = await open(t, node)
+  for (const theme of ['dark', 'light', 'system']) {
+    await page.locator('.u-over').first().waitFor()
+    await page.getByLabel('Colours').selectOption(theme)
+    await page.locator(`html[data-theme=${theme}]`).waitFor()
+    // The colours change again just when the charts have left the page. The test fails if the page throws an error.
+    await page.evaluate(() => new Promise((resolve) => {
+      new MutationObserver((_, observer) => {
+        if (document.querySelector('.plot')) return
+        observer.disconnect()
+        resolve(dispatchEvent(new Event('theme')))
+      }).observe(document.body, { childList: true, subtree: true })
+      location.hash = '#/publish'
+    }))
+    await page.getByRole('link', { name: 'Overview' }).click()
+  }
 })

@@ -4,6 +4,7 @@ import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
 import { lagColumns } from '../parts/consumertable.jsx'
+import { DeadLetters } from '../parts/deadletters.jsx'
 import { Badge, Facts, Loaded, Page, Section } from '../parts/page.jsx'
 import { Seek } from '../parts/seek.jsx'
 import { Table, numbers } from '../parts/table.jsx'
@@ -64,6 +65,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
               <Table label="Partitions" columns={c.queue ? queueColumns : positionColumns} rows={c.partitionStates} id={(p) => `${p.streamId}/${p.partition}`} empty="No partition answers." />
               <Command verb="consumer show" args={[name]} />
             </Section>
+            {c.queue?.deadLetter && <DeadLetters key={c.queue.deadLetter} queue={name} subject={c.queue.deadLetter} />}
             <Section title="Seek"><Seek consumer={c} onMoved={got.refresh} /></Section>
           </>
         )}

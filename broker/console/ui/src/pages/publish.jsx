@@ -1,5 +1,5 @@
 import { useContext, useRef, useState } from 'preact/hooks'
-import { call } from '../api.js'
+import { call, newID } from '../api.js'
 import { fromHex, fromText, toBase64 } from '../bytes.js'
 import { Command } from '../parts/command.jsx'
 import { Failure, Field, Page, submit } from '../parts/page.jsx'
@@ -24,7 +24,6 @@ function messageOf({ subject, key, headers, value, encoding }) {
 }
 
 const encoded = (text) => toBase64(fromText(text))
-const newID = () => toBase64(crypto.getRandomValues(new Uint8Array(12)))
 
 export function Publish({ params }) {
   const { server, writable } = useContext(Session)

@@ -1,13 +1,12 @@
-import { useContext, useEffect, useRef, useState } from 'preact/hooks'
+import { useContext, useEffect, useState } from 'preact/hooks'
 import { call } from '../api.js'
-import { brief, fromBase64, fromText, toBase64 } from '../bytes.js'
-import { clock, counted, size } from '../format.js'
+import { brief, fromText, toBase64 } from '../bytes.js'
+import { clock, size } from '../format.js'
 import { Command } from '../parts/command.jsx'
-import { Failure, Field, Loaded, Page, submit } from '../parts/page.jsx'
-import { RecordDialog } from '../parts/record.jsx'
+import { Hits, useHits } from '../parts/hits.jsx'
+import { Field, Loaded, Page, submit } from '../parts/page.jsx'
+import { Preview, RecordDialog } from '../parts/record.jsx'
 import { StreamField } from '../parts/streamfield.jsx'
-import { Table } from '../parts/table.jsx'
-import { useAction, usePoll } from '../poll.js'
 import { go } from '../route.js'
 import { Session } from '../session.js'
 import { searchCommand } from '../shell.js'
@@ -17,7 +16,7 @@ const pageSize = 50
 // The URL has the search, so a link to it finds the same records. Its time is in UTC, and that of the form in the user's zone.
 export function Records({ params }) {
   const [asked, setAsked] = useState(0) // the same search can be asked again
-  const formOf = () => ({ stream: '', partition: '', from: 'newest', offset: '', subject: '', key: '', ...params, time: Date.parse(params.time) ? clock(params.time).slice(0, 19) : '' })
+  const formOf = () => ({ stream: '', partition: '', from: 'newest', offset: '', subject: '', key: '', text: '', ...params, time: Date.parse(params.time) ? clock(params.time).slice(0, 19) : '' })
   const [form, setForm] = useState(formOf)
   const link = JSON.stringify(params)
   useEffect(() => setForm(formOf), [link])
@@ -42,6 +41,7 @@ export function Records({ params }) {
         {form.from === 'time' && <Field label="Time" type="datetime-local" step="1" required {...field('time')} />}
         <Field label="Subject" placeholder="any; may have * and >" {...field('subject')} />
         <Field label="Key" placeholder="any" {...field('key')} />
+        <Field label="Value contains" placeholder="any; case matters" {...field('text')} />
         <button class="primary">Search</button>
       </form>
       {params.stream ? <Results key={`${asked} ${link}`} params={params} /> : <p class="empty">Name a stream to see its records.</p>}
@@ -50,14 +50,14 @@ export function Records({ params }) {
 }
 
 // searchOf checks the parameters, which may come from any link.
-function searchOf({ partition, from = 'newest', offset, time, subject, key }) {
+function searchOf({ partition, from = 'newest', offset, time, subject, key, text }) {
   if (partition !== undefined && !/^\d{1,9}$/.test(partition)) throw new Error('the partition is not a number')
   if (from === 'offset' && !/^\d{1,15}$/.test(offset)) throw new Error('the offset is not a number')
   if (from === 'time' && Number.isNaN(Date.parse(time))) throw new Error('the time cannot be read')
-  return { partition: partition && Number(partition), from, offset: Number(offset), time: from === 'time' ? new Date(time).toISOString() : undefined, subject, key }
+  return { partition: partition && Number(partition), from, offset: Number(offset), time: from === 'time' ? new Date(time).toISOString() : undefined, subject, key, text }
 }
 
-async function firstPage(params, signal) {
+async function prepare(params, signal) {
   const search = searchOf(params)
   const { stream } = await call('GetStream', { name: params.stream }, signal)
   if (search.from === 'offset' && search.partition === undefined && stream.partitions > 1) {
@@ -68,58 +68,40 @@ async function firstPage(params, signal) {
     partition: search.partition,
     filter: search.subject,
     key: search.key && toBase64(fromText(search.key)),
+    text: search.text && toBase64(fromText(search.text)),
     backward: search.from === 'newest',
     time: search.time,
     at: search.from === 'offset' ? { [search.partition ?? 0]: search.offset } : undefined,
     limit: pageSize,
   }
-  return { stream, search, request, ...(await call('Search', request, signal)) }
+  return { stream, search, request }
 }
 
 function Results({ params }) {
   const { server } = useContext(Session)
   const [follow, setFollow] = useState(false)
-  const [later, setLater] = useState({}) // {after, hits, next}: the records up to the last page that came after the first page `after`
   const [open, setOpen] = useState()
-  const status = useRef()
-  const first = usePoll((signal) => firstPage(params, signal), 'first', follow && !open ? 1000 : 0)
-  const more = useAction()
-  const { hits, next } = (later.after === first.data && later.hits ? later : first.data) ?? {}
-  const goOn = () => more.run(async () => {
-    const page = await call('Search', { ...first.data.request, at: next })
-    setLater({ after: first.data, hits: [...hits, ...page.hits], next: page.next })
-    if (!Object.keys(page.next).length) status.current.focus() // the button goes away
-  })
-  const several = first.data?.stream.partitions > 1
+  const found = useHits('Search', (signal) => prepare(params, signal), follow && !open ? 1000 : 0)
+  const several = found.data?.stream.partitions > 1
   const columns = [
     {
-      title: several ? 'Partition/offset' : 'Offset',
+      title: several ? 'Record' : 'Offset',
       class: 'number',
       cell: ({ record }) => <button class="link" onClick={() => setOpen(record)}>{several && `${record.partition}/`}{record.offset}</button>,
     },
     { title: 'Stored', class: 'minor', cell: ({ record }) => clock(record.storedTime) },
-    { title: 'Subject', class: 'cut', cell: ({ record }) => <code>{record.subject}</code> },
+    { title: 'Subject', class: 'minor cut', cell: ({ record }) => <code>{record.subject}</code> },
     { title: 'Key', class: 'minor cut', cell: ({ record }) => <code>{brief(record.key)}</code> },
-    { title: 'Value', class: 'grow', cell: ({ record, valueBytes }) => <code>{brief(record.value, fromBase64(record.value).length < valueBytes)}</code> },
+    { title: 'Value', class: 'grow', cell: (hit) => <Preview {...hit} value={hit.record.value} text={params.text} above={hit.record.subject} /> },
     { title: 'Size', class: 'number minor', cell: (hit) => size(hit.valueBytes) },
   ]
-  const unfinished = Object.keys(next ?? {}).length > 0
   return (
-    <Loaded from={first}>
+    <Loaded from={found}>
       {({ stream, search, request }) => (
         <>
-          <div class="heading">
-            <p class="muted" role={follow ? undefined : 'status'} ref={status} tabIndex={-1}>
-              {counted(hits.length, 'record')}, the {request.backward ? 'newest' : 'oldest'} first. {unfinished ? 'There may be more.' : 'There are no more.'}
-            </p>
-            <div class="actions">
-              {request.backward && <label class="check"><input type="checkbox" checked={follow} onChange={(e) => setFollow(e.target.checked)} />Follow</label>}
-              {unfinished && !follow && <button onClick={goOn}>{more.busy ? 'Searching…' : 'Find more'}</button>}
-            </div>
-          </div>
-          <Failure error={more.error} />
-          <Table label="Records" columns={columns} rows={hits} id={({ record }) => `${record.partition}/${record.offset}`}
-            empty={unfinished ? 'No record fits in the part that was searched so far.' : 'No record fits.'} />
+          <Hits found={found} label="Records" noun="record" order={`the ${request.backward ? 'newest' : 'oldest'} first`} columns={columns} following={follow}>
+            {request.backward && <label class="check"><input type="checkbox" checked={follow} onChange={(e) => setFollow(e.target.checked)} />Follow</label>}
+          </Hits>
           <Command line={searchCommand(server, stream, search, pageSize)} />
           {open && <RecordDialog record={open} onClose={() => setOpen()} />}
         </>

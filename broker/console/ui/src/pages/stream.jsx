@@ -9,6 +9,7 @@ import { Table, numbers } from '../parts/table.jsx'
 import { usePoll } from '../poll.js'
 import { growth, totals } from '../rates.js'
 import { href } from '../route.js'
+import { isStore } from './stores.jsx'
 
 function replica(r) {
   if (!r.reachable) return <Badge level="problem">node {r.node} does not answer</Badge>
@@ -43,7 +44,14 @@ export function Stream({ params: { name = '' } }) {
   }, name, 2000)
   const consumers = usePoll((signal) => listConsumers({ stream: name }, signal), name, 5000)
   const subject = got.data?.stream.subjects[0].replace(/[*>]/g, 'new')
-  const actions = <><a class="button primary" href={href('records', { stream: name })}>Browse records</a><a class="button" href={href('publish', { subject })}>Publish</a></>
+  const actions = (
+    <>
+      <a class="button primary" href={href('records', { stream: name })}>Browse records</a>
+      {got.data && isStore(got.data.stream) && <a class="button" href={href('store', { name })}>Browse keys</a>}
+      <a class="button" href={href('publish', { subject })}>Publish</a>
+      <a class="button" href={href('edit-stream', { name })}>Edit</a>
+    </>
+  )
   return (
     <Page kind="Stream" title={name} actions={got.data && actions}>
       <Loaded from={got}>

@@ -41,7 +41,7 @@ export function Streams() {
     return all.data?.filter((s) => [s.name, ...s.subjects].some((name) => name.toLowerCase().includes(wanted)))
   }, [all.data, text])
   return (
-    <Page title="Streams">
+    <Page title="Streams" actions={<a class="button primary" href={href('new-stream')}>New stream</a>}>
       <div class="fields">
         <Field label="Find by name or subject" type="search" value={text} onValue={setText} />
         <p class="muted" role="status">{rows && (text && `${count(rows.length)} of `) + counted(all.data.length, 'stream')}</p>

@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
 import { clock, sizeRate } from '../format.js'
 
@@ -21,8 +21,10 @@ export function Chart({ title, times, lines, format, range, children }) {
   const data = [times.map((t) => t / 1000), ...lines.map((line) => line.values), ...(range ? [range.low, range.high] : [])]
   const shade = `${colours[(lines.length - 1) % colours.length]}33`
   const labels = lines.map((line) => line.label).join()
-  useEffect(() => {
-    const ink = () => getComputedStyle(box.current).color
+  // A layout effect ends when the chart leaves the page, and other effects end later. uPlot may still draw once more, when box is empty.
+  useLayoutEffect(() => {
+    const style = getComputedStyle(box.current)
+    const ink = () => style.color
     const axis = { stroke: ink, font: '12px system-ui, sans-serif', grid: { stroke: '#8883', width: 1 }, ticks: { show: false } }
     const u = new uPlot({
       width: box.current.clientWidth,

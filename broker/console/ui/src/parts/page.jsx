@@ -60,14 +60,15 @@ export function Facts({ of, tiles }) {
 // Badge says a state in words. The colour of its level only repeats that.
 export const Badge = ({ level = '', children }) => <span class={`badge ${level}`}>{children}</span>
 
-// Field gives a label and a hint to a control. as is input, select or textarea.
-export function Field({ label, hint, as: Control = 'input', wide, onValue, children, ...rest }) {
+// Field gives a label, a hint and an error to a control. as is input, select or textarea.
+export function Field({ label, hint, error, as: Control = 'input', wide, onValue, children, ...rest }) {
   const id = useId()
   return (
     <div class={wide ? 'field wide' : 'field'}>
       <label for={id}>{label}</label>
-      <Control id={id} aria-describedby={hint && `${id}-hint`} autocomplete="off" autocapitalize="off" spellcheck={false}
-        onInput={(e) => onValue(e.target.value)} {...rest}>{children}</Control>
+      <Control id={id} aria-describedby={[error && `${id}-error`, hint && `${id}-hint`].filter(Boolean).join(' ') || undefined} aria-invalid={error ? true : undefined}
+        autocomplete="off" autocapitalize="off" spellcheck={false} onInput={(e) => onValue(e.target.value)} {...rest}>{children}</Control>
+      {error && <small id={`${id}-error`} class="problem" role="alert"><Prose text={error} /></small>}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
   )

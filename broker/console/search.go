@@ -1,0 +1,118 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/tidewire/tidewire/broker/logapi"
+	client "github.com/tidewire/tidewire/client/go"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// searchPatience is how long a search goes on before the page shows what it has found, and asks whether to go on.
+	searchPatience = time.Second
+	lettersInPage  = 50
+	keysInPage     = 100
+	// historyBytes is how much of each value the history of a key has.
+	historyBytes = 256
+)
+
+// found is logapi.Found for the page.
+type found struct {
+	Hits []hit             `json:"hits"`
+	Next map[uint32]uint64 `json:"next"`
+}
+
+type hit struct {
+	Record     message `json:"record"`
+	ValueBytes int     `json:"valueBytes"`
+	ValueStart int     `json:"valueStart"`
+	KeyBytes   int     `json:"keyBytes"`
+}
+
+func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
+	q.Patience = searchPatience
+	got, err := c.log.Search(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next}
+	for i, h := range got.Hits {
+		out.Hits[i] = hit{message{h.Record}, h.ValueBytes, h.ValueStart, h.KeyBytes}
+	}
+	return out, nil
+}
+
+// lettersRequest asks for a page of the dead letters of a queue, the newest first.
+type lettersRequest struct {
+	Queue   string            `json:"queue"`
+	Subject string            `json:"subject"` // of its dead letters, which other queues may use too
+	At      map[uint32]uint64 `json:"at"`      // found.Next of the previous page
+}
+
+// originHeaders say where a dead letter comes from, and why.
+var originHeaders = []string{"Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Subject", "Tidewire-Deliveries", "Tidewire-Reason"}
+
+// listDeadLetters also lists the letters that were published again. Of a letter in two parts, it lists the first.
+func (c *Console) listDeadLetters(ctx context.Context, r *lettersRequest) (*found, error) {
+	return c.search(ctx, &logapi.Search{Filter: r.Subject, Backward: true, At: r.At, Limit: lettersInPage, Headers: originHeaders,
+		Wants: func(letter *client.Record) bool {
+			queue, _ := letter.Header("Tidewire-Consumer")
+			part, _ := letter.Header("Tidewire-Part")
+			return string(queue) == r.Queue && string(part) != "2/2"
+		}})
+}
+
+// keysRequest asks for a page of the keys of a store, in the order of their last change.
+type keysRequest struct {
+	Store     string            `json:"store"`
+	Prefix    []byte            `json:"prefix"`
+	Deleted   bool              `json:"deleted"`   // also the deleted keys that the store still knows
+	Partition *uint32           `json:"partition"` // nil: all
+	At        map[uint32]uint64 `json:"at"`        // found.Next of the previous page
+}
+
+// listKeys returns the newest record of each key. A deletion has no value, and the header wire.DeletedHeader.
+func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*found, error) {
+	return c.search(ctx, &logapi.Search{Stream: r.Store, Filter: r.Store, Partition: r.Partition, Newest: true, At: r.At, Limit: keysInPage,
+		Headers: []string{wire.DeletedHeader},
+		Wants: func(newest *client.Record) bool {
+			_, marked := newest.Header(wire.DeletedHeader)
+			return len(newest.Key) > 0 && bytes.HasPrefix(newest.Key, r.Prefix) && (r.Deleted || !marked || len(newest.Value) > 0)
+		}})
+}
+
+// revision is one entry in the history of a key.
+type revision struct {
+	Revision   uint64    `json:"revision,string"`
+	Time       time.Time `json:"time"`
+	Deleted    bool      `json:"deleted"`
+	Value      []byte    `json:"value"` // the first historyBytes
+	ValueBytes int       `json:"valueBytes"`
+}
+
+// revisions collects the responses of GetHistory, which calls only Context and Send.
+type revisions struct {
+	grpc.ServerStream
+	ctx context.Context
+	all []revision
+}
+
+func (h *revisions) Context() context.Context { return h.ctx }
+
+func (h *revisions) Send(r *logv1.GetHistoryResponse) error {
+	e := r.Entry
+	h.all = append(h.all, revision{e.Revision, e.Time.AsTime(), e.Deleted, append([]byte{}, e.Value[:min(len(e.Value), historyBytes)]...), len(e.Value)})
+	return nil
+}
+
+func (c *Console) keyHistory(ctx context.Context, r *logv1.GetHistoryRequest) ([]revision, error) {
+	h := &revisions{ctx: ctx, all: []revision{}}
+	err := c.log.GetHistory(r, h)
+	return h.all, err
+}
