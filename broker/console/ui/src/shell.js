@@ -46,7 +46,7 @@ export function searchCommand(server, stream, search, limit) {
     search.subject && !stream.subjects.includes(search.subject) && /[*>]/.test(search.subject) && `.stream == ${JSON.stringify(stream.name)}`,
     several && search.partition !== undefined && `.partition == ${search.partition}`,
     search.key && `.key == ${JSON.stringify(search.key)}`,
-    search.text && `(if .encoding == "base64" then .value | @base64d else .value end | contains(${JSON.stringify(search.text)}))`,
+    search.text && `(if .encoding == "base64" then .value | @base64d else .value end | index(${JSON.stringify(search.text)}))`, // contains stops at a zero byte in jq 1.6
   ].filter(Boolean)
   const flags = []
   if (search.from === 'offset' && (several || conditions[0]?.startsWith('.stream'))) conditions.push(`.offset >= ${search.offset}`)
