@@ -65,6 +65,7 @@ type config struct {
 	closeTimeout    time.Duration
 	logger          *slog.Logger
 	state           func(State, error)
+	contextHeaders  func(context.Context) []Header
 }
 
 func defaults() config {

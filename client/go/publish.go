@@ -69,6 +69,7 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 			return err
 		}
 	}
+	c.addContextHeaders(ctx, m)
 	cost := c.cost(m)
 	for {
 		if ctx.Err() != nil {

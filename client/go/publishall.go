@@ -37,6 +37,7 @@ func (c *Client) PublishAll(ctx context.Context, messages []Message, condition C
 			return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("two messages have the ID %q", m.ID)}
 		}
 		ids[m.ID] = m.ID != ""
+		c.addContextHeaders(ctx, m)
 		cost += c.cost(m)
 	}
 	for ctx.Err() == nil {
