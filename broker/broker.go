@@ -19,7 +19,8 @@ var Built = Version
 type Node struct{ parts *node.Node }
 
 // Start opens the data directory, recovers what is in it, and serves clients. It returns when every partition takes publishes; in a
-// cluster, when a majority of the nodes has answered. If it returns an error, nothing is left running.
+// cluster, when a majority of the nodes has answered. If it returns an error, nothing is left running. It leaves the garbage collector
+// of the program alone, unless Config.OwnsProcess is set.
 //
 // Errors: those of cfg, all at once; *DataDirError; those of storage and raft for data that are damaged, foreign or of a newer format;
 // those of the listener.

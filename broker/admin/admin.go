@@ -213,6 +213,9 @@ func (s *Server) Drain() {
 	s.health.Shutdown()
 }
 
+// Disconnect closes all connections without a word. Stop must follow.
+func (s *Server) Disconnect() { s.grpc.Stop() }
+
 // Stop lets calls under way end, until ctx ends. Streams that only watch end at once.
 func (s *Server) Stop(ctx context.Context) {
 	s.Drain()

@@ -211,12 +211,13 @@ const (
 
 // notSettings lists the exported fields of broker.Config that no file can set, and why.
 var notSettings = map[string]string{
-	"Logger":     "made by the process from log.level and log.format",
-	"Authorizer": "only for programs that embed a node: access control has no settings yet",
-	"Clock":      "only for tests",
-	"Commit":     "comes from the build",
-	"Settings":   "made by the process from the whole configuration",
-	"Fatal":      "tells the process that the node failed",
+	"Logger":      "made by the process from log.level and log.format",
+	"Authorizer":  "only for programs that embed a node: access control has no settings yet",
+	"Clock":       "only for tests",
+	"Commit":      "comes from the build",
+	"OwnsProcess": "is true for every node that the command runs",
+	"Settings":    "made by the process from the whole configuration",
+	"Fatal":       "tells the process that the node failed",
 }
 
 // finish fills in the fields that follow from broker.Config.

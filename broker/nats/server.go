@@ -213,6 +213,16 @@ func (s *Server) closeStreams(over func(Log) bool) {
 	}
 }
 
+// Disconnect closes all connections without a word, and takes no more. Close must follow.
+func (s *Server) Disconnect() {
+	s.mu.Lock()
+	s.ended = true
+	s.mu.Unlock()
+	for _, c := range s.all() {
+		c.hangUp()
+	}
+}
+
 // add counts a connection, unless the server is closed. The caller calls forget and done.Done.
 func (s *Server) add(c *conn) bool {
 	s.mu.Lock()

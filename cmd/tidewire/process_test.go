@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -111,6 +112,27 @@ func TestServerStopsOnSignal(t *testing.T) {
 		c.ok("pub", "s", "x")
 		p.signal(s)
 		p.ends(0, `"msg":"draining; the same signal again stops at once"`, `"msg":"stopped"`)
+	}
+}
+
+// A node in a process of its own sets the garbage collector, unless the environment does. Package broker tests that an embedded one does not.
+func TestServerSetsTheCollector(t *testing.T) {
+	for env, want := range map[string][]string{
+		"unset GOGC GOMEMLIMIT":                {"go_gc_gogc_percent 400\n", "go_gc_gomemlimit_bytes 5e+08\n"},
+		"export GOGC=50 GOMEMLIMIT=7000000000": {"go_gc_gogc_percent 50\n", "go_gc_gomemlimit_bytes 7e+09\n"},
+	} {
+		p := spawn(t, env+`; TIDEWIRE_MEMORY_LIMIT=600MB exec "$@"`, "server", "--data", t.TempDir(), "--listen", "127.0.0.1:0")
+		page, err := http.Get("http://" + p.ready() + "/metrics")
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := io.ReadAll(page.Body)
+		page.Body.Close()
+		for _, line := range want {
+			if err != nil || !strings.Contains(string(text), line) {
+				t.Errorf("%s: the metrics lack %q; error %v", env, line, err)
+			}
+		}
 	}
 }
 

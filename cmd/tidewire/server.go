@@ -145,7 +145,7 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 		signal.Notify(hangups, syscall.SIGHUP)
 	}
 	defer signal.Stop(hangups)
-	cfg.Logger, cfg.Commit = log, currentVersion().Commit
+	cfg.Logger, cfg.Commit, cfg.OwnsProcess = log, currentVersion().Commit, true
 	cfg.Fatal = func(err error) { // the node has logged err
 		_ = log.Sync()
 		if nodeCode(err) == problem.ExitDataDir && broker.ErrorID(err) != explain.ClusterRefused { // the node cannot read its catalog

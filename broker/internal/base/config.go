@@ -102,9 +102,13 @@ type Config struct {
 	// should end the process, with an exit code of its own; if it returns, it may be called again. Default: nothing; see Node.Failed.
 	Fatal func(error)
 
-	// MemoryLimit is how many bytes the process should use at most. The defaults of the limits below follow from it. So does the limit of
-	// the garbage collector, unless GOMEMLIMIT is in the environment. Default: three quarters of the memory of the cgroup, or else of the
-	// machine. At least 32 MiB.
+	// OwnsProcess says that the process runs nothing but this node, as `tidewire server` does. The node then sets the percentage and the
+	// memory limit of the garbage collector, unless GOGC and GOMEMLIMIT are in the environment. It also starts collections by itself, and
+	// gives background work threads with a lower priority. Stop does not restore the collector. Default: the node does none of this.
+	OwnsProcess bool
+
+	// MemoryLimit is how many bytes the process should use at most. The defaults of the limits below follow from it. With OwnsProcess, so
+	// does the limit of the garbage collector. Default: three quarters of the memory of the cgroup, or else of the machine. At least 32 MiB.
 	MemoryLimit int64
 	// MaxConnections is how many clients may be connected. Default: seven tenths of the process's limit of open files, which leaves enough
 	// for segments and other nodes, but at most as many as fit into an eighth of MemoryLimit, at 16 KiB each, or 40 KiB with TLS.

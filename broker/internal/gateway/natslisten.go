@@ -136,6 +136,14 @@ func (gw *Gateways) StopNATS(ctx context.Context) {
 	}
 }
 
+// DisconnectNATS closes the listener and the connections of its clients, and tells them nothing. StopNATS must follow.
+func (gw *Gateways) DisconnectNATS() {
+	if p := gw.nats; p != nil && p.listener != nil {
+		_ = p.listener.Close()
+		p.server.Disconnect()
+	}
+}
+
 // stop disconnects the clients after their last answers.
 func (p *natsPort) stop(ctx context.Context) {
 	if p.listener != nil {

@@ -77,6 +77,14 @@ func (mg *Manager) StartHTTP() {
 	serve("admin", mg.Admin.Serve, mg.port.HTTP2)
 }
 
+// Disconnect closes the connections of these servers without a word. StopHTTP must follow.
+func (mg *Manager) Disconnect() {
+	now, cancel := context.WithCancel(context.Background())
+	cancel()
+	mg.Admin.Disconnect()
+	_ = mg.web.Stop(now) // StopHTTP reports the errors
+}
+
 // StopHTTP ends these servers. Calls under way may finish until ctx ends.
 func (mg *Manager) StopHTTP(ctx context.Context) (err error) {
 	mg.port.CloseAdminPort()

@@ -4,7 +4,6 @@ import (
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 )
 
 // readers runs cursors that have to read the disk, in a fixed number of goroutines. The queue is bounded by the number of cursors, as each
@@ -23,11 +22,14 @@ type job struct {
 	close  *replica.Reader
 }
 
-func newReaders(n int) *readers {
+func (srv *Server) newReaders(n int) *readers {
 	r := &readers{}
 	r.more.L = &r.mu
 	for range n {
-		r.wg.Go(r.work)
+		r.wg.Go(func() {
+			srv.LowerPriority() // reading old records must not delay publishes
+			r.work()
+		})
 	}
 	return r
 }
@@ -41,7 +43,6 @@ func (r *readers) submit(j job) {
 }
 
 func (r *readers) work() {
-	sys.LowerPriority() // reading old records must not delay publishes
 	for {
 		r.mu.Lock()
 		for len(r.queue) == 0 && !r.close {

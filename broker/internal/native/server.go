@@ -148,7 +148,7 @@ type enrollment struct {
 
 // StartLoops starts gnet's loops, without a listener of their own.
 func (srv *Server) StartLoops() (err error) {
-	srv.readers, srv.storeReaders = newReaders(readerCount), newReaders(tierReaders)
+	srv.readers, srv.storeReaders = srv.newReaders(readerCount), srv.newReaders(tierReaders)
 	srv.gnet, err = gnet.NewClient(&handler{server: srv},
 		gnet.WithNumEventLoop(len(srv.loops)),
 		gnet.WithReadBufferCap(readBuffer),
@@ -166,12 +166,13 @@ type engineLog struct{ *zap.SugaredLogger }
 
 func (l engineLog) Infof(format string, args ...any) { l.Debugf(format, args...) }
 
-// StopLoops ends the loops and their connections. The gateways are refused from then on.
+// StopLoops ends the loops and their connections. The gateways are refused from then on. Only the first call does something.
 func (srv *Server) StopLoops() error {
 	srv.enrolling.Lock()
+	runs := srv.booted && !srv.loopsEnd
 	srv.loopsEnd = true
 	srv.enrolling.Unlock()
-	if !srv.booted {
+	if !runs {
 		return nil
 	}
 	for _, l := range srv.loops {

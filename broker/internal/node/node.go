@@ -99,10 +99,12 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	n := build(cfg, built)
 	defer func() {
 		if err != nil {
-			n.Abort()
+			_ = n.close() // err says more
 		}
 	}()
-	sys.LimitHeap(cfg.MemoryLimit)
+	if cfg.OwnsProcess {
+		sys.LimitHeap(cfg.MemoryLimit)
+	}
 	began := time.Now()
 	if err := n.Guard.OpenCerts(); err != nil {
 		return nil, err
@@ -135,7 +137,9 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	n.keeping.Go(n.Keeper.Run)
 	n.keeping.Go(n.Disk.WatchDisk)
 	n.keeping.Go(n.Keeper.Cool)
-	n.keeping.Go(n.Keeper.PackHeap)
+	if cfg.OwnsProcess {
+		n.keeping.Go(n.Keeper.PackHeap)
+	}
 	n.keeping.Go(n.Consumers.WatchBacklogs)
 	n.keeping.Go(n.Keeper.WatchTraffic)
 	n.keeping.Go(n.Manager.Foretell)
@@ -247,6 +251,16 @@ func (n *Node) open(ctx context.Context) (err error) {
 // Addr is the address the node listens on.
 func (n *Node) Addr() net.Addr { return n.Bound }
 
+// Knows reports whether this node knows that the cluster has count nodes, that none is down, and that the catalog has all its voters.
+func (n *Node) Knows(count int) bool {
+	if !n.Clustered {
+		return count == 1
+	}
+	_, voters := n.Catalog.Group().Quorum()
+	state := n.Catalog.State()
+	return int(voters) == state.Voters() && len(state.Nodes) == count && (count == 1 || len(n.Placer.NodesDown()) == 0)
+}
+
 // Syncs is how many fdatasync of partitions have run at once, at most, since Syncs was last called.
 func (n *Node) Syncs() int { return n.Disk.Syncs.Most() }
 
@@ -269,8 +283,19 @@ func (n *Node) Stop(ctx context.Context) error {
 	return n.stopErr
 }
 
-// Abort ends the node without a word to clients or other nodes. A later Stop does nothing.
-func (n *Node) Abort() { n.stopOnce.Do(func() { n.stopErr = n.close() }) }
+// Abort ends the node without a word to clients or other nodes. It first closes all connections, so that nobody hears of what follows. A
+// later Stop does nothing but return the error of closing.
+func (n *Node) Abort() {
+	n.stopOnce.Do(func() {
+		n.Peers.Disconnect()
+		n.Port.Unlisten()
+		n.Gateways.DisconnectNATS()
+		err := n.Server.StopLoops()
+		n.Draining.Store(true)
+		n.Manager.Disconnect()
+		n.stopErr = errors.Join(err, n.close())
+	})
+}
 
 // peersTime is how long a node that closes waits for the other nodes. Raft stops only after each entry is committed or its leader has stepped
 // down. A follower with a full disk keeps the leader from both: it answers heartbeats, and takes no entries. Without its connections, the

@@ -26,10 +26,7 @@ func StartCluster(t *testing.T, count int, change ...func(*base.Config)) []*node
 		nodes = append(nodes, StartNode(t, t.TempDir(), append(change, InCluster(nodes[0]))...))
 	}
 	for _, n := range nodes {
-		Eventually(t, "all nodes know each other, and the catalog has its voters", func() bool {
-			_, voters := n.Catalog.Group().Quorum()
-			return int(voters) == n.Catalog.State().Voters() && len(n.Catalog.State().Nodes) == count && (count == 1 || len(n.Placer.NodesDown()) == 0)
-		})
+		Eventually(t, "all nodes know each other, and the catalog has its voters", func() bool { return n.Knows(count) })
 	}
 	return nodes
 }

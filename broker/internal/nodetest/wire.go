@@ -35,10 +35,10 @@ func Alive(t *testing.T, p *WireClient) {
 	p.Recv(wire.OpPong)
 }
 
-// StartNode runs a node on a directory and a free port, and stops it when the test ends.
+// StartNode runs a node on a directory and a free port, and stops it when the test ends. The node treats the process as `tidewire server` does.
 func StartNode(t testing.TB, dir string, change ...func(*base.Config)) *node.Node {
 	t.Helper()
-	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, Logger: zaptest.NewLogger(t, zaptest.Level(logLevel))}
+	cfg := base.Config{Address: "127.0.0.1:0", DataDir: dir, Dev: true, OwnsProcess: true, Logger: zaptest.NewLogger(t, zaptest.Level(logLevel))}
 	for _, f := range change {
 		f(&cfg)
 	}

@@ -138,6 +138,18 @@ func (g *gossip) stop() {
 	g.joins.End()
 }
 
+// StopGossip ends the gossip of this node without a word to the others. They need none as long as no node changes its address.
+func (ps *Peers) StopGossip() {
+	g := ps.gossip
+	g.mu.Lock()
+	s := g.serf
+	g.stopped, g.serf = true, nil
+	g.mu.Unlock()
+	if s != nil {
+		s.Close()
+	}
+}
+
 // reported is called when another node says that a start of a node runs, and where. The catalog decides whether that node belongs to the
 // cluster.
 func (ps *Peers) reported(m cluster.Node) {

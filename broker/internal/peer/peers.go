@@ -470,21 +470,35 @@ func (ps *Peers) IsUp(server raft.ServerID) bool { return ps.FirstUp([]raft.Serv
 // Leave tells the other nodes that this one stops. It does not wait.
 func (ps *Peers) Leave() { ps.gossip.leave() }
 
+// Disconnect ends all connections with other nodes, and tells them nothing. Stop must follow.
+func (ps *Peers) Disconnect() {
+	if ps.Clustered {
+		ps.StopGossip()
+		ps.closeAccepted()
+		ps.Mux.Close()
+	}
+}
+
 // Stop ends all connections with other nodes.
 func (ps *Peers) Stop() {
 	if !ps.Clustered {
 		return
 	}
-	ps.mu.Lock()
-	ps.closed = true
-	for c := range ps.conns {
-		_ = c.Close()
-	}
-	ps.mu.Unlock()
+	ps.closeAccepted()
 	ps.gossip.stop()
 	ps.detector.stop()
 	ps.Mux.Close()
 	ps.serving.Wait()
+}
+
+// closeAccepted closes the connections that other nodes have dialled, and accepts no more.
+func (ps *Peers) closeAccepted() {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.closed = true
+	for c := range ps.conns {
+		_ = c.Close()
+	}
 }
 
 // Advertised is the address at which other nodes reach this one.

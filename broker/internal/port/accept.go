@@ -35,7 +35,7 @@ type acceptor struct {
 
 // run accepts until the listener is closed.
 func (a *acceptor) run() {
-	sys.LowerPriority()
+	a.port.LowerPriority()
 	a.keepSpare()
 	defer func() {
 		a.closeRefused()

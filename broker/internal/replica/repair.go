@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -29,7 +28,7 @@ const (
 //
 // The catalog is left out. Its log is short, since only the last entries stay, and a node that starts gets damaged ones again from the leader.
 func (rs *Replicas) RepairDamage() {
-	sys.LowerPriority()
+	rs.LowerPriority()
 	tick := time.NewTicker(repairInterval)
 	defer tick.Stop()
 	for {

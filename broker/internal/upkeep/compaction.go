@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/latest"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -17,7 +16,7 @@ const passInterval = 5 * time.Second
 
 // KeepLatest removes older records from streams that keep only the newest of each key, and expired records from all streams, until the node stops.
 func (kp *Keeper) KeepLatest() {
-	sys.LowerPriority()
+	kp.LowerPriority()
 	for range kp.Every(passInterval) {
 		for _, p := range kp.replicas.Partitions.All() {
 			if now := kp.disk.Trusted.Load(); now != nil && kp.Ctx.Err() == nil {

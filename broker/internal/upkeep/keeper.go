@@ -112,8 +112,8 @@ func (kp *Keeper) untilNext(tick *time.Ticker) bool {
 // coolAfter is how long a log must be idle before it gives up the memory of its hot tail, and its descriptors.
 const coolAfter = 10 * time.Second
 
-// Cool has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, and has an idle node return memory,
-// until the node stops.
+// Cool has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, and has an idle node that owns its
+// process return memory, until the node stops.
 func (kp *Keeper) Cool() {
 	var idle sys.IdleMemory
 	for range kp.Every(coolAfter) {
@@ -121,7 +121,9 @@ func (kp *Keeper) Cool() {
 			p.Raft.Cool()
 		}
 		kp.disk.LogFiles.Cool()
-		idle.Look()
+		if kp.Config().OwnsProcess {
+			idle.Look()
+		}
 	}
 }
 

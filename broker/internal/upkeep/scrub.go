@@ -9,7 +9,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/storage"
 )
 
@@ -23,7 +22,7 @@ const (
 // Scrub reads each sealed segment once in a ScrubPeriod, until the node stops. Nothing is noted, so it does not matter how often the node
 // restarts: each segment has its own time of the week (scrubTurn).
 func (kp *Keeper) Scrub() {
-	sys.LowerPriority()
+	kp.LowerPriority()
 	tick := time.NewTicker(scrubInterval)
 	defer tick.Stop()
 	for from := time.Now(); ; {

@@ -13,7 +13,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/raft"
 )
 
@@ -46,7 +45,7 @@ func (kp *Keeper) eachErasure(wake <-chan struct{}, work func([]*replica.Partiti
 
 // SweepErasures removes records from the replicas of this node.
 func (kp *Keeper) SweepErasures() {
-	sys.LowerPriority()
+	kp.LowerPriority()
 	var closed closedLogs
 	kp.eachErasure(kp.replicas.SweepSoon, func(parts []*replica.Partition) {
 		var swept []func()

@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
-	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/broker/tier"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/raft"
@@ -23,7 +22,7 @@ const tierTime = 2 * time.Minute
 // KeepTiers moves old records of the partitions that this node leads, until the node stops. It also applies retention to streams with tiering:
 // so nothing else moves the start of a partition while an object is made.
 func (kp *Keeper) KeepTiers() {
-	sys.LowerPriority()
+	kp.LowerPriority()
 	for kp.Pause(kp.Config().KeepInterval) {
 		var first error // one problem is enough: mostly all partitions have the same
 		for _, p := range kp.replicas.Partitions.All() {
