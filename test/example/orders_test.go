@@ -2,35 +2,15 @@
 package example
 
 import (
-	"context"
 	"testing"
 
-	"github.com/tidewire/tidewire/broker"
+	"github.com/tidewire/tidewire/broker/brokertest"
 	"github.com/tidewire/tidewire/client/go"
 )
 
-// connect starts a node that ends with the test, and returns a client of it.
-func connect(t *testing.T) *client.Client {
-	t.Helper()
-	node, err := broker.Start(t.Context(), broker.Config{Address: "127.0.0.1:0", DataDir: t.TempDir(), Dev: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := node.Stop(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
-	c, err := client.Connect(t.Context(), node.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
-}
-
 func TestOrderIsStored(t *testing.T) {
-	c := connect(t)
+	t.Parallel()
+	c := brokertest.Start(t).Client()
 
 	// Call your program here.
 	if _, err := c.Publish(t.Context(), client.Message{Subject: "orders.new", Value: []byte("one espresso")}); err != nil {
@@ -43,5 +23,20 @@ func TestOrderIsStored(t *testing.T) {
 	}
 	if len(got.Records) != 1 || string(got.Records[0].Value) != "one espresso" {
 		t.Errorf("the stream has %v", got.Records)
+	}
+}
+
+func TestOrdersSurviveTheLeader(t *testing.T) {
+	t.Parallel()
+	nodes := brokertest.Start(t, brokertest.WithNodes(3))
+	nodes.CreateStream(t, client.StreamConfig{Name: "orders"})
+
+	for i := range uint64(2) {
+		nodes.KillLeader(t, "orders", 0)
+		ack, err := nodes.Client().Publish(t.Context(), client.Message{Subject: "orders.new"}) // waits for the next leader
+		if err != nil || ack.Offset != i {
+			t.Fatalf("order %d: %v, %v", i, ack, err)
+		}
+		nodes.Restart(t)
 	}
 }
