@@ -45,13 +45,18 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// The Go code in the guide for testing is a test that runs.
-func TestTestingGuideHasTheExample(t *testing.T) {
+// The Go code in these guides is code that tests run.
+func TestGuidesHaveTheirExamples(t *testing.T) {
 	t.Parallel()
 	files := repository(t)
-	_, code, _ := strings.Cut(textOf(t, files, "test/example/orders_test.go"), "\npackage example\n\n")
-	if !strings.Contains(textOf(t, files, "docs/guides/testing.md"), "```go\n"+code+"```\n") {
-		t.Error("docs/guides/testing.md and test/example/orders_test.go differ")
+	for _, c := range []struct{ page, source, after string }{
+		{"docs/guides/testing.md", "test/example/orders_test.go", "\npackage example\n\n"},
+		{"docs/guides/traces.md", "docs/examples/traces/main.go", ".\n"},
+	} {
+		_, code, _ := strings.Cut(textOf(t, files, c.source), c.after)
+		if code == "" || !strings.Contains(textOf(t, files, c.page), "```go\n"+code+"```\n") {
+			t.Errorf("%s and %s differ", c.page, c.source)
+		}
 	}
 }
 

@@ -36,10 +36,11 @@ var rooms = map[string][]string{
 	"broker/logapi":         {"broker", "client/go", "cluster", "proto/log/v1", "proto/wire", "auth"}, // its calls are clients of the node
 	"client/go":             {"proto/wire", "proto/creds"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
+	"client/go/oteltrace":   {"client/go"},
 	"cmd":                   {"*"},
 	"test":                  {"*"},
 	"bench":                 {"*"},
-	"docs/examples":         {"client/go", "proto/log/v1"},
+	"docs/examples":         {"client/go", "client/go/oteltrace", "proto/log/v1"},
 	"deploy":                {}, // the files that `tidewire generate` writes
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},
