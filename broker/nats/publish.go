@@ -222,6 +222,8 @@ func (c *conn) awaitStored(most time.Duration) {
 	for late := time.After(most); c.waiting.Load() > 0; {
 		select {
 		case <-c.stored:
+		case <-c.server.alive.Done():
+			return
 		case <-late:
 			return
 		}

@@ -42,6 +42,8 @@ type Server struct {
 	cluster, address string          // see announcing
 	quiet            context.Context // ends after ctx, when the consumers have told their clients
 	hush             context.CancelFunc
+	alive            context.Context // ends with Disconnect
+	die              context.CancelFunc
 
 	mesh       mesh
 	tails      tails
@@ -62,7 +64,8 @@ func New(node Node, name string, log *zap.Logger) *Server {
 	s.tails = tails{server: s, subs: make(map[*subscription]struct{}), open: make(map[partition]*tail), known: make(map[partition]replica)}
 	s.memory, s.roster, s.usage = quota.Of(node), roster.Of(node), usage.Of(node)
 	s.consumers = s.memory.State.Open()
-	s.publishers.Connect, s.publishers.Memory = node.Connect, s.memory
+	s.alive, s.die = context.WithCancel(context.Background())
+	s.publishers.Connect, s.publishers.Memory, s.publishers.Alive = node.Connect, s.memory, s.alive
 	s.mesh.init(s)
 	if node, is := node.(announcing); is {
 		s.cluster, s.address = node.Announced()
@@ -213,7 +216,7 @@ func (s *Server) closeStreams(over func(Log) bool) {
 	}
 }
 
-// Disconnect closes all connections without a word, and takes no more. Close must follow.
+// Disconnect closes all connections without a word, and takes no more. Messages on their way to streams may be lost. Close must follow.
 func (s *Server) Disconnect() {
 	s.mu.Lock()
 	s.ended = true
@@ -221,6 +224,7 @@ func (s *Server) Disconnect() {
 	for _, c := range s.all() {
 		c.hangUp()
 	}
+	s.die()
 }
 
 // add counts a connection, unless the server is closed. The caller calls forget and done.Done.

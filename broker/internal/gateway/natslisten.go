@@ -138,8 +138,10 @@ func (gw *Gateways) StopNATS(ctx context.Context) {
 
 // DisconnectNATS closes the listener and the connections of its clients, and tells them nothing. StopNATS must follow.
 func (gw *Gateways) DisconnectNATS() {
-	if p := gw.nats; p != nil && p.listener != nil {
-		_ = p.listener.Close()
+	if p := gw.nats; p != nil {
+		if p.listener != nil {
+			_ = p.listener.Close()
+		}
 		p.server.Disconnect()
 	}
 }
@@ -250,7 +252,7 @@ func (a natsNode) Catalog() *cluster.State { return a.gateways.Catalog.State() }
 
 // Connect implements nats.Node.
 func (a natsNode) Connect(ctx context.Context, id auth.Identity) (*client.Client, error) {
-	return client.Connect(ctx, a.gateways.Address, client.WithDialer(a.gateways.dialAs(id)), client.WithName(native.NATSClientName))
+	return client.Connect(ctx, a.gateways.Address, client.WithDialer(a.gateways.dialAs(id)), client.WithName(native.NATSClientName), client.WithCloseTimeout(0))
 }
 
 // WireError implements nats.Node.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/netip"
 	"sync"
+	"time"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -15,14 +16,19 @@ import (
 // share batches. With a native client, each message goes to the leader of its stream, is stored once, and is subject to the same rights and limits as any
 // other.
 type Pool struct {
-	// Connect returns a client of the cluster with this identity.
+	// Connect returns a client of the cluster with this identity. Its Close need not wait for answers: the pool does that.
 	Connect func(context.Context, auth.Identity) (*client.Client, error)
 	// Memory counts the clients.
 	Memory *quota.Memory
+	// Alive ends when nobody waits for the answers to the last messages.
+	Alive context.Context
 
 	mu   sync.Mutex
 	open map[publisherKey]*publisher
 }
+
+// lastAnswers is how long a client that is not needed any more waits for the answers to its messages.
+const lastAnswers = 5 * time.Second
 
 // publisherKey tells identities apart.
 type publisherKey struct {
@@ -63,7 +69,10 @@ func (p *Pool) Acquire(ctx context.Context, id auth.Identity) (_ *client.Client,
 		}
 		p.mu.Unlock()
 		if last && shared.client != nil {
-			_ = shared.client.Close() // waits for the last answers
+			waiting, cancel := context.WithTimeout(p.Alive, lastAnswers)
+			_ = shared.client.Flush(waiting) // the callbacks get the errors
+			cancel()
+			_ = shared.client.Close()
 			p.Memory.State.Add(-quota.ClientBytes)
 		}
 	}
