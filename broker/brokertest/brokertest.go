@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -41,8 +42,9 @@ type Cluster struct {
 	configs []broker.Config // one for each node
 	client  *client.Client
 
-	mu    sync.Mutex   // guards nodes, and is held while nodes start or end
-	nodes []*node.Node // in the order of configs; nil: the node does not run
+	mu     sync.Mutex     // guards the fields below, and is held while nodes start or end
+	nodes  []*node.Node   // in the order of configs; nil: the node does not run
+	ending errgroup.Group // killed nodes that close their files
 }
 
 // Start starts a node and connects a client. When the test ends, it closes the client, ends the node and removes its data. If the test has
@@ -167,9 +169,7 @@ func (c *Cluster) KillLeader(t testing.TB, stream string, partition uint32) (num
 		return leader >= 0
 	})
 	number = c.nodes[leader].Identity.Node
-	if err := c.killLocked(leader); err != nil {
-		t.Fatalf("brokertest: %v", err)
-	}
+	c.killLocked(leader)
 	return number
 }
 
@@ -206,22 +206,23 @@ func (c *Cluster) leaderLocked(stream string, partition uint32) (leader int, err
 }
 
 // Restart starts all killed nodes again, with their data and at their addresses. It returns when all nodes reach each other. A node may still
-// be copying the records that it has missed.
+// be copying the records that it has missed. If a node was killed with records in flight, Restart waits until three seconds after the kill.
 func (c *Cluster) Restart(t testing.TB) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	errs := make([]error, len(c.nodes))
-	var starting sync.WaitGroup // all at once, because each waits for a majority
+	if err := c.ending.Wait(); err != nil {
+		t.Fatalf("brokertest: %v", err)
+	}
+	var starting errgroup.Group // all at once, because each waits for a majority
 	for i, n := range c.nodes {
 		if n == nil {
-			starting.Go(func() { errs[i] = c.startLocked(ctx, i) })
+			starting.Go(func() error { return c.startLocked(ctx, i) })
 		}
 	}
-	starting.Wait()
-	if err := errors.Join(errs...); err != nil {
+	if err := starting.Wait(); err != nil {
 		t.Fatalf("brokertest: %v", err)
 	}
 	await(t, "the nodes do not find each other", c.completeLocked)
@@ -242,16 +243,19 @@ func (c *Cluster) completeLocked() bool {
 	return !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return !n.Knows(len(c.nodes)) })
 }
 
-// killLocked ends a node. It returns an error if the node had failed before, or cannot close its files.
-func (c *Cluster) killLocked(i int) error {
+// killLocked disconnects a node, and ends it in the background. c.ending gets an error if the node had failed, or cannot close its files.
+func (c *Cluster) killLocked(i int) {
 	n := c.nodes[i]
 	c.nodes[i] = nil
-	n.Config().Logger.Info("the test ends this node")
-	n.Abort()
-	if err := errors.Join(n.Err(), n.Stop(context.Background())); err != nil {
-		return fmt.Errorf("node %d has failed: %w", i+1, err)
-	}
-	return nil
+	n.Config().Logger.Info("the test kills this node")
+	err := n.Disconnect()
+	c.ending.Go(func() error {
+		n.Abort()
+		if err := errors.Join(err, n.Err(), n.Stop(context.Background())); err != nil {
+			return fmt.Errorf("node %d has failed: %w", i+1, err)
+		}
+		return nil
+	})
 }
 
 // close ends everything. It kills the nodes, because a drain would only wait for clients that the test has left open.
@@ -261,15 +265,12 @@ func (c *Cluster) close(t testing.TB) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	errs := make([]error, len(c.nodes))
-	var ending sync.WaitGroup
 	for i, n := range c.nodes {
 		if n != nil {
-			ending.Go(func() { errs[i] = c.killLocked(i) })
+			c.killLocked(i)
 		}
 	}
-	ending.Wait()
-	if err := errors.Join(errs...); err != nil {
+	if err := c.ending.Wait(); err != nil {
 		t.Errorf("brokertest: %v", err)
 	}
 }

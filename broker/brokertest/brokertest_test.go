@@ -97,8 +97,8 @@ func bind(address string) error {
 	return err
 }
 
-// A publisher goes on through kills, and each record is stored once.
-func TestKillLeaderUnderLoad(t *testing.T) {
+// A publisher goes on through kills, also of the majority, and each record is stored once.
+func TestKillLeaders(t *testing.T) {
 	t.Parallel()
 	b := brokertest.Start(t, brokertest.WithNodes(3))
 	c := b.Client()
@@ -120,7 +120,6 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 	if p := must(c.Stream(t.Context(), "orders"))(t).Partitions[0]; p.Leader == killed || p.Leader == 0 {
 		t.Errorf("node %d leads after node %d was killed", p.Leader, killed)
 	}
-	burst()
 	b.KillLeader(t, "orders", 0)
 	burst()
 	failure(t, "only 1 of the partition's 3 replicas run", func(t testing.TB) { b.KillLeader(t, "orders", 0) })

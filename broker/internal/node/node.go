@@ -283,18 +283,21 @@ func (n *Node) Stop(ctx context.Context) error {
 	return n.stopErr
 }
 
-// Abort ends the node without a word to clients or other nodes. It first closes all connections, so that nobody hears of what follows. A
-// later Stop does nothing but return the error of closing.
+// Abort ends the node without a word to clients or other nodes. A later Stop does nothing but return the error of closing. A leader with
+// entries in flight takes up to partitionHeartbeat.
 func (n *Node) Abort() {
-	n.stopOnce.Do(func() {
-		n.Peers.Disconnect()
-		n.Port.Unlisten()
-		n.Gateways.DisconnectNATS()
-		err := n.Server.StopLoops()
-		n.Draining.Store(true)
-		n.Manager.Disconnect()
-		n.stopErr = errors.Join(err, n.close())
-	})
+	n.stopOnce.Do(func() { n.stopErr = errors.Join(n.Disconnect(), n.close()) })
+}
+
+// Disconnect is the quick part of Abort, which must follow. It closes all listeners and connections, so that nobody hears of the rest.
+func (n *Node) Disconnect() error {
+	n.Peers.Disconnect()
+	n.Port.Unlisten()
+	n.Gateways.DisconnectNATS()
+	err := n.Server.StopLoops()
+	n.Draining.Store(true)
+	n.Manager.Disconnect()
+	return err
 }
 
 // peersTime is how long a node that closes waits for the other nodes. Raft stops only after each entry is committed or its leader has stepped
