@@ -15,6 +15,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,7 +29,9 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
+	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/sys"
 	client "github.com/tidewire/tidewire/client/go"
 )
 
@@ -60,6 +63,7 @@ func Start(t testing.TB, options ...Option) *Cluster {
 	if s.nodes < 1 || s.nodes > maxNodes {
 		t.Fatalf("brokertest: WithNodes(%d): give 1 to %d nodes", s.nodes, maxNodes)
 	}
+	needFiles(t, s.nodes)
 	log := new(logTail)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -82,6 +86,18 @@ func Start(t testing.TB, options ...Option) *Cluster {
 		t.Fatalf("brokertest: the client does not connect: %v", err)
 	}
 	return c
+}
+
+// needFiles fails the test if the process cannot open the files of so many nodes. They would refuse each other's connections, and Start would
+// wait in vain.
+func needFiles(t testing.TB, nodes int) {
+	t.Helper()
+	open, _ := os.ReadDir("/dev/fd") // if the system has no such directory, the nodes alone count
+	limit := sys.OpenFileLimit()
+	each := 12 + 2*port.Cores + 3*(nodes-1) // its files and listeners, its event loops, and its connections with the others
+	if need := len(open) + nodes*each + sys.FileReserve(limit); need > limit {
+		t.Fatalf("brokertest: with these nodes, the process needs about %d open files, and its limit is %d: raise it (ulimit -n), or run fewer tests at once (-parallel)", need, limit)
+	}
 }
 
 // configs returns the Config of each node. Their directories and ports last as long as the test.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -120,6 +121,7 @@ func TestKillLeaders(t *testing.T) {
 	if p := must(c.Stream(t.Context(), "orders"))(t).Partitions[0]; p.Leader == killed || p.Leader == 0 {
 		t.Errorf("node %d leads after node %d was killed", p.Leader, killed)
 	}
+	burst()
 	b.KillLeader(t, "orders", 0)
 	burst()
 	failure(t, "only 1 of the partition's 3 replicas run", func(t testing.TB) { b.KillLeader(t, "orders", 0) })
@@ -170,6 +172,16 @@ func TestKillSaysNothing(t *testing.T) {
 	<-lost
 	if err := *last.Load(); !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the client hears %v", err)
+	}
+}
+
+// A node with the default settings would keep a part of the disk free, and refuse publishes on the disk of many a developer.
+func TestNoReserveOnTheDisk(t *testing.T) {
+	t.Parallel()
+	page := must(http.Get("http://" + brokertest.Start(t).Address() + "/metrics"))(t)
+	defer page.Body.Close()
+	if text := string(must(io.ReadAll(page.Body))(t)); !strings.Contains(text, "\ntidewire_disk_floor_bytes 0\n") {
+		t.Error("the node has a reserve")
 	}
 }
 
@@ -236,6 +248,21 @@ func TestNothingIsLeft(t *testing.T) {
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the data: %v", err)
 	}
+}
+
+// This test is not parallel, because it changes the limit of the process.
+func TestFewFiles(t *testing.T) {
+	var before syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &before); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &before)
+	few := syscall.Rlimit{Cur: uint64(60 + 3*runtime.GOMAXPROCS(0)), Max: before.Max}
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &few); err != nil {
+		t.Fatal(err)
+	}
+	failure(t, "raise it (ulimit -n)", func(t testing.TB) { brokertest.Start(t, brokertest.WithNodes(3)) })
+	publish(t, brokertest.Start(t).Client(), "one")
 }
 
 // recorder is a test that may fail without failing the real one. It fails the real one if it is used after its end.
