@@ -1,5 +1,5 @@
 import { call } from '../api.js'
-import { age, compact, count, counted, foretold, span } from '../format.js'
+import { age, compact, count, counted, foretold, span, until } from '../format.js'
 import { remember } from '../history.js'
 import { Chart } from '../parts/chart.jsx'
 import { Command } from '../parts/command.jsx'
@@ -49,6 +49,7 @@ export function Consumer({ params: { name = '' }, pulses }) {
                   ['Members', c.members.join(', ') || 'none'],
                   ['Records left', `${c.lag?.atMost ? 'up to ' : ''}${count(c.lag?.records ?? 0)}`],
                   c.lag?.oldest && ['Behind by', age(c.lag.oldest)],
+                  c.nextDue && ['Delayed', `${count(c.delayed)}, the next due in ${span(Math.max(until(c.nextDue), 0))}`],
                   c.lost > 0 && ['Lost to retention', count(c.lost)],
                   c.full && ['Full', 'so many records wait that the queue gives out no later ones'],
                   forecasts.length > 0 && ['Caught up', foretold(latest(forecasts.map((f) => f.caughtUpTime)))],
