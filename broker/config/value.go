@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/spelling"
+	"github.com/tidewire/tidewire/internal/units"
 )
 
 // value is the text of a setting and the place that gave it. koanf copies values, so the fields are exported.
@@ -20,7 +21,7 @@ type value struct {
 
 // set parses v and stores it in c. A problem names the value and says which values are allowed.
 func (s *Setting) set(c *Config, v value) *Problem {
-	shown := quoted(v.Text)
+	shown := units.Quoted(v.Text)
 	if s.Secret {
 		shown = "its value"
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/broker/config"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
@@ -136,7 +137,7 @@ func typed(key, text string) json.RawMessage {
 			return json.RawMessage(text)
 		}
 	}
-	return appendString(nil, []byte(text))
+	return recordjson.AppendString(nil, []byte(text))
 }
 
 func (a *app) showSettings(v *view, settings []shownSetting, origin bool) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/tidewire/tidewire/internal/inspect"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/raft"
 	"github.com/tidewire/tidewire/storage"
@@ -182,9 +183,9 @@ type dumpBytes []byte
 
 func (b dumpBytes) MarshalJSON() ([]byte, error) {
 	if utf8.Valid(b) {
-		return appendString(nil, b), nil
+		return recordjson.AppendString(nil, b), nil
 	}
-	return appendBase64(nil, b), nil
+	return recordjson.AppendBase64(nil, b), nil
 }
 
 // print writes one item, as JSON or as the text.

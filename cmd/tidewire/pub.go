@@ -22,6 +22,7 @@ import (
 	"github.com/tidewire/tidewire/internal/plaintext"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -220,7 +221,7 @@ func (v *pub) note(number int, line []byte) {
 		said = "line 1 contains a CR, but only LF ends a record; if CR ends your lines, convert them with tr '\\r' '\\n'"
 	case bytes.HasSuffix(line, []byte("\r")):
 		said = "the lines end in CR LF, and each record keeps its CR"
-	case bytes.HasPrefix(line, []byte(`{"stream":`)) && parseRecordJSON(line, &client.Message{}, &client.Message{}) == nil:
+	case bytes.HasPrefix(line, []byte(`{"stream":`)) && recordjson.Parse(line, &client.Message{}, &client.Message{}) == nil:
 		said = "each line is stored as it is; --from-json publishes the records that `tidewire sub --json` printed"
 	default:
 		return
@@ -403,7 +404,7 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	// us from stopping.
 	read := make(chan error, 1)
 	input := &stoppable{r: plaintext.NewUTF8Reader(v.app.in)}
-	limit := jsonLineBytes
+	limit := recordjson.MaxLineBytes
 	if !v.fromJSON {
 		limit = valueLimit(&m, cl.Server().BatchLimit)
 	}
@@ -463,7 +464,7 @@ func (v *pub) ended(t *tracker, err error) error {
 	switch {
 	case errors.Is(err, errLine):
 		return &problem.Error{ID: explain.LineTooLong, What: "not every line was stored", Err: err, Todo: splitIt + "; " + fate.Text, Fate: fate}
-	case errors.Is(err, errNoRecord):
+	case errors.Is(err, recordjson.ErrNoRecord):
 		return &problem.Error{ID: explain.NoRecord, What: "not every line was stored", Err: err, Todo: "correct the line; " + fate.Text, Fate: fate}
 	}
 	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.worded(err), Fate: fate}
@@ -491,7 +492,7 @@ func (v *pub) flushing(ctx context.Context) (context.Context, context.CancelFunc
 // feed hands over one line after the other. given is what the command line says of every record.
 func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message, in *lineReader, t *tracker, cancel context.CancelCauseFunc) error {
 	m := given
-	m.Headers = slices.Clone(given.Headers) // parseRecordJSON writes over them
+	m.Headers = slices.Clone(given.Headers) // recordjson.Parse writes over them
 	for {
 		line, err := in.next()
 		if errors.Is(err, io.EOF) {
@@ -502,7 +503,7 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 			if len(bytes.TrimSpace(line)) == 0 {
 				continue
 			}
-			err = parseRecordJSON(line, &given, &m)
+			err = recordjson.Parse(line, &given, &m)
 		} else if err == nil {
 			v.note(in.line, line)
 		}
@@ -530,10 +531,10 @@ func (v *pub) notRead(ctx context.Context, in *lineReader, err error) error {
 	switch {
 	case errors.Is(err, errStopped):
 		return context.Cause(ctx)
-	case errors.Is(err, errNoRecord):
+	case errors.Is(err, recordjson.ErrNoRecord):
 		return fmt.Errorf("%s %w", at, err)
 	case errors.Is(err, errLongLine) && v.fromJSON:
-		return fmt.Errorf("%s %w: %w", at, errNoRecord, err)
+		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
 	case errors.Is(err, errLongLine):
 		return fmt.Errorf("%s is longer: %w; %w", at, errTooLong(v.subject, in.limit), errLine)
 	}

@@ -14,6 +14,7 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
 )
 
 // Everything that may stand in a record comes back as it was.
@@ -172,7 +173,7 @@ func TestPubFromJSON(t *testing.T) {
 	to.typing(printed+"hello\n"+printed).fails(problem.ExitError, []string{"pub", "c", "--from-json"}, "error TW-6039: not every line was stored",
 		"line 4 is not a record as `tidewire sub --json` prints it: invalid character 'h'", "lines 1-3 are stored; go on from line 4")
 	to.typing(`{"subject":"ümlaut.x","value":""}`).fails(problem.ExitError, []string{"pub", "--from-json"}, "no line is stored", "tidewire stream create NAME --subject ümlaut.x")
-	to.typing(strings.Repeat(" ", jsonLineBytes+1)).fails(problem.ExitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
+	to.typing(strings.Repeat(" ", recordjson.MaxLineBytes+1)).fails(problem.ExitError, []string{"pub", "--from-json"}, "error TW-6039: ", "line 1 is not a record", "longer than")
 	if got := to.ok("sub", "c", "--no-follow", "--quiet"); got != "\xff\x00\nplain\nold\n" {
 		t.Errorf("stored is %q", got)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/internal/problem"
 	"github.com/tidewire/tidewire/internal/prose"
+	"github.com/tidewire/tidewire/internal/recordjson"
 	"github.com/tidewire/tidewire/proto/wire"
 	"github.com/tidewire/tidewire/storage"
 )
@@ -128,7 +129,7 @@ func (v *sub) run(c *cobra.Command, filter string) error {
 		return usage(c, errors.New("--format and --output exclude each other"))
 	}
 	if v.view.is(formatJSON) {
-		write = appendRecordJSON
+		write = recordjson.Append
 	}
 	if c.Flags().Changed("count") && v.count == 0 {
 		return usage(c, errors.New("--count 0 would print nothing"))

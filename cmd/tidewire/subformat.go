@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/recordjson"
 )
 
 // format is a parsed --format: each piece appends its part of a record's line.
@@ -16,7 +17,7 @@ const (
 	wideFormat    = `%t  %S/%p  %o  %s  %k  %v\n`
 )
 
-const timeLayout = "2006-01-02T15:04:05.000Z07:00"
+const timeLayout = recordjson.TimeLayout
 
 // formatHelp lists what may stand in a format.
 const formatHelp = `  %v value    %k key        %s subject   %h headers, name=value, with commas

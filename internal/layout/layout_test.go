@@ -32,7 +32,7 @@ var rooms = map[string][]string{
 	"cluster":               {"raft", "storage", "proto/wire", "proto/creds", "auth"},
 	"consumers":             {"proto/wire"},
 	"forecast":              {},
-	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "broker/logapi", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/foreign", "internal/yamlfile"},
+	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "broker/logapi", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/foreign", "internal/yamlfile", "internal/recordjson", "internal/units"},
 	"broker/logapi":         {"broker", "client/go", "cluster", "proto/log/v1", "proto/wire", "auth"}, // its calls are clients of the node
 	"client/go":             {"proto/wire", "proto/creds"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
@@ -43,12 +43,14 @@ var rooms = map[string][]string{
 	"deploy":                {}, // the files that `tidewire generate` writes
 	"internal":              {}, // its packages import only the standard library
 	"internal/prose":        {},
+	"internal/units":        {},
 	"internal/problem":      {},
 	"internal/localcluster": {"proto/admin/v1"},
 	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/foreign"},
 	"internal/plan":         {"auth", "broker", "consumers", "proto/admin/v1", "proto/creds", "proto/wire", "internal/yamlfile"}, // of broker, only the parsers in broker/config
 	"internal/yamlfile":     {},
 	"internal/foreign":      {"client/go", "proto/wire"},
+	"internal/recordjson":   {"client/go", "proto/wire"},
 	"internal/outlook":      {"forecast", "proto/admin/v1"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},
