@@ -43,7 +43,7 @@ func startOf(s *logv1.Start, usual client.Start) (client.Start, error) {
 
 // recordOf converts a record. Its key and value are those of r, not copies.
 func recordOf(r *client.Record) *logv1.Record {
-	out := &logv1.Record{Stream: r.Stream, StreamId: r.StreamID(), Partition: r.Partition, Offset: r.Offset, Subject: r.Subject, Key: r.Key, Value: r.Value,
+	out := &logv1.Record{Stream: r.Stream, StreamId: r.StreamID(), Partition: r.Partition, Offset: r.Offset, Epoch: r.Epoch, Subject: r.Subject, Key: r.Key, Value: r.Value,
 		Time: timestamppb.New(r.Time()), StoredTime: timestamppb.New(r.Stored())}
 	for name, value := range r.Headers() {
 		out.Headers = append(out.Headers, &logv1.Header{Name: name, Value: value})
@@ -86,6 +86,10 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (*logv1.
 	got, err := c.Fetch(ctx, r.Stream, r.Partition, options...)
 	if err != nil {
 		return nil, wireError(err)
+	}
+	if r.StreamId != 0 && len(got.Records) > 0 && got.Records[0].StreamID() != r.StreamId {
+		return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(
+			"the stream %s with the id %d was deleted, and another stream has its name: read that one from its beginning, without stream_id", r.Stream, r.StreamId)}
 	}
 	out := &logv1.ConsumeResponse{NextOffset: got.Next, HighWatermark: got.HighWatermark, LogStart: got.LogStart}
 	size := 0

@@ -96,7 +96,7 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 	defer c.Close()
 	defer cancel()
 	f := newFeed(first.request.Credit)
-	from, err := open(ctx, c, first.request, f, transit, reading.Go)
+	from, err := s.open(ctx, c, first.request, f, transit, reading.Go)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,14 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 }
 
 // open begins to read what the first request asks for. spawn starts a goroutine that the call waits for.
-func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *quota.Account, spawn func(func())) (source, error) {
+func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *quota.Account, spawn func(func())) (source, error) {
+	interval, err := durationOf("positions_interval", r.PositionsInterval, shortestReport)
+	if err != nil {
+		return nil, err
+	}
+	if interval > 0 && (r.Queue != "" || r.Consumer != "") {
+		return nil, badField("positions_interval", "the cluster knows where a consumer or a queue continues: leave it out")
+	}
 	if r.Queue != "" {
 		return openQueue(ctx, c, r, f, transit)
 	}
@@ -167,8 +174,12 @@ func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, 
 	}
 	options := []client.SubscribeOption{client.Window(window), start}
 	if len(r.Positions) > 0 {
-		positions := make([]client.Position, 0, len(r.Positions))
-		for _, p := range r.Positions {
+		saved := r.Positions
+		if interval > 0 {
+			saved = tellDeleted(s.node.Replicas().State, saved, f)
+		}
+		positions := make([]client.Position, 0, len(saved))
+		for _, p := range saved {
 			id := p.StreamId
 			if id == 0 {
 				st, err := c.Stream(ctx, p.Stream)
@@ -184,6 +195,9 @@ func open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, 
 	sub, err := c.Subscribe(ctx, r.Filter, options...)
 	if err != nil {
 		return nil, openError(err)
+	}
+	if interval > 0 {
+		return &inOrder{all: reporting(sub, interval, f)}, nil
 	}
 	return &inOrder{all: sub.All}, nil
 }
@@ -245,7 +259,7 @@ func headerOf(from source) metadata.MD {
 
 // onlyFirst refuses a later request that says what to read.
 func onlyFirst(r *logv1.ConsumeStreamRequest) error {
-	if r.Filter != "" || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil {
+	if r.Filter != "" || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil || r.PositionsInterval != nil {
 		return badField("filter", "only the first request says what to read: begin another call")
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/internal/explain"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,13 +24,14 @@ type feed struct {
 	wake chan struct{} // tells the handler that there is something to send
 	room chan struct{} // tells the reader that it may go on
 
-	mu      sync.Mutex // guards the fields below
-	out     []*logv1.ConsumeStreamResponse
-	bytes   int
-	limited bool // the client gives credit
-	credit  uint64
-	ended   bool
-	err     error // why the reading has ended
+	mu       sync.Mutex // guards the fields below
+	out      []*logv1.ConsumeStreamResponse
+	reported *logv1.ConsumeStreamResponse // the last one with positions
+	bytes    int
+	limited  bool // the client gives credit
+	credit   uint64
+	ended    bool
+	err      error // why the reading has ended
 }
 
 func newFeed(credit uint64) *feed {
@@ -53,7 +55,7 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) bool {
 		f.credit--
 	}
 	last := len(f.out) - 1
-	if last < 0 || f.out[last].Problem != nil || f.out[last].Committed != nil || len(f.out[last].Records) >= feedRecords {
+	if last < 0 || len(f.out[last].Records) == 0 || len(f.out[last].Records) >= feedRecords {
 		f.out = append(f.out, new(logv1.ConsumeStreamResponse))
 		last++
 	}
@@ -85,6 +87,17 @@ func (f *feed) await(ctx context.Context) bool {
 func (f *feed) add(r *logv1.ConsumeStreamResponse) {
 	f.mu.Lock()
 	f.out = append(f.out, r)
+	f.mu.Unlock()
+	signal(f.wake)
+}
+
+// report adds a response with positions. It replaces the one before if that is still the last, so they do not pile up for a slow client.
+func (f *feed) report(r *logv1.ConsumeStreamResponse) {
+	f.mu.Lock()
+	if last := len(f.out) - 1; last >= 0 && f.out[last] == f.reported {
+		f.out = f.out[:last]
+	}
+	f.out, f.reported = append(f.out, r), r
 	f.mu.Unlock()
 	signal(f.wake)
 }
@@ -126,7 +139,7 @@ func problemOf(err error) *logv1.Problem {
 	if !ok {
 		return nil
 	}
-	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message}
+	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String()}
 	switch we.Code {
 	case wire.CodeOffsetRange, wire.CodeDataLoss:
 		p.Offset = we.Value

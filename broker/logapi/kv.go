@@ -67,15 +67,13 @@ func (s *Service) GetValue(ctx context.Context, r *logv1.GetValueRequest) (*logv
 
 // PutValue implements logv1.LogServiceServer.
 func (s *Service) PutValue(ctx context.Context, r *logv1.PutValueRequest) (*logv1.PutValueResponse, error) {
-	var options []client.PutOption
-	if r.Ttl != nil {
-		if !r.Ttl.IsValid() || r.Ttl.AsDuration() < time.Millisecond {
-			return nil, badField("ttl", "must be at least 1 ms; to keep the value, leave it out")
-		}
-		options = append(options, client.TTL(r.Ttl.AsDuration()))
+	ttl, err := durationOf("ttl", r.Ttl, time.Millisecond)
+	if err != nil {
+		return nil, err
 	}
+	options := []client.PutOption{client.TTL(ttl)}
 	out := new(logv1.PutValueResponse)
-	err := s.withKey(ctx, r, func(store *client.KV, key string) (err error) {
+	err = s.withKey(ctx, r, func(store *client.KV, key string) (err error) {
 		if at, ok := r.Condition.(*logv1.PutValueRequest_Revision); ok {
 			out.Revision, err = store.Update(ctx, key, r.Value, at.Revision, options...)
 		} else if r.GetCreate() {
@@ -90,7 +88,14 @@ func (s *Service) PutValue(ctx context.Context, r *logv1.PutValueRequest) (*logv
 
 // DeleteValue implements logv1.LogServiceServer.
 func (s *Service) DeleteValue(ctx context.Context, r *logv1.DeleteValueRequest) (*logv1.DeleteValueResponse, error) {
-	return new(logv1.DeleteValueResponse), s.withKey(ctx, r, func(store *client.KV, key string) error { return store.Delete(ctx, key) })
+	return new(logv1.DeleteValueResponse), s.withKey(ctx, r, func(store *client.KV, key string) error {
+		at, conditional := r.Condition.(*logv1.DeleteValueRequest_Revision)
+		if !conditional {
+			return store.Delete(ctx, key)
+		}
+		_, err := store.Update(ctx, key, nil, at.Revision, func(m *client.Message) { m.Headers = []client.Header{{Name: wire.DeletedHeader}} })
+		return err
+	})
 }
 
 // GetHistory implements logv1.LogServiceServer. Each entry has a response of its own, because many gRPC clients take only 4 MiB.

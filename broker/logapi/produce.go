@@ -3,12 +3,16 @@ package logapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -29,7 +33,23 @@ func messageOf(m *logv1.Message) (out client.Message, err error) {
 	for _, h := range m.GetHeaders() {
 		out.Headers = append(out.Headers, client.Header{Name: h.GetName(), Value: h.GetValue()})
 	}
-	return out, nil
+	if out.TTL, err = durationOf("message.ttl", m.GetTtl(), time.Millisecond); err != nil {
+		return out, err
+	}
+	delay, err := durationOf("message.delay", m.GetDelay(), time.Millisecond)
+	if delay > 0 {
+		out.Headers = slices.DeleteFunc(out.Headers, func(h client.Header) bool { return h.Name == wire.DelayHeader })
+		out.Headers = append(out.Headers, client.Header{Name: wire.DelayHeader, Value: strconv.AppendInt(nil, delay.Milliseconds(), 10)})
+	}
+	return out, err
+}
+
+// durationOf converts the value of a field. It returns 0 for one that is absent.
+func durationOf(field string, d *durationpb.Duration, least time.Duration) (time.Duration, error) {
+	if d != nil && (!d.IsValid() || d.AsDuration() < least) {
+		return 0, badField(field, fmt.Sprintf("must be at least %d ms; for none, leave it out", least.Milliseconds()))
+	}
+	return d.AsDuration(), nil
 }
 
 func ackOf(number uint64, a *client.Ack) *logv1.Ack {

@@ -93,3 +93,21 @@ func TestLogServiceKV(t *testing.T) {
 		}
 	}
 }
+
+func TestDeleteValueAtRevision(t *testing.T) {
+	n := StartNode(t, t.TempDir())
+	CreateOn(t, n, cluster.StreamSpec{Name: "users", KeepLatest: 1})
+	c, ctx, key := LogClient(t, n), Short(t), []byte("4711")
+	put, err := c.PutValue(ctx, &logv1.PutValueRequest{Stream: "users", Key: key, Value: []byte("Ada")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, revision := range []uint64{put.Revision + 1, put.Revision} {
+		_, err := c.DeleteValue(ctx, &logv1.DeleteValueRequest{Stream: "users", Key: key, Condition: &logv1.DeleteValueRequest_Revision{Revision: revision}})
+		_, reason, _ := Refusal(err)
+		got, _ := c.GetValue(ctx, &logv1.GetValueRequest{Stream: "users", Key: key})
+		if wrong := revision != put.Revision; (reason == "KEY_CHANGED") != wrong || (got.GetEntry() != nil) != wrong {
+			t.Errorf("at revision %d: %v, and the key has %v", revision, err, got)
+		}
+	}
+}

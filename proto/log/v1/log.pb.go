@@ -93,7 +93,12 @@ type Message struct {
 	Time *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`
 	// Says which message this is, however often it is published. The partition stores it once, and answers the others with the first offset. It
 	// remembers an id for at least two minutes. So a call that has failed can be repeated with the same id, key and subject. Empty: none.
-	Id            string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
+	// Nobody gets the record after this time, which is at least 1 ms. Readers see it as the header Tidewire-TTL. Absent: it lives as long as the
+	// stream keeps it.
+	Ttl *durationpb.Duration `protobuf:"bytes,7,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Queues deliver the record only after this time, which is at least 1 ms. Readers see it as the header Tidewire-Delay. Absent: at once.
+	Delay         *durationpb.Duration `protobuf:"bytes,8,opt,name=delay,proto3" json:"delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -168,6 +173,20 @@ func (x *Message) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *Message) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *Message) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
+	}
+	return nil
 }
 
 // Ack says where a record is stored.
@@ -623,7 +642,9 @@ type Record struct {
 	// From a queue or a consumer: the number of this delivery in the call, from 1. The answer or the position names it.
 	Delivery uint64 `protobuf:"varint,11,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// From a queue: how often it has delivered the record, with this time. After a failure of a node the number can be too low.
-	Deliveries    uint32 `protobuf:"varint,12,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	Deliveries uint32 `protobuf:"varint,12,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// Number of the term of the leader that stored the record.
+	Epoch         uint64 `protobuf:"varint,13,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -742,6 +763,13 @@ func (x *Record) GetDeliveries() uint32 {
 	return 0
 }
 
+func (x *Record) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
 type ConsumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the stream.
@@ -757,7 +785,10 @@ type ConsumeRequest struct {
 	// Read from a replica that has all records below this offset. To see what you have published, give the offset of its acknowledgement plus 1.
 	MinHighWatermark uint64 `protobuf:"varint,6,opt,name=min_high_watermark,json=minHighWatermark,proto3" json:"min_high_watermark,omitempty"`
 	// See every record that was acknowledged to anybody before the call. In a cluster this takes a round trip between nodes.
-	Linearizable  bool `protobuf:"varint,7,opt,name=linearizable,proto3" json:"linearizable,omitempty"`
+	Linearizable bool `protobuf:"varint,7,opt,name=linearizable,proto3" json:"linearizable,omitempty"`
+	// The stream_id of the records that the program has read before. If the name belongs to another stream now, the call fails with
+	// UNKNOWN_STREAM instead of returning records of that stream. 0: any stream.
+	StreamId      uint64 `protobuf:"varint,8,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -839,6 +870,13 @@ func (x *ConsumeRequest) GetLinearizable() bool {
 		return x.Linearizable
 	}
 	return false
+}
+
+func (x *ConsumeRequest) GetStreamId() uint64 {
+	if x != nil {
+		return x.StreamId
+	}
+	return 0
 }
 
 type ConsumeResponse struct {
@@ -1017,9 +1055,12 @@ type ConsumeStreamRequest struct {
 	QueueSettings *QueueSettings `protobuf:"bytes,7,opt,name=queue_settings,json=queueSettings,proto3" json:"queue_settings,omitempty"`
 	// What has become of records of the queue. When the client closes its direction, the node stores the answers, ends the call, and gives the
 	// records without an answer to other programs.
-	Answers       []*Answer `protobuf:"bytes,8,rep,name=answers,proto3" json:"answers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Answers []*Answer `protobuf:"bytes,8,rep,name=answers,proto3" json:"answers,omitempty"`
+	// The node sends positions before the first record, and then at this interval, which is at least 100 ms. Before that, it sends the problem
+	// UNKNOWN_STREAM for each stream in positions that is deleted. Absent: never. Only in the first request, and not with a consumer or a queue.
+	PositionsInterval *durationpb.Duration `protobuf:"bytes,9,opt,name=positions_interval,json=positionsInterval,proto3" json:"positions_interval,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ConsumeStreamRequest) Reset() {
@@ -1104,6 +1145,13 @@ func (x *ConsumeStreamRequest) GetQueueSettings() *QueueSettings {
 func (x *ConsumeStreamRequest) GetAnswers() []*Answer {
 	if x != nil {
 		return x.Answers
+	}
+	return nil
+}
+
+func (x *ConsumeStreamRequest) GetPositionsInterval() *durationpb.Duration {
+	if x != nil {
+		return x.PositionsInterval
 	}
 	return nil
 }
@@ -1318,7 +1366,10 @@ type ConsumeStreamResponse struct {
 	// Positions of the consumer that the cluster has stored.
 	Committed []*Position `protobuf:"bytes,2,rep,name=committed,proto3" json:"committed,omitempty"`
 	// Records are missing at this place. Reading continues after them.
-	Problem       *Problem `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem *Problem `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	// Where reading continues after the records of the earlier responses, also in partitions from which no record has come. The node sends them only
+	// if the first request has positions_interval. A response with positions has no records. The list is empty while the filter matches no stream.
+	Positions     []*Position `protobuf:"bytes,4,rep,name=positions,proto3" json:"positions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1374,6 +1425,13 @@ func (x *ConsumeStreamResponse) GetProblem() *Problem {
 	return nil
 }
 
+func (x *ConsumeStreamResponse) GetPositions() []*Position {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
 // Problem says why records are missing.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1384,7 +1442,9 @@ type Problem struct {
 	// What happened, in words.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// The offset at which reading continues, if the reason is OFFSET_RANGE or DATA_LOSS.
-	Offset        uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The id of the reason, for `tidewire explain`.
+	Id            string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1438,6 +1498,13 @@ func (x *Problem) GetOffset() uint64 {
 		return x.Offset
 	}
 	return 0
+}
+
+func (x *Problem) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
 }
 
 type WatchNodeRequest struct {
@@ -2085,7 +2152,13 @@ type DeleteValueRequest struct {
 	// Name of the store.
 	Stream string `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
 	// The key. It must not be empty.
-	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Absent: delete the value, whatever it is.
+	//
+	// Types that are valid to be assigned to Condition:
+	//
+	//	*DeleteValueRequest_Revision
+	Condition     isDeleteValueRequest_Condition `protobuf_oneof:"condition"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2133,6 +2206,33 @@ func (x *DeleteValueRequest) GetKey() []byte {
 	}
 	return nil
 }
+
+func (x *DeleteValueRequest) GetCondition() isDeleteValueRequest_Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+func (x *DeleteValueRequest) GetRevision() uint64 {
+	if x != nil {
+		if x, ok := x.Condition.(*DeleteValueRequest_Revision); ok {
+			return x.Revision
+		}
+	}
+	return 0
+}
+
+type isDeleteValueRequest_Condition interface {
+	isDeleteValueRequest_Condition()
+}
+
+type DeleteValueRequest_Revision struct {
+	// Delete the value only if the last change of the key has this revision.
+	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3,oneof"`
+}
+
+func (*DeleteValueRequest_Revision) isDeleteValueRequest_Condition() {}
 
 type DeleteValueResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2276,14 +2376,16 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x10log/v1/log.proto\x12\x0ftidewire.log.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"2\n" +
 	"\x06Header\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value\"\xbe\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\x9c\x02\n" +
 	"\aMessage\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x121\n" +
 	"\aheaders\x18\x04 \x03(\v2\x17.tidewire.log.v1.HeaderR\aheaders\x12.\n" +
 	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x0e\n" +
-	"\x02id\x18\x06 \x01(\tR\x02id\"\xd1\x01\n" +
+	"\x02id\x18\x06 \x01(\tR\x02id\x12+\n" +
+	"\x03ttl\x18\a \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12/\n" +
+	"\x05delay\x18\b \x01(\v2\x19.google.protobuf.DurationR\x05delay\"\xd1\x01\n" +
 	"\x03Ack\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\x04R\amessage\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12\x1c\n" +
@@ -2307,7 +2409,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x06offset\x18\x03 \x01(\x04H\x00R\x06offset\x120\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12\x14\n" +
 	"\x04last\x18\x05 \x01(\rH\x00R\x04lastB\x06\n" +
-	"\x04from\"\x91\x03\n" +
+	"\x04from\"\xa7\x03\n" +
 	"\x06Record\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -2324,7 +2426,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\bdelivery\x18\v \x01(\x04R\bdelivery\x12\x1e\n" +
 	"\n" +
 	"deliveries\x18\f \x01(\rR\n" +
-	"deliveries\"\x99\x02\n" +
+	"deliveries\x12\x14\n" +
+	"\x05epoch\x18\r \x01(\x04R\x05epoch\"\xb6\x02\n" +
 	"\x0eConsumeRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\rR\tpartition\x12,\n" +
@@ -2332,7 +2435,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\tmax_bytes\x18\x04 \x01(\rR\bmaxBytes\x124\n" +
 	"\bmax_wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12,\n" +
 	"\x12min_high_watermark\x18\x06 \x01(\x04R\x10minHighWatermark\x12\"\n" +
-	"\flinearizable\x18\a \x01(\bR\flinearizable\"\xa9\x01\n" +
+	"\flinearizable\x18\a \x01(\bR\flinearizable\x12\x1b\n" +
+	"\tstream_id\x18\b \x01(\x04R\bstreamId\"\xa9\x01\n" +
 	"\x0fConsumeResponse\x121\n" +
 	"\arecords\x18\x01 \x03(\v2\x17.tidewire.log.v1.RecordR\arecords\x12\x1f\n" +
 	"\vnext_offset\x18\x02 \x01(\x04R\n" +
@@ -2344,7 +2448,7 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
 	"\tpartition\x18\x03 \x01(\rR\tpartition\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x1a\n" +
-	"\bdelivery\x18\x05 \x01(\x04R\bdelivery\"\xd9\x02\n" +
+	"\bdelivery\x18\x05 \x01(\x04R\bdelivery\"\xa3\x03\n" +
 	"\x14ConsumeStreamRequest\x12\x16\n" +
 	"\x06filter\x18\x01 \x01(\tR\x06filter\x12,\n" +
 	"\x05start\x18\x02 \x01(\v2\x16.tidewire.log.v1.StartR\x05start\x127\n" +
@@ -2353,7 +2457,8 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x06credit\x18\x05 \x01(\x04R\x06credit\x12\x14\n" +
 	"\x05queue\x18\x06 \x01(\tR\x05queue\x12E\n" +
 	"\x0equeue_settings\x18\a \x01(\v2\x1e.tidewire.log.v1.QueueSettingsR\rqueueSettings\x121\n" +
-	"\aanswers\x18\b \x03(\v2\x17.tidewire.log.v1.AnswerR\aanswers\"\xc2\x01\n" +
+	"\aanswers\x18\b \x03(\v2\x17.tidewire.log.v1.AnswerR\aanswers\x12H\n" +
+	"\x12positions_interval\x18\t \x01(\v2\x19.google.protobuf.DurationR\x11positionsInterval\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -2366,15 +2471,17 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\x05retry\x18\x03 \x01(\v2\x19.google.protobuf.DurationH\x00R\x05retry\x12\x18\n" +
 	"\x06reject\x18\x04 \x01(\tH\x00R\x06reject\x123\n" +
 	"\x06extend\x18\x05 \x01(\v2\x19.google.protobuf.DurationH\x00R\x06extendB\t\n" +
-	"\aoutcome\"\xb7\x01\n" +
+	"\aoutcome\"\xf0\x01\n" +
 	"\x15ConsumeStreamResponse\x121\n" +
 	"\arecords\x18\x01 \x03(\v2\x17.tidewire.log.v1.RecordR\arecords\x127\n" +
 	"\tcommitted\x18\x02 \x03(\v2\x19.tidewire.log.v1.PositionR\tcommitted\x122\n" +
-	"\aproblem\x18\x03 \x01(\v2\x18.tidewire.log.v1.ProblemR\aproblem\"S\n" +
+	"\aproblem\x18\x03 \x01(\v2\x18.tidewire.log.v1.ProblemR\aproblem\x127\n" +
+	"\tpositions\x18\x04 \x03(\v2\x19.tidewire.log.v1.PositionR\tpositions\"c\n" +
 	"\aProblem\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x16\n" +
-	"\x06offset\x18\x03 \x01(\x04R\x06offset\"\x12\n" +
+	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x0e\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\"\x12\n" +
 	"\x10WatchNodeRequest\"\xa8\x01\n" +
 	"\x11WatchNodeResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x1a\n" +
@@ -2414,10 +2521,12 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x06 \x01(\x04H\x00R\brevisionB\v\n" +
 	"\tcondition\".\n" +
 	"\x10PutValueResponse\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\">\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"i\n" +
 	"\x12DeleteValueRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"\x15\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x1c\n" +
+	"\brevision\x18\x03 \x01(\x04H\x00R\brevisionB\v\n" +
+	"\tcondition\"\x15\n" +
 	"\x13DeleteValueResponse\"=\n" +
 	"\x11GetHistoryRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x10\n" +
@@ -2488,58 +2597,62 @@ var file_log_v1_log_proto_goTypes = []any{
 var file_log_v1_log_proto_depIdxs = []int32{
 	0,  // 0: tidewire.log.v1.Message.headers:type_name -> tidewire.log.v1.Header
 	31, // 1: tidewire.log.v1.Message.time:type_name -> google.protobuf.Timestamp
-	1,  // 2: tidewire.log.v1.ProduceRequest.message:type_name -> tidewire.log.v1.Message
-	2,  // 3: tidewire.log.v1.ProduceResponse.ack:type_name -> tidewire.log.v1.Ack
-	1,  // 4: tidewire.log.v1.ProduceStreamRequest.messages:type_name -> tidewire.log.v1.Message
-	2,  // 5: tidewire.log.v1.ProduceStreamResponse.acks:type_name -> tidewire.log.v1.Ack
-	31, // 6: tidewire.log.v1.Start.time:type_name -> google.protobuf.Timestamp
-	0,  // 7: tidewire.log.v1.Record.headers:type_name -> tidewire.log.v1.Header
-	31, // 8: tidewire.log.v1.Record.time:type_name -> google.protobuf.Timestamp
-	31, // 9: tidewire.log.v1.Record.stored_time:type_name -> google.protobuf.Timestamp
-	7,  // 10: tidewire.log.v1.ConsumeRequest.start:type_name -> tidewire.log.v1.Start
-	32, // 11: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
-	8,  // 12: tidewire.log.v1.ConsumeResponse.records:type_name -> tidewire.log.v1.Record
-	7,  // 13: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
-	11, // 14: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
-	13, // 15: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
-	14, // 16: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
-	32, // 17: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	32, // 18: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	32, // 19: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
-	32, // 20: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
-	8,  // 21: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
-	11, // 22: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
-	16, // 23: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
-	19, // 24: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
-	20, // 25: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
-	21, // 26: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
-	31, // 27: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
-	22, // 28: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
-	32, // 29: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
-	22, // 30: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
-	3,  // 31: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
-	5,  // 32: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
-	9,  // 33: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
-	12, // 34: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
-	17, // 35: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
-	23, // 36: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
-	25, // 37: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
-	27, // 38: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
-	29, // 39: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
-	4,  // 40: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
-	6,  // 41: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
-	10, // 42: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
-	15, // 43: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
-	18, // 44: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
-	24, // 45: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
-	26, // 46: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
-	28, // 47: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
-	30, // 48: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
-	40, // [40:49] is the sub-list for method output_type
-	31, // [31:40] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	32, // 2: tidewire.log.v1.Message.ttl:type_name -> google.protobuf.Duration
+	32, // 3: tidewire.log.v1.Message.delay:type_name -> google.protobuf.Duration
+	1,  // 4: tidewire.log.v1.ProduceRequest.message:type_name -> tidewire.log.v1.Message
+	2,  // 5: tidewire.log.v1.ProduceResponse.ack:type_name -> tidewire.log.v1.Ack
+	1,  // 6: tidewire.log.v1.ProduceStreamRequest.messages:type_name -> tidewire.log.v1.Message
+	2,  // 7: tidewire.log.v1.ProduceStreamResponse.acks:type_name -> tidewire.log.v1.Ack
+	31, // 8: tidewire.log.v1.Start.time:type_name -> google.protobuf.Timestamp
+	0,  // 9: tidewire.log.v1.Record.headers:type_name -> tidewire.log.v1.Header
+	31, // 10: tidewire.log.v1.Record.time:type_name -> google.protobuf.Timestamp
+	31, // 11: tidewire.log.v1.Record.stored_time:type_name -> google.protobuf.Timestamp
+	7,  // 12: tidewire.log.v1.ConsumeRequest.start:type_name -> tidewire.log.v1.Start
+	32, // 13: tidewire.log.v1.ConsumeRequest.max_wait:type_name -> google.protobuf.Duration
+	8,  // 14: tidewire.log.v1.ConsumeResponse.records:type_name -> tidewire.log.v1.Record
+	7,  // 15: tidewire.log.v1.ConsumeStreamRequest.start:type_name -> tidewire.log.v1.Start
+	11, // 16: tidewire.log.v1.ConsumeStreamRequest.positions:type_name -> tidewire.log.v1.Position
+	13, // 17: tidewire.log.v1.ConsumeStreamRequest.queue_settings:type_name -> tidewire.log.v1.QueueSettings
+	14, // 18: tidewire.log.v1.ConsumeStreamRequest.answers:type_name -> tidewire.log.v1.Answer
+	32, // 19: tidewire.log.v1.ConsumeStreamRequest.positions_interval:type_name -> google.protobuf.Duration
+	32, // 20: tidewire.log.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	32, // 21: tidewire.log.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	32, // 22: tidewire.log.v1.Answer.retry:type_name -> google.protobuf.Duration
+	32, // 23: tidewire.log.v1.Answer.extend:type_name -> google.protobuf.Duration
+	8,  // 24: tidewire.log.v1.ConsumeStreamResponse.records:type_name -> tidewire.log.v1.Record
+	11, // 25: tidewire.log.v1.ConsumeStreamResponse.committed:type_name -> tidewire.log.v1.Position
+	16, // 26: tidewire.log.v1.ConsumeStreamResponse.problem:type_name -> tidewire.log.v1.Problem
+	11, // 27: tidewire.log.v1.ConsumeStreamResponse.positions:type_name -> tidewire.log.v1.Position
+	19, // 28: tidewire.log.v1.WatchNodeResponse.nodes:type_name -> tidewire.log.v1.Node
+	20, // 29: tidewire.log.v1.WatchNodeResponse.streams:type_name -> tidewire.log.v1.StreamPlace
+	21, // 30: tidewire.log.v1.StreamPlace.replicas:type_name -> tidewire.log.v1.Replica
+	31, // 31: tidewire.log.v1.Entry.time:type_name -> google.protobuf.Timestamp
+	22, // 32: tidewire.log.v1.GetValueResponse.entry:type_name -> tidewire.log.v1.Entry
+	32, // 33: tidewire.log.v1.PutValueRequest.ttl:type_name -> google.protobuf.Duration
+	22, // 34: tidewire.log.v1.GetHistoryResponse.entry:type_name -> tidewire.log.v1.Entry
+	3,  // 35: tidewire.log.v1.LogService.Produce:input_type -> tidewire.log.v1.ProduceRequest
+	5,  // 36: tidewire.log.v1.LogService.ProduceStream:input_type -> tidewire.log.v1.ProduceStreamRequest
+	9,  // 37: tidewire.log.v1.LogService.Consume:input_type -> tidewire.log.v1.ConsumeRequest
+	12, // 38: tidewire.log.v1.LogService.ConsumeStream:input_type -> tidewire.log.v1.ConsumeStreamRequest
+	17, // 39: tidewire.log.v1.LogService.WatchNode:input_type -> tidewire.log.v1.WatchNodeRequest
+	23, // 40: tidewire.log.v1.LogService.GetValue:input_type -> tidewire.log.v1.GetValueRequest
+	25, // 41: tidewire.log.v1.LogService.PutValue:input_type -> tidewire.log.v1.PutValueRequest
+	27, // 42: tidewire.log.v1.LogService.DeleteValue:input_type -> tidewire.log.v1.DeleteValueRequest
+	29, // 43: tidewire.log.v1.LogService.GetHistory:input_type -> tidewire.log.v1.GetHistoryRequest
+	4,  // 44: tidewire.log.v1.LogService.Produce:output_type -> tidewire.log.v1.ProduceResponse
+	6,  // 45: tidewire.log.v1.LogService.ProduceStream:output_type -> tidewire.log.v1.ProduceStreamResponse
+	10, // 46: tidewire.log.v1.LogService.Consume:output_type -> tidewire.log.v1.ConsumeResponse
+	15, // 47: tidewire.log.v1.LogService.ConsumeStream:output_type -> tidewire.log.v1.ConsumeStreamResponse
+	18, // 48: tidewire.log.v1.LogService.WatchNode:output_type -> tidewire.log.v1.WatchNodeResponse
+	24, // 49: tidewire.log.v1.LogService.GetValue:output_type -> tidewire.log.v1.GetValueResponse
+	26, // 50: tidewire.log.v1.LogService.PutValue:output_type -> tidewire.log.v1.PutValueResponse
+	28, // 51: tidewire.log.v1.LogService.DeleteValue:output_type -> tidewire.log.v1.DeleteValueResponse
+	30, // 52: tidewire.log.v1.LogService.GetHistory:output_type -> tidewire.log.v1.GetHistoryResponse
+	44, // [44:53] is the sub-list for method output_type
+	35, // [35:44] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_log_v1_log_proto_init() }
@@ -2563,6 +2676,9 @@ func file_log_v1_log_proto_init() {
 	file_log_v1_log_proto_msgTypes[25].OneofWrappers = []any{
 		(*PutValueRequest_Create)(nil),
 		(*PutValueRequest_Revision)(nil),
+	}
+	file_log_v1_log_proto_msgTypes[27].OneofWrappers = []any{
+		(*DeleteValueRequest_Revision)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

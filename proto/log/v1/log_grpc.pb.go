@@ -55,7 +55,7 @@ type LogServiceClient interface {
 	// PutValue stores the value of a key. If its condition does not hold, it stores nothing and fails with ABORTED and the reason KEY_CHANGED.
 	// After UNKNOWN_OUTCOME or a lost connection, the value may be stored: GetValue tells.
 	PutValue(ctx context.Context, in *PutValueRequest, opts ...grpc.CallOption) (*PutValueResponse, error)
-	// DeleteValue deletes the value of a key. It is no error if the key has none.
+	// DeleteValue deletes the value of a key. It is no error if the key has none. A condition works as for PutValue.
 	DeleteValue(ctx context.Context, in *DeleteValueRequest, opts ...grpc.CallOption) (*DeleteValueResponse, error)
 	// GetHistory returns the changes of a key that the store still has, the oldest first.
 	GetHistory(ctx context.Context, in *GetHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetHistoryResponse], error)
@@ -208,7 +208,7 @@ type LogServiceServer interface {
 	// PutValue stores the value of a key. If its condition does not hold, it stores nothing and fails with ABORTED and the reason KEY_CHANGED.
 	// After UNKNOWN_OUTCOME or a lost connection, the value may be stored: GetValue tells.
 	PutValue(context.Context, *PutValueRequest) (*PutValueResponse, error)
-	// DeleteValue deletes the value of a key. It is no error if the key has none.
+	// DeleteValue deletes the value of a key. It is no error if the key has none. A condition works as for PutValue.
 	DeleteValue(context.Context, *DeleteValueRequest) (*DeleteValueResponse, error)
 	// GetHistory returns the changes of a key that the store still has, the oldest first.
 	GetHistory(*GetHistoryRequest, grpc.ServerStreamingServer[GetHistoryResponse]) error
