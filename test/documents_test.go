@@ -65,6 +65,9 @@ func TestDocuments(t *testing.T) {
 }
 
 func runPage(t *testing.T, root string, steps []step, text []byte) {
+	if _, err := exec.LookPath("curl"); err != nil && slices.ContainsFunc(steps, func(s step) bool { return strings.Contains(s.command, "curl ") }) {
+		t.Skip("the page needs curl, which make test-system installs")
+	}
 	demo := filepath.Join(harness.Dir(t), "text")
 	if err := os.WriteFile(demo, text, 0o600); err != nil {
 		t.Fatal(err)

@@ -55,7 +55,7 @@ func sizeOfCall(header metadata.MD) int64 {
 
 type callKey struct{}
 
-// callOf returns the call from its context; nil if it did not come over gRPC.
+// callOf returns the call from its context; nil if it is one of the console.
 func callOf(ctx context.Context) *call {
 	c, _ := ctx.Value(callKey{}).(*call)
 	return c

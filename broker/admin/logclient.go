@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"net"
 	"strings"
 	"sync"
 	"time"
@@ -63,8 +62,8 @@ func (s *Server) serveStream(srv any, method string, id *auth.Identity, w *watch
 
 // asLogClient calls serve with the client that makes a call, and with a context that ends when an operator disconnects the client.
 func (s *Server) asLogClient(ctx context.Context, id *auth.Identity, serve func(context.Context, *roster.Client) error) error {
-	m := callerOf(ctx).meter
-	c, err := m.clients.find(id, func() (logClient, error) { return s.addLogClient(ctx, m.Conn, id) })
+	from := callerOf(ctx)
+	c, err := from.clients.find(id, func() (logClient, error) { return s.addLogClient(ctx, from, id) })
 	switch {
 	case err != nil:
 		return err
@@ -85,17 +84,17 @@ func isLogService(method string) bool {
 	return strings.HasPrefix(method, "/"+logv1.LogService_ServiceDesc.ServiceName+"/")
 }
 
-func (s *Server) addLogClient(ctx context.Context, conn net.Conn, id *auth.Identity) (logClient, error) {
+func (s *Server) addLogClient(ctx context.Context, from *caller, id *auth.Identity) (logClient, error) {
 	uncount, err := usage.Of(s.cfg.Node).Meter(id.Name).Open(auth.Connections)
 	if err != nil {
 		return logClient{}, err
 	}
 	connected, end := context.WithCancel(context.Background())
 	name, who := strings.Join(metadata.ValueFromIncomingContext(ctx, "user-agent"), " "), *id
-	return logClient{s.roster.Add(roster.GRPC, who, name, func() {
+	return logClient{s.roster.Add(from.door, who, name, func() {
 		s.cfg.Logger.Info("connection closed: an operator has disconnected the client", zap.Stringer("client", &who))
 		end()
-		time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })
+		time.AfterFunc(lastErrorTime, func() { _ = from.conn.Close() })
 	}), connected, uncount}, nil
 }
 

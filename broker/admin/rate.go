@@ -21,6 +21,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -139,8 +140,10 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (context.Context, er
 // caller is a connection. Its calls find it in their context. Only the goroutine that reads the connection uses it.
 type caller struct {
 	conn              net.Conn
-	meter             *meter // nil: the connection is not one of gRPC
-	refused, admitted int    // calls
+	meter             *meter      // nil: the connection is not one of gRPC
+	door              string      // under which its clients are on the roster
+	clients           *logClients // nil for the console, which is no client
+	refused, admitted int         // calls
 }
 
 func (*caller) AuthType() string { return "none" }
@@ -166,7 +169,7 @@ type callers struct{ memory *quota.Memory }
 
 func (c callers) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	m := newMeter(conn, c.memory)
-	return m, &caller{conn: conn, meter: m}, nil
+	return m, &caller{conn: conn, meter: m, door: roster.GRPC, clients: &m.clients}, nil
 }
 
 func (callers) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {

@@ -62,7 +62,7 @@ var table = finish([]Setting{
 	{Key: "listen", Kind: Text, field: func(c *Config) any { return &c.Address },
 		Doc: "`ADDRESS` to listen on; port 0 picks a free port"},
 	{Key: "admin.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.AdminAddress },
-		Doc: "`ADDRESS` that serves only HTTP and the admin API. Without it, the node serves them at the address for clients"},
+		Doc: "`ADDRESS` that serves metrics, probes, the console and the admin API. Without it, the node serves them at the address for clients"},
 	{Key: "nats.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAddress },
 		Doc: "`ADDRESS` for NATS clients, such as 127.0.0.1:4222. Without it, the node does not serve them"},
 	{Key: "nats.advertise", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAdvertise },
@@ -182,8 +182,14 @@ var table = finish([]Setting{
 		field: func(c *Config) any { return &c.ConsoleMode },
 		Doc:   "`MODE` of the console: off, read or write. The console is a page for browsers at /console. With write, it can also publish and move consumers. The rules of the cluster apply in addition"},
 	{Key: "console.hosts", Kind: Text, None: true, field: func(c *Config) any { return &c.ConsoleHosts },
-		Doc: "`LIST` of more host names for the console, separated by commas. A node without certificates refuses other names. " +
+		Doc: "`LIST` of more host names for the console and the HTTP API, separated by commas. A node without certificates refuses other names. " +
 			"IP addresses, localhost and the names in the node's own addresses always work"},
+
+	{Key: "http.off", Kind: Bool, field: func(c *Config) any { return &c.HTTPOff },
+		Doc: "turn off the HTTP API at /v1, with which clients publish, read and use keys. Metrics, probes and the console stay"},
+	{Key: "http.origins", Kind: Text, None: true, field: func(c *Config) any { return &c.HTTPOrigins },
+		Doc: "`LIST` of origins whose pages may use the HTTP API. Separate them by commas, and write each like https://shop.example.org. " +
+			"The rules of the cluster apply in addition"},
 
 	{Key: "telemetry.streams", Kind: Count, Min: 1, Max: 100_000, None: true, field: func(c *Config) any { return &c.MetricStreams },
 		Doc: "streams that have a label of their own in metrics. The metrics of the others are summed"},

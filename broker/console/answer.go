@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tidewire/tidewire/broker/internal/httprules"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/internal/explain"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -126,14 +126,6 @@ type failure struct {
 	ID      string `json:"id,omitempty"` // for `tidewire explain`
 }
 
-// statuses has the status of HTTP for each code of gRPC. All others are 500.
-var statuses = map[codes.Code]int{
-	codes.InvalidArgument: http.StatusBadRequest, codes.OutOfRange: http.StatusBadRequest, codes.Unauthenticated: http.StatusUnauthorized,
-	codes.PermissionDenied: http.StatusForbidden, codes.NotFound: http.StatusNotFound, codes.AlreadyExists: http.StatusConflict,
-	codes.FailedPrecondition: http.StatusConflict, codes.Aborted: http.StatusConflict, codes.ResourceExhausted: http.StatusTooManyRequests,
-	codes.Canceled: http.StatusRequestTimeout, codes.Unavailable: http.StatusServiceUnavailable, codes.DeadlineExceeded: http.StatusGatewayTimeout,
-}
-
 func fail(w http.ResponseWriter, s *status.Status) {
 	f := failure{Message: s.Message()}
 	for _, detail := range s.Details() {
@@ -141,10 +133,7 @@ func fail(w http.ResponseWriter, s *status.Status) {
 			f.ID = info.Metadata["id"]
 		}
 	}
-	code, known := statuses[s.Code()]
-	if !known {
-		code = http.StatusInternalServerError
-	}
+	code := httprules.Status(s.Code())
 	if code == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}

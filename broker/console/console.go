@@ -19,6 +19,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/httprules"
 	"github.com/tidewire/tidewire/broker/internal/quota"
 	"github.com/tidewire/tidewire/broker/logapi"
 	"github.com/tidewire/tidewire/broker/web"
@@ -75,9 +76,8 @@ func (c *Console) Serve(conn net.Conn, w http.ResponseWriter, r *http.Request) {
 	switch {
 	case settings.Off:
 		http.Error(w, "the console is off: the setting console.mode turns it on", http.StatusNotFound)
-	case !settings.TLS && !knownHost(r.Host, settings.Hosts):
-		http.Error(w, "this node has no certificates, so it serves the console only under names that it knows: "+
-			"use its IP address, or add the name to the setting console.hosts", http.StatusMisdirectedRequest)
+	case !settings.TLS && !httprules.KnownHost(r.Host, settings.Hosts):
+		http.Error(w, httprules.UnknownHost, http.StatusMisdirectedRequest)
 	case isCall:
 		c.serveCall(conn, w, r, name)
 	default:

@@ -1,6 +1,7 @@
 // Package web serves a node's HTTP/1: metrics, health, version, the state of JetStream, and profiles if they are enabled.
 //
-// For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console.
+// For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console,
+// and those for /v1 to the HTTP door.
 package web
 
 import (
@@ -35,7 +36,13 @@ type Config struct {
 	JetStream func(c net.Conn, r *http.Request) ([]byte, error)
 	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no console.
 	Console Console
-	Logger  *zap.Logger
+	// API gets all requests for /v1 and below, and decides by itself who may make them. nil: there is no such API.
+	API interface {
+		Serve(c net.Conn, w http.ResponseWriter, r *http.Request)
+		// Closed is called when a connection has ended, after its last request.
+		Closed(c net.Conn)
+	}
+	Logger *zap.Logger
 }
 
 // Console serves the console.
@@ -46,6 +53,9 @@ type Console interface {
 
 // ConsolePath is where the console is.
 const ConsolePath = "/console"
+
+// apiPath is where the HTTP door is.
+const apiPath = "/v1"
 
 const (
 	// scrapes is how many requests for /metrics are answered at a time.
@@ -100,6 +110,9 @@ func New(cfg Config) *Server {
 	if cfg.Console != nil {
 		s.paths[ConsolePath] = page{"the console, for a browser", func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) }}
 	}
+	if cfg.API != nil {
+		s.paths[apiPath] = page{"publish, read and keys; /v1/openapi.json describes them", func(w http.ResponseWriter, r *http.Request) { cfg.API.Serve(connOf(r), w, r) }}
+	}
 	if cfg.Pprof {
 		runtime.SetMutexProfileFraction(mutexSample)
 		runtime.SetBlockProfileRate(int(blockSample))
@@ -121,6 +134,11 @@ func New(cfg Config) *Server {
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    16 << 10,
 		ErrorLog:          zap.NewStdLog(cfg.Logger),
+		ConnState: func(c net.Conn, state http.ConnState) {
+			if state == http.StateClosed && cfg.API != nil {
+				cfg.API.Closed(c)
+			}
+		},
 	}
 	return s
 }
@@ -155,8 +173,10 @@ func (s *Server) jetStream(w http.ResponseWriter, r *http.Request) {
 // serve finds the page for a path. It is not a ServeMux, as that would answer odd paths with redirects.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Path
-	if strings.HasPrefix(path, ConsolePath+"/") {
-		path = ConsolePath
+	for _, tree := range []string{ConsolePath, apiPath} {
+		if strings.HasPrefix(path, tree+"/") {
+			path = tree
+		}
 	}
 	p, found := s.paths[path]
 	if profile, ok := strings.CutPrefix(path, "/debug/pprof/"); ok && !found && s.cfg.Pprof && profile != "" {
@@ -173,7 +193,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	seen := &watched{ResponseWriter: w, code: http.StatusOK}
 	defer func() { s.cfg.Observe(path, seen.code) }()
-	if path == ConsolePath {
+	if c, ok := connOf(r).(interface{ AdminElsewhere() string }); ok && c.AdminElsewhere() != "" && path != apiPath {
+		misdirected(seen, c.AdminElsewhere())
+		return
+	}
+	if path == ConsolePath || path == apiPath {
 		p.serve(seen, r)
 		return
 	}
@@ -188,7 +212,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		refuse(seen, http.StatusNotFound, "there is nothing here: / lists what there is")
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		h.Set("Allow", "GET, HEAD")
-		refuse(seen, http.StatusMethodNotAllowed, "only GET and HEAD are served: the node is administered over gRPC, and records travel over its own protocol")
+		refuse(seen, http.StatusMethodNotAllowed, "only GET and HEAD are served: records are published below /v1, and the node is administered over gRPC")
 	default:
 		p.serve(seen, r)
 	}
@@ -220,6 +244,13 @@ func refuse(w http.ResponseWriter, code int, why string) {
 	text(w)
 	w.WriteHeader(code)
 	fmt.Fprintf(w, "%d %s: %s\n", code, strings.ToLower(http.StatusText(code)), why)
+}
+
+// misdirected answers a request on the port for clients, if the node serves its pages at another address.
+func misdirected(w http.ResponseWriter, admin string) {
+	w.Header().Set("Tidewire-Admin", admin) // the commands of tidewire read it
+	w.Header().Set("Connection", "close")
+	refuse(w, http.StatusMisdirectedRequest, fmt.Sprintf("this address serves only %s: all other pages are at %s", apiPath, admin))
 }
 
 func text(w http.ResponseWriter) { w.Header().Set("Content-Type", "text/plain; charset=utf-8") }

@@ -407,6 +407,7 @@ var pages = map[string][]Role{
 	"/": Clients, "/metrics": Clients, "/jsz": Clients, "/version": Clients, "/livez": Everybody, "/readyz": Everybody, "/debug/pprof/": Admins,
 	"/debug/pprof/cmdline": Admins, "/debug/pprof/heap": Admins, "/nothing": Clients,
 	"/console": Everybody, "/console/console.js": Everybody, // TestMatrixOfConsole has the calls
+	"/v1": Everybody, "/v1/openapi.json": Everybody, // packages doors and httpapi have the other routes
 }
 
 func TestMatrixOfPages(t *testing.T) {

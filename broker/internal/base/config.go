@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/httprules"
 	"github.com/tidewire/tidewire/broker/internal/sys"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/objects"
@@ -30,7 +31,7 @@ type Config struct {
 	// Insecure allows an address that other machines can reach, although the node has no TLS and no access control.
 	Insecure bool
 	// AdminAddress is a separate host:port for HTTP (metrics, health) and the gRPC admin API. Address then does not serve them, but still
-	// serves LogService. The same rule about loopback holds. Default: none.
+	// serves LogService and the HTTP API. The same rule about loopback holds. Default: none.
 	AdminAddress string
 	// NATSAddress is the host:port for programs that speak the protocol of NATS. The same rule about loopback holds. With Dev, the node goes on
 	// without it if the port is taken. Default: none.
@@ -42,9 +43,13 @@ type Config struct {
 	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
-	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves the console. It always serves
-	// it under IP addresses, localhost, and the names in Address, AdminAddress and Advertise. Default: none.
+	// ConsoleHosts are more host names, separated by commas, under which a node without certificates serves the console and the HTTP API.
+	// It always serves them under IP addresses, localhost, and the names in Address, AdminAddress and Advertise. Default: none.
 	ConsoleHosts string
+	// HTTPOff turns off the HTTP API at /v1, with which clients publish, read and use keys.
+	HTTPOff bool
+	// HTTPOrigins are the origins, separated by commas, whose pages may use the HTTP API in a browser: "https://shop.example.org". Default: none.
+	HTTPOrigins string
 	// DataDir is the directory of this node's data. It must be empty or already hold a node's data. Required.
 	DataDir string
 	// Dev creates a stream when a client publishes to a subject that no stream captures.
@@ -320,6 +325,9 @@ func (c Config) Validate() error {
 	}
 	if strings.ContainsAny(c.ConsoleHosts, ":/*") {
 		bad("ConsoleHosts", "console hosts %q: give whole host names without a port, such as broker.example.org", c.ConsoleHosts)
+	}
+	if _, err := httprules.Origins(c.HTTPOrigins); err != nil {
+		bad("HTTPOrigins", "%v", err)
 	}
 	if c.TieringStore != "" {
 		if _, err := objects.Open(c.TieringStore); err != nil {

@@ -27,7 +27,7 @@ func (c *cell) listedAs() string {
 	if c.op == restore { // a call of the admin API
 		return ""
 	}
-	return map[door]string{nativeDoor: roster.Native, framesDoor: roster.Native, grpcDoor: roster.GRPC, natsDoor: roster.NATS}[c.door]
+	return map[door]string{nativeDoor: roster.Native, framesDoor: roster.Native, grpcDoor: roster.GRPC, natsDoor: roster.NATS, httpDoor: roster.HTTP}[c.door]
 }
 
 // The user is connected to a node that does not lead the stream, so most records pass two nodes and a client inside one of them.

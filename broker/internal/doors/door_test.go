@@ -57,7 +57,7 @@ type door interface {
 	connect(u *user, way int) func(*cell) ([]string, error)
 }
 
-var doors = []door{nativeDoor, framesDoor, grpcDoor, natsDoor, consoleDoor}
+var doors = []door{nativeDoor, framesDoor, grpcDoor, natsDoor, httpDoor, consoleDoor}
 
 // description says how the requests of a protocol belong to the operations.
 type description struct {
@@ -159,8 +159,8 @@ func TestEveryDoorHasEveryOperation(t *testing.T) {
 
 // A node has no door that the table does not know: each protocol that it serves has a package that encodes it.
 func TestEveryPackageIsKnown(t *testing.T) {
-	known := map[string]door{"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor,
-		"config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil, "web": nil} // no client reaches a stream through these
+	known := map[string]door{"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor, "web": httpDoor,
+		"config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil} // no client reaches a stream through these
 	files, _ := filepath.Glob("../../*/*.go")
 	for _, name := range files {
 		dir := filepath.Base(filepath.Dir(name))

@@ -141,7 +141,7 @@ func TestWrongRequestsAboutClients(t *testing.T) {
 	a := clientsAt(t, n)
 	Connect(t, n)
 	id := a.await(1)[0].Id
-	for _, r := range []*adminv1.ListClientsRequest{{PageSize: -1}, {PageToken: "x"}, {Door: "http"}, {Node: 2}} {
+	for _, r := range []*adminv1.ListClientsRequest{{PageSize: -1}, {PageToken: "x"}, {Door: "smtp"}, {Node: 2}} {
 		_, err := a.ListClients(a.Ctx, r)
 		a.Refused(err, codes.InvalidArgument, "BAD_REQUEST")
 	}

@@ -5,9 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -29,16 +27,8 @@ type consoleNode struct{ manager *Manager }
 // Settings implements console.Node.
 func (c consoleNode) Settings() console.Settings {
 	cfg := c.manager.Config()
-	s := console.Settings{Off: cfg.ConsoleMode == base.ConsoleOff, Writable: cfg.ConsoleMode == base.ConsoleWrite, TLS: c.manager.Certs != nil, Server: c.manager.Address}
-	for name := range strings.SplitSeq(cfg.ConsoleHosts, ",") {
-		s.Hosts = append(s.Hosts, strings.TrimSpace(name))
-	}
-	for _, address := range []string{cfg.Address, cfg.AdminAddress, cfg.Advertise} {
-		if host, _, err := net.SplitHostPort(address); err == nil {
-			s.Hosts = append(s.Hosts, host)
-		}
-	}
-	return s
+	return console.Settings{Off: cfg.ConsoleMode == base.ConsoleOff, Writable: cfg.ConsoleMode == base.ConsoleWrite, TLS: c.manager.Certs != nil,
+		Hosts: c.manager.Hosts(), Server: c.manager.Address}
 }
 
 // Memory implements quota.Node.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tidewire/tidewire/broker/console"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/httpapi"
 	"github.com/tidewire/tidewire/broker/internal/port"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/telemetry"
@@ -39,6 +40,7 @@ func (mg *Manager) webConfig() web.Config {
 		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
 		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
 		Console: console.New(consoleNode{mg}, mg.Admin, mg.gateways.LogAPI),
+		API:     httpapi.New(mg.Env, mg.Admin),
 		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.jetStreamPage,
 	}
 	if mg.Certs != nil {

@@ -55,13 +55,6 @@ func (s *session) handOver(h *port.Handoff) {
 	s.hangUp() // if the connection was detached, this closes only gnet's descriptor
 }
 
-// redirectHTTP answers a client that speaks HTTP/1 on the client port, although the node has an admin port for it.
-func (s *session) redirectHTTP() {
-	s.log.Info("a client speaks HTTP on the client port, but this node has an admin address for that")
-	s.write(s.server.port.Misdirected())
-	s.closeAfterOutput()
-}
-
 // foreign ends a connection that speaks no protocol of this port. A client that begins with TLS learns that the node has none.
 func (s *session) foreign(b []byte) {
 	if b[0] == 0x16 && s.secured == nil { // the first record of a TLS handshake

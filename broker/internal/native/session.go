@@ -107,15 +107,10 @@ func (s *session) sniff(b []byte) (int, error) {
 		s.wire = true
 		s.loop.count.Wire.Add(1)
 		return len(wire.Magic), nil
-	case sniff.HTTP1, sniff.HTTP2:
-		switch {
-		case sniff.Of(b) == sniff.HTTP2:
-			s.handOver(s.server.port.HTTP2)
-		case s.server.port.AdminPort != nil:
-			s.redirectHTTP()
-		default:
-			s.handOver(s.server.port.HTTP1)
-		}
+	case sniff.HTTP1:
+		s.handOver(s.server.port.HTTP1)
+	case sniff.HTTP2:
+		s.handOver(s.server.port.HTTP2)
 	default:
 		s.foreign(b)
 	}

@@ -13,6 +13,8 @@ var reloadable = map[string]bool{
 	"Dev":                 true,
 	"ConsoleMode":         true,
 	"ConsoleHosts":        true,
+	"HTTPOff":             true,
+	"HTTPOrigins":         true,
 	"MaxConnections":      true,
 	"MaxRequests":         true,
 	"MaxConversations":    true,

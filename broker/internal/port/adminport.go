@@ -15,7 +15,7 @@ import (
 )
 
 // AdminPort listens on a separate address for HTTP and gRPC. Its connections go to the same servers that take those of the client port in a
-// node without an admin port. The client port then still serves gRPC, but only LogService.
+// node without an admin port. The client port then serves only LogService and the HTTP door.
 type AdminPort struct {
 	port     *Port
 	listener *net.TCPListener
@@ -119,16 +119,6 @@ func (a *AdminPort) sniff(c *net.TCPConn) {
 		sys.Linger(c)
 	}
 	_ = c.Close()
-}
-
-// adminHeader is a header of the 421 answer. It says where HTTP and gRPC are served.
-const adminHeader = "Tidewire-Admin"
-
-// Misdirected is the answer to an HTTP/1 request on the client port.
-func (pt *Port) Misdirected() []byte {
-	body := fmt.Sprintf("HTTP is served at %s, not here.\n", pt.AdminAddr())
-	return fmt.Appendf(nil, "HTTP/1.1 421 Misdirected Request\r\nContent-Type: text/plain; charset=utf-8\r\n%s: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
-		adminHeader, pt.AdminAddr(), len(body), body)
 }
 
 // CloseAdminPort ends what listenAdmin began. It runs before the servers end.

@@ -17,7 +17,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
-	"github.com/tidewire/tidewire/broker/internal/port"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
@@ -47,7 +46,7 @@ func TestAdminAddress(t *testing.T) {
 		}
 		body, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		if resp.StatusCode != want || want != http.StatusOK && (!strings.Contains(string(body), n.Port.AdminAddr().String()) || resp.Header.Get(port.AdminHeader) != n.Port.AdminAddr().String()) {
+		if resp.StatusCode != want || want != http.StatusOK && (!strings.Contains(string(body), n.Port.AdminAddr().String()) || resp.Header.Get("Tidewire-Admin") != n.Port.AdminAddr().String()) {
 			t.Errorf("/version at %s: %d %q", at, resp.StatusCode, body)
 		}
 		cc, err := grpc.NewClient(at, grpc.WithTransportCredentials(insecure.NewCredentials()))

@@ -14,8 +14,6 @@ const AcceptShare = acceptShare
 func (a *acceptor) Refused() *[16]*net.TCPConn { return &a.refused }
 func (a *acceptor) Throttle()                  { a.throttle() }
 
-const AdminHeader = adminHeader
-
 func (a *AdminPort) Done() *sync.WaitGroup { return &a.done }
 func (a *AdminPort) Take(c net.Conn)       { a.take(c) }
 

@@ -124,9 +124,6 @@ func (h *Handshakes) serve(c *net.TCPConn, known func()) {
 		s.refuse(&wire.Error{Code: wire.CodeIdle, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("no HELLO within %s", pt.Config().HandshakeTimeout)})
 	case err != nil:
 		_ = c.Close()
-	case said == sniff.HTTP1 && pt.AdminPort != nil:
-		_, _ = s.Write(pt.Misdirected())
-		_ = s.Close()
 	case said == sniff.HTTP1:
 		s.handOver(pt.HTTP1, first)
 	case said == sniff.HTTP2:

@@ -15,10 +15,11 @@ const (
 	Native = "native"
 	NATS   = "nats"
 	GRPC   = "grpc"
+	HTTP   = "http"
 )
 
 // Doors lists all doors.
-var Doors = []string{Native, NATS, GRPC}
+var Doors = []string{Native, NATS, GRPC, HTTP}
 
 // Client is one connection of a client. Its methods are safe for concurrent use.
 type Client struct {

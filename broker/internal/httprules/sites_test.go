@@ -1,4 +1,4 @@
-package console
+package httprules
 
 import "testing"
 
@@ -10,7 +10,7 @@ func TestKnownHost(t *testing.T) {
 		"": false, ":7420": false, "other.example:7420": false, "127.0.0.1.other.example": false, "localhost.other.example": false,
 		"a.broker.example.org": false, "broker.example.org.other.example": false,
 	} {
-		if got := knownHost(header, names); got != want {
+		if got := KnownHost(header, names); got != want {
 			t.Errorf("%q: %t", header, got)
 		}
 	}

@@ -1,0 +1,158 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+const (
+	// usualKeepalive is shorter than the time after which proxies close a silent connection.
+	usualKeepalive = 15 * time.Second
+	// longestKeepalive bounds how long the node does not write to a client that has vanished.
+	longestKeepalive = time.Minute
+	// lastWordTime is how long a client has to take the rest when its call has ended.
+	lastWordTime = time.Second
+	// slowRetry is how many seconds an EventSource waits after a failure that is likely to come again.
+	slowRetry = 10
+)
+
+// events is an answer of server-sent events. Each event has the id with which reading continues after it.
+type events struct {
+	*exchange
+	call   context.Context // ends with the call; nil before the node has accepted the client
+	begun  bool            // the header is sent
+	ready  bool            // the event of that name is sent
+	broken bool            // a write has failed
+	at     positions
+	buffer []byte
+}
+
+// follow sends the records that a filter matches as server-sent events, until the client goes.
+func follow(x *exchange) error {
+	first, err := followRequest(x)
+	if err != nil {
+		return err
+	}
+	e := &events{exchange: x, at: slices.Clone(first.Positions)}
+	err = x.log.Stream(x.ctx, logv1.LogService_ConsumeStream_FullMethodName, e.allowed, func() (request proto.Message, err error) {
+		if first == nil {
+			return nil, io.EOF
+		}
+		request, first = first, nil
+		return request, nil
+	}, e.send)
+	if e.broken || x.ctx.Err() != nil {
+		return nil
+	}
+	f := x.failureOf(err)
+	// An EventSource gives up for good at any status but 200, so it gets a passing failure as an event.
+	passes := f.retryAfter > 0 || f.status >= http.StatusInternalServerError
+	if !e.begun && (!passes || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
+		return f
+	}
+	e.start()
+	_ = e.write(fmt.Appendf(nil, "retry: %d\nevent: failure\ndata: %s\n", 1000*cmp.Or(f.retryAfter, slowRetry), jsonLine(f)))
+	return nil
+}
+
+func followRequest(x *exchange) (r *logv1.ConsumeStreamRequest, err error) {
+	q := &x.query
+	r = &logv1.ConsumeStreamRequest{Filter: x.path[0], Start: q.start(), PositionsInterval: cmp.Or(q.duration("keepalive"), durationpb.New(usualKeepalive))}
+	if r.PositionsInterval.AsDuration() > longestKeepalive {
+		q.refuse("keepalive", "must be at most 1m")
+	}
+	// An EventSource that connects again repeats its URL, so the header counts more than the query.
+	if id := cmp.Or(x.r.Header.Get("Last-Event-ID"), q.Get("last_event_id")); id != "" {
+		r.Start = &logv1.Start{From: &logv1.Start_First{First: true}}
+		r.Positions, err = parseID(id)
+	}
+	return r, cmp.Or(q.err, err)
+}
+
+// allowed sees to it that a client that does not read keeps no call that has ended, nor a node that stops.
+func (e *events) allowed(call context.Context) error {
+	e.call = call
+	e.w.Header().Set("Connection", "close") // the deadline must not meet a later request
+	context.AfterFunc(call, func() { _ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime)) })
+	return nil
+}
+
+// start sends the header, unless it is sent.
+func (e *events) start() {
+	if !e.begun {
+		e.begun = true
+		e.w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx holds events back
+		e.begin(http.StatusOK, "text/event-stream; charset=utf-8")
+	}
+}
+
+// send turns a response of ConsumeStream into events. A response with positions comes before the first record.
+func (e *events) send(answer proto.Message) error {
+	if err := e.barred(); err != nil { // the settings may have changed
+		return err
+	}
+	r := answer.(*logv1.ConsumeStreamResponse)
+	for _, record := range r.Records {
+		e.at.pass(record)
+		if err := e.event(func(b []byte) []byte { return appendRecord(append(b, "data: "...), record) }); err != nil {
+			return err
+		}
+	}
+	if len(r.Records) == 0 {
+		var fields []byte
+		switch p := r.Problem; {
+		case p != nil:
+			gap := failure{Reason: p.Reason, Message: p.Message, ID: p.Id}
+			if p.Offset > 0 {
+				gap.NextOffset = &p.Offset
+			}
+			fields = fmt.Appendf(nil, "event: gap\ndata: %s", jsonLine(gap))
+		case !e.ready:
+			e.at, e.ready, fields = r.Positions, true, []byte("retry: 1000\nevent: ready\ndata: {}\n")
+		default: // an id without data is no event for the page, and keeps the connection alive
+			e.at = r.Positions
+		}
+		if err := e.event(func(b []byte) []byte { return append(b, fields...) }); err != nil {
+			return err
+		}
+	}
+	return e.wrote(http.NewResponseController(e.w).Flush())
+}
+
+// event writes the present id, and the lines that fields appends.
+func (e *events) event(fields func([]byte) []byte) error {
+	const name = "id: "
+	b := e.at.appendID(append(e.buffer[:0], name...))
+	if len(b) > len(name)+mostIDBytes {
+		return errLongID
+	}
+	if b = append(fields(append(b, '\n')), '\n'); cap(b) <= 2*mostIDBytes {
+		e.buffer = b
+	}
+	e.start()
+	e.allowTime()
+	if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline of allowed
+		_ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime))
+		return context.Cause(e.call)
+	}
+	return e.wrote(e.write(b))
+}
+
+// wrote notes the result of a write. A client that has gone or does not read has cancelled its call.
+func (e *events) wrote(err error) error {
+	if e.broken = err != nil; e.broken {
+		return context.Canceled
+	}
+	return nil
+}

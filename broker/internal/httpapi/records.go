@@ -1,0 +1,75 @@
+package httpapi
+
+import (
+	"fmt"
+	"iter"
+	"math"
+	"net/http"
+	"strconv"
+
+	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/recordjson"
+	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+)
+
+// readRange answers with records of one partition, as JSON Lines. Its headers say where to go on.
+func readRange(x *exchange) error {
+	q := &x.query
+	partition, err := strconv.ParseUint(x.path[1], 10, 32)
+	if err != nil {
+		return malformed("the partition %q is not a number: the first one is 0", x.path[1])
+	}
+	request := &logv1.ConsumeRequest{Stream: x.path[0], Partition: uint32(partition), Start: q.start(), MaxWait: q.duration("wait"),
+		Linearizable: q.flag("linearizable"), StreamId: q.number("stream_id", 0)}
+	to, limit := q.number("to", math.MaxUint64), q.number("limit", math.MaxUint64)
+	if limit == 0 {
+		q.refuse("limit", "must be at least 1")
+	}
+	if to < request.Start.GetOffset() {
+		q.refuse("to", "is below from")
+	}
+	if q.err != nil {
+		return q.err
+	}
+	got, err := call[*logv1.ConsumeResponse](x, logv1.LogService_Consume_FullMethodName, request)
+	if err != nil {
+		return err
+	}
+	records, next := got.Records, got.NextOffset
+	for i, r := range records {
+		q.Set("stream_id", fmt.Sprint(r.StreamId))
+		if r.Offset >= to || uint64(i) == limit {
+			records, next = records[:i], r.Offset
+			break
+		}
+	}
+	h := x.w.Header()
+	h.Set("Tidewire-Next-Offset", fmt.Sprint(next))
+	h.Set("Tidewire-High-Watermark", fmt.Sprint(got.HighWatermark))
+	h.Set("Tidewire-Log-Start", fmt.Sprint(got.LogStart))
+	if q.Set("from", fmt.Sprint(next)); next < to {
+		h.Set("Link", fmt.Sprintf(`<%s?%s>; rel="next"`, x.r.URL.EscapedPath(), q.Encode()))
+	}
+	x.begin(http.StatusOK, "application/x-ndjson")
+	var line []byte
+	for _, r := range records {
+		line = appendRecord(line[:0], r)
+		if x.write(line) != nil {
+			break // the client has gone, and gets no end of the body
+		}
+	}
+	return nil
+}
+
+// appendRecord writes a record as `tidewire sub --json` does, with a newline. The line has no other line end.
+func appendRecord(dst []byte, r *logv1.Record) []byte {
+	var headers iter.Seq2[string, []byte]
+	if len(r.Headers) > 0 {
+		headers = func(yield func(string, []byte) bool) {
+			for i := 0; i < len(r.Headers) && yield(r.Headers[i].Name, r.Headers[i].Value); i++ {
+			}
+		}
+	}
+	return recordjson.AppendWith(dst, &client.Record{Stream: r.Stream, Subject: r.Subject, Partition: r.Partition, Offset: r.Offset, Epoch: r.Epoch,
+		Key: r.Key, Value: r.Value}, r.Time.AsTime(), headers)
+}
