@@ -18,6 +18,14 @@ assert.ok(executablePath, 'the tests need Chromium: put it on the PATH, or name 
 const browser = await chromium.launch({ executablePath, args: ['--disable-gpu', '--disable-quic'] })
 after(() => browser.close())
 
+// newPage returns an empty page, for a test that does not open the console.
+export async function newPage(t) {
+  const page = await browser.newPage({ ignoreHTTPSErrors: true })
+  page.setDefaultTimeout(patience)
+  t.after(() => page.close())
+  return page
+}
+
 // dev runs `tidewire dev` with more flags until the test ends. It returns the address that it prints for the console, and all that it printed.
 export async function dev(t, ...flags) {
   const dir = mkdtempSync(`${tmpdir()}/tidewire-console-`)
