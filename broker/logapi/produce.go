@@ -3,12 +3,15 @@ package logapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strconv"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/tidewire/tidewire/broker/admin"
 	"github.com/tidewire/tidewire/broker/internal/quota"
@@ -29,7 +32,19 @@ func messageOf(m *logv1.Message) (out client.Message, err error) {
 	for _, h := range m.GetHeaders() {
 		out.Headers = append(out.Headers, client.Header{Name: h.GetName(), Value: h.GetValue()})
 	}
-	return out, nil
+	if out.TTL, err = durationOf("message.ttl", m.GetTtl(), time.Millisecond); err != nil {
+		return out, err
+	}
+	out.Delay, err = durationOf("message.delay", m.GetDelay(), time.Millisecond)
+	return out, err
+}
+
+// durationOf converts the value of a field. It returns 0 for one that is absent.
+func durationOf(field string, d *durationpb.Duration, least time.Duration) (time.Duration, error) {
+	if d != nil && (!d.IsValid() || d.AsDuration() < least) {
+		return 0, badField(field, fmt.Sprintf("must be at least %d ms; for none, leave it out", least.Milliseconds()))
+	}
+	return d.AsDuration(), nil
 }
 
 func ackOf(number uint64, a *client.Ack) *logv1.Ack {

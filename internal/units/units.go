@@ -1,5 +1,5 @@
-// Package units parses the values of settings, variables, flags and forms. A point separates a number from its fraction. Other signs and spaces
-// may separate groups of three digits. A value that can mean two things is an error.
+// Package units parses the values that people write: in settings, variables, flags and URLs. A point separates a number from its fraction.
+// Other signs and spaces may separate groups of three digits. A value that can mean two things is an error.
 package units
 
 import (
