@@ -3,14 +3,14 @@ package consumers
 // A record may have a time before which no worker gets it. Nothing of that is replicated, and the queue does not remember it for a record that
 // waits for an earlier one of its key. So the caller calls Delay whenever it has read such a record, and before Take.
 
-// Delay keeps a record that was offered from the workers until due. It does nothing if the record is finished, was given out, or waits for an
-// earlier one of its key. more is as in Offer.
-func (q *Queue) Delay(offset uint64, due, now int64) (more bool) {
+// Delay keeps a record that was offered from the workers until due, which is delay after it was stored. It does nothing if the record is finished,
+// was given out, or waits for an earlier one of its key. more is as in Offer.
+func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 	if due <= now {
 		return q.wanted > 0
 	}
 	if i, found := q.find(offset); found && q.live[i].deliveries == 0 && q.live[i].free(now) {
-		q.live[i].due = due
+		q.live[i].due, q.live[i].delay = due, delay
 		q.wakeAt(due)
 		q.wanted++
 	}
@@ -34,7 +34,16 @@ func (q *Queue) Recheck(r Range, now int64) (some bool) {
 type Delays struct {
 	Records uint64  // with those that wait for one of them because of their key
 	Next    int64   // when the first one is due
+	Longest int64   // the longest delay
 	Ranges  []Range // have these records and no others that the queue wants; in no order
+}
+
+// Add counts a record with a delay.
+func (d *Delays) Add(due, delay int64) {
+	if d.Next == 0 || due < d.Next {
+		d.Next = due
+	}
+	d.Records, d.Longest = d.Records+1, max(d.Longest, delay)
 }
 
 // Delayed returns the records that are not due.
@@ -44,15 +53,12 @@ func (q *Queue) Delayed(now int64) (d Delays) {
 		if !r.delayed(now) {
 			continue
 		}
-		if d.Next == 0 || r.due < d.Next {
-			d.Next = r.due
-		}
+		d.Add(r.due, r.delay)
 		if n := len(d.Ranges); n > 0 && d.Ranges[n-1].End == r.from {
 			d.Ranges[n-1].End = r.offset + 1
 		} else {
 			d.Ranges = append(d.Ranges, Range{r.from, r.offset + 1})
 		}
-		d.Records++
 		for _, later := range q.keys[r.key] {
 			d.Ranges = append(d.Ranges, later)
 			d.Records += later.End - later.Start

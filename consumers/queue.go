@@ -103,6 +103,7 @@ type record struct {
 	key        uint64  // a hash; 0: none
 	worker     *Worker // has the record; nil: none
 	due        int64   // when the worker loses the record; without a worker: when it may be given out
+	delay      int64   // see Delay
 	deliveries uint32  // finished ones, and the present one
 	begun      bool    // the worker has said that it processes the record
 	dead       bool    // it becomes a dead letter

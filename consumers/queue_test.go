@@ -30,7 +30,7 @@ func (s *source) serve(q *Queue, now int64, chunk uint64, out *Commands, got fun
 		for more := true; more && at < end; at++ {
 			if s.wanted[at] {
 				if more = q.Offer(at, s.keys[at], now); s.due[at] > now {
-					more = q.Delay(at, s.due[at], now)
+					more = q.Delay(at, s.due[at], 1, now)
 				}
 			}
 		}
@@ -38,7 +38,7 @@ func (s *source) serve(q *Queue, now int64, chunk uint64, out *Commands, got fun
 		for {
 			q.Exist(Range{from, end}, func(offset uint64) bool { return s.wanted[offset] }, out)
 			for at := from; at < end; at++ {
-				q.Delay(at, s.due[at], now)
+				q.Delay(at, s.due[at], 1, now)
 			}
 			w, records := q.Take(Range{from, end}, now, nil)
 			if w == nil {

@@ -93,6 +93,7 @@ type ConsumerState struct {
 	Delayed      uint64            `json:",omitempty"`
 	NextDue      int64             `json:",omitempty"` // Unix ms
 	OldestDelay  int64             `json:",omitempty"` // ms
+	LongestDelay int64             `json:",omitempty"` // ms
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
 }
@@ -190,6 +191,8 @@ func merge(states []ConsumerState, silent []SilentPartition, partitions bool) *a
 			if c.Delayed += st.Delayed; c.NextDue == nil || one.NextDue.AsTime().Before(c.NextDue.AsTime()) {
 				c.NextDue = one.NextDue
 			}
+			one.LongestDelay = durationpb.New(time.Duration(st.LongestDelay) * time.Millisecond)
+			c.LongestDelay = durationpb.New(max(c.LongestDelay.AsDuration(), one.LongestDelay.AsDuration()))
 		}
 		if st.OldestDelay > 0 {
 			one.OldestDelay = durationpb.New(time.Duration(st.OldestDelay) * time.Millisecond)

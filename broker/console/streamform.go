@@ -90,6 +90,9 @@ func parseSubjects(st *adminv1.Stream, text string) error {
 	if len(st.Subjects) == 0 {
 		return errors.New("name at least one subject")
 	}
+	if strings.Contains(text, ", ") {
+		return errors.New("a comma would be a part of the subject: put only blanks between the subjects")
+	}
 	err := creds.NoTokenInStream("", st.Subjects)
 	for i := 0; i < len(st.Subjects) && err == nil; i++ {
 		err = wire.ValidFilter(st.Subjects[i])

@@ -37,7 +37,7 @@ func (c *Console) updateStream(ctx context.Context, r *adminv1.UpdateStreamReque
 	}
 	loss := ""
 	if impact.Lowers(r.UpdateMask, now.Stream.Retention, next.Stream.Retention) {
-		if loss, err = c.log.Loss(ctx, now.Stream, next.Stream.Retention); err != nil {
+		if loss, err = c.log.Loss(ctx, now.Stream, next.Stream.Retention, c.admin); err != nil {
 			return nil, err
 		}
 	}

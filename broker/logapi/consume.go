@@ -1,7 +1,9 @@
 package logapi
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,8 +17,8 @@ import (
 )
 
 const (
-	// longestWait is how long Consume waits for a record, at most.
-	longestWait = 30 * time.Second
+	// LongestWait is how long Consume waits for a record, at most.
+	LongestWait = 30 * time.Second
 	// responseBytes is about how large a response is, at most. Many gRPC clients take 4 MiB.
 	responseBytes = 1 << 20
 )
@@ -67,8 +69,8 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (*logv1.
 	if r.MaxBytes > 0 {
 		options = append(options, client.MaxBytes(int(min(r.MaxBytes, responseBytes))))
 	}
-	if wait := r.MaxWait.AsDuration(); wait < 0 || wait > longestWait {
-		return nil, badField("max_wait", fmt.Sprintf("%s is not between 0 and %s", wait, longestWait))
+	if wait := r.MaxWait.AsDuration(); wait < 0 || wait > LongestWait {
+		return nil, badField("max_wait", fmt.Sprintf("%s is not between 0 and %s", wait, LongestWait))
 	} else if wait > 0 {
 		options = append(options, client.MaxWait(wait))
 	}
@@ -84,14 +86,21 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (*logv1.
 	}
 	defer release()
 	got, err := c.Fetch(ctx, r.Stream, r.Partition, options...)
-	if err != nil {
-		return nil, wireError(err)
+	id := r.StreamId // of the stream that has the name
+	if err == nil {
+		id = got.StreamID
+	} else if id != 0 && (errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrUnknownPartition) || errors.Is(err, client.ErrDataLoss)) {
+		now, _ := c.Stream(ctx, r.Stream)
+		id = cmp.Or(now.ID, id)
 	}
-	if r.StreamId != 0 && len(got.Records) > 0 && got.Records[0].StreamID() != r.StreamId {
+	if r.StreamId != 0 && id != r.StreamId {
 		return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(
 			"the stream %s with the id %d was deleted, and another stream has its name: read that one from its beginning, without stream_id", r.Stream, r.StreamId)}
 	}
-	out := &logv1.ConsumeResponse{NextOffset: got.Next, HighWatermark: got.HighWatermark, LogStart: got.LogStart}
+	if err != nil {
+		return nil, wireError(err)
+	}
+	out := &logv1.ConsumeResponse{StreamId: id, NextOffset: got.Next, HighWatermark: got.HighWatermark, LogStart: got.LogStart}
 	size := 0
 	for i := range got.Records {
 		rec := recordOf(&got.Records[i])

@@ -109,8 +109,9 @@ type production struct {
 	acks       []*logv1.Ack
 	unanswered int
 	bytes      int
-	ended      bool  // no more records come
-	err        error // how the call ends; no more records are taken
+	ended      bool   // no more records come
+	err        error  // how the call ends; no more records are taken
+	failed     uint64 // number of the record that err is about
 }
 
 func signal(c chan struct{}) {
@@ -245,10 +246,12 @@ func (p *production) answered(number uint64, size int, ack *client.Ack, err erro
 	signal(p.wake)
 }
 
-// failLocked ends the call because of one record. If several fail, the client must know first that one of them may be stored.
+// failLocked ends the call because of one record. If several fail, the client learns of the first one that may be stored, or else of the first one.
 func (p *production) failLocked(number uint64, err error) {
 	p.ended = true
-	if p.err == nil || errors.Is(err, client.ErrUnknownOutcome) && !errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome}) {
+	unknown, wasUnknown := errors.Is(err, client.ErrUnknownOutcome), errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome})
+	if p.err == nil || unknown && !wasUnknown || unknown == wasUnknown && number < p.failed {
+		p.failed = number
 		e, ok := errors.AsType[*requestError](publishError(err))
 		if !ok {
 			e = &requestError{error: publishError(err)}

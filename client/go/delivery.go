@@ -32,7 +32,8 @@ func (d Delivery) Extend(more time.Duration) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeExtend, Delay: wholeMs(more)})
 }
 
-// Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its headers.
+// Reject tells the queue that the record can never be processed. It becomes a dead letter, and reason is in its headers. A queue
+// without DeadLetter drops it, and only the log of the node says so.
 func (d Delivery) Reject(reason string) {
 	d.answer(wire.Consumed{Outcome: wire.OutcomeReject, Reason: reason})
 }

@@ -17,6 +17,7 @@ type Fetched struct {
 	Next          uint64 // to continue, call Fetch with FromOffset(Next)
 	HighWatermark uint64 // offset after the last record that can be read now
 	LogStart      uint64 // offset of the first record that is still stored
+	StreamID      uint64 // as Record.StreamID, also if there are no records
 }
 
 // Fetch reads records of one partition, by default from the first record. It returns the records that exist, up to
@@ -77,6 +78,9 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 		from = got.LogStart
 	}
 	out, err := got.decode(st, from)
+	if err == nil {
+		out.StreamID = st.id
+	}
 	if err == nil && m.Filter != "" { // an older node sends all subjects
 		out.Records = slices.DeleteFunc(out.Records, func(r Record) bool { return !wire.Match(m.Filter, r.Subject) })
 	}

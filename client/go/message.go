@@ -28,7 +28,7 @@ type Message struct {
 	// stream. Pauses in which nobody publishes to the partition do not count for the two minutes. Readers do not get the ID. Empty: none.
 	ID string
 
-	// TTL is how long the record lives, in milliseconds, from when the broker stores it. After that, nobody gets it, and the broker removes it
+	// TTL is how long the record lives, at least time.Millisecond, from when the broker stores it. After that, nobody gets it, and the broker removes it
 	// in the background. Readers see it as the header Tidewire-TTL. Zero: as long as the stream keeps it.
 	TTL time.Duration
 

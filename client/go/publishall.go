@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -87,9 +88,11 @@ func (c *Client) producerOfAll(ctx context.Context, messages []Message) (all *pr
 		if err != nil {
 			return nil, err
 		}
-		if all != nil && p != all {
+		// Two keys may share a partition by chance, which would let a wrong program pass its tests.
+		together := bytes.Equal(m.Key, messages[0].Key) && (len(m.Key) > 0 || m.Subject == messages[0].Subject) || len(*r.stream.producers.Load()) == 1
+		if all != nil && p != all || !together {
 			return nil, &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
-				"message %d belongs to another partition than those before it: PublishAll needs messages of one stream with the same Key", i)}
+				"message %d may belong to another partition than those before it: PublishAll needs messages of one stream with the same Key", i)}
 		}
 		all = p
 	}

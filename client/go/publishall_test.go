@@ -82,3 +82,18 @@ func TestPublishAllTakenBack(t *testing.T) {
 		t.Error(r.err)
 	}
 }
+
+// Different keys are refused also if they share a partition.
+func TestPublishAllNeedsOneKey(t *testing.T) {
+	n := newNetwork(t, "a:1")
+	c := n.connect("a:1")
+	messages := []Message{{Subject: "orders.new", Key: []byte("k")}, {Subject: "orders.new", Key: []byte("kk")}}
+	for wire.PartitionOf("", messages[1].Key, 2) != wire.PartitionOf("", messages[0].Key, 2) {
+		messages[1].Key = append(messages[1].Key, 'k')
+	}
+	all := async(func() (Ack, error) { return c.PublishAll(t.Context(), messages...) })
+	n.accept("a:1").metadata(orders(2))
+	if r := wait(t, all); !errors.Is(r.err, ErrMalformed) {
+		t.Errorf("%+v", r)
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"io"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 
@@ -70,7 +72,10 @@ func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *plan.Ste
 	}
 	open := proto.CloneOf(s.Stream)
 	open.Sealed = false // only an update can seal a stream
-	_, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
+	made, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
+	if err == nil && open.IdWindow != nil && made.Stream.IdWindow == nil { // an older node ignores the field, also in the check
+		return nil, status.Error(codes.FailedPrecondition, "the node is too old for id_window: upgrade all nodes first")
+	}
 	if err == nil && s.Stream.Sealed && !check {
 		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}}, RequestId: request + "-seal"})
 	}

@@ -32,6 +32,18 @@ func (a *age) Set(s string) error {
 	return err
 }
 
+// delay is a flag's duration that may be 0, so that a script can compute it.
+type delay struct{ age }
+
+func (d *delay) Set(s string) error {
+	parsed, err := config.ParseDuration(s)
+	if err == nil && parsed < 0 {
+		err = fmt.Errorf("%q is below 0", s)
+	}
+	d.age = age(parsed)
+	return err
+}
+
 // byteCount is a flag's number of bytes: 4096, 64KiB, 10GB.
 type byteCount uint64
 

@@ -72,7 +72,8 @@ type pub struct {
 	view         *view
 	quiet        bool
 	id           string
-	ttl, delay   age
+	ttl          age
+	delay        delay
 	offset       uint64 // --expect-offset
 	atOffset     bool   // it was given
 
@@ -139,9 +140,12 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		if err := wire.ValidSubject(v.subject); err != nil {
 			return usage(c, err)
 		}
+		if v.fromJSON && v.mayNote(v.subject) {
+			fmt.Fprintf(v.app.err, "%s is the subject of all records; to publish the file of that name: tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
+		}
 	}
 	v.atOffset = c.Flags().Changed("expect-offset")
-	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay)}
+	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.age)}
 	for _, h := range v.headers {
 		name, value, ok := strings.Cut(h, "=")
 		if !ok || name == "" {
@@ -204,10 +208,16 @@ func (v *pub) input(ctx context.Context, limit int) ([]byte, error) {
 	}
 }
 
+// mayNote reports whether an argument is the name of a file, and the user wants notes.
+func (v *pub) mayNote(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.Mode().IsRegular() && !v.quiet
+}
+
 // noteFile says how to publish a file to somebody who gave a file's name as the record.
 func (v *pub) noteFile(data string) {
 	name := strings.TrimPrefix(data, "@")
-	if info, err := os.Stat(name); err == nil && info.Mode().IsRegular() && !v.quiet {
+	if v.mayNote(name) {
 		fmt.Fprintf(v.app.err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, v.subject, prose.QuoteArg(name))
 	}
 }

@@ -71,6 +71,9 @@ in their setting tiering.store. Clients read them as before, and the limits coun
 				if err := wire.ValidFilter(f); err != nil {
 					return usage(c, err)
 				}
+				if strings.Contains(f, ",") {
+					fmt.Fprintf(a.err, "%s is one subject, with its comma; for several, repeat --subject\n", prose.QuoteArg(f))
+				}
 			}
 			cfg.Name, cfg.MaxAge, cfg.MaxBytes = args[0], time.Duration(maxAge), uint64(maxBytes)
 			return cn.call(c.Context(), func(ctx context.Context, cl *client.Client) error {

@@ -18,7 +18,7 @@ func TestIDWindowAndDelay(t *testing.T) {
 	}
 	c.fails(1, []string{"pub", "jobs", "never", "--delay", "2d"}, "retention would delete this record before it is due")
 	c.ok("pub", "jobs", "later", "--delay", "2h")
-	c.ok("pub", "jobs", "now")
+	c.ok("pub", "jobs", "now", "--delay", "0s")
 	c.ok("backup", "create", store)
 
 	c = newCLI(t, startNode(t, t.TempDir(), false))
@@ -26,6 +26,7 @@ func TestIDWindowAndDelay(t *testing.T) {
 	if out := c.ok("sub", "jobs", "--queue", "workers", "--count", "1"); out != "now\n" {
 		t.Errorf("the queue gives %q", out)
 	}
+	c.fails(2, []string{"stream", "edit", "jobs", "--max-age", "1h"}, "queue workers loses records before they are due")
 	file, exported := filepath.Join(t.TempDir(), "cluster.yaml"), c.ok("export")
 	if !strings.Contains(exported, "id_window: 3h") {
 		t.Error(exported)

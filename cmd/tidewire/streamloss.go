@@ -18,6 +18,13 @@ func (cn *connection) loses(ctx context.Context, st *adminv1.Stream, keep *admin
 		out = impact.Estimate(ctx, cl, st, keep)
 		return nil
 	})
+	out.AddQueues(st.Name, keep, func(r *adminv1.ListConsumersRequest) (page *adminv1.ListConsumersResponse, err error) {
+		err = cn.consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) (err error) {
+			page, err = s.ListConsumers(ctx, r)
+			return err
+		})
+		return page, err
+	})
 	return out, err
 }
 

@@ -74,6 +74,12 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		return // examineLost says more
 	}
 	for _, st := range s.streamsOf(c) {
+		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && longestDelay(c, st) >= age { // the limit was lowered
+			found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Queue %s will lose delayed records of stream %s before they are due.", c.Name, st.Name).
+				because("The stream %s, and the longest delay is %s.", st.keeps(), prose.Duration(longestDelay(c, st))).
+				do("Keep records for longer:", "stream", "edit", st.Name, ageLimit.flag, ageLimit.value)
+			continue
+		}
 		l, part, p := s.nearestOf(st, c)
 		if p == nil || l == (limit{}) {
 			continue
@@ -107,6 +113,16 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		}
 		f.do("Keep more until the consumer has caught up:", "stream", "edit", st.Name, l.flag, l.value)
 	}
+}
+
+// longestDelay returns the longest delay among the records of a stream that a queue holds back.
+func longestDelay(c *adminv1.Consumer, st *Stream) (longest time.Duration) {
+	for _, p := range c.PartitionStates {
+		if p.Stream == st.Name {
+			longest = max(longest, p.LongestDelay.AsDuration())
+		}
+	}
+	return longest
 }
 
 // sinceLost returns the time since a consumer last lost records. known is false if no leader has seen that.

@@ -6,8 +6,8 @@ var wireEntries = []Entry{
 		"An unexpected error happened in the node.",
 		"Read the node's log, which has the details, and report the error."},
 	{Wire(2), "malformed bytes",
-		"The client sent bytes that the node cannot decode. The node closed the connection.",
-		"If another program uses this port by mistake, correct its address. Otherwise the client has a bug: update it."},
+		"A request has a value that makes no sense, or the client sent bytes that the node cannot decode. After such bytes, the node closes the connection.",
+		"Correct what the message names. If it is about bytes, another program may use this port by mistake, or the client has a bug."},
 	{Wire(3), "too large",
 		"A frame, batch or record is above the limit that the message names.",
 		"Make it smaller. A record may have 1 MiB, including its subject, key and headers. " +
@@ -79,7 +79,7 @@ var wireEntries = []Entry{
 		"The stream has more partitions than the client knows, so a key may belong to another partition.",
 		"Try again with the new partitions. Clients do this by themselves."},
 	{Wire(28), "limit reached",
-		"A limit is reached: a quota, a limit on partitions or subjects, or one on what a connection may use. " +
+		"A limit is reached: a quota, a limit on partitions or subjects, or one on what a connection may use. Or a delay is longer than its record lives. " +
 			"The message names the limit and its value.",
 		"Ask for less, or close what you do not need. `tidewire quota ls` shows your quotas. Limits on one connection are settings of the node (limits.*). " +
 			"How many partitions a node holds follows from its memory.limit. " +

@@ -4,6 +4,7 @@ package impact
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +21,7 @@ type Loss struct {
 	of             uint64   // records in the partitions that answer
 	parts          []string // a line for each partition that loses records or does not answer
 	unknown        bool     // at least one partition does not answer
+	queues         []string // a line for each queue that loses records before they are due
 }
 
 // Lowers reports whether next lowers a limit that mask names.
@@ -109,8 +111,23 @@ func beyond(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (record
 	return records, bytes
 }
 
-// Nothing reports whether the limits surely delete nothing.
-func (l *Loss) Nothing() bool { return l.records == 0 && !l.unknown }
+// AddQueues adds the delayed records of queues that keep would delete before they are due. list is ListConsumers of the admin API. Queues that the
+// caller may not see are left out.
+func (l *Loss) AddQueues(stream string, keep *adminv1.Retention, list func(*adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error)) {
+	r := &adminv1.ListConsumersRequest{Stream: stream, PageSize: 1000}
+	for more := keep.GetMaxAge().AsDuration() > 0; more; more = r.PageToken != "" {
+		page, _ := list(r) // Estimate tells of partitions that do not answer
+		for _, c := range page.GetConsumers() {
+			if longest := c.LongestDelay.AsDuration(); longest >= keep.MaxAge.AsDuration() {
+				l.queues = append(l.queues, fmt.Sprintf("queue %s loses records before they are due: it has delays of up to %s", c.Name, prose.Duration(longest)))
+			}
+		}
+		r.PageToken = page.GetNextPageToken()
+	}
+}
+
+// Nothing reports whether the limits surely delete nothing at present, and no record that is not due.
+func (l *Loss) Nothing() bool { return l.records == 0 && !l.unknown && len(l.queues) == 0 }
 
 // mostParts is how many partitions Text lists.
 const mostParts = 10
@@ -124,7 +141,7 @@ func (l *Loss) Text(stream string) string {
 		fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes whole segments)\n",
 			prose.Count(l.records), prose.Plural(l.of, "record"), prose.Size(l.bytes), stream)
 	}
-	for _, part := range l.parts[:min(len(l.parts), mostParts)] {
+	for _, part := range slices.Concat(l.queues, l.parts[:min(len(l.parts), mostParts)]) {
 		fmt.Fprintf(&b, "  %s\n", part)
 	}
 	if more := len(l.parts) - mostParts; more > 0 {

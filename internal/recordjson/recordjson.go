@@ -216,7 +216,8 @@ func jsonError(err error) error {
 		if e.Field == "" {
 			return fmt.Errorf("it is JSON of type %s, not an object", e.Value)
 		}
-		return fmt.Errorf("its %s has type %s", e.Field, e.Value)
+		hint := map[string]string{"value": `; write it as a string, for example with jq's tojson`, "headers": `; write [{"name":"…","value":"…"}]`}[e.Field]
+		return fmt.Errorf("its %s has type %s%s", e.Field, e.Value, hint)
 	}
 	if e, ok := errors.AsType[*time.ParseError](err); ok {
 		return fmt.Errorf("its time %q is not like 2026-01-02T15:04:05Z", e.Value)

@@ -53,7 +53,11 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	settled := gapsBelow(p)
 	for i := range all {
 		s := &all[i]
-		c := leftCounter{part: p, filters: s.Config.Filters, budget: budget}
+		c, delay := leftCounter{part: p, filters: s.Config.Filters, budget: forOldest}, int64(0)
+		if s.delays && len(all) <= mostAged {
+			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
+		}
+		c.budget = budget
 		wantsAll := base.CoversAll(p.Stream(), c.filters)
 		s.Counted, s.AtMost, s.Left = true, false, 0
 		before := s.Unfinished()
@@ -82,8 +86,9 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 		}
 		if s.Left > 0 && len(all) <= mostAged {
 			c.budget = forOldest
-			s.Oldest = c.oldest(s.left)
-			s.addOldestDelay(&c)
+			if s.Oldest = c.oldest(s.left); s.Oldest != 0 { // its age counts from when it was due
+				s.Oldest, s.OldestDelay = s.Oldest+delay, delay
+			}
 		}
 	}
 }

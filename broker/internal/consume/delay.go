@@ -6,18 +6,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/consumers"
 	"github.com/tidewire/tidewire/internal/offsets"
-	"github.com/tidewire/tidewire/proto/wire"
 )
-
-// dueOf returns when a queue may deliver a record that the node stored at a time, in Unix ms; 0 if the record has no delay.
-func (p *pump) dueOf(rec *wire.Record, stored uint64) int64 {
-	if delay := rec.Delay(); delay > 0 {
-		return int64(stored) + delay + p.skew
-	}
-	return 0
-}
 
 // skew returns how far the time of queues is ahead of the clock that gives records their time (Config.Clock), in ms.
 func (cs *Consumers) skew() int64 {
@@ -55,7 +47,7 @@ func (s *State) addDelays(d consumers.Delays) {
 	if d.Records == 0 {
 		return
 	}
-	s.Delayed, s.NextDue, s.Waiting = d.Records, d.Next, s.Waiting-d.Records
+	s.Delayed, s.NextDue, s.LongestDelay = s.Delayed+d.Records, min(cmp.Or(s.NextDue, d.Next), d.Next), max(s.LongestDelay, d.Longest)
 	slices.SortFunc(d.Ranges, func(a, b consumers.Range) int { return cmp.Compare(a.Start, b.Start) })
 	var left, delayed offsets.Set
 	for _, r := range s.left {
@@ -70,14 +62,29 @@ func (s *State) addDelays(d consumers.Delays) {
 	}
 }
 
-// addOldestDelay has the age of the oldest record that a queue has left count from when that was due.
-func (s *State) addOldestDelay(c *leftCounter) {
-	if !s.delays || s.Oldest == 0 {
-		return
-	}
-	c.each(s.left, func(_ uint64, _ string, rec *wire.Record) bool {
-		s.OldestDelay = max(0, min(rec.Delay(), nowMs()-s.Oldest))
-		return false
+// passDelayed reads the records that a queue has left up to the first one that is due, as far as the budget goes, and adds those before it as
+// delayed. The queue itself has not read them if it has no worker with room. It returns the delay of that record.
+func (s *State) passDelayed(c *leftCounter, now, skew int64) (delay int64) {
+	var d consumers.Delays
+	var keys map[string]bool // of the delayed records
+	end := uint64(0)
+	c.each(s.left, func(_ string, rec *replica.Record) bool {
+		delay = rec.Delay()
+		switch due := rec.Stored + delay + skew; {
+		case keys[string(rec.Key)]:
+			d.Records++
+		case delay == 0 || due <= now:
+			return false
+		default:
+			if d.Add(due, delay); keys == nil {
+				keys = make(map[string]bool)
+			}
+			keys[string(rec.Key)] = len(rec.Key) > 0
+		}
+		end, delay = rec.Offset+1, 0
+		return true
 	})
-	s.Oldest += s.OldestDelay
+	d.Ranges = []consumers.Range{{End: end}}
+	s.addDelays(d)
+	return delay
 }

@@ -26,6 +26,7 @@ import (
 // jobs is a client of the stream jobs, and a worker of its queue.
 type jobs struct {
 	*client.Client
+	node  *node.Node
 	t     *testing.T
 	ctx   context.Context
 	queue *client.Queue
@@ -38,13 +39,16 @@ func connectJobs(t *testing.T, n *node.Node) *jobs {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
-	return &jobs{Client: c, t: t, ctx: Short(t)}
+	return &jobs{Client: c, node: n, t: t, ctx: Short(t)}
 }
 
 func (j *jobs) add(key, value string, delay time.Duration) {
 	j.t.Helper()
 	if _, err := j.Publish(j.ctx, client.Message{Subject: "jobs", Key: []byte(key), Value: []byte(value), Delay: delay}); err != nil {
 		j.t.Fatal(err)
+	}
+	if delay > 0 {
+		Eventually(j.t, "the catalog knows that there are delays", func() bool { return j.node.Catalog.State().Uses(cluster.FormatDelays) })
 	}
 }
 
@@ -157,6 +161,55 @@ func TestDelayOfErasedJob(t *testing.T) {
 	j.next("last")
 }
 
+// A delayed job holds the position of a queue. The later jobs do not count as stuck for that.
+func TestDelayHoldsNoProgress(t *testing.T) {
+	t.Parallel()
+	var behind atomic.Int64
+	behind.Store(int64(time.Hour))
+	n := StartNode(t, t.TempDir(), func(c *base.Config) {
+		c.Clock = func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) }
+	})
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	j := connectJobs(t, n)
+	j.add("", "later", 24*time.Hour)
+	j.add("", "first", 0)
+	j.add("", "second", 0)
+	behind.Store(0)
+	j.join()
+	first := j.next("first")
+	consume.Of(ReplicaOn(t, n, st)).SamplePace(time.Now().Add(-time.Hour))
+	first.Ack()
+	if err := j.queue.Flush(j.ctx); err != nil {
+		t.Fatal(err)
+	}
+	if p := Examined(t, n).Consumers[0].MostIdle; p.Position != 0 || p.Lag.Records != 1 || p.PositionIdle.AsDuration() > 30*time.Minute {
+		t.Errorf("the queue is %v", p)
+	}
+}
+
+// Without a worker, the jobs that are not due are no lag either, and do not hide the age of one that is.
+func TestDelayWithoutWorker(t *testing.T) {
+	t.Parallel()
+	n := StartNode(t, t.TempDir())
+	st := CreateOn(t, n, cluster.StreamSpec{Name: "jobs"})
+	PutConsumer(t, n, st.ID, "workers", queueOf("jobs"))
+	j := connectJobs(t, n)
+	j.add("anna", "later", time.Hour)
+	j.add("anna", "waits", 0)
+	j.add("", "much later", 24*time.Hour)
+	if s := Examined(t, n); s.Consumers[0].Delayed != 3 || s.Consumers[0].Lag.Records != 0 || s.Consumers[0].LongestDelay.AsDuration() != 24*time.Hour {
+		t.Errorf("the queue is %v", s.Consumers[0])
+	}
+	j.add("", "due", 0)
+	all, err := j.Fetch(j.ctx, "jobs", 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := Examined(t, n).Consumers[0]; c.Delayed != 3 || c.Lag.Records != 1 || !c.Lag.Oldest.AsTime().Equal(all.Records[3].Stored()) {
+		t.Errorf("the queue is %v", c)
+	}
+}
+
 // Delayed jobs can fill a queue. The judge of health then names them as the cause.
 func TestDelaysFillQueue(t *testing.T) {
 	t.Parallel()
@@ -168,14 +221,15 @@ func TestDelaysFillQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	j.add("", "later", time.Hour) // the queue does not get to these two
 	j.add("", "due", 0)
 	j.join()
 	Eventually(t, "the queue is full", func() bool {
 		return slices.ContainsFunc(Examined(t, n).Why(diagnose.Target{}).Findings, func(f diagnose.Finding) bool {
-			return f.Kind == "consumer-full" && strings.Contains(f.Why, "65,536 records delayed")
+			return f.Kind == "consumer-full" && strings.Contains(f.Why, "65,537 records delayed")
 		})
 	})
-	if c := Examined(t, n).Consumers[0]; c.Delayed != consumers.MaxOpen || c.Lag.Records != 1 {
+	if c := Examined(t, n).Consumers[0]; c.Delayed != consumers.MaxOpen+1 || c.Lag.Records != 1 {
 		t.Errorf("the queue is %v", c)
 	}
 }

@@ -47,7 +47,7 @@ type State struct {
 	ID      uint64             `json:"-"` // of the consumer
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
 	failure *consumers.Failure // of the oldest record of a queue that has failed
-	delays  bool               // it waits for the delays of records
+	delays  bool               // it waits for the delays of records, and there may be some
 }
 
 // routineBytes is countBytes for a routine request.
@@ -163,6 +163,7 @@ func (a *Partition) States(name string) (all []State) {
 				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
 				s.Full = g.queue.Full()
 				s.addDelays(g.queue.Delayed(nowMs()))
+				s.Waiting -= s.Delayed
 				if f := s.failure; f != nil && !f.Rejected {
 					f.Reason = g.queue.LastError(f.Offset)
 				}
@@ -171,7 +172,7 @@ func (a *Partition) States(name string) (all []State) {
 		if ofDoor(p.Stream(), c) {
 			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
 		} else {
-			s.delays = c.Config.Kind == wire.KindQueue
+			s.delays = c.Config.Kind == wire.KindQueue && a.consumers.Catalog.State().Uses(cluster.FormatDelays)
 		}
 		all = append(all, s)
 	}

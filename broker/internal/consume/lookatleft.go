@@ -32,10 +32,10 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		granted := min(*budget, lookBytes)
 		left, together, seen := granted, make(map[any]int), 0
 		c := leftCounter{part: a.part, filters: s.Config.Filters, budget: &left}
-		c.each(s.left, func(offset uint64, subject string, rec *wire.Record) bool {
+		c.each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			if seen++; seen == 1 {
-				s.OldestRecord = &admin.UnfinishedRecord{Offset: offset, Subject: subject, Key: bytes.Clone(key)}
+				s.OldestRecord = &admin.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
 			}
 			if s.Config.Kind != wire.KindQueue {
 				together[wire.PartitionOf(subject, key, 2*uint32(len(a.part.Stream().Partitions)))]++
@@ -72,7 +72,7 @@ func (s *State) addFailure(mayBeErased bool) {
 
 // each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record cannot be read. rec is
 // only valid during the call.
-func (c *leftCounter) each(ranges []consumers.Range, visit func(offset uint64, subject string, rec *wire.Record) bool) {
+func (c *leftCounter) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
 	more := true
 	for _, r := range ranges {
 		until := c.runs(r, 1, func(run replica.Run, within consumers.Range) bool {
@@ -85,7 +85,7 @@ func (c *leftCounter) each(ranges []consumers.Range, visit func(offset uint64, s
 	}
 }
 
-func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(offset uint64, subject string, rec *wire.Record) bool) (more bool) {
+func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(subject string, rec *replica.Record) bool) (more bool) {
 	for baseOffset, rest := run.Base, run.Batches; len(rest) > 0 && baseOffset < r.End; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
@@ -102,7 +102,7 @@ func (c *leftCounter) eachInRun(run replica.Run, r consumers.Range, visit func(o
 				if b.Mixed() {
 					subject = rec.Subject
 				}
-				if at >= r.Start && at < r.End && base.Matches(c.filters, subject) && !visit(at, string(subject), &rec) {
+				if at >= r.Start && at < r.End && base.Matches(c.filters, subject) && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
 					return false
 				}
 			}

@@ -34,8 +34,12 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 	if finished := c.Floor + c.Above; afresh || finished != s.finished {
 		s.finished, s.moved = finished, now
 	}
-	if afresh || c.Floor != s.floor {
-		s.floor, s.advanced = c.Floor, now
+	floor := c.Floor
+	if c.Delayed > 0 && len(c.left) > 0 { // a record that is not due holds the floor, and is not stuck
+		floor = c.left[0].Start
+	}
+	if afresh || floor != s.floor {
+		s.floor, s.advanced = floor, now
 	}
 	if known && c.Lost > s.lost {
 		s.lostAt = now

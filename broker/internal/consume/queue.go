@@ -80,7 +80,7 @@ type pump struct {
 // found is a record that a queue wants.
 type found struct {
 	offset, key uint64
-	due         int64 // see dueOf
+	due, delay  int64 // see Queue.Delay; 0: it has no delay
 }
 
 // run gives out records for a few rounds. It returns false when the goroutine has to end.
@@ -202,9 +202,11 @@ func (p *pump) lookInto(b *wire.Batch, baseOffset, from, stored uint64) error {
 		if len(rec.Key) > 0 {
 			key = max(maphash.Bytes(replica.KeySeed, rec.Key), 1)
 		}
-		due := p.dueOf(&rec, stored)
-		p.records, p.bytes = append(p.records, found{offset, key, due}), p.bytes+len(rec.Key)+len(rec.Value)
-		p.delays = p.delays || due != 0
+		one := found{offset: offset, key: key, delay: rec.Delay()}
+		if one.delay > 0 {
+			one.due, p.delays = int64(stored)+one.delay+p.skew, true
+		}
+		p.records, p.bytes = append(p.records, one), p.bytes+len(rec.Key)+len(rec.Value)
 	}
 	return it.Err()
 }
@@ -254,7 +256,7 @@ func (p *pump) offer(g *group, end uint64) {
 	for _, r := range p.records {
 		more := g.queue.Offer(r.offset, r.key, now)
 		if r.due > now {
-			more = g.queue.Delay(r.offset, r.due, now)
+			more = g.queue.Delay(r.offset, r.due, r.delay, now)
 		}
 		if !more {
 			end = r.offset + 1
@@ -277,7 +279,8 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 	}, &g.partition.commands)
 	now := nowMs()
 	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
-		g.queue.Delay(p.records[i].offset, p.records[i].due, now)
+		r := &p.records[i]
+		g.queue.Delay(r.offset, r.due, r.delay, now)
 	}
 	w := g.queue.Turn(now)
 	if w == nil {

@@ -56,7 +56,10 @@ func (c *Caller) Restore(ctx context.Context, r admin.Restore) (uint64, error) {
 	g, w := gate{caller: c, restores: true}, &Workspace{patient: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		meter.Charge(usage.Store, int(b.Count), len(b.Bytes))
-		_, err := g.pass(w, st, b)
+		raw, err := g.pass(w, st, b)
+		if err == nil && b.Headers() && wire.MayDelay(raw) && has(b.Iterate(raw), func(r *wire.Record) bool { return r.Delay() > 0 }) {
+			err = en.AllRead(cluster.FormatDelays)
+		}
 		return err
 	}); err != nil {
 		return 0, err

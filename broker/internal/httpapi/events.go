@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 const (
@@ -23,9 +24,14 @@ const (
 	longestKeepalive = time.Minute
 	// lastWordTime is how long a client has to take the rest when its call has ended.
 	lastWordTime = time.Second
+	// readyTime is how long a request waits at least for the positions at which it begins. With a longer keepalive it waits for that.
+	readyTime = 5 * time.Second
 	// slowRetry is how many seconds an EventSource waits after a failure that is likely to come again.
 	slowRetry = 10
 )
+
+var errNotReady = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+	Message: "a partition that the filter matches does not say where reading begins: try again, or see `tidewire why`"}
 
 // events is an answer of server-sent events. Each event has the id with which reading continues after it.
 type events struct {
@@ -34,6 +40,7 @@ type events struct {
 	begun  bool            // the header is sent
 	ready  bool            // the event of that name is sent
 	broken bool            // a write has failed
+	late   *time.Timer     // ends a call that does not get ready
 	at     positions
 	buffer []byte
 }
@@ -45,7 +52,11 @@ func follow(x *exchange) error {
 		return err
 	}
 	e := &events{exchange: x, at: slices.Clone(first.Positions)}
-	err = x.log.Stream(x.ctx, logv1.LogService_ConsumeStream_FullMethodName, e.allowed, func() (request proto.Message, err error) {
+	ctx, cancel := context.WithCancelCause(x.ctx)
+	defer cancel(nil)
+	e.late = time.AfterFunc(max(first.PositionsInterval.AsDuration(), readyTime), func() { cancel(errNotReady) })
+	defer e.late.Stop()
+	err = x.log.Stream(ctx, logv1.LogService_ConsumeStream_FullMethodName, e.allowed, func() (request proto.Message, err error) {
 		if first == nil {
 			return nil, io.EOF
 		}
@@ -55,7 +66,7 @@ func follow(x *exchange) error {
 	if e.broken || x.ctx.Err() != nil {
 		return nil
 	}
-	f := x.failureOf(err)
+	f := x.failureOf(cmp.Or(context.Cause(ctx), err))
 	// An EventSource gives up for good at any status but 200, so it gets a passing failure as an event.
 	passes := f.retryAfter > 0 || f.status >= http.StatusInternalServerError
 	if !e.begun && (!passes || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
@@ -119,6 +130,7 @@ func (e *events) send(answer proto.Message) error {
 			}
 			fields = fmt.Appendf(nil, "event: gap\ndata: %s", jsonLine(gap))
 		case !e.ready:
+			e.late.Stop()
 			e.at, e.ready, fields = r.Positions, true, []byte("retry: 1000\nevent: ready\ndata: {}\n")
 		default: // an id without data is no event for the page, and keeps the connection alive
 			e.at = r.Positions

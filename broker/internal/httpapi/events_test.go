@@ -16,6 +16,7 @@ import (
 
 // The client takes one event from a connection, and goes to the next node. At last, its node stops.
 func TestResumeAtAnyNode(t *testing.T) {
+	t.Parallel()
 	nodes := StartCluster(t, 3)
 	users := []*user{visit(t, nodes[0]), visit(t, nodes[1]), visit(t, nodes[2])}
 	CreateOn(t, nodes[0], cluster.StreamSpec{Name: "shop.a", Partitions: 3})
@@ -51,6 +52,16 @@ func TestResumeAtAnyNode(t *testing.T) {
 	Eventually(t, "the node is cut off", nodes[0].CutOff)
 	u.open("shop.>").expect("failure", "NOT_LEADER")
 	u.do(503, "POST /v1/publish?subject=shop.a", `{"value":"v"}`).has(`"stored":[],"unknown":[[1,1]]`)
+}
+
+// If a partition cannot say where it ends, the node does not keep the client waiting in silence.
+func TestEventsWithoutLeader(t *testing.T) {
+	t.Parallel()
+	nodes := StartCluster(t, 3)
+	st := CreateOn(t, nodes[0], cluster.StreamSpec{Name: "alone", Replicas: 1})
+	at := slices.Index(nodes, LeaderOf(t, nodes, st))
+	StopNode(t, nodes[at])
+	visit(t, nodes[(at+1)%3]).open("alone?keepalive=1s").expect("failure", "does not say where reading begins")
 }
 
 func testGaps(t *testing.T, n *node.Node, u *user) {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/tidewire/tidewire/broker/logapi"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/recordjson"
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
@@ -22,6 +23,9 @@ func readRange(x *exchange) error {
 	request := &logv1.ConsumeRequest{Stream: x.path[0], Partition: uint32(partition), Start: q.start(), MaxWait: q.duration("wait"),
 		Linearizable: q.flag("linearizable"), StreamId: q.number("stream_id", 0)}
 	to, limit := q.number("to", math.MaxUint64), q.number("limit", math.MaxUint64)
+	if request.MaxWait.AsDuration() > logapi.LongestWait {
+		q.refuse("wait", "must be at most "+logapi.LongestWait.String())
+	}
 	if limit == 0 {
 		q.refuse("limit", "must be at least 1")
 	}
@@ -36,8 +40,8 @@ func readRange(x *exchange) error {
 		return err
 	}
 	records, next := got.Records, got.NextOffset
+	q.Set("stream_id", fmt.Sprint(got.StreamId))
 	for i, r := range records {
-		q.Set("stream_id", fmt.Sprint(r.StreamId))
 		if r.Offset >= to || uint64(i) == limit {
 			records, next = records[:i], r.Offset
 			break

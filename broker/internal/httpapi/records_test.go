@@ -20,7 +20,7 @@ import (
 func TestOneNode(t *testing.T) {
 	n := StartNode(t, t.TempDir(), func(c *base.Config) { c.Dev, c.HotMemory = false, 1 }) // readers meet the disk, and its gaps
 	for name, test := range map[string]func(*testing.T, *node.Node, *user){"publish": testPublish, "refusals": testRefusals, "lines": testLines,
-		"bad lines": testBadLines, "range": testRange, "keys": testKeys, "race for a key": testRace, "sites": testSites,
+		"bad lines": testBadLines, "range": testRange, "range of a stream made anew": testRangeMadeAnew, "keys": testKeys, "race for a key": testRace, "sites": testSites,
 		"gaps in events": testGaps, "stream made anew": testMadeAnew, "slow reader": testSlowReader} {
 		t.Run(name, func(t *testing.T) { test(t, n, visit(t, n)) })
 	}
@@ -131,6 +131,21 @@ func testBadLines(t *testing.T, n *node.Node, u *user) {
 	large := `{"subject":"bad","value":"` + strings.Repeat("x", 1<<20) + `"}` + "\n"
 	u.do(413, "POST /v1/publish", good+"\n"+good+large+good).has("TOO_LARGE", `"line":4,"lines":{"stored":[[1,3]],"unknown":[]}`)
 	u.do(200, "GET /v1/records/bad/0", "").values("good", "good")
+	late := `{"subject":"bad","value":"","headers":[{"name":"Tidewire-Delay","value":"soon"}]}` + "\n" // the leader refuses it, after the door has refused the next
+	u.do(400, "POST /v1/publish", late+large).has(`"line":1,"lines":{"stored":[],"unknown":[]}`)
+}
+
+// The link of an answer without records names the stream too, and no offset of a later stream with that name passes for one of the first.
+func testRangeMadeAnew(t *testing.T, n *node.Node, u *user) {
+	CreateOn(t, n, cluster.StreamSpec{Name: "twice"})
+	u.publish("twice", "1", "2")
+	next := u.do(200, "GET /v1/records/twice/0?from=next", "").values().next()
+	Administer(t, n).Delete("twice")
+	CreateOn(t, n, cluster.StreamSpec{Name: "twice"})
+	for range 4 {
+		u.do(404, next, "").has("another stream has its name")
+		u.publish("twice", "new")
+	}
 }
 
 func (u *user) publish(subject string, values ...string) {

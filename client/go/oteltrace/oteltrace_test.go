@@ -109,7 +109,7 @@ func TestTraces(t *testing.T) {
 		check(t, c.PublishAsync(next(1), m, nil))
 		check(t, c.PublishIf(next(1), m, client.AtOffset(3), nil))
 		both := []client.Message{m, {Subject: "ways"}}
-		check(t, c.PublishAll(next(2), both, client.Condition{}, nil))
+		check(t, c.PublishAllAsync(next(2), both, client.Condition{}, nil))
 		if both[0].Headers != nil || both[1].Headers != nil {
 			t.Errorf("PublishAll changes the messages: %v", both)
 		}

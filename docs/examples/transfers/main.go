@@ -1,5 +1,6 @@
 // Transfers moves amounts between accounts. It turns each record of the stream transfers, such as "anna ben 30", into two entries of the stream
 // ledger: -30 with the key anna, and 30 with the key ben. Run it as often as you like, and kill it at any time: each entry is stored once.
+// A record that is no transfer becomes a dead letter, so a stream must capture dead.transfers.
 package main
 
 import (
@@ -31,7 +32,7 @@ func main() {
 
 // book forwards transfers until ctx ends.
 func book(ctx context.Context, c *client.Client) error {
-	transfers, err := c.Queue(ctx, "bookkeepers", "transfers")
+	transfers, err := c.Queue(ctx, "bookkeepers", "transfers", client.DeadLetter("dead.transfers"))
 	if err != nil {
 		return err
 	}
@@ -39,7 +40,7 @@ func book(ctx context.Context, c *client.Client) error {
 	return transfers.Each(ctx, func(transfer client.Delivery) error {
 		var from, to string
 		var amount int
-		if _, err := fmt.Sscan(string(transfer.Value), &from, &to, &amount); err != nil {
+		if _, err := fmt.Sscanf(string(transfer.Value)+"\n", "%s %s %d\n", &from, &to, &amount); err != nil {
 			transfer.Reject("not FROM TO AMOUNT: " + err.Error())
 			return nil
 		}

@@ -13,13 +13,15 @@ import (
 )
 
 func TestBook(t *testing.T) {
-	c := brokertest.Start(t).Client()
+	node := brokertest.Start(t)
+	node.CreateStream(t, client.StreamConfig{Name: "dead"})
+	c := node.Client()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	transfer := func(text string) client.Message {
 		return client.Message{Subject: "transfers", Key: []byte("in order"), Value: []byte(text)}
 	}
-	if _, err := c.PublishAll(ctx, transfer("anna ben 30"), transfer("nonsense"), transfer("ben carl 5")); err != nil {
+	if _, err := c.PublishAll(ctx, transfer("anna ben 30"), transfer("anna ben 30.50"), transfer("ben carl 5")); err != nil {
 		t.Fatal(err)
 	}
 	ledger, err := c.Subscribe(ctx, "ledger", client.FromFirst())

@@ -61,7 +61,9 @@ type Consumer struct {
 	// Number of records that a queue holds back because of a delay, in all partitions together.
 	Delayed uint64 `protobuf:"varint,17,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// When the first of them is due. Absent if there are none.
-	NextDue       *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	NextDue *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	// The longest delay among them. Absent if there are none.
+	LongestDelay  *durationpb.Duration `protobuf:"bytes,19,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +220,13 @@ func (x *Consumer) GetDelayed() uint64 {
 func (x *Consumer) GetNextDue() *timestamppb.Timestamp {
 	if x != nil {
 		return x.NextDue
+	}
+	return nil
+}
+
+func (x *Consumer) GetLongestDelay() *durationpb.Duration {
+	if x != nil {
+		return x.LongestDelay
 	}
 	return nil
 }
@@ -420,13 +429,15 @@ type ConsumerPartition struct {
 	PausedUntil *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=paused_until,json=pausedUntil,proto3" json:"paused_until,omitempty"`
 	// Why a NATS push consumer may deliver nothing: the client that made it has lost a right. Empty if it may deliver.
 	Halted string `protobuf:"bytes,23,opt,name=halted,proto3" json:"halted,omitempty"`
-	// Number of records that are not due, or that wait for such a record of their key. They are not in lag or waiting. A queue knows only those
-	// that it has read, and it reads only while a worker has room.
+	// Number of records that are not due, or that wait for such a record of their key. They are not in lag or waiting. While no worker has room,
+	// those after the first record that is due may count as lag instead.
 	Delayed uint64 `protobuf:"varint,24,opt,name=delayed,proto3" json:"delayed,omitempty"`
 	// When the first of them is due. Absent if there are none.
 	NextDue *timestamppb.Timestamp `protobuf:"bytes,25,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
-	// The part of a delay that lag.oldest includes. Retention counts the age of that record from so much earlier. Absent if it has no delay.
-	OldestDelay   *durationpb.Duration `protobuf:"bytes,26,opt,name=oldest_delay,json=oldestDelay,proto3" json:"oldest_delay,omitempty"`
+	// The delay that lag.oldest includes. Retention counts the age of that record from so much earlier. Absent if it has no delay.
+	OldestDelay *durationpb.Duration `protobuf:"bytes,26,opt,name=oldest_delay,json=oldestDelay,proto3" json:"oldest_delay,omitempty"`
+	// The longest delay among the delayed records. Absent if there are none.
+	LongestDelay  *durationpb.Duration `protobuf:"bytes,27,opt,name=longest_delay,json=longestDelay,proto3" json:"longest_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -639,6 +650,13 @@ func (x *ConsumerPartition) GetNextDue() *timestamppb.Timestamp {
 func (x *ConsumerPartition) GetOldestDelay() *durationpb.Duration {
 	if x != nil {
 		return x.OldestDelay
+	}
+	return nil
+}
+
+func (x *ConsumerPartition) GetLongestDelay() *durationpb.Duration {
+	if x != nil {
+		return x.LongestDelay
 	}
 	return nil
 }
@@ -1880,7 +1898,7 @@ var File_admin_v1_consumer_proto protoreflect.FileDescriptor
 
 const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\n" +
-	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x05\n" +
+	"\x17admin/v1/consumer.proto\x12\x11tidewire.admin.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x05\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -1902,7 +1920,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x04full\x18\x0f \x01(\bR\x04full\x12'\n" +
 	"\x0fsettings_differ\x18\x10 \x01(\bR\x0esettingsDiffer\x12\x18\n" +
 	"\adelayed\x18\x11 \x01(\x04R\adelayed\x125\n" +
-	"\bnext_due\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\"\xc2\x01\n" +
+	"\bnext_due\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12>\n" +
+	"\rlongest_delay\x18\x13 \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\"\xc2\x01\n" +
 	"\rQueueSettings\x124\n" +
 	"\back_wait\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\aackWait\x12%\n" +
 	"\x0emax_deliveries\x18\x02 \x01(\rR\rmaxDeliveries\x123\n" +
@@ -1913,7 +1932,7 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x122\n" +
 	"\x06oldest\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x12\x17\n" +
-	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xf1\a\n" +
+	"\aat_most\x18\x04 \x01(\bR\x06atMost\"\xb1\b\n" +
 	"\x11ConsumerPartition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
@@ -1942,7 +1961,8 @@ const file_admin_v1_consumer_proto_rawDesc = "" +
 	"\x06halted\x18\x17 \x01(\tR\x06halted\x12\x18\n" +
 	"\adelayed\x18\x18 \x01(\x04R\adelayed\x125\n" +
 	"\bnext_due\x18\x19 \x01(\v2\x1a.google.protobuf.TimestampR\anextDue\x12<\n" +
-	"\foldest_delay\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\voldestDelay\"\xad\x01\n" +
+	"\foldest_delay\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\voldestDelay\x12>\n" +
+	"\rlongest_delay\x18\x1b \x01(\v2\x19.google.protobuf.DurationR\flongestDelay\"\xad\x01\n" +
 	"\x10UnfinishedRecord\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x10\n" +
@@ -2092,43 +2112,45 @@ var file_admin_v1_consumer_proto_depIdxs = []int32{
 	22, // 3: tidewire.admin.v1.Consumer.expire:type_name -> google.protobuf.Duration
 	3,  // 4: tidewire.admin.v1.Consumer.most_idle:type_name -> tidewire.admin.v1.ConsumerPartition
 	23, // 5: tidewire.admin.v1.Consumer.next_due:type_name -> google.protobuf.Timestamp
-	22, // 6: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
-	22, // 7: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
-	23, // 8: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
-	2,  // 9: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
-	22, // 10: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
-	22, // 11: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
-	4,  // 12: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
-	22, // 13: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
-	22, // 14: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
-	23, // 15: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
-	23, // 16: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
-	22, // 17: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
-	0,  // 18: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
-	7,  // 19: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
-	0,  // 20: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
-	23, // 21: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
-	12, // 22: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
-	17, // 23: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
-	5,  // 24: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
-	8,  // 25: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
-	10, // 26: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
-	13, // 27: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
-	15, // 28: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
-	18, // 29: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
-	20, // 30: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
-	6,  // 31: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
-	9,  // 32: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
-	11, // 33: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
-	14, // 34: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
-	16, // 35: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
-	19, // 36: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
-	21, // 37: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
-	31, // [31:38] is the sub-list for method output_type
-	24, // [24:31] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	22, // 6: tidewire.admin.v1.Consumer.longest_delay:type_name -> google.protobuf.Duration
+	22, // 7: tidewire.admin.v1.QueueSettings.ack_wait:type_name -> google.protobuf.Duration
+	22, // 8: tidewire.admin.v1.QueueSettings.backoff:type_name -> google.protobuf.Duration
+	23, // 9: tidewire.admin.v1.Lag.oldest:type_name -> google.protobuf.Timestamp
+	2,  // 10: tidewire.admin.v1.ConsumerPartition.lag:type_name -> tidewire.admin.v1.Lag
+	22, // 11: tidewire.admin.v1.ConsumerPartition.stalled:type_name -> google.protobuf.Duration
+	22, // 12: tidewire.admin.v1.ConsumerPartition.idle:type_name -> google.protobuf.Duration
+	4,  // 13: tidewire.admin.v1.ConsumerPartition.oldest:type_name -> tidewire.admin.v1.UnfinishedRecord
+	22, // 14: tidewire.admin.v1.ConsumerPartition.position_idle:type_name -> google.protobuf.Duration
+	22, // 15: tidewire.admin.v1.ConsumerPartition.since_lost:type_name -> google.protobuf.Duration
+	23, // 16: tidewire.admin.v1.ConsumerPartition.paused_until:type_name -> google.protobuf.Timestamp
+	23, // 17: tidewire.admin.v1.ConsumerPartition.next_due:type_name -> google.protobuf.Timestamp
+	22, // 18: tidewire.admin.v1.ConsumerPartition.oldest_delay:type_name -> google.protobuf.Duration
+	22, // 19: tidewire.admin.v1.ConsumerPartition.longest_delay:type_name -> google.protobuf.Duration
+	0,  // 20: tidewire.admin.v1.ListConsumersResponse.consumers:type_name -> tidewire.admin.v1.Consumer
+	7,  // 21: tidewire.admin.v1.ListConsumersResponse.unanswered:type_name -> tidewire.admin.v1.UnansweredPartitions
+	0,  // 22: tidewire.admin.v1.GetConsumerResponse.consumer:type_name -> tidewire.admin.v1.Consumer
+	23, // 23: tidewire.admin.v1.SeekConsumerRequest.time:type_name -> google.protobuf.Timestamp
+	12, // 24: tidewire.admin.v1.SeekConsumerResponse.seeks:type_name -> tidewire.admin.v1.Seek
+	17, // 25: tidewire.admin.v1.RedriveConsumerResponse.letters:type_name -> tidewire.admin.v1.DeadLetters
+	5,  // 26: tidewire.admin.v1.ConsumerService.ListConsumers:input_type -> tidewire.admin.v1.ListConsumersRequest
+	8,  // 27: tidewire.admin.v1.ConsumerService.GetConsumer:input_type -> tidewire.admin.v1.GetConsumerRequest
+	10, // 28: tidewire.admin.v1.ConsumerService.SeekConsumer:input_type -> tidewire.admin.v1.SeekConsumerRequest
+	13, // 29: tidewire.admin.v1.ConsumerService.DeleteConsumer:input_type -> tidewire.admin.v1.DeleteConsumerRequest
+	15, // 30: tidewire.admin.v1.ConsumerService.RedriveConsumer:input_type -> tidewire.admin.v1.RedriveConsumerRequest
+	18, // 31: tidewire.admin.v1.QueueService.RejectRecord:input_type -> tidewire.admin.v1.RejectRecordRequest
+	20, // 32: tidewire.admin.v1.QueueService.CheckQueue:input_type -> tidewire.admin.v1.CheckQueueRequest
+	6,  // 33: tidewire.admin.v1.ConsumerService.ListConsumers:output_type -> tidewire.admin.v1.ListConsumersResponse
+	9,  // 34: tidewire.admin.v1.ConsumerService.GetConsumer:output_type -> tidewire.admin.v1.GetConsumerResponse
+	11, // 35: tidewire.admin.v1.ConsumerService.SeekConsumer:output_type -> tidewire.admin.v1.SeekConsumerResponse
+	14, // 36: tidewire.admin.v1.ConsumerService.DeleteConsumer:output_type -> tidewire.admin.v1.DeleteConsumerResponse
+	16, // 37: tidewire.admin.v1.ConsumerService.RedriveConsumer:output_type -> tidewire.admin.v1.RedriveConsumerResponse
+	19, // 38: tidewire.admin.v1.QueueService.RejectRecord:output_type -> tidewire.admin.v1.RejectRecordResponse
+	21, // 39: tidewire.admin.v1.QueueService.CheckQueue:output_type -> tidewire.admin.v1.CheckQueueResponse
+	33, // [33:40] is the sub-list for method output_type
+	26, // [26:33] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_admin_v1_consumer_proto_init() }

@@ -888,7 +888,9 @@ type ConsumeResponse struct {
 	// Offset after the last record that can be read now.
 	HighWatermark uint64 `protobuf:"varint,3,opt,name=high_watermark,json=highWatermark,proto3" json:"high_watermark,omitempty"`
 	// Offset of the first record that is still stored.
-	LogStart      uint64 `protobuf:"varint,4,opt,name=log_start,json=logStart,proto3" json:"log_start,omitempty"`
+	LogStart uint64 `protobuf:"varint,4,opt,name=log_start,json=logStart,proto3" json:"log_start,omitempty"`
+	// Number of the stream. Give it in the next call.
+	StreamId      uint64 `protobuf:"varint,5,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -947,6 +949,13 @@ func (x *ConsumeResponse) GetHighWatermark() uint64 {
 func (x *ConsumeResponse) GetLogStart() uint64 {
 	if x != nil {
 		return x.LogStart
+	}
+	return 0
+}
+
+func (x *ConsumeResponse) GetStreamId() uint64 {
+	if x != nil {
+		return x.StreamId
 	}
 	return 0
 }
@@ -2436,13 +2445,14 @@ const file_log_v1_log_proto_rawDesc = "" +
 	"\bmax_wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12,\n" +
 	"\x12min_high_watermark\x18\x06 \x01(\x04R\x10minHighWatermark\x12\"\n" +
 	"\flinearizable\x18\a \x01(\bR\flinearizable\x12\x1b\n" +
-	"\tstream_id\x18\b \x01(\x04R\bstreamId\"\xa9\x01\n" +
+	"\tstream_id\x18\b \x01(\x04R\bstreamId\"\xc6\x01\n" +
 	"\x0fConsumeResponse\x121\n" +
 	"\arecords\x18\x01 \x03(\v2\x17.tidewire.log.v1.RecordR\arecords\x12\x1f\n" +
 	"\vnext_offset\x18\x02 \x01(\x04R\n" +
 	"nextOffset\x12%\n" +
 	"\x0ehigh_watermark\x18\x03 \x01(\x04R\rhighWatermark\x12\x1b\n" +
-	"\tlog_start\x18\x04 \x01(\x04R\blogStart\"\x91\x01\n" +
+	"\tlog_start\x18\x04 \x01(\x04R\blogStart\x12\x1b\n" +
+	"\tstream_id\x18\x05 \x01(\x04R\bstreamId\"\x91\x01\n" +
 	"\bPosition\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1b\n" +
 	"\tstream_id\x18\x02 \x01(\x04R\bstreamId\x12\x1c\n" +
