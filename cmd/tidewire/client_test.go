@@ -59,7 +59,7 @@ func TestClientCommands(t *testing.T) {
 		}
 	}
 
-	for args, words := range map[string]string{"ls --door http": "none of native", "ls --sort size": "none of age", "show": "ID",
+	for args, words := range map[string]string{"ls --door smtp": "none of native", "ls --sort size": "none of age", "show": "ID",
 		"disconnect": "either", "disconnect --user a " + shop.ID: "either"} {
 		c.fails(problem.ExitUsage, strings.Fields("client "+args), words)
 	}

@@ -160,7 +160,7 @@ func TestEveryDoorHasEveryOperation(t *testing.T) {
 // A node has no door that the table does not know: each protocol that it serves has a package that encodes it.
 func TestEveryPackageIsKnown(t *testing.T) {
 	known := map[string]door{"admin": grpcDoor, "logapi": grpcDoor, "nats": natsDoor, "console": consoleDoor, "web": httpDoor,
-		"config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil} // no client reaches a stream through these
+		"brokertest": nil, "config": nil, "erase": nil, "latest": nil, "seed": nil, "telemetry": nil, "tier": nil} // no client reaches a stream through these
 	files, _ := filepath.Glob("../../*/*.go")
 	for _, name := range files {
 		dir := filepath.Base(filepath.Dir(name))
