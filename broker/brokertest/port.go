@@ -14,8 +14,8 @@ const anyPort = "127.0.0.1:0"
 
 // reservePort returns an address on loopback that belongs to the test until it ends. So no other test gets the port of a killed node.
 //
-// A socket is bound to the port, but does not listen. The kernel gives such a port to nobody who asks for a free one. With SO_REUSEADDR, which
-// every listener in Go has, a node can still listen there.
+// It binds a socket to the port, and does not listen. The kernel then skips this port when a program asks for a free one. A node can still
+// listen there, because every listener in Go has SO_REUSEADDR.
 func reservePort(t testing.TB) string {
 	t.Helper()
 	syscall.ForkLock.RLock() // no child process inherits the socket
