@@ -50,6 +50,9 @@ func (n *Node) Addr() net.Addr { return n.parts.Addr() }
 // AdminAddr is where HTTP and gRPC are served: Addr, unless they have an address of their own.
 func (n *Node) AdminAddr() net.Addr { return n.parts.Port.AdminAddr() }
 
+// KafkaAddr returns where programs that speak Kafka's protocol can begin, or nil if the node does not serve them.
+func (n *Node) KafkaAddr() net.Addr { return n.parts.Port.KafkaAddr() }
+
 // NATSAddr returns where programs that speak the protocol of NATS are served, or nil.
 func (n *Node) NATSAddr() net.Addr { return n.parts.Gateways.NATSAddr() }
 

@@ -119,6 +119,9 @@ type Pending struct {
 	Count    uint32 // number of records
 	Owner    any    // for the caller's own use
 	sum      uint32 // checksum of the batch
+	// Kafka applies the rules that Kafka's producers expect. A batch that is sent again may have other bytes, such as new times. A producer
+	// that the partition may have forgotten goes on at any sequence. Sequence has only 31 bits, and Enqueue replaces it with the whole number.
+	Kafka bool
 	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
 	If *wire.Conditions
 	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that lasts while the

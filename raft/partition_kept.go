@@ -139,16 +139,30 @@ func newPart(b []byte) []byte { return append(b[:0], keptVersion, kindKept, 0, 0
 
 // Records calls visit for each record of an entry, with its offset. The record is valid only until visit returns. Error: ErrFormat.
 func Records(e storage.Entry, visit func(storage.Offset, *wire.Record)) error {
+	return RecordsFrom(e, 0, func(at storage.Offset, r *wire.Record) bool {
+		visit(at, r)
+		return true
+	})
+}
+
+// RecordsFrom is Records for the offsets from one on, until visit returns false. It unpacks only the batches that it needs.
+func RecordsFrom(e storage.Entry, from storage.Offset, visit func(storage.Offset, *wire.Record) bool) error {
 	o := thinPool.Get().(*thinBuffers)
 	defer thinPool.Put(o)
+	r := new(wire.Record)
 	return eachBatch(e, func(offset storage.Offset, b *wire.Batch) (bool, error) {
+		if offset+storage.Offset(b.Span) <= from {
+			return true, nil
+		}
 		raw, err := o.unpack(b)
 		if err != nil {
 			return false, err
 		}
 		it := b.Iterate(raw)
-		for r := new(wire.Record); it.Next(r); {
-			visit(offset+storage.Offset(r.OffsetDelta), r)
+		for it.Next(r) {
+			if at := offset + storage.Offset(r.OffsetDelta); at >= from && !visit(at, r) {
+				return false, nil
+			}
 		}
 		return true, it.Err()
 	})

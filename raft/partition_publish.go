@@ -156,6 +156,8 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 		epoch, next = f.epoch, f.next
 	case known != nil:
 		epoch, next = known.epoch, known.next
+	case pend.Producer <= table.expired && pend.Kafka:
+		epoch, next = pend.Epoch, pend.Sequence
 	case pend.Producer <= table.expired:
 		return false, &ProducerError{Producer: pend.Producer, Epoch: pend.Epoch, reason: ErrProducerExpired}
 	default:
@@ -166,6 +168,9 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	}
 	if pend.Epoch > epoch {
 		epoch, next = pend.Epoch, 0
+	}
+	if pend.Kafka {
+		pend.Sequence = unwrap(pend.Sequence, next)
 	}
 	count, sum := uint64(pend.Count), batchSum{pend.Count, pend.sum}
 	wrong := func(reason error) error {
@@ -186,7 +191,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	if f != nil && f.epoch == epoch {
 		for _, r := range f.ranges {
 			if pend.Sequence >= r.sequence && pend.Sequence+count <= r.end() {
-				if !r.holds(pend.Sequence, sum) {
+				if !pend.Kafka && !r.holds(pend.Sequence, sum) {
 					return false, wrong(errOtherRecords)
 				}
 				if !p.cfg.Budget.take(batchOverhead) {
@@ -200,7 +205,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	}
 	if known != nil && known.epoch == epoch {
 		if r, ok := known.find(pend.Sequence, count); ok {
-			if !known.sums.allow(known.next, pend.Sequence, sum) {
+			if !pend.Kafka && !known.sums.allow(known.next, pend.Sequence, sum) {
 				return false, wrong(errOtherRecords)
 			}
 			pend.Offset = r.offset + storageOffset(pend.Sequence-r.sequence)
@@ -212,6 +217,16 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 		}
 	}
 	return false, wrong(ErrBadSequence)
+}
+
+// unwrap returns the sequence nearest to next that has the same low 31 bits as short.
+func unwrap(short, next uint64) uint64 {
+	const period = 1 << 31
+	ahead := (short - next) % period
+	if behind := period - ahead; behind <= ahead && behind <= next {
+		return next - behind
+	}
+	return next + ahead
 }
 
 // flightLocked returns the producer's flight. It creates one if the producer has no batches queued or in flight.

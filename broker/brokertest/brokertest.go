@@ -118,7 +118,7 @@ func (s *settings) configs(t testing.TB, log *zap.Logger) []broker.Config {
 		if i > 0 {
 			cfg.Join = all[0].Address
 		}
-		for _, address := range []*string{&cfg.Address, &cfg.AdminAddress, &cfg.NATSAddress} {
+		for _, address := range []*string{&cfg.Address, &cfg.AdminAddress, &cfg.NATSAddress, &cfg.KafkaAddress} {
 			if *address == anyPort {
 				*address = reservePort(t)
 			}

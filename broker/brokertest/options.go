@@ -20,6 +20,9 @@ const maxNodes = 9
 // WithNodes starts a cluster of 1 to 9 nodes. With three, each stream has three replicas by default, and survives KillLeader.
 func WithNodes(count int) Option { return func(s *settings) { s.nodes = count } }
 
+// WithKafka makes each node serve Kafka clients too, at Cluster.Address.
+func WithKafka() Option { return WithConfig(func(c *broker.Config) { c.KafkaEnabled = true }) }
+
 // WithNATS makes each node serve NATS clients too, at Cluster.NATSAddress.
 func WithNATS() Option { return WithConfig(func(c *broker.Config) { c.NATSAddress = anyPort }) }
 

@@ -68,6 +68,10 @@ var table = finish([]Setting{
 	{Key: "nats.advertise", Kind: Text, None: true, field: func(c *Config) any { return &c.NATSAdvertise },
 		Doc: "`ADDR` that NATS clients learn for this node, or off. With off, its clients learn of no other node either. " +
 			"Without it, the node takes nats.listen, and for 0.0.0.0 the host at which other nodes reach it"},
+	{Key: "kafka.enabled", Kind: Bool, field: func(c *Config) any { return &c.KafkaEnabled },
+		Doc: "serve Kafka clients at the node's own address. Set it on all nodes"},
+	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
+		Doc: "one more `ADDRESS` at which Kafka clients can begin, such as 127.0.0.1:9092. It counts only with kafka.enabled"},
 	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },
 		Doc: "`DIR` for the node's data; the node creates it if it does not exist"},
 	{Key: "insecure", Kind: Bool, field: func(c *Config) any { return &c.Insecure },

@@ -40,7 +40,8 @@ const devExample = `  tidewire dev
   tidewire dev ./playground --listen 127.0.0.1:7421`
 
 func (a *app) devCommand() *cobra.Command {
-	v := &server{app: a, attended: true, defaults: map[string]string{"data": "tidewire-data", "log.level": "warn", "dev": "true", "nats.listen": "127.0.0.1:4222"}}
+	v := &server{app: a, attended: true, defaults: map[string]string{"data": "tidewire-data", "log.level": "warn", "dev": "true", "nats.listen": "127.0.0.1:4222",
+		"kafka.enabled": "true", "kafka.listen": "127.0.0.1:9092"}}
 	var temp, secure bool
 	var nodes int
 	c := &cobra.Command{
@@ -110,11 +111,14 @@ func (v *server) welcome(n *broker.Node, temp bool) {
 	if temp {
 		fate = "removed at the end"
 	}
-	nats := ""
+	doors := ""
 	if a := n.NATSAddr(); a != nil {
-		nats = fmt.Sprintf("  nats     %s, for programs written for NATS\n", a)
+		doors = fmt.Sprintf("  nats     %s, for programs written for NATS\n", a)
 	} else if v.nats != "" {
-		nats = fmt.Sprintf("  nats     not served: %s is in use\n", v.nats)
+		doors = fmt.Sprintf("  nats     not served: %s is in use\n", v.nats)
+	}
+	if a := n.KafkaAddr(); a != nil {
+		doors += fmt.Sprintf("  kafka    %s, for programs written for Kafka\n", a)
 	}
 	at := v.app.self
 	if addr := n.Addr().String(); addr != defaultServer {
@@ -134,7 +138,7 @@ Try these commands in another terminal:
   %[4]s bench pub                    measure how fast the node is
 
 Ctrl-C stops the node.
-`, n.Addr(), dir, fate, at, v.certsAdvice(), nats, v.consoleLine(n.AdminAddr().String()))
+`, n.Addr(), dir, fate, at, v.certsAdvice(), doors, v.consoleLine(n.AdminAddr().String()))
 }
 
 // consoleLine is the line of the welcome that says where the console of the node at address is. It is empty if the console is off.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,8 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 			return usage(c, fmt.Errorf("--%s applies to one node, but --nodes runs several: use tidewire server", flag))
 		}
 	}
-	if _, _, err := v.load(c); err != nil { // report mistakes once here, instead of once for each node
+	loaded, _, err := v.load(c) // report mistakes once here, instead of once for each node
+	if err != nil {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(v.data, "node.json")); err == nil {
@@ -61,9 +63,12 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes were not started", Err: err}
 	}
 	for _, g := range config.Flags(c.Flags()) {
-		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" {
+		if g.Key != "data" && g.Key != "listen" && g.Key != "certs" && !strings.HasPrefix(g.Key, "kafka.") {
 			l.Flags = append(l.Flags, g.Origin+"="+g.Value)
 		}
+	}
+	if v.kafka = loaded.KafkaEnabled; v.kafka { // the first node gets the address, and names the others to its clients
+		l.Flags = append(l.Flags, "--kafka-enabled", "--kafka-listen="+cmp.Or(loaded.KafkaAddress, "none"))
 	}
 	if v.certs != "" {
 		l.Flags = append(l.Flags, "--certs="+v.certs)
@@ -141,6 +146,9 @@ func (v *server) welcomeNodes(l *localcluster.Cluster, temp bool) {
 	var nodes strings.Builder
 	for i, n := range l.Nodes {
 		fmt.Fprintf(&nodes, "  node %d   %s   process %d\n", i+1, n.Address, n.PID())
+	}
+	if v.kafka {
+		fmt.Fprintf(&nodes, "  kafka    the same addresses, for programs written for Kafka\n")
 	}
 	at := v.app.self
 	if l.Nodes[0].Address != defaultServer {

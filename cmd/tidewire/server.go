@@ -74,6 +74,7 @@ type server struct {
 	listen   string            // from the loaded configuration
 	data     string            // from the loaded configuration
 	nats     string            // from the loaded configuration
+	kafka    bool              // the nodes of dev serve Kafka clients
 	console  bool              // the loaded configuration has not turned the console off
 	certs    string            // the directory of certificates; empty without TLS; only dev sets it
 }

@@ -16,7 +16,7 @@ const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
 var parts = []string{"quota", "sys", "filecache", "sniff", "httprules", "roster", "usage", "index", "held", "scope", "external", "base", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine",
-	"port", "native", "gateway", "httpapi", "manage", "node", "nodetest", "doors"}
+	"port", "native", "gateway", "httpapi", "kafka", "manage", "node", "nodetest", "doors"}
 
 func TestOrderOfBroker(t *testing.T) {
 	for _, p := range list(t, "./broker/...") {
@@ -41,7 +41,7 @@ func TestOrderOfBroker(t *testing.T) {
 }
 
 // doors serve clients. The engine and replica.Reader decide for them, so they must not reach a log by themselves.
-var doors = []string{"internal/native", "internal/gateway", "internal/httpapi", "nats", "logapi", "admin", "console", "web"}
+var doors = []string{"internal/native", "internal/gateway", "internal/httpapi", "internal/kafka", "nats", "logapi", "admin", "console", "web"}
 
 func TestDoorsReachNoLog(t *testing.T) {
 	for _, p := range list(t, "./broker/...") {

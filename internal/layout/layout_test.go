@@ -32,7 +32,7 @@ var rooms = map[string][]string{
 	"cluster":               {"raft", "storage", "proto/wire", "proto/creds", "auth"},
 	"consumers":             {"proto/wire"},
 	"forecast":              {},
-	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "broker/logapi", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/foreign", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson"},
+	"broker":                {"objects", "archive", "consumers", "forecast", "cluster", "raft", "storage", "proto/wire", "proto/creds", "proto/admin/v1", "proto/log/v1", "auth", "auth/ca", "broker/logapi", "client/go", "internal/diagnose", "internal/outlook", "internal/problem", "internal/foreign", "internal/yamlfile", "internal/impact", "internal/units", "internal/recordjson", "internal/kafkarecord"},
 	"broker/logapi":         {"broker", "client/go", "cluster", "proto/log/v1", "proto/wire", "auth", "proto/admin/v1", "internal/impact"}, // its calls are clients of the node
 	"client/go":             {"proto/wire", "proto/creds"},
 	"client/go/grpcbalance": {"proto/wire", "proto/log/v1"},
@@ -53,6 +53,7 @@ var rooms = map[string][]string{
 	"internal/impact":       {"client/go", "proto/admin/v1", "proto/wire"},
 	"internal/foreign":      {"client/go", "proto/wire"},
 	"internal/recordjson":   {"client/go", "proto/wire"},
+	"internal/kafkarecord":  {"proto/wire"},
 	"internal/outlook":      {"forecast", "proto/admin/v1"},
 	"internal/inspect":      {"cluster", "raft", "storage", "proto/wire", "internal/problem"},
 	"internal/diagnose":     {"consumers", "proto/admin/v1", "proto/wire", "internal/problem"},

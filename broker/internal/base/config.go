@@ -40,6 +40,11 @@ type Config struct {
 	// names no others: use that if clients come through a load balancer. Default: NATSAddress; for a host such as 0.0.0.0, the host that
 	// the other nodes use.
 	NATSAdvertise string
+	// KafkaEnabled makes the node serve programs that speak Kafka's protocol, at Address. All nodes of a cluster need the same value.
+	KafkaEnabled bool
+	// KafkaAddress is one more host:port at which those programs can begin, such as 127.0.0.1:9092. They learn the node's own address there. It
+	// counts only with KafkaEnabled. With Dev, the node goes on without it if the port is taken. Default: none.
+	KafkaAddress string
 	// ConsoleMode says what the console at /console may do: ConsoleOff, ConsoleRead or ConsoleWrite. The rules of the cluster apply in
 	// addition. Default: ConsoleRead; with Dev, ConsoleWrite.
 	ConsoleMode string
@@ -302,7 +307,7 @@ func (c Config) Validate() error {
 	bad := func(field, format string, args ...any) {
 		errs = append(errs, &FieldError{Field: field, Reason: fmt.Sprintf(format, args...)})
 	}
-	for _, at := range []struct{ field, address string }{{"Address", c.Address}, {"AdminAddress", c.AdminAddress}, {"NATSAddress", c.NATSAddress}} {
+	for _, at := range []struct{ field, address string }{{"Address", c.Address}, {"AdminAddress", c.AdminAddress}, {"NATSAddress", c.NATSAddress}, {"KafkaAddress", c.KafkaAddress}} {
 		field, address := at.field, at.address
 		host, port, err := net.SplitHostPort(address)
 		switch {

@@ -140,6 +140,16 @@ func (c *Caller) MayForward(filters ...string) error {
 	return nil
 }
 
+// SubjectError says that a stream does not capture a subject. It unwraps to the error that native clients get.
+type SubjectError struct {
+	Subject string
+	told    *wire.Error
+}
+
+func (e *SubjectError) Error() string { return e.told.Error() }
+
+func (e *SubjectError) Unwrap() error { return e.told }
+
 // allow decides whether a record of this subject may be stored in the stream.
 func (g *gate) allow(st *cluster.Stream, subject []byte) error {
 	var rules *access.Rules
@@ -161,7 +171,7 @@ func (g *gate) allow(st *cluster.Stream, subject []byte) error {
 		if st.MayHave(name) {
 			e.Value = wire.SubjectRemoved
 		}
-		return e
+		return &SubjectError{name, e}
 	}
 	if g.caller != nil {
 		if err := g.caller.May(auth.Publish, "", name); err != nil {

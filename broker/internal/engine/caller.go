@@ -28,6 +28,11 @@ func (c *Caller) May(action auth.Action, resource string, subjects ...string) er
 	return c.engine.guard.Authorize(&c.known, &c.id, action, resource, subjects...)
 }
 
+// Could reports whether May would allow something. That it would not is no refusal.
+func (c *Caller) Could(action auth.Action, resource string, subjects ...string) bool {
+	return c.engine.guard.Decide(&c.known, &c.id, action, resource, subjects) == nil
+}
+
 // Acted writes an act with its outcome to the audit log. details has no part of a record. It may wait for the log, so no event loop calls it.
 func (c *Caller) Acted(action auth.Action, resource, details string, err error) {
 	if !c.unaudited {
@@ -38,7 +43,7 @@ func (c *Caller) Acted(action auth.Action, resource, details string, err error) 
 // ReadsAll reports whether the client may read every subject. That it may not is no refusal.
 func (c *Caller) ReadsAll() bool {
 	_, standard := c.engine.Config().Authorizer.(auth.AllowClients)
-	return standard && c.engine.guard.Decide(&c.known, &c.id, auth.Read, "", access.Everything) == nil
+	return standard && c.Could(auth.Read, "", access.Everything...)
 }
 
 // MayKnow returns an error if a request names a stream by its number, and the client may not know of that stream.

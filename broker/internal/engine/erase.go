@@ -36,7 +36,7 @@ func (c *Caller) Erase(ctx context.Context, e admin.Erase) ([]admin.Erasure, err
 // mayErase returns an error unless the client may erase all subjects of a stream, or those of a filter that is set.
 func (c *Caller) mayErase(st *cluster.Stream, filter string) error {
 	subjects := st.AllSubjects()
-	if filter != "" && c.engine.guard.Decide(&c.known, &c.id, auth.EraseRecords, st.Name, subjects) != nil {
+	if filter != "" && !c.Could(auth.EraseRecords, st.Name, subjects...) {
 		subjects = []string{filter}
 	}
 	return c.May(auth.EraseRecords, st.Name, subjects...)
@@ -45,7 +45,7 @@ func (c *Caller) mayErase(st *cluster.Stream, filter string) error {
 // Remove takes records of a partition that this node leads from all readers. The client needs the rights of Erase: the records match the
 // filter, or the stream has dropped them before. details is for the audit log. With erase, the records also leave the disks without delay.
 func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, details string, records offsets.Set, erase bool) error {
-	st := c.engine.latestOf(p)
+	st := c.engine.LatestOf(p)
 	if err := c.mayErase(st, filter); err != nil {
 		return err
 	}

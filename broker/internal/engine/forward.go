@@ -36,7 +36,7 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	if err != nil {
 		return err
 	}
-	if st := en.latestOf(p); st.Restoring {
+	if st := en.LatestOf(p); st.Restoring {
 		return restoringError(st)
 	}
 	return en.publishOwn(ctx, p, r.Batch, r.ID, nil)
@@ -76,9 +76,9 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, batch, i
 	if err != nil {
 		return err
 	}
-	own := &ownPublication{done: make(chan error, 1)}
+	own := newPublication()
 	producer := Producer{engine: en, part: p}
-	if err := producer.Admit(new(Workspace), &b, conditions, &own.Pending); err != nil {
+	if err := producer.Admit(new(Workspace), &b, conditions, &own.Batch); err != nil {
 		return err
 	}
 	own.Owner = own
@@ -89,45 +89,11 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, batch, i
 		own.If = &wire.Conditions{IDs: id}
 	}
 	en.disk.Space.CountWrite(int64(len(batch)))
-	if err := p.Raft.Publish(&own.Pending, batch); err != nil {
+	if err := p.Raft.Publish(&own.Batch, batch); err != nil {
 		if _, stored := errors.AsType[*raft.DuplicateError](err); stored {
 			return nil
 		}
 		return err
 	}
-	select {
-	case err := <-own.done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// ownPublication is a batch that the node itself publishes, without a session.
-type ownPublication struct {
-	raft.Pending
-	done chan error
-}
-
-// AnswerOwn answers the batches that the node itself has published. It returns the others.
-func AnswerOwn(done []*raft.Pending) []*raft.Pending {
-	first := 0
-	for first < len(done) {
-		if _, own := done[first].Owner.(*ownPublication); own {
-			break
-		}
-		first++
-	}
-	if first == len(done) {
-		return done
-	}
-	others := append([]*raft.Pending(nil), done[:first]...)
-	for _, pend := range done[first:] {
-		if own, ok := pend.Owner.(*ownPublication); ok {
-			own.done <- pend.Err
-		} else {
-			others = append(others, pend)
-		}
-	}
-	return others
+	return own.Wait(ctx)
 }

@@ -19,6 +19,7 @@ type Producer struct {
 	Epoch uint16
 	// StreamIDs says that an id of a record counts for the whole stream, as in NATS. Otherwise it counts for its subject.
 	StreamIDs bool
+	Kafka     bool // see raft.Pending
 
 	engine *Engine
 	part   *replica.Partition
@@ -41,7 +42,7 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 	if err != nil {
 		return nil, err
 	}
-	st := en.latestOf(part)
+	st := en.LatestOf(part)
 	if st.Restoring {
 		return nil, restoringError(st)
 	}
@@ -63,8 +64,8 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}}, nil
 }
 
-// latestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.
-func (en *Engine) latestOf(part *replica.Partition) *cluster.Stream {
+// LatestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.
+func (en *Engine) LatestOf(part *replica.Partition) *cluster.Stream {
 	return cmp.Or(en.Catalog.State().Streams[part.Stream().ID], part.Stream())
 }
 
@@ -120,7 +121,7 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		}
 	}
 	keys, err := p.keysOf(w, b, raw, conditions)
-	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, If: conditions, Keys: keys}
+	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys}
 	if err == nil && conditions != nil && len(conditions.IDs) > 0 {
 		err = p.setWindows(into)
 	}

@@ -92,7 +92,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *admin.Restore) (uint64, er
 	if err != nil {
 		return 0, err
 	}
-	st := en.latestOf(p)
+	st := en.LatestOf(p)
 	if !st.Restoring {
 		return 0, &wire.Error{Code: wire.CodeUnsupported,
 			Message: fmt.Sprintf("stream %q is not being restored: records can be restored only into a new stream", st.Name)}

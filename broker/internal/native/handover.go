@@ -49,7 +49,7 @@ func (s *session) handOver(h *port.Handoff) {
 	case err != nil:
 		s.log.Warn("a connection could not be detached", zap.Error(err))
 	case !h.Offer(c):
-		s.log.Info("too many connections wait for the HTTP server: this one is closed")
+		s.log.Info("too many connections wait for the server of their protocol: this one is closed")
 		_ = c.Close()
 	}
 	s.hangUp() // if the connection was detached, this closes only gnet's descriptor

@@ -52,7 +52,7 @@ func (s *session) request(f wire.Frame) error {
 	switch {
 	case we.Code == wire.CodeMalformed || we.Code == wire.CodeState:
 		return we // the client and the node disagree about the state of the connection
-	case s.server.Clustered && f.Op != wire.OpSub && catalogMayLag(we.Code):
+	case s.server.Clustered && f.Op != wire.OpSub && engine.CatalogMayLag(we.Code):
 		f.Body = bytes.Clone(f.Body)
 		err = s.later(f.Corr, s.server.Catalog.Confirm, func() {
 			if err := s.handle(f); err != nil {
@@ -65,16 +65,6 @@ func (s *session) request(f wire.Frame) error {
 	}
 	s.refuseRequest(f.Corr, we)
 	return nil
-}
-
-// catalogMayLag reports whether an error may only mean that this node does not know yet what another one has changed a moment ago: it may have
-// made the stream or given it more partitions, or given out the producer's id.
-func catalogMayLag(code wire.Code) bool {
-	switch code {
-	case wire.CodeUnknownStream, wire.CodeUnknownPart, wire.CodeStaleMap, wire.CodeNoDeadLetters, wire.CodeProducerExpired:
-		return true
-	}
-	return false
 }
 
 // handle serves a client's request. An error that it returns is the answer.

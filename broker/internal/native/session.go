@@ -111,6 +111,13 @@ func (s *session) sniff(b []byte) (int, error) {
 		s.handOver(s.server.port.HTTP1)
 	case sniff.HTTP2:
 		s.handOver(s.server.port.HTTP2)
+	case sniff.Kafka:
+		if s.server.port.ServesKafka(s.identity.Remote) {
+			s.handOver(s.server.port.Kafka)
+			break
+		}
+		s.loop.count.Foreign.Add(1)
+		s.closeAfterOutput()
 	default:
 		s.foreign(b)
 	}

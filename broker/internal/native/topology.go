@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/tidewire/tidewire/auth"
-	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
@@ -36,15 +35,9 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		}
 		return s.topologyOf(corr, state, true, func(st *cluster.Stream) bool { return base.Overlaps(st, m.Name) })
 	case wire.SelectStream:
-		if err := wire.ValidStreamName(m.Name); err != nil {
+		st, err := s.caller.Stream(state, m.Name)
+		if err != nil {
 			return err
-		}
-		if err := s.authorize(auth.Describe, m.Name, access.SubjectsOf(state, m.Name)...); err != nil {
-			return err
-		}
-		st := state.Stream(m.Name)
-		if st == nil {
-			return cluster.UnknownStream(m.Name, "does not exist: create it, or see the list of streams")
 		}
 		return s.topologyOf(corr, state, true, func(other *cluster.Stream) bool { return other == st })
 	}

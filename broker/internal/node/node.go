@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/disk"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/gateway"
+	"github.com/tidewire/tidewire/broker/internal/kafka"
 	"github.com/tidewire/tidewire/broker/internal/manage"
 	"github.com/tidewire/tidewire/broker/internal/native"
 	"github.com/tidewire/tidewire/broker/internal/peer"
@@ -42,6 +43,7 @@ type Node struct {
 	Port      *port.Port
 	Server    *native.Server
 	Gateways  *gateway.Gateways
+	Kafka     *kafka.Door
 	Manager   *manage.Manager
 
 	cfgMu    sync.Mutex         // held while the settings are replaced
@@ -67,6 +69,7 @@ func build(cfg base.Config, built string) *Node {
 	n.Port = port.New(n.Env, n.Guard, n.Peers)
 	n.Server = native.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Engine, n.Port)
 	n.Gateways = gateway.New(n.Env, n.Guard, n.Peers, n.Replicas, n.Engine, n.Port, n.Server)
+	n.Kafka = kafka.New(n.Env, n.Guard, n.Peers, n.Replicas, n.Engine, n.Port)
 	n.Manager = manage.New(n.Env, n.Disk, n.Guard, n.Peers, n.Replicas, n.Consumers, n.Placer, n.Engine, n.Port, n.Server, n.Gateways)
 
 	// The lower parts call the higher ones only through these.
@@ -172,6 +175,7 @@ func Start(ctx context.Context, cfg base.Config, built string) (_ *Node, err err
 	if err := n.Gateways.ListenNATS(); err != nil {
 		return nil, err
 	}
+	n.Kafka.Start()
 	if n.Clustered {
 		n.keeping.Go(n.Replicas.WatchContact)
 		n.keeping.Go(n.Placer.KeepBridged)
@@ -276,6 +280,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		defer cancel()
 		n.Gateways.StopNATS(draining)
 		n.Placer.HandOver(ctx)
+		n.Kafka.Drain(draining)
 		n.Server.Drain(draining)
 		n.stopErr = n.close()
 		n.Log.Info("stopped")
@@ -294,6 +299,7 @@ func (n *Node) Disconnect() error {
 	n.Peers.Disconnect()
 	n.Port.Unlisten()
 	n.Gateways.DisconnectNATS()
+	n.Kafka.Disconnect()
 	err := n.Server.StopLoops()
 	n.Draining.Store(true)
 	n.Manager.Disconnect()
@@ -318,6 +324,7 @@ func (n *Node) close() error {
 	errs = append(errs, n.Manager.StopHTTP(stopping))
 	stopped()
 	n.Port.Unlisten()
+	n.Kafka.Drain(n.Ctx)
 	errs = append(errs, n.Server.StopLoops())
 	n.keeping.Wait()
 	n.Requests.End()

@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/auth"
 )
 
-// Handoff is a net.Listener for a server of net/http or gRPC. Its connections come from the client port: a loop detaches a connection that
-// speaks HTTP and offers it here.
+// Handoff is a net.Listener for a server of net/http, gRPC or Kafka's protocol. Its connections come from the client port: a loop detaches a
+// connection that speaks this protocol and offers it here.
 type Handoff struct {
 	addr   func() net.Addr
 	conns  chan net.Conn

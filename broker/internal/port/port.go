@@ -20,9 +20,11 @@ type Port struct {
 
 	HTTP1      *Handoff   // connections from the client port, or from the admin port
 	HTTP2      *Handoff   // connections from the client port, or from the admin port
+	Kafka      *Handoff   // connections from the client port
 	AdminPort  *AdminPort // nil: HTTP and gRPC come to the client port
 	Door       Door
 	accepting  *acceptor
+	bootstrap  *acceptor // of Config.KafkaAddress; nil if there is none
 	Handshakes Handshakes
 }
 
@@ -30,7 +32,7 @@ type Port struct {
 func New(env *base.Env, gd *access.Guard, ps *peer.Peers) *Port {
 	pt := &Port{Env: env, guard: gd, peers: ps}
 	pt.Handshakes.port = pt
-	pt.HTTP1, pt.HTTP2 = newHandoff(pt.AdminAddr), newHandoff(pt.AdminAddr)
+	pt.HTTP1, pt.HTTP2, pt.Kafka = newHandoff(pt.AdminAddr), newHandoff(pt.AdminAddr), newHandoff(pt.KafkaAddr)
 	return pt
 }
 
@@ -49,7 +51,7 @@ type Entrant struct {
 	Gateway  bool          // the client is a gateway in a node, which says who it is: identity
 }
 
-// Listen binds Config.Address, and Config.AdminAddress if there is one. Connections wait in the kernel's queue until accept is called.
+// Listen binds Config.Address, and AdminAddress and KafkaAddress if they are set. Connections wait in the kernel's queue until accept is called.
 func (pt *Port) Listen() error {
 	if err := pt.listenAdmin(); err != nil {
 		return err
@@ -62,12 +64,15 @@ func (pt *Port) Listen() error {
 	if pt.Clustered || pt.Config().Advertise != "" {
 		pt.Address = pt.peers.Advertised()
 	}
-	return nil
+	return pt.listenKafka()
 }
 
 // Accept begins to give connections to the door, and to the listeners for HTTP and gRPC.
 func (pt *Port) Accept() {
 	pt.accepting.done.Go(pt.accepting.run)
+	if pt.bootstrap != nil {
+		pt.bootstrap.done.Go(pt.bootstrap.run)
+	}
 	if pt.AdminPort != nil {
 		pt.AdminPort.done.Go(pt.AdminPort.run)
 	}
@@ -96,9 +101,11 @@ func (pt *Port) TryAddress() error {
 
 // Unlisten closes the client port. After that no connection is on its way from there to the door.
 func (pt *Port) Unlisten() {
-	if pt.accepting != nil {
-		_ = pt.accepting.listener.Close()
-		pt.accepting.done.Wait()
-		pt.Handshakes.stop()
+	for _, a := range []*acceptor{pt.bootstrap, pt.accepting} {
+		if a != nil {
+			_ = a.listener.Close()
+			a.done.Wait()
+		}
 	}
+	pt.Handshakes.stop()
 }

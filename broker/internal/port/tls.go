@@ -128,6 +128,8 @@ func (h *Handshakes) serve(c *net.TCPConn, known func()) {
 		s.handOver(pt.HTTP1, first)
 	case said == sniff.HTTP2:
 		s.handOver(pt.HTTP2, first)
+	case said == sniff.Kafka && pt.ServesKafka(s.Identity.Remote):
+		s.handOver(pt.Kafka, first)
 	default:
 		pt.Log.Info("neither a Tidewire client nor HTTP", zap.Stringer("client", c.RemoteAddr()), zap.String("first", sniff.Printable(first)), zap.Int("bytes", len(first)))
 		pt.Counts().Foreign.Add(1)
@@ -217,7 +219,7 @@ func (s *TLSStream) enroll(first []byte) {
 	}
 }
 
-// handOver gives the connection to an HTTP server.
+// handOver gives the connection to the server of its protocol.
 func (s *TLSStream) handOver(h *Handoff, first []byte) {
 	_ = s.socket.SetDeadline(time.Time{})
 	d := s.port.NewDetached(s, first, s.RemoteAddr(), s.Identity, &h.Open)
@@ -240,7 +242,7 @@ func refusePlain(c *net.TCPConn, header []byte) {
 			Message: onlyTLS + ": connect with a certificate or a token"}).AppendTo(nil, 0)
 	case strings.HasPrefix(string(header), "PRI"):
 		answer = goawayHTTP2(onlyTLS + ": connect with a certificate or a token")
-	case said != sniff.Foreign:
+	case said != sniff.Foreign && said != sniff.Kafka: // its protocol has no such answer
 		answer = badRequest(onlyTLS + ": use https, with a certificate or a token")
 	default:
 		return

@@ -230,15 +230,23 @@ type Record struct {
 
 // Records calls visit for each record between the position of the read and its limit. The record is valid until visit returns.
 func (c Chunk) Records(visit func(*Record)) error {
-	r := new(Record)
+	return c.While(func(r *Record) bool {
+		visit(r)
+		return true
+	})
+}
+
+// While is Records, but ends when visit returns false. It unpacks no batch after that.
+func (c Chunk) While(visit func(*Record) bool) error {
+	r, more := new(Record), true
 	for _, e := range c.entries {
 		r.Epoch, r.Stored = uint64(e.Term), e.Time
-		err := raft.Records(e, func(at storage.Offset, record *wire.Record) {
-			if r.Record, r.Offset = record, uint64(at); r.Offset >= c.from && r.Offset < c.to {
-				visit(r)
-			}
+		err := raft.RecordsFrom(e, storage.Offset(c.from), func(at storage.Offset, record *wire.Record) bool {
+			r.Record, r.Offset = record, uint64(at)
+			more = r.Offset < c.to && visit(r)
+			return more
 		})
-		if err != nil {
+		if err != nil || !more {
 			return err
 		}
 	}

@@ -84,8 +84,7 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		}
 		return &ReadError{InStore, at, at, we}
 	case errors.Is(err, storage.ErrOutOfRange):
-		start := p.Start()
-		return &ReadError{Deleted, at, max(at, start), told(wire.CodeOffsetRange, start, "the log begins at offset %d: retention has deleted the records before", start)}
+		return p.DeletedError(at)
 	case errors.Is(err, storage.ErrClosed):
 		return fmt.Errorf("%w: %w", err, &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: p.String() + " is closed on this node"})
 	}
@@ -99,6 +98,13 @@ func (p *Partition) NoteDamage(err error) *storage.CorruptError {
 		p.replicas.FoundDamage(p, damage)
 	}
 	return damage
+}
+
+// DeletedError is the error for an offset below the start of the log.
+func (p *Partition) DeletedError(at uint64) error {
+	start := p.Start()
+	return &ReadError{Deleted, at, max(at, start), &wire.Error{Code: wire.CodeOffsetRange, Value: start,
+		Message: fmt.Sprintf("%v: the log begins at offset %d: retention has deleted the records before", p, start)}}
 }
 
 // BeyondError is the error for an offset above the high watermark. A replica returns it only after its leader has confirmed the watermark.

@@ -16,10 +16,11 @@ const (
 	NATS   = "nats"
 	GRPC   = "grpc"
 	HTTP   = "http"
+	Kafka  = "kafka"
 )
 
 // Doors lists all doors.
-var Doors = []string{Native, NATS, GRPC, HTTP}
+var Doors = []string{Native, NATS, GRPC, HTTP, Kafka}
 
 // Client is one connection of a client. Its methods are safe for concurrent use.
 type Client struct {

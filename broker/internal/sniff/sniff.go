@@ -17,6 +17,7 @@ const (
 	Wire                      // Tidewire's own
 	HTTP1                     // the HTTP door, the console, metrics and health
 	HTTP2                     // with prior knowledge: gRPC
+	Kafka                     // its first request begins with a length below 16 MiB
 )
 
 // Http2Preface opens every HTTP/2 connection that was not negotiated (RFC 9113, 3.4).
@@ -35,7 +36,7 @@ func Of(b []byte) Protocol {
 	for _, known := range []struct {
 		opening string
 		Protocol
-	}{{wire.Magic, Wire}, {Http2Preface, HTTP2}} {
+	}{{wire.Magic, Wire}, {"\x00", Kafka}, {Http2Preface, HTTP2}} {
 		whole, possible := begins(known.opening)
 		if whole {
 			return known.Protocol

@@ -1,0 +1,86 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Publication is a batch on its way to the log for which a goroutine waits, and no event loop.
+type Publication struct {
+	Batch
+	done chan error
+}
+
+func newPublication() *Publication { return &Publication{done: make(chan error, 1)} }
+
+// Publish admits an encoded batch, and sends a copy to the replicas. It does not block. After an error, nothing was written.
+func (p *Producer) Publish(w *Workspace, encoded []byte) (*Publication, error) {
+	b, err := wire.ParsePublish(encoded)
+	if err != nil {
+		return nil, err
+	}
+	pub := newPublication()
+	w.patient = true
+	if err := p.Admit(w, &b, nil, &pub.Batch); err != nil {
+		return nil, err
+	}
+	pub.Owner = pub
+	if err := p.Append(&pub.Batch, encoded); err != nil {
+		return nil, err
+	}
+	Flush(p.part)
+	return pub, nil
+}
+
+// Congested returns after how long the log may take a batch that it has refused only for the moment. For other errors it returns 0.
+func Congested(err error) time.Duration {
+	if overloaded, is := errors.AsType[*raft.OverloadedError](err); is {
+		return max(overloaded.RetryAfter, time.Millisecond)
+	}
+	if undecided, is := errors.AsType[*raft.UndecidedError](err); is {
+		return max(undecided.RetryAfter, time.Millisecond)
+	}
+	return 0
+}
+
+// Wait returns nil when a majority has synced the batch. Only then may the caller read its Offset. After an error, it may be stored or not.
+func (pub *Publication) Wait(ctx context.Context) error {
+	select {
+	case err := <-pub.done:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-pub.done:
+		return err
+	default:
+		return ctx.Err()
+	}
+}
+
+// AnswerOwn answers the batches that are Publications. It returns the others.
+func AnswerOwn(done []*raft.Pending) []*raft.Pending {
+	first := 0
+	for first < len(done) {
+		if _, own := done[first].Owner.(*Publication); own {
+			break
+		}
+		first++
+	}
+	if first == len(done) {
+		return done
+	}
+	others := append([]*raft.Pending(nil), done[:first]...)
+	for _, pend := range done[first:] {
+		if own, ok := pend.Owner.(*Publication); ok {
+			own.done <- pend.Err
+		} else {
+			others = append(others, pend)
+		}
+	}
+	return others
+}

@@ -1,0 +1,24 @@
+package kafka
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
+	for _, key := range slices.Sorted(maps.Keys(requests)) {
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key.Int16(), MinVersion: requests[key].oldest, MaxVersion: requests[key].newest})
+	}
+}
+
+// olderAPIVersions answers a version of ApiVersions that the door does not know. Every client reads version 0, and then asks again.
+func (c *conn) olderAPIVersions(correlation int32) answer {
+	return answer{done: make(chan struct{}), finish: func(dst []byte) ([]byte, bool) {
+		resp := &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}
+		c.apiVersions(nil, resp)
+		return appendResponse(dst, correlation, resp), true
+	}}
+}

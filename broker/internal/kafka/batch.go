@@ -1,0 +1,204 @@
+package kafka
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"math"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// A batch of Kafka begins with these fields, at these positions. Integers are big-endian.
+//
+//	 0  BaseOffset       i64
+//	 8  Length           i32  bytes that follow this field
+//	12  LeaderEpoch      i32
+//	16  Magic            i8   2
+//	17  CRC              u32  CRC-32C of every byte that follows this field
+//	21  Attributes       i16  the compression in the low three bits; 0x10 transactional, 0x20 control
+//	23  LastOffsetDelta  i32
+//	27  BaseTime         i64
+//	35  MaxTime          i64
+//	43  Producer         i64  -1: not idempotent
+//	51  ProducerEpoch    i16
+//	53  BaseSequence     i32
+//	57  Count            i32
+//
+// Count records follow, compressed or not. Their numbers are zigzag varints, and bytes have such a length before them, which is -1 for null.
+//
+//	Length | Attributes i8 | TimeDelta | OffsetDelta | Key bytes | Value bytes | number of headers | for each: Name bytes, Value bytes
+const (
+	atLength, atLeaderEpoch, atMagic, atCRC, atAttributes, atLastDelta = 8, 12, 16, 17, 21, 23
+	atBaseTime, atMaxTime, atProducer, atEpoch, atSequence, atCount    = 27, 35, 43, 51, 53, 57
+	batchHeader                                                        = 61
+
+	magic              = 2
+	attrCompression    = 0x07
+	attrInTransactions = 0x30
+
+	// mostPacked is the size of the largest batch that may fit into a native one.
+	mostPacked = batchHeader + wire.MaxBatch
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+var (
+	errOldFormat = refused(kerr.UnsupportedVersion, "This client uses a format from before Kafka 0.11. Upgrade it.")
+	errRecords   = refused(kerr.InvalidRecord, "The records of this batch do not match its header.")
+)
+
+// batchTooLarge is the error for a batch with this many bytes, or with more.
+func batchTooLarge(size int, orMore bool) error {
+	more := ""
+	if orMore {
+		more = "at least "
+	}
+	return refused(kerr.MessageTooLarge, "This batch has %s%d bytes unpacked, limit 1,048,576. Lower batch.size.", more, size)
+}
+
+// produced is a batch that a producer has sent.
+type produced struct {
+	producer uint64 // 0: not idempotent
+	epoch    uint16
+	sequence uint64
+	count    int
+	baseTime int64
+	codec    codec
+	records  []byte
+}
+
+// parseBatch checks the header and the checksum of b, which must be one batch. The result refers to b.
+func parseBatch(b []byte) (p produced, err error) {
+	be := binary.BigEndian
+	switch {
+	case len(b) > atMagic && b[atMagic] < magic:
+		return p, errOldFormat
+	case len(b) < batchHeader || b[atMagic] != magic || int(be.Uint32(b[atLength:])) != len(b)-atLeaderEpoch:
+		return p, refused(kerr.InvalidRecord, "A Produce request must have exactly one batch for each partition, in format 2.")
+	case crc32.Checksum(b[atAttributes:], castagnoli) != be.Uint32(b[atCRC:]):
+		return p, refused(kerr.CorruptMessage, "The checksum of this batch is wrong.")
+	case be.Uint16(b[atAttributes:])&attrInTransactions != 0:
+		return p, refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+	}
+	p = produced{count: int(int32(be.Uint32(b[atCount:]))), baseTime: int64(be.Uint64(b[atBaseTime:])),
+		codec: codec(be.Uint16(b[atAttributes:]) & attrCompression), records: b[batchHeader:]}
+	switch {
+	case p.count < 1 || int(be.Uint32(b[atLastDelta:])) != p.count-1:
+		return p, errRecords
+	case p.count > math.MaxUint16:
+		return p, refused(kerr.MessageTooLarge, "This batch has %d records, limit 65,535. Lower batch.size.", p.count)
+	}
+	id, epoch, sequence := int64(be.Uint64(b[atProducer:])), int16(be.Uint16(b[atEpoch:])), int32(be.Uint32(b[atSequence:]))
+	switch {
+	case id < 0 || sequence < 0: // some clients leave the id 0 if they are not idempotent
+	case id == 0 || epoch < 0:
+		return p, refused(kerr.UnknownProducerID, "This cluster has not given out the producer id %d with epoch %d.", id, epoch)
+	default:
+		p.producer, p.epoch, p.sequence = uint64(id), uint16(epoch), uint64(sequence)
+	}
+	return p, nil
+}
+
+// converter has the buffers with which a batch of Kafka becomes a native one, and is admitted.
+type converter struct {
+	unpacker
+	records   kafkarecord.Converter
+	headers   []wire.Header
+	builder   wire.Builder
+	native    []byte
+	workspace engine.Workspace
+}
+
+// convert returns p as one native batch of a stream, which is valid until the next call. A record without a time gets now.
+func (v *converter) convert(p *produced, st *cluster.Stream, now int64) ([]byte, error) {
+	raw, err := v.unpack(p.codec, p.records)
+	if err != nil {
+		return nil, err
+	}
+	v.builder.Reset(v.native[:0], wire.MaxBatch)
+	all := fields{b: raw}
+	for i := range p.count {
+		f := fields{b: all.bytes()}
+		r, delta := v.parseRecord(&f)
+		if f.bad || len(f.b) > 0 || delta != int64(i) {
+			return nil, errRecords
+		}
+		if r.Time += p.baseTime; r.Time == noTime {
+			r.Time = now
+		}
+		if st.KeepLatest > 0 && len(r.Key) == 0 {
+			return nil, refused(kerr.InvalidRecord, "Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)
+		}
+		switch err := v.records.Append(&v.builder, st.Name, &r); {
+		case err == nil:
+		case errors.Is(err, wire.ErrFull) || errors.As(err, new(*wire.TooLargeError)):
+			return nil, batchTooLarge(max(len(raw), wire.MaxBatch+1), true)
+		default:
+			return nil, refused(kerr.InvalidRecord, "Record %d of this batch: %v", i, err)
+		}
+	}
+	if len(all.b) > 0 {
+		return nil, errRecords
+	}
+	v.native = v.builder.Finish(p.sequence, p.codec != uncompressed)
+	return v.native, nil
+}
+
+// noTime stands for a time that is not known.
+const noTime = -1
+
+// mostHeaders is how many headers a record may have. Each takes far more memory than its two bytes.
+const mostHeaders = 1 << 14
+
+// parseRecord returns a record with its time as a delta, and the delta of its offset.
+func (v *converter) parseRecord(f *fields) (r kafkarecord.Record, offsetDelta int64) {
+	f.take(1) // no attributes are defined
+	r.Time, offsetDelta = f.varint(), f.varint()
+	r.Key, r.Value = f.bytes(), f.bytes()
+	count := f.varint()
+	f.bad = f.bad || count < 0 || count > mostHeaders
+	for v.headers = v.headers[:0]; count > 0 && !f.bad; count-- {
+		v.headers = append(v.headers, wire.Header{Name: f.bytes(), Value: f.bytes()})
+	}
+	r.Headers = v.headers
+	return r, offsetDelta
+}
+
+// fields reads the fields of records. After bad is set, the results mean nothing.
+type fields struct {
+	b   []byte
+	bad bool
+}
+
+func (f *fields) take(n int64) (b []byte) {
+	if n < 0 || n > int64(len(f.b)) {
+		f.bad = true
+		return nil
+	}
+	b, f.b = f.b[:n:n], f.b[n:]
+	return b
+}
+
+func (f *fields) varint() int64 {
+	v, n := binary.Varint(f.b)
+	if n <= 0 {
+		f.bad = true
+		return 0
+	}
+	f.b = f.b[n:]
+	return v
+}
+
+// bytes returns nil for null.
+func (f *fields) bytes() []byte {
+	if n := f.varint(); n != -1 {
+		return f.take(n)
+	}
+	return nil
+}

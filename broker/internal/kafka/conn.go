@@ -1,0 +1,208 @@
+package kafka
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/port"
+	"github.com/tidewire/tidewire/broker/internal/quota"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
+)
+
+const (
+	// readAhead is how many Produce requests may wait for their answers. Idempotent producers send as many.
+	readAhead = 5
+	// idleTime is the least time for which a known client may send nothing. Kafka's clients have no ping, and expect this time.
+	idleTime = 10 * time.Minute
+	// writePiece is how many bytes a client must take within SlowConsumerTimeout.
+	writePiece = 256 << 10
+)
+
+// conn is one connection. Its reader waits while its writer serves a request, so only one of them at a time uses caller and the fields after it.
+type conn struct {
+	door    *Door
+	socket  net.Conn
+	in      *bufio.Reader
+	ctx     context.Context // ends when the client has gone, or the door takes no more requests
+	account *quota.Account
+	answers chan answer
+	waiting atomic.Int32 // answers that are not written yet
+	known   atomic.Bool  // the node knows who the client is
+	hangUp  func()
+
+	caller   *engine.Caller
+	id       auth.Identity
+	clientID string         // from the first request; it is the client's own text
+	client   *roster.Client // nil until the node knows who the client is
+	meter    *usage.Meter
+	leave    func()         // takes the client off the roster and its quotas
+	held     *quota.Account // the memory of the present request
+	sasl     saslStep
+	turn     int  // of the partition with which the next Fetch begins
+	last     bool // the connection ends after the present answer
+}
+
+// answer is a request that waits for its turn at the writer.
+type answer struct {
+	// finish serves the request, or waits for its outcome. It appends the frame of the response, if there is one. If it returns false, the
+	// connection ends after that frame.
+	finish func(dst []byte) (frame []byte, goOn bool)
+	held   *quota.Account
+	done   chan struct{} // if not nil, it is closed after the answer
+}
+
+func (d *Door) serve(socket *port.Detached) {
+	ctx, cancel := context.WithCancel(d.reading)
+	c := &conn{door: d, socket: socket, in: bufio.NewReaderSize(socket, 4<<10), ctx: ctx, account: d.Memory.Transit.Open(),
+		answers: make(chan answer, readAhead-1), id: socket.Identity(), leave: func() {}}
+	c.caller = d.engine.As(c.id)
+	c.hangUp = func() {
+		cancel()
+		_ = socket.Close()
+	}
+	defer c.account.Close()
+	defer func() { c.leave() }()
+	defer c.hangUp()
+	defer context.AfterFunc(d.open, c.hangUp)()
+	defer context.AfterFunc(d.reading, func() { _ = socket.SetReadDeadline(time.Now()) })()
+
+	var writer sync.WaitGroup
+	writer.Go(c.write)
+	err := d.Guarded(c.read)
+	cancel()
+	close(c.answers)
+	writer.Wait()
+	if r, refused := errors.AsType[*refusal](err); refused {
+		c.refuse(r.code, r.words)
+	}
+}
+
+// read takes requests until the client goes, or one cannot be answered.
+func (c *conn) read() error {
+	var served chan struct{}
+	for {
+		if err := c.awaitRequest(); err != nil {
+			return err
+		}
+		if served != nil {
+			<-served
+		}
+		if c.last {
+			return nil
+		}
+		c.held = c.account.Part()
+		a, err := c.next()
+		if err != nil {
+			return err
+		}
+		a.held, served = c.held, a.done
+		c.waiting.Add(1)
+		c.answers <- a
+	}
+}
+
+// awaitRequest returns when a request begins to arrive.
+func (c *conn) awaitRequest() error {
+	for {
+		known, wait, why := c.known.Load(), c.door.Config().HandshakeTimeout, base.ClosedHandshake
+		if known {
+			wait, why = max(c.door.Config().IdleTimeout, idleTime), base.ClosedIdle
+		}
+		if err := c.readWithin(wait); err != nil {
+			return err
+		}
+		_, err := c.in.Peek(1)
+		if !errors.Is(err, os.ErrDeadlineExceeded) || c.ctx.Err() != nil {
+			return err
+		}
+		if c.waiting.Load() == 0 && known == c.known.Load() {
+			c.door.Closures[why].Add(1)
+			return io.EOF
+		}
+	}
+}
+
+// readWithin sets the deadline of reads. It returns an error if the connection takes no more requests.
+func (c *conn) readWithin(wait time.Duration) error {
+	_ = c.socket.SetReadDeadline(time.Now().Add(wait))
+	return c.ctx.Err() // after the deadline, which may have replaced the one of Drain
+}
+
+// take counts bytes for the present request. While the node has no room for them, it waits, and reads nothing.
+func (c *conn) take(bytes int) error {
+	const pause = 10 * time.Millisecond
+	for waited := time.Duration(0); ; waited += pause {
+		err := c.held.Take(int64(bytes))
+		if err == nil {
+			return nil
+		}
+		if waited > c.door.Config().FrameTimeout || !c.door.Pause(pause) || c.door.reading.Err() != nil {
+			return refused(kerr.RequestTimedOut, "%v", err)
+		}
+	}
+}
+
+// frames are the buffers of responses, and of batches that have arrived.
+var frames = sync.Pool{New: func() any { return new([]byte) }}
+
+// write sends the answers. It finishes them also if the client has gone, because they count what they have stored.
+func (c *conn) write() {
+	for a := range c.answers {
+		buf, goOn := frames.Get().(*[]byte), false
+		err := c.door.Guarded(func() error {
+			*buf, goOn = a.finish((*buf)[:0])
+			a.held.Set(int64(len(*buf)))
+			return c.send(*buf)
+		})
+		if err != nil || !goOn {
+			c.hangUp()
+		}
+		frames.Put(buf)
+		a.held.Close()
+		c.waiting.Add(-1)
+		if a.done != nil {
+			close(a.done)
+		}
+	}
+}
+
+func (c *conn) send(frame []byte) error {
+	for len(frame) > 0 {
+		_ = c.socket.SetWriteDeadline(time.Now().Add(c.door.Config().SlowConsumerTimeout))
+		n, err := c.socket.Write(frame[:min(len(frame), writePiece)])
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			c.door.Closures[base.ClosedConsumer].Add(1)
+		}
+		if err != nil {
+			return err
+		}
+		frame = frame[n:]
+	}
+	return nil
+}
+
+// appendResponse appends the frame of a response.
+func appendResponse(dst []byte, correlation int32, resp kmsg.Response) []byte {
+	dst = binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 0), uint32(correlation))
+	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // a client reads that one before it knows the versions
+		dst = append(dst, 0) // no tags
+	}
+	dst = resp.AppendTo(dst)
+	binary.BigEndian.PutUint32(dst, uint32(len(dst)-4))
+	return dst
+}

@@ -1,0 +1,38 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/cluster"
+)
+
+func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
+	find := finder{conn: c}
+	for _, t := range req.Topics {
+		st, err := find.stream(t.Topic)
+		switch {
+		case err != nil:
+		case len(t.Assignment) > 0:
+			err = errAssignment
+		case int(t.Count) <= len(st.Partitions) || t.Count > cluster.MaxPartitions:
+			err = refused(kerr.InvalidPartitions, "Topic %s has %d partitions. Ask for more than that, and for at most %d.", st.Name, len(st.Partitions), cluster.MaxPartitions)
+		default:
+			err = c.update(st, cluster.StreamUpdate{Partitions: new(uint32(t.Count))}, req.ValidateOnly)
+		}
+		told := kmsg.CreatePartitionsResponseTopic{Topic: t.Topic}
+		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, err)
+		resp.Topics = append(resp.Topics, told)
+	}
+}
+
+// update changes a stream, and returns when all nodes know that.
+func (c *conn) update(st *cluster.Stream, update cluster.StreamUpdate, check bool, options ...cluster.Option) error {
+	ctx, cancel := c.changing()
+	defer cancel()
+	_, err := c.caller.UpdateStream(ctx, st.Name, update, check, options...)
+	if err == nil && !check {
+		c.door.engine.Spread(ctx)
+	}
+	return err
+}

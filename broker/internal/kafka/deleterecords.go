@@ -1,0 +1,44 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/admin"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// deleteRecords moves the start of partitions, as `tidewire stream purge` does.
+func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
+	find := finder{conn: c}
+	for _, t := range req.Topics {
+		told := kmsg.DeleteRecordsResponseTopic{Topic: t.Topic}
+		for _, asked := range t.Partitions {
+			one := kmsg.DeleteRecordsResponseTopicPartition{Partition: asked.Partition, LowWatermark: -1}
+			p, err := find.partition(t.Topic, asked.Partition)
+			if err == nil {
+				err = c.purge(p, asked.Offset)
+			}
+			if one.ErrorCode = c.code(c.door.Undecided(false, err)); err == nil {
+				one.LowWatermark = int64(p.Start())
+			}
+			told.Partitions = append(told.Partitions, one)
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+}
+
+// purge deletes the records below an offset; with latest, all.
+func (c *conn) purge(p *replica.Partition, below int64) error {
+	ctx, cancel := c.changing()
+	defer cancel()
+	if err := p.CheckLeads(); err != nil {
+		return err
+	}
+	e := admin.Erase{Stream: p.Stream().ID, Partition: &p.Number}
+	if below != latest {
+		e.Before = &wire.Start{From: wire.FromOffset, Value: uint64(below)}
+	}
+	_, err := c.caller.Erase(ctx, e)
+	return err
+}

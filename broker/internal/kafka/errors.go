@@ -1,0 +1,77 @@
+package kafka
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// refusal is an error that has its Kafka code already.
+type refusal struct {
+	code  *kerr.Error
+	words string
+}
+
+func refused(code *kerr.Error, format string, args ...any) error {
+	return &refusal{code, fmt.Sprintf(format, args...)}
+}
+
+func (r *refusal) Error() string { return r.words }
+
+// codes has the Kafka code for each code of the node, in an answer about a topic or a partition. Any other gets UNKNOWN_SERVER_ERROR.
+var codes = map[wire.Code]*kerr.Error{
+	wire.CodeMalformed:       kerr.InvalidRecord,
+	wire.CodeTooLarge:        kerr.MessageTooLarge,
+	wire.CodeUnsupported:     kerr.PolicyViolation,
+	wire.CodeLimit:           kerr.PolicyViolation,
+	wire.CodeAuth:            kerr.TopicAuthorizationFailed,
+	wire.CodeDenied:          kerr.TopicAuthorizationFailed,
+	wire.CodeShutdown:        kerr.NotLeaderForPartition,
+	wire.CodeNotLeader:       kerr.NotLeaderForPartition,
+	wire.CodeStaleMap:        kerr.NotLeaderForPartition,
+	wire.CodeOverloaded:      kerr.KafkaStorageError,
+	wire.CodeDataLoss:        kerr.KafkaStorageError,
+	wire.CodeUnknownOutcome:  kerr.RequestTimedOut,
+	wire.CodeUndecided:       kerr.RequestTimedOut,
+	wire.CodeUnknownStream:   kerr.UnknownTopicOrPartition,
+	wire.CodeUnknownPart:     kerr.UnknownTopicOrPartition,
+	wire.CodeStreamExists:    kerr.TopicAlreadyExists,
+	wire.CodeSubjectOverlap:  kerr.InvalidTopicException,
+	wire.CodeBadName:         kerr.InvalidTopicException,
+	wire.CodeSubjectMismatch: kerr.InvalidRecord,
+	wire.CodeBadBatch:        kerr.InvalidRecord,
+	wire.CodeBadSequence:     kerr.OutOfOrderSequenceNumber,
+	wire.CodeSequenceGap:     kerr.OutOfOrderSequenceNumber,
+	wire.CodeProducerExpired: kerr.UnknownProducerID,
+	wire.CodeProducerFenced:  kerr.InvalidProducerEpoch,
+	wire.CodeOffsetRange:     kerr.OffsetOutOfRange,
+}
+
+// failure returns the code and the words of an error about a topic or a partition; 0 and nil for no error.
+func (c *conn) failure(err error) (code int16, words *string) {
+	if err == nil {
+		return 0, nil
+	}
+	r, is := errors.AsType[*refusal](err)
+	if !is {
+		told := c.door.WireError(err)
+		c.door.port.Counts().RefusedRequests.Add(told.Code, 1)
+		if r = (&refusal{codes[told.Code], told.Message}); r.code == nil {
+			r.code = kerr.UnknownServerError
+		}
+	}
+	switch r.code {
+	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.RequestTimedOut, kerr.TopicAlreadyExists, kerr.UnknownTopicOrPartition:
+		return r.code.Code, &r.words // every client meets these, and knows what they mean
+	}
+	return c.refuse(r.code, r.words), &r.words
+}
+
+// code is failure for a response that has no field for words.
+func (c *conn) code(err error) int16 {
+	code, _ := c.failure(err)
+	return code
+}

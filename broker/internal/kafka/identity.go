@@ -1,0 +1,61 @@
+package kafka
+
+import (
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+)
+
+// admit returns an error unless the node knows who the client is, or the request serves to show that.
+func (c *conn) admit(key kmsg.Key) error {
+	opens := key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate
+	switch {
+	case c.sasl == saslBegun && key != kmsg.SASLAuthenticate:
+		return refused(kerr.IllegalSaslState, "The client began SASL, and sent %s before its password.", key.Name())
+	case opens && c.door.Certs != nil && c.id.Name == "":
+		return nil
+	}
+	err := c.valid()
+	if err == nil && c.client == nil {
+		err = c.enter()
+	}
+	if err != nil {
+		return refused(kerr.SaslAuthenticationFailed, "%s", c.door.WireError(err).Message)
+	}
+	return nil
+}
+
+// valid returns an error if the client has not shown who it is, or if its token or certificate is revoked or has expired.
+func (c *conn) valid() error {
+	guard := c.door.guard
+	if c.door.Certs == nil {
+		return nil
+	}
+	err := guard.Known(&c.id)
+	if rules := guard.Rules(); err == nil && rules != nil {
+		err = rules.Valid(&c.id, time.Now())
+	}
+	return guard.Unknown(&c.id, err)
+}
+
+// enter puts the client on the roster, and counts its connection for its quotas.
+func (c *conn) enter() error {
+	c.leave()
+	c.caller = c.door.engine.As(c.id)
+	c.meter = c.caller.Meter()
+	end, err := c.meter.Open(auth.Connections)
+	if err != nil {
+		return err
+	}
+	client := c.door.Clients.Add(roster.Kafka, c.id, c.clientID, func() { go c.hangUp() })
+	c.client, c.leave = client, func() {
+		client.Remove()
+		end()
+	}
+	c.known.Store(true)
+	return nil
+}

@@ -1,0 +1,30 @@
+package kafka
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+)
+
+// noTransactions are the words with which the door refuses transactions.
+const noTransactions = "Tidewire has no transactions. Remove transactional.id; idempotent producers work."
+
+// initProducerID gives out a new id, also to a producer that has one. Kafka does the same without transactions.
+func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
+	resp.ProducerID, resp.ProducerEpoch = -1, -1
+	if req.TransactionalID != nil && *req.TransactionalID != "" {
+		resp.ErrorCode = c.refuse(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, replica.ConfirmTime)
+	defer cancel()
+	id, err := c.door.Catalog.MintProducer(ctx)
+	if err != nil {
+		resp.ErrorCode, c.last = kerr.CoordinatorLoadInProgress.Code, c.door.CutOff()
+		return
+	}
+	resp.ProducerID, resp.ProducerEpoch = int64(id), 0
+}

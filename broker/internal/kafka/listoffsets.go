@@ -1,0 +1,73 @@
+package kafka
+
+import (
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// These times of ListOffsets ask for the ends of a log.
+const (
+	latest   = -1
+	earliest = -2
+)
+
+// listOffsets answers after the leaders have confirmed the bounds of their logs. An old end would make a client read records twice.
+func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+	ctx, cancel := context.WithTimeout(c.ctx, replica.ConfirmTime)
+	defer cancel()
+	find := finder{conn: c}
+	for _, t := range req.Topics {
+		told := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
+		for _, asked := range t.Partitions {
+			one := kmsg.ListOffsetsResponseTopicPartition{Partition: asked.Partition, Timestamp: noTime, Offset: -1, LeaderEpoch: noEpoch}
+			p, err := find.partition(t.Topic, asked.Partition)
+			if err == nil {
+				err = c.mayRead(p)
+			}
+			if err == nil {
+				err = p.Confirm(ctx)
+			}
+			if err == nil {
+				err = offsetAt(p, asked.Timestamp, &one)
+			}
+			one.ErrorCode = c.code(err)
+			told.Partitions = append(told.Partitions, one)
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+}
+
+// offsetAt finds an end of a partition, or the first record that the node has stored at a time or later. If there is none, it changes nothing.
+func offsetAt(p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
+	switch {
+	case ms == latest:
+		told.Offset = int64(p.High())
+		return nil
+	case ms == earliest:
+		told.Offset = int64(p.Start())
+		return nil
+	case ms < 0:
+		return refused(kerr.UnsupportedVersion, "Tidewire finds offsets by a time, and those of the ends of a partition. It does not know the time %d.", ms)
+	}
+	from, err := p.Resolve(wire.Start{From: wire.FromTime, Value: uint64(ms)})
+	if err != nil {
+		return err
+	}
+	reader := p.Reader(max(from, p.Start()))
+	defer reader.Close()
+	for high := p.High(); told.Offset < 0 && reader.Position() < high && err == nil; {
+		var chunk replica.Chunk
+		if chunk, err = reader.Next(high, 1); err == nil {
+			err = chunk.While(func(r *replica.Record) bool {
+				told.Offset, told.Timestamp = int64(r.Offset), r.Stored
+				return false
+			})
+		}
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
+	d := c.door
+	streams := c.askedTopics(req, resp)
+	ctx, cancel := context.WithTimeout(c.ctx, peer.StatusTime)
+	defer cancel()
+	looked := d.replicas.LookAt(ctx, slices.DeleteFunc(slices.Clone(streams), func(st *cluster.Stream) bool { return st == nil }), false)
+
+	resp.ClusterID, resp.ControllerID = &d.Identity.ClusterHex, int32(d.Identity.Node) // every node changes streams
+	if req.IncludeClusterAuthorizedOperations {
+		resp.AuthorizedOperations = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationIdempotentWrite
+	}
+	resp.Brokers = c.brokers()
+	up := func(node int32) bool {
+		return slices.ContainsFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == node })
+	}
+	for i, st := range streams {
+		if st == nil {
+			continue
+		}
+		t := &resp.Topics[i]
+		t.Partitions = c.describePartitions(st, looked, up)
+		if req.IncludeTopicAuthorizedOperations {
+			t.AuthorizedOperations = c.operationsOn(st)
+		}
+	}
+	c.last = d.Clustered && d.CutOff() // the client then asks another node
+}
+
+// askedTopics adds the topics to a response, without their partitions. It returns the stream of each, or nil if the topic has an error.
+func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (streams []*cluster.Stream) {
+	add := func(name *string, st *cluster.Stream, err error) {
+		t := kmsg.NewMetadataResponseTopic()
+		if t.Topic, t.ErrorCode = name, c.code(err); t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
+			t.ErrorCode = kerr.LeaderNotAvailable.Code
+		}
+		if err != nil {
+			st = nil
+		}
+		resp.Topics, streams = append(resp.Topics, t), append(streams, st)
+	}
+	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+		if c.code(c.caller.May(auth.Describe, "")) != 0 {
+			return nil
+		}
+		sees := c.door.guard.Sees(&c.id)
+		for _, st := range c.door.Catalog.State().Living() {
+			if sees(st) {
+				add(&st.Name, st, nil)
+			}
+		}
+	}
+	find, seen := finder{conn: c}, make(map[string]bool)
+	for _, t := range req.Topics {
+		name := cmp.Or(t.Topic, new(""))
+		if seen[*name] {
+			continue
+		}
+		seen[*name] = true
+		st, err := find.stream(*name)
+		if errors.Is(err, cluster.ErrUnknownStream) && c.door.Config().Dev && (req.Version < 4 || req.AllowAutoTopicCreation) {
+			if st, err = c.create(specOf(*name), false); errors.Is(err, cluster.ErrStreamExists) { // another client was faster
+				st, err = find.stream(*name)
+			}
+		}
+		add(name, st, err)
+	}
+	return streams
+}
+
+// brokers returns the nodes that this one reaches, and itself.
+func (c *conn) brokers() (all []kmsg.MetadataResponseBroker) {
+	d, state := c.door, c.door.Catalog.State()
+	for _, n := range d.Nodes(state) {
+		if n.Bits&wire.NodeSelf != 0 || d.peers.IsUp(state.Nodes[n.ID].Server()) {
+			host, port := c.hostAndPort(n.Address)
+			all = append(all, kmsg.MetadataResponseBroker{NodeID: int32(n.ID), Host: host, Port: port})
+		}
+	}
+	slices.SortFunc(all, func(a, b kmsg.MetadataResponseBroker) int { return cmp.Compare(a.NodeID, b.NodeID) })
+	return all
+}
+
+// hostAndPort splits the address of a node. For a host such as 0.0.0.0, it returns the one at which the client has reached this node.
+func (c *conn) hostAndPort(address string) (string, int32) {
+	host, port, _ := net.SplitHostPort(address)
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(c.socket.LocalAddr().String())
+	}
+	number, _ := strconv.ParseUint(port, 10, 16)
+	return host, int32(number)
+}
+
+func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.State, up func(int32) bool) (all []kmsg.MetadataResponseTopicPartition) {
+	for i, info := range c.door.replicas.Describe(st, looked).Partitions {
+		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
+		if !up(p.Leader) {
+			p.Leader, p.ErrorCode = -1, kerr.LeaderNotAvailable.Code
+		}
+		for _, node := range info.Replicas.IDs() {
+			if p.Replicas = append(p.Replicas, int32(node)); up(int32(node)) {
+				p.ISR = append(p.ISR, int32(node))
+			} else {
+				p.OfflineReplicas = append(p.OfflineReplicas, int32(node))
+			}
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// noEpoch stands for the epoch of a leader. Committed records never move, so clients need not look for a truncation.
+const noEpoch = -1
+
+// operationsOn returns what the client may do with a stream that it sees, as bits.
+func (c *conn) operationsOn(st *cluster.Stream) int32 {
+	bits := int32(1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs)
+	for action, operations := range map[auth.Action]int32{
+		auth.Publish:      1 << kmsg.ACLOperationWrite,
+		auth.Read:         1 << kmsg.ACLOperationRead,
+		auth.CreateStream: 1 << kmsg.ACLOperationCreate,
+		auth.DeleteStream: 1 << kmsg.ACLOperationDelete,
+		auth.UpdateStream: 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs,
+	} {
+		subjects := st.AllSubjects()
+		if action == auth.Publish {
+			subjects = []string{st.Name}
+		}
+		if c.caller.Could(action, st.Name, subjects...) {
+			bits |= operations
+		}
+	}
+	return bits
+}

@@ -1,0 +1,223 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/engine"
+	"github.com/tidewire/tidewire/broker/internal/roster"
+	"github.com/tidewire/tidewire/broker/internal/usage"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// itemCost is about what the door keeps for each topic and each partition of a Produce request, until it has answered.
+	itemCost = 512
+	// leastProduceTime is how long the door waits for the log, if the client asks for less. Some send 0.
+	leastProduceTime = 5 * time.Second
+)
+
+// producing is a Produce request. The door reads it field by field, and hands each batch to the log before it reads the next one. So a large
+// request needs no more memory than its largest batch.
+//
+//	TransactionalID string (since version 3) | Acks i16 | Timeout i32 | topics: Name string, partitions: Number i32, Batch bytes
+type producing struct {
+	finder
+	frame   *frame
+	ctx     context.Context // ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once
+	refusal error           // of the whole request
+	resp    kmsg.ProduceResponse
+	stored  []storing // one for each partition of resp
+}
+
+// storing is one batch on its way to the log.
+type storing struct {
+	producer *engine.Producer
+	pub      *engine.Publication
+	bytes    int
+	err      error // if set, nothing was written
+}
+
+func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
+	p := &producing{finder: finder{conn: c}, frame: f, resp: kmsg.ProduceResponse{Version: version}}
+	if version < 3 {
+		p.refusal = errOldFormat
+	} else if id, _ := f.text(); id != "" {
+		p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
+	}
+	acks, timeout := f.int16(), time.Duration(f.int32())*time.Millisecond
+	if acks < -1 || acks > 1 {
+		p.refusal = refused(kerr.InvalidRequiredAcks, "acks is %d. Use all, 1 or 0.", acks)
+	}
+	var cancel context.CancelFunc
+	p.ctx, cancel = context.WithTimeout(c.door.open, min(max(timeout, leastProduceTime), base.RequestTimeout))
+	for topics := f.length(); topics > 0 && f.err == nil; topics-- {
+		p.readTopic()
+	}
+	f.tags()
+	f.skip(f.left)
+	meter := c.meter
+	finish := func(dst []byte) ([]byte, bool) {
+		defer cancel()
+		if ok := p.await(meter); acks == 0 || f.err != nil {
+			return dst, ok // a client that gets no answers notices an error by the end of its connection
+		}
+		return appendResponse(dst, correlation, &p.resp), true
+	}
+	if f.err != nil { // the batches before the error are on their way, and have to be counted
+		c.waiting.Add(1)
+		c.answers <- answer{finish: finish, held: c.held}
+	}
+	return answer{finish: finish}, f.err
+}
+
+func (p *producing) readTopic() {
+	f := p.frame
+	t := kmsg.NewProduceResponseTopic()
+	t.Topic, _ = f.text()
+	f.err = cmp.Or(f.err, p.take(itemCost))
+	for partitions := f.length(); partitions > 0 && f.err == nil; partitions-- {
+		number, size := f.int32(), max(f.length(), 0)
+		s := p.readBatch(t.Topic, number, size)
+		f.tags()
+		t.Partitions = append(t.Partitions, kmsg.ProduceResponseTopicPartition{Partition: number, BaseOffset: -1, LogAppendTime: noTime, LogStartOffset: -1})
+		p.stored = append(p.stored, s)
+		f.err = cmp.Or(f.err, p.take(itemCost))
+	}
+	f.tags()
+	p.resp.Topics = append(p.resp.Topics, t)
+}
+
+// readBatch reads a batch of so many bytes, and sends it on its way.
+func (p *producing) readBatch(topic string, number int32, size int) (s storing) {
+	f := p.frame
+	if s.err = p.refusal; s.err == nil && size > mostPacked {
+		s.err = batchTooLarge(size-batchHeader, true)
+	}
+	if s.err == nil && p.meter.Await(p.ctx, usage.Store, nil) != nil { // meanwhile the connection is not read
+		s.err = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
+	}
+	if s.err == nil && f.has(size) {
+		s.err = p.take(size)
+	}
+	if f.renew(); s.err != nil || f.err != nil {
+		f.skip(size)
+		return storing{err: cmp.Or(s.err, f.err)}
+	}
+	defer p.held.Add(-int64(size))
+	buf := frames.Get().(*[]byte)
+	defer frames.Put(buf)
+	*buf = f.fill(slices.Grow((*buf)[:0], size)[:size])
+	if f.err != nil {
+		return storing{err: f.err}
+	}
+	if s.err = p.store(&s, topic, number, *buf); s.err != nil {
+		if _, own := errors.AsType[*refusal](s.err); !own {
+			p.door.port.Counts().RefusedBatch(p.door.CodeOf(s.err), int64(size))
+		}
+	}
+	f.renew()
+	return s
+}
+
+// store hands a batch to the log.
+func (p *producing) store(s *storing, topic string, number int32, packed []byte) error {
+	st, err := p.stream(topic)
+	if err != nil {
+		return err
+	}
+	batch, err := parseBatch(packed)
+	if err != nil {
+		return err
+	}
+	p.client.Published(batch.count, len(packed))
+	err = p.surely(func() (err error) {
+		st = cmp.Or(p.door.Catalog.State().Streams[st.ID], st)
+		s.producer, err = p.caller.Open(&wire.Open{Stream: st.ID, Partition: uint32(number), MapVersion: st.MapVersion, Producer: batch.producer, Epoch: batch.epoch})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	s.producer.Kafka = true
+	for err = p.publish(s, st, &batch); err != nil; err = p.publish(s, st, &batch) {
+		wait := engine.Congested(err)
+		if wait == 0 {
+			return p.explain(err, s.producer, st)
+		}
+		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
+		if !p.door.Pause(wait) || p.ctx.Err() != nil {
+			return refused(kerr.RequestTimedOut, "%v. Nothing was stored.", err)
+		}
+	}
+	p.meter.Charge(usage.Store, batch.count, s.bytes)
+	p.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
+	return nil
+}
+
+func (p *producing) publish(s *storing, st *cluster.Stream, batch *produced) error {
+	if err := p.meter.MayStore(); err != nil {
+		return err
+	}
+	v := <-p.door.converters
+	defer func() { p.door.converters <- v }()
+	native, err := v.convert(batch, st, p.door.Config().Clock().UnixMilli())
+	if err != nil {
+		return err
+	}
+	s.bytes = len(native)
+	s.pub, err = s.producer.Publish(&v.workspace, native)
+	return err
+}
+
+// explain returns what a client learns if the engine has refused its batch.
+func (p *producing) explain(err error, producer *engine.Producer, st *cluster.Stream) error {
+	if uncaptured, is := errors.AsType[*engine.SubjectError](err); is {
+		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, uncaptured.Subject)
+	}
+	if codes[p.door.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
+		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the earlier batches.
+		part := producer.Partition()
+		return cmp.Or(part.Confirm(p.ctx), part.CheckLeads(), err)
+	}
+	return err
+}
+
+// await fills in the outcome of each batch. It reports whether all are stored.
+func (p *producing) await(meter *usage.Meter) (ok bool) {
+	ok, stored := true, p.stored
+	for _, t := range p.resp.Topics {
+		for i := range t.Partitions {
+			s, told := &stored[0], &t.Partitions[i]
+			if stored = stored[1:]; s.err == nil {
+				s.err = p.outcome(s, meter)
+			}
+			if s.err == nil {
+				told.BaseOffset, told.LogStartOffset = int64(s.pub.Offset), int64(s.producer.Partition().Start())
+			}
+			told.ErrorCode, told.ErrorMessage = p.failure(s.err)
+			ok = ok && s.err == nil
+		}
+	}
+	return ok
+}
+
+// outcome waits for a batch that the log has taken. After any error the batch may be stored, and only REQUEST_TIMED_OUT tells a client that.
+func (p *producing) outcome(s *storing, meter *usage.Meter) error {
+	count := p.door.port.Counts()
+	if err := s.pub.Wait(p.ctx); err != nil {
+		meter.Charge(usage.Store, -int(s.pub.Count), -s.bytes)
+		count.RefusedBatch(wire.CodeUnknownOutcome, int64(s.bytes))
+		return refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
+	}
+	count.Acknowledged(s.pub.Count, int64(s.bytes))
+	return nil
+}

@@ -1,0 +1,154 @@
+package kafka
+
+import (
+	"reflect"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// request is a kind of request that the door offers.
+type request struct {
+	oldest, newest int16 // versions
+	serve          func(*conn, kmsg.Request, kmsg.Response)
+}
+
+// requests has what the door offers. init sets it, because ApiVersions refers to it.
+var requests map[kmsg.Key]request
+
+func init() {
+	requests = map[kmsg.Key]request{
+		kmsg.ApiVersions:      serves(0, 3, (*conn).apiVersions),
+		kmsg.SASLHandshake:    serves(0, 1, (*conn).saslHandshake),
+		kmsg.SASLAuthenticate: serves(0, 2, (*conn).saslAuthenticate),
+
+		kmsg.Metadata:       serves(0, 11, (*conn).metadata),
+		kmsg.Produce:        {0, 9, nil}, // it refuses 0 to 2, but librdkafka 2.0 compresses only if they are offered
+		kmsg.InitProducerID: serves(0, 4, (*conn).initProducerID),
+		kmsg.Fetch:          serves(4, 12, (*conn).fetch),
+		kmsg.ListOffsets:    serves(1, 6, (*conn).listOffsets),
+
+		kmsg.CreateTopics:            serves(0, 6, (*conn).createTopics),
+		kmsg.DeleteTopics:            serves(0, 5, (*conn).deleteTopics),
+		kmsg.CreatePartitions:        serves(0, 3, (*conn).createPartitions),
+		kmsg.DeleteRecords:           serves(0, 2, (*conn).deleteRecords),
+		kmsg.DescribeConfigs:         serves(0, 4, (*conn).describeConfigs),
+		kmsg.AlterConfigs:            serves(0, 2, (*conn).alterConfigs),
+		kmsg.IncrementalAlterConfigs: serves(0, 1, (*conn).incrementalAlterConfigs),
+	}
+}
+
+// serves makes a request of a method that fills in a response. The method may block.
+func serves[Q kmsg.Request, A kmsg.Response](oldest, newest int16, serve func(*conn, Q, A)) request {
+	return request{oldest, newest, func(c *conn, req kmsg.Request, resp kmsg.Response) { serve(c, req.(Q), resp.(A)) }}
+}
+
+const (
+	// mostProduce is the size of the largest Produce request, as in Kafka. The door holds only one of its batches at a time.
+	mostProduce = 100 << 20
+	// mostRequest is the size of any other request at most. It is less in a node with little memory.
+	mostRequest = 1 << 20
+	// smallRequest is the size up to which a request needs no room to be decoded. An unknown client may send no larger one.
+	smallRequest = 4 << 10
+	// growth is how many bytes kmsg may allocate for each byte of a request: it makes each list as long as the rest of the request allows.
+	growth = 256
+)
+
+// next reads a request. After an error, the connection ends without an answer: Kafka's protocol has none for a request that cannot be decoded.
+func (c *conn) next() (answer, error) {
+	f := &frame{conn: c, left: 4}
+	f.renew()
+	f.left = int(f.int32())
+	if c.sasl == saslBare {
+		return c.bareToken(f)
+	}
+	if f.left > mostProduce {
+		return answer{}, tooLarge(f.left, mostProduce)
+	}
+	key, version, correlation := kmsg.Key(f.int16()), f.int16(), f.int32()
+	if name, _ := f.text(); !c.known.Load() && c.waiting.Load() == 0 {
+		c.clientID = name
+	}
+	kind, offered := requests[key]
+	switch {
+	case f.err != nil:
+		return answer{}, f.err
+	case key == kmsg.ApiVersions && version > kind.newest:
+		f.skip(f.left)
+		return c.olderAPIVersions(correlation), f.err
+	case !offered:
+		return answer{}, refused(kerr.UnsupportedVersion, "Tidewire does not offer the request %s (%d).", key.Name(), key)
+	case version < kind.oldest || version > kind.newest:
+		return answer{}, refused(kerr.UnsupportedVersion, "Tidewire offers %s in the versions %d to %d, and this client sent version %d. "+
+			"Let it ask for the versions, or set its Kafka version to one from 0.11 to 2.8.", key.Name(), kind.oldest, kind.newest, version)
+	}
+	if err := c.admit(key); err != nil {
+		return answer{}, err
+	}
+	req := key.Request()
+	req.SetVersion(version)
+	f.flexible = req.IsFlexible()
+	if f.tags(); key == kmsg.Produce {
+		return c.produce(f, correlation, version)
+	}
+	if err := c.decode(f, req); err != nil {
+		return answer{}, err
+	}
+	return answer{done: make(chan struct{}), finish: func(dst []byte) ([]byte, bool) {
+		resp := req.ResponseKind()
+		kind.serve(c, req, resp)
+		dst = appendResponse(dst, correlation, resp)
+		recycle(resp)
+		return dst, !c.last
+	}}, nil
+}
+
+func tooLarge(size, most int) error {
+	return refused(kerr.MessageTooLarge, "A request has %d bytes, limit %d. The node closes the connection.", size, most)
+}
+
+// decode reads the rest of a request into req.
+func (c *conn) decode(f *frame, req kmsg.Request) error {
+	most := smallRequest
+	if c.client != nil {
+		most = int(min(mostRequest, c.door.Memory.Transit.Limit()/2/growth))
+	}
+	size := f.left
+	switch {
+	case f.err != nil:
+		return f.err
+	case size > most:
+		return tooLarge(size, most)
+	}
+	if err := c.take(size); err != nil {
+		return err
+	}
+	body := f.fill(make([]byte, size))
+	if size > smallRequest && f.err == nil { // only now, or a client that sends slowly would hold this much
+		f.err = c.take(size * growth)
+	}
+	if f.err == nil && req.ReadFrom(body) != nil {
+		f.malformed("it is no " + kmsg.NameForKey(req.Key()))
+	}
+	if f.err == nil {
+		c.held.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem()))) // the door and the response have an item for each in the request
+	}
+	return f.err
+}
+
+// listBytes returns the size of the lists of structures and strings in v.
+func listBytes(v reflect.Value) (n int) {
+	switch v.Kind() {
+	case reflect.Struct:
+		for i := range v.NumField() {
+			n += listBytes(v.Field(i))
+		}
+	case reflect.Slice:
+		item := v.Type().Elem()
+		n = v.Len() * int(item.Size())
+		for i := 0; item.Kind() == reflect.Struct && i < v.Len(); i++ {
+			n += listBytes(v.Index(i))
+		}
+	}
+	return n
+}

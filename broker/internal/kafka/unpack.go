@@ -1,0 +1,119 @@
+package kafka
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/s2"
+	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// codec is the compression of a batch.
+type codec uint8
+
+const (
+	uncompressed codec = iota
+	codecGzip
+	codecSnappy
+	codecLZ4
+	codecZstd
+)
+
+// mostWindow is the largest window of zstd that the door accepts. Levels up to 19 need no larger one.
+const mostWindow = 8 << 20
+
+// unpacker unpacks one batch at a time. The zero value is ready.
+type unpacker struct {
+	raw    []byte // has room for one byte more than a batch may have
+	packed bytes.Reader
+	gzip   gzip.Reader
+	lz4    *lz4.Reader
+	zstd   *zstd.Decoder
+}
+
+// unpack returns the records of a batch, at most wire.MaxBatch bytes. They are valid until the next call.
+func (u *unpacker) unpack(c codec, packed []byte) (raw []byte, err error) {
+	if c == uncompressed {
+		return packed, nil
+	}
+	if u.raw == nil {
+		u.raw, u.lz4 = make([]byte, wire.MaxBatch+1), lz4.NewReader(nil)
+		if u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(mostWindow)); err != nil {
+			panic(err) // the options are constant
+		}
+	}
+	u.packed.Reset(packed)
+	switch c {
+	case codecGzip:
+		raw, err = u.readAll(&u.gzip, u.gzip.Reset(&u.packed))
+	case codecSnappy:
+		raw, err = u.snappy(packed)
+	case codecLZ4:
+		u.lz4.Reset(&u.packed)
+		raw, err = u.readAll(u.lz4, nil)
+	case codecZstd:
+		raw, err = u.readAll(u.zstd, u.zstd.Reset(&u.packed))
+	default:
+		return nil, refused(kerr.UnsupportedCompressionType, "This batch has the compression %d. Use gzip, snappy, lz4 or zstd.", c)
+	}
+	if _, is := errors.AsType[*refusal](err); err != nil && !is {
+		err = refused(kerr.InvalidRecord, "This batch cannot be unpacked: %v", err)
+	}
+	return raw, err
+}
+
+// readAll reads r to its end, unless opening it has failed with err.
+func (u *unpacker) readAll(r io.Reader, err error) ([]byte, error) {
+	have := 0
+	for n := 0; err == nil && have < len(u.raw); have += n {
+		n, err = r.Read(u.raw[have:])
+	}
+	switch {
+	case have == len(u.raw):
+		return nil, batchTooLarge(have, true)
+	case err == io.EOF:
+		return u.raw[:have], nil
+	}
+	return nil, err
+}
+
+// javaSnappy begins the framing of Java's library. Two versions of four bytes follow, and then blocks, each after its length.
+const javaSnappy = "\x82SNAPPY\x00"
+
+// snappy unpacks one block, or Java's framing.
+func (u *unpacker) snappy(packed []byte) (raw []byte, err error) {
+	raw = u.raw[:0]
+	if !bytes.HasPrefix(packed, []byte(javaSnappy)) {
+		return appendBlock(raw, packed)
+	}
+	f := fields{b: packed}
+	for f.take(int64(len(javaSnappy)) + 8); len(f.b) > 0 && !f.bad && err == nil; {
+		if length := f.take(4); !f.bad {
+			raw, err = appendBlock(raw, f.take(int64(binary.BigEndian.Uint32(length))))
+		}
+	}
+	if f.bad {
+		return nil, io.ErrUnexpectedEOF
+	}
+	return raw, err
+}
+
+// appendBlock appends a block of snappy to raw, which has room for wire.MaxBatch bytes in all.
+func appendBlock(raw, block []byte) ([]byte, error) {
+	n, err := s2.DecodedLen(block)
+	if err != nil {
+		return nil, err
+	}
+	if len(raw)+n > wire.MaxBatch {
+		return nil, batchTooLarge(len(raw)+n, len(raw) > 0)
+	}
+	_, err = s2.Decode(raw[len(raw):len(raw)+n], block)
+	return raw[:len(raw)+n], err
+}
