@@ -29,9 +29,9 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationIdempotentWrite
 	}
-	resp.Brokers = c.brokers()
-	up := func(node int32) bool {
-		return slices.ContainsFunc(resp.Brokers, func(b kmsg.MetadataResponseBroker) bool { return b.NodeID == node })
+	up := make(map[uint64]bool) // the nodes that this one reaches, and those that lead: clients may reach them all the same
+	for _, server := range d.peers.ConnectedServers() {
+		up[d.replicas.NodeOf(server)] = true
 	}
 	for i, st := range streams {
 		if st == nil {
@@ -43,6 +43,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 			t.AuthorizedOperations = c.operationsOn(st)
 		}
 	}
+	resp.Brokers = c.brokers(up)
 	c.last = d.Clustered && d.CutOff() // the client then asks another node
 }
 
@@ -87,11 +88,10 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 	return streams
 }
 
-// brokers returns the nodes that this one reaches, and itself.
-func (c *conn) brokers() (all []kmsg.MetadataResponseBroker) {
-	d, state := c.door, c.door.Catalog.State()
-	for _, n := range d.Nodes(state) {
-		if n.Bits&wire.NodeSelf != 0 || d.peers.IsUp(state.Nodes[n.ID].Server()) {
+// brokers returns this node, and those that are up.
+func (c *conn) brokers(up map[uint64]bool) (all []kmsg.MetadataResponseBroker) {
+	for _, n := range c.door.Nodes(c.door.Catalog.State()) {
+		if n.Bits&wire.NodeSelf != 0 || up[n.ID] {
 			host, port := c.hostAndPort(n.Address)
 			all = append(all, kmsg.MetadataResponseBroker{NodeID: int32(n.ID), Host: host, Port: port})
 		}
@@ -110,14 +110,15 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 	return host, int32(number)
 }
 
-func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.State, up func(int32) bool) (all []kmsg.MetadataResponseTopicPartition) {
+// describePartitions adds the leaders to up.
+func (c *conn) describePartitions(st *cluster.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
 	for i, info := range c.door.replicas.Describe(st, looked).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
-		if !up(p.Leader) {
+		if up[info.Leader] = true; info.Leader == 0 {
 			p.Leader, p.ErrorCode = -1, kerr.LeaderNotAvailable.Code
 		}
 		for _, node := range info.Replicas.IDs() {
-			if p.Replicas = append(p.Replicas, int32(node)); up(int32(node)) {
+			if p.Replicas = append(p.Replicas, int32(node)); up[node] {
 				p.ISR = append(p.ISR, int32(node))
 			} else {
 				p.OfflineReplicas = append(p.OfflineReplicas, int32(node))
