@@ -71,4 +71,4 @@ var extraCases = append([]Case{
 		}(),
 		Goals: []Goal{{Of: &p99, Flat: true, Reach: 1.5}, {Of: &anonymous, Flat: true, Reach: 1.2}, {Of: &stored, Flat: true, Reach: 1.1},
 			{Of: &kept, Reach: 2000}, {Of: &stored, Reach: 3500}}}, // includes segments that wait to be recycled
-}, natsClientCases...)
+}, append(natsClientCases, kafkaClientCases("", func(s Spec) Spec { return s })...)...)

@@ -72,6 +72,7 @@ var systems = []System{
 	tidewire{},
 	floor{},
 	natsListener{&jetStream{name: "tidewire-nats", plain: true}},
+	kafkaDoor{},
 	&jetStream{name: "jetstream"},
 	&jetStream{name: "jetstream-always", sync: "always"},
 	&redisStreams{name: "redis-always", sync: "always"},

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/tidewire/tidewire/bench"
+	client "github.com/tidewire/tidewire/client/go"
+)
+
+// kafkaDoor is Tidewire with its load from franz-go, a client of Kafka. The client is idempotent, and has its defaults but for compression.
+type kafkaDoor struct{ tidewire }
+
+func (kafkaDoor) Name() string { return "tidewire-kafka" }
+
+func (k kafkaDoor) Command(nodes []node, i int) (*exec.Cmd, error) {
+	cmd, err := k.tidewire.Command(nodes, i)
+	if err == nil {
+		cmd.Args = append(cmd.Args, "--kafka-enabled")
+	}
+	return cmd, err
+}
+
+func (kafkaDoor) Publisher(_ context.Context, address string, spec Spec) (bench.Publisher, error) {
+	compression := kgo.NoCompression()
+	if spec.Compress {
+		compression = kgo.SnappyCompression()
+	}
+	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ProducerBatchCompression(compression), kgo.MaxBufferedRecords(2*spec.InFlight))
+	return kafkaPublisher{c}, err
+}
+
+type kafkaPublisher struct{ *kgo.Client }
+
+func (p kafkaPublisher) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
+	p.Produce(ctx, &kgo.Record{Topic: m.Subject, Value: m.Value}, func(r *kgo.Record, err error) { done(client.Ack{Offset: uint64(r.Offset)}, err) })
+	return nil
+}
+
+func (p kafkaPublisher) Publish(ctx context.Context, m client.Message) (client.Ack, error) {
+	r, err := p.ProduceSync(ctx, &kgo.Record{Topic: m.Subject, Value: m.Value}).First()
+	return client.Ack{Offset: uint64(r.Offset)}, err
+}
+
+func (p kafkaPublisher) Close() error {
+	p.Client.Close()
+	return nil
+}
+
+func (kafkaDoor) Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error) {
+	r, began := &bench.Result{Workload: "sub", Subject: subject, Partitions: 1, Connections: 1}, time.Now()
+	c, err := kgo.NewClient(kgo.SeedBrokers(strings.Split(address, ",")...), kgo.ConsumeTopics(subject))
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	for r.Records < spec.Records {
+		fetched := c.PollFetches(ctx)
+		if err := fetched.Err(); err != nil {
+			return nil, err
+		}
+		fetched.EachRecord(func(record *kgo.Record) { r.Records, r.Bytes = r.Records+1, r.Bytes+uint64(len(record.Value)) })
+	}
+	r.Took = time.Since(began)
+	return r, nil
+}
+
+// kafkaClientCases compare franz-go with Tidewire's own client. vary places a load on one node or on three.
+func kafkaClientCases(prefix string, vary func(Spec) Spec) []Case {
+	both := []Entry{{System: "tidewire"}, {System: "tidewire-kafka"}}
+	return []Case{
+		{Name: prefix + "franz-go, batching", Spec: vary(publishing(1, inFlight, perBatch, 128)), Metric: throughput, Entries: both, WarmsItself: true},
+		{Name: prefix + "franz-go, replay", Spec: vary(Spec{Kind: replay, Size: 128}), Fill: 2_000_000, Metric: throughput, Entries: both},
+	}
+}
