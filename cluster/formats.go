@@ -33,6 +33,8 @@ const (
 	FormatAutopilot = 12 // the autopilot, moves that are given up, and new partitions that are spread over zones
 
 	FormatDelays = 13 // queues obey the delays of records; Stream.IDWindow
+
+	FormatCommits = 14 // offsets that clients commit without being members
 )
 
 // AllRead returns nil if every node reads the given format. Otherwise its *NodeError, with ErrUnsupported, names a node to upgrade. It is

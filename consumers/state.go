@@ -16,6 +16,8 @@ const (
 	lossVersion = 2
 	// noteVersion is the version of a snapshot in which a door has noted something.
 	noteVersion = 3
+	// metadataVersion is the version of a snapshot in which a consumer has Metadata.
+	metadataVersion = 4
 
 	opConfigure = 1
 	opDone      = 2
@@ -27,6 +29,7 @@ const (
 	opNoted     = 8
 	opMark      = 9
 	opNumbered  = 10
+	opCommit    = 11
 )
 
 // State is what a partition remembers of its consumers. Only Apply and Restore change it.
@@ -48,6 +51,8 @@ type Consumer struct {
 	// A door that delivers records by itself keeps these. The state does not look into them.
 	Note string // the door's settings
 	Mark string // the door's counters; a seek drops them
+
+	Metadata string // what a client has stored with its last commit; a seek drops it
 
 	done   ranges    // above Floor
 	failed []Failure // ascending, not done
@@ -223,6 +228,13 @@ func (c *Commands) Failed(id uint64, f *Failure) {
 // Seek has the consumer begin again at an offset.
 func (c *Commands) Seek(id, offset uint64) { c.numbers(opSeek, id, offset) }
 
+// Commit sets the floor of a consumer with positions, forward or back, and its Metadata. If there is no consumer with this name, it makes one
+// without filters. It does nothing to a queue.
+func (c *Commands) Commit(name string, offset uint64, metadata string) {
+	c.begin(opCommit)
+	c.b = appendString(binary.AppendUvarint(appendString(c.b, name), offset), metadata)
+}
+
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
@@ -257,6 +269,11 @@ func (s *State) Apply(data []byte) error {
 			if d.err == nil {
 				s.configure(name, offset, config)
 				s.byName[name].Note = note
+			}
+		case opCommit:
+			name, offset, metadata := d.string(), d.number(), d.string()
+			if d.err == nil {
+				s.commit(name, offset, metadata)
 			}
 		case opMark:
 			c, mark := s.byID[d.number()], d.string()
@@ -313,6 +330,15 @@ func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig
 		return
 	}
 	s.add(&Consumer{Name: name, Config: config, Floor: offset})
+}
+
+func (s *State) commit(name string, offset uint64, metadata string) {
+	if s.byName[name] == nil {
+		s.configure(name, offset, wire.ConsumerConfig{Kind: wire.KindPositions})
+	}
+	if c := s.byName[name]; c.Config.Kind == wire.KindPositions {
+		c.Floor, c.Metadata, c.done, c.failed = offset, metadata, nil, nil
+	}
 }
 
 // add gives c the next ID.
@@ -460,6 +486,9 @@ func (s *State) Snapshot() []byte {
 				b = binary.AppendUvarint(b, c.failed[i].Number)
 			}
 		}
+		if v >= metadataVersion {
+			b = appendString(b, c.Metadata)
+		}
 	}
 	return b
 }
@@ -468,11 +497,13 @@ func (s *State) Snapshot() []byte {
 func (s *State) version() byte {
 	v := byte(version)
 	for _, c := range s.byID {
-		if c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }) {
-			return noteVersion
-		}
-		if c.Lost > 0 {
-			v = lossVersion
+		switch {
+		case c.Metadata != "":
+			return metadataVersion
+		case c.Note != "" || c.Mark != "" || slices.ContainsFunc(c.failed, func(f Failure) bool { return f.Number > 0 }):
+			v = noteVersion
+		case c.Lost > 0:
+			v = max(v, lossVersion)
 		}
 	}
 	return v
@@ -486,8 +517,8 @@ func (s *State) Restore(data []byte) error {
 	}
 	d := decoder{b: data}
 	v := d.byte()
-	if v < version || v > noteVersion {
-		d.fail("a state of version %d, this program reads up to %d", v, noteVersion)
+	if v < version || v > metadataVersion {
+		d.fail("a state of version %d, this program reads up to %d", v, metadataVersion)
 	}
 	next := State{last: d.number()}
 	before := uint64(0)
@@ -501,6 +532,9 @@ func (s *State) Restore(data []byte) error {
 			for i := range c.failed {
 				c.failed[i].Number = d.number()
 			}
+		}
+		if v >= metadataVersion {
+			c.Metadata = d.string()
 		}
 		if d.err == nil && (c.ID <= before || c.ID > next.last || next.byName[c.Name] != nil) {
 			d.fail("consumer %d %q is out of order", c.ID, c.Name)

@@ -212,6 +212,11 @@ func FuzzState(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add([]byte{1}, noted.Snapshot())
+	c.Commit("group", 300, "metadata")
+	if err := noted.Apply(c.Entries()[0]); err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{1}, noted.Snapshot())
 	c.Seek(2, 9)
 	c.Remove(1)
 	f.Add(c.Entries()[0], s.Snapshot())
