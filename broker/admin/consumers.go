@@ -96,6 +96,8 @@ type ConsumerState struct {
 	LongestDelay int64             `json:",omitempty"` // ms
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer. Older nodes do not send it
+
+	Readers bool `json:"-"` // some Members are in a Kafka group
 }
 
 // Scope returns what the consumer reads and writes.

@@ -43,7 +43,7 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	p, err := a.plan(q, who, nil)
 	var elsewhere []admin.ConsumerState
 	if err == nil && !p.exists {
-		if elsewhere, err = a.elsewhere(ctx, q, who); err == nil {
+		if elsewhere, err = a.consumers.elsewhere(ctx, a.part.Stream(), q, who); err == nil {
 			p, err = a.plan(q, who, elsewhere)
 		}
 	}
@@ -70,7 +70,7 @@ func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applican
 	return changed, nil
 }
 
-// plan decides about a CONSUME. If q has no settings, the consumer keeps its own. elsewhere is the result of Partition.elsewhere.
+// plan decides about a CONSUME. If q has no settings, the consumer keeps its own. elsewhere is the result of Consumers.elsewhere.
 func (a *Partition) plan(q *wire.Consume, who Applicant, elsewhere []admin.ConsumerState) (p joinPlan, err error) {
 	if err := a.part.CheckLeads(); err != nil {
 		return p, err

@@ -21,6 +21,7 @@ type Consumers struct {
 	// Forward publishes a dead letter, or a record that was one; see engine.Engine.Forward.
 	Forward          func(ctx context.Context, subject string, key, batch, id []byte) error
 	OnConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
+	Readers          func(consumer string) []Reader   // of the groups that this node coordinates; "": of all. It may be nil
 	owners           owners                           // of consumers with positions
 	pumps            chan struct{}                    // holds one item for each queue that reads at present
 	idleSince        atomic.Pointer[time.Time]        // see watchProgress
@@ -32,6 +33,7 @@ func New(env *base.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs := &Consumers{Env: env, peers: ps, replicas: rs}
 	cs.pumps = make(chan struct{}, pumpsAtOnce)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)
+	peer.Handle(cs.peers, peer.AskOffsets, cs.offsetsHere)
 	peer.Handle(cs.peers, peer.AskRedrive, func(ctx context.Context, r admin.Redrive) (redriveAnswer, error) { return cs.redriveHere(ctx, &r), nil })
 	return cs
 }

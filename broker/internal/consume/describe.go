@@ -40,6 +40,8 @@ type State struct {
 	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads. Older versions
 	// ignore this element, since its stream does not exist, and do not send one.
 	Leads []uint64
+	// Coordinated is only in that element too.
+	Coordinated []Reader `json:",omitempty"`
 
 	// OfDoor is how many consumers a door has stored. It is only in the answer to Count, which has nothing else.
 	OfDoor *int `json:",omitempty"`
@@ -113,7 +115,11 @@ func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([
 			leads = append(leads, p.Group)
 		}
 	}
-	return append(states, State{Leads: leads}), err
+	last := State{Leads: leads}
+	if cs.Readers != nil && !r.Settings {
+		last.Coordinated = cs.Readers(r.Name)
+	}
+	return append(states, last), err
 }
 
 // mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each takes a read.
@@ -169,6 +175,7 @@ func (a *Partition) States(name string) (all []State) {
 				}
 			}
 		}
+		a.describeCommitLocked(&s)
 		if ofDoor(p.Stream(), c) {
 			s.addDoor(storedScope(p.Stream(), c), a.uses[c.Name])
 		} else {
@@ -185,12 +192,14 @@ func (a *Partition) States(name string) (all []State) {
 func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (all []admin.ConsumerState, answered map[uint64]bool, err error) {
 	answered = make(map[uint64]bool)
 	catalog := cs.Catalog.State()
+	var readers []Reader
 	for r := range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(catalog), peer.AskConsumers, request) {
 		if r.Err != nil {
 			err = errors.Join(err, fmt.Errorf("node %d: %w", r.Node, r.Err))
 			continue
 		}
 		if last := len(r.Reply) - 1; last >= 0 && r.Reply[last].Leads != nil {
+			readers = append(readers, r.Reply[last].Coordinated...)
 			for _, group := range r.Reply[last].Leads {
 				answered[group] = true
 			}
@@ -210,6 +219,7 @@ func (cs *Consumers) everywhere(ctx context.Context, request consumersRequest, e
 			break
 		}
 	}
+	addReaders(all, readers)
 	return all, answered, err
 }
 
@@ -243,6 +253,9 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 		if err := cs.Catalog.State().AllRead(cluster.FormatReject); err != nil {
 			return nil, err
 		}
+	}
+	if err := cs.refuseReaders(ctx, &change); err != nil {
+		return nil, err
 	}
 	changed, _, err := cs.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	return changed, err

@@ -19,16 +19,15 @@ import (
 // consumer, it asks the leaders of the other streams for that name. If the consumer of another stream reaches this one, the leader decides about
 // the join as if it had that consumer itself. A consumer whose filters do not reach this stream only has the same name.
 
-// elsewhere returns the consumers in other streams that have the name of q and reach this stream. The first one is the one that q joins: it has
+// elsewhere returns the consumers in other streams that have the name of q and reach the stream here. The first one is the one that q joins: it has
 // the same filters if any has, and is that of the oldest stream.
 //
 // If a stream that could change the decision does not answer, the error is retriable. One partition answers for its stream.
-func (a *Partition) elsewhere(ctx context.Context, q *wire.Consume, who Applicant) ([]admin.ConsumerState, error) {
-	here := a.part.Stream()
-	others := slices.DeleteFunc(slices.Clone(a.consumers.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
+func (cs *Consumers) elsewhere(ctx context.Context, here *cluster.Stream, q *wire.Consume, who Applicant) ([]admin.ConsumerState, error) {
+	others := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *cluster.Stream) bool { return st.ID == here.ID })
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	found, _, _ := a.consumers.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
+	found, _, _ := cs.everywhere(ctx, consumersRequest{Name: q.Consumer, Routine: true, Settings: true}, func(answered map[uint64]bool) bool {
 		others = slices.DeleteFunc(others, func(st *cluster.Stream) bool {
 			return slices.ContainsFunc(st.Partitions, func(p cluster.Partition) bool { return answered[p.Group] })
 		})

@@ -28,6 +28,14 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	}
 }
 
+// passLostLocked counts the unfinished records below the start of the log, when somebody chooses a new place for the consumer. No member has to be told.
+func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
+	if lost, count := consumers.Sum(c.Left(0, start)); count > 0 {
+		a.noteLostLocked(c, lost, count)
+		a.noteToldLocked(c.ID, lost.End)
+	}
+}
+
 // noteToldLocked notes that somebody knows of the lost records below an offset.
 func (a *Partition) noteToldLocked(id, below uint64) {
 	if a.consumers.AllRead(cluster.FormatLosses) == nil {

@@ -43,6 +43,7 @@ type Partition struct {
 	uses     map[string]*atomic.Pointer[external.Use] // of the consumers of other doors, by name
 	claims   map[string]chan struct{}                 // by the name of the consumer; each is closed when its claim ends
 	madeFor  map[string][]uint64                      // by the name of the consumer; see startOf
+	commits  map[string]lastCommit                    // by the name of the consumer
 
 	inheritance
 }
@@ -145,6 +146,7 @@ func (cs *Consumers) ExpireConsumers(now time.Time) {
 func (a *Partition) expire(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.forgetCommitsLocked(now)
 	if !a.leads {
 		a.unused = nil
 		return

@@ -105,10 +105,7 @@ func (a *Partition) seek(s *State, c *admin.ConsumerChange, budget *int64) (err 
 
 // seekLocked adds the commands for a seek. start is that of the log.
 func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bool) {
-	if lost, count := consumers.Sum(c.Left(0, start)); count > 0 { // the count stays, but the operator has chosen the new place
-		a.noteLostLocked(c, lost, count)
-		a.noteToldLocked(c.ID, lost.End)
-	}
+	a.passLostLocked(c, start)
 	if !keeps {
 		a.commands.Seek(c.ID, to)
 		return

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
-	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/cluster"
@@ -49,7 +48,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	}
 	s.spend(int64(q.Credit))
 	a := consume.Of(p)
-	ready, err := a.Prepare(q, s.applicant(s.caller))
+	ready, err := a.Prepare(q, s.caller.Applicant())
 	if err != nil {
 		return err
 	}
@@ -66,7 +65,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 			}
 			defer made()
 		}
-		if changed, err = a.Configure(ctx, q, s.applicant(caller)); changed != "" {
+		if changed, err = a.Configure(ctx, q, caller.Applicant()); changed != "" {
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
 		return err
@@ -78,10 +77,6 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 			s.refuseRequest(corr, err)
 		}
 	})
-}
-
-func (s *session) applicant(c *engine.Caller) consume.Applicant {
-	return consume.Applicant{May: c.MayIndirectly, ByRules: s.server.guard.ByRules(), ReadsAll: c.ReadsAll()}
 }
 
 // errNoConsumers refuses the frames for consumers.

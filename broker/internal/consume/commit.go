@@ -1,0 +1,205 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/consumers"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// This file is the leader's part of the calls in offsets.go.
+
+// offsetAction is what an offsetsRequest does. Nodes send these numbers.
+type offsetAction uint8
+
+const (
+	fetchOffset  offsetAction = 1
+	commitOffset offsetAction = 2
+	removeOffset offsetAction = 3
+)
+
+// offsetsRequest asks a node about one consumer, in partitions that the node leads.
+type offsetsRequest struct {
+	Name   string
+	Action offsetAction
+	Alone  bool `json:",omitempty"` // the client that commits is in no group
+	Parts  []offsetRequest
+}
+
+// offsetRequest is the part of an offsetsRequest for one partition.
+type offsetRequest struct {
+	Stream    uint64
+	Partition uint32
+	Offset    uint64   `json:",omitempty"`
+	Metadata  []byte   `json:",omitempty"`
+	Reads     []string `json:",omitempty"` // the subjects of the stream
+
+	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has another one.
+	Judged *scope.Consumer `json:",omitempty"`
+}
+
+// offsetAnswer answers an offsetRequest.
+type offsetAnswer struct {
+	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
+	Offset   uint64          `json:",omitempty"`
+	Metadata []byte          `json:",omitempty"`
+	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged
+	Changed  string          `json:",omitempty"` // the settings that a commit has changed, in words
+	Err      *wire.Error     `json:",omitempty"`
+}
+
+// lacksPartition reports whether the node does not know the partition, perhaps because its catalog is behind.
+func (a *offsetAnswer) lacksPartition() bool {
+	return a.Err != nil && (a.Err.Code == wire.CodeUnknownStream || a.Err.Code == wire.CodeUnknownPart)
+}
+
+// offsetsAtOnce is in how many partitions a node works at a time for one request.
+const offsetsAtOnce = 64
+
+// offsetsHere answers peer.AskOffsets.
+func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offsetAnswer, error) {
+	answers := make([]offsetAnswer, len(r.Parts))
+	var all errgroup.Group
+	all.SetLimit(offsetsAtOnce)
+	for i := range r.Parts {
+		all.Go(func() error {
+			p, err := cs.replicas.FindLed(r.Parts[i].Stream, r.Parts[i].Partition)
+			if err == nil {
+				err = cs.Guarded(func() error { return Of(p).answerOffset(ctx, &r, &r.Parts[i], &answers[i]) })
+			}
+			if err != nil {
+				answers[i].Err = cs.WireError(err)
+			}
+			return nil
+		})
+	}
+	return answers, all.Wait()
+}
+
+// answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has taken over, so the
+// leader confirms that.
+func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
+	if r.Action == fetchOffset {
+		if err := a.part.Confirm(ctx); err != nil {
+			return err
+		}
+	} else {
+		defer a.Claim(r.Name)()
+	}
+	a.mu.Lock()
+	stores, err := a.decideOffsetLocked(r, q, answer)
+	a.mu.Unlock()
+	switch {
+	case err != nil || r.Action == fetchOffset || !answer.Done:
+		return err
+	case !stores:
+		return a.part.Confirm(ctx)
+	}
+	var refused error
+	err = a.Command(func(out *consumers.Commands) {
+		switch c := a.state.Consumer(r.Name); {
+		case a.groups[r.Name] != nil: // a member has joined meanwhile
+			refused = errTaken(r.Name)
+		case r.Action == commitOffset:
+			answer.Changed = a.commitOffsetLocked(r.Name, c, q)
+		case c != nil:
+			out.Remove(c.ID)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return refused
+}
+
+// decideOffsetLocked fills in the answer, and reports whether the request changes the state.
+func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) (stores bool, err error) {
+	st, c := a.part.Stream(), a.state.Consumer(r.Name)
+	answer.Has = storedScope(st, c)
+	switch {
+	case !a.leads, c == nil && a.inheriting:
+		return false, a.part.NotLeader()
+	case c != nil && (c.Config.Kind != wire.KindPositions || ofDoor(st, c)), r.Action != fetchOffset && a.groups[r.Name] != nil:
+		return false, errTaken(r.Name)
+	case r.Action == fetchOffset:
+		if answer.Done = true; c != nil {
+			answer.Offset, answer.Metadata = c.Floor, []byte(c.Metadata)
+		}
+		return false, nil
+	case r.Action == removeOffset && c == nil:
+		answer.Done = true
+		return false, nil
+	}
+	if answer.Done = c == nil && q.Judged == nil || c != nil && q.Judged != nil && q.Judged.Equal(*answer.Has); !answer.Done || r.Action == removeOffset {
+		return answer.Done, nil
+	}
+	a.noteCommitLocked(r.Name, r.Alone)
+	return c == nil || c.Floor != q.Offset || c.Metadata != string(q.Metadata) || !fitsCommit(&c.Config, q.Reads), nil
+}
+
+func errTaken(name string) error {
+	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("Tidewire's own clients use the consumer %s. Choose another group.id.", name)}
+}
+
+// fitsCommit reports whether a commit leaves the settings of a consumer as they are. Its client reads the whole stream, and is no member that
+// keeps the consumer from expiring.
+func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
+	return c.Expire == 0 && base.CoversFilters(c.Filters, reads)
+}
+
+// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns the settings that change, in words.
+func (a *Partition) commitOffsetLocked(name string, c *consumers.Consumer, q *offsetRequest) (changed string) {
+	if c == nil || !fitsCommit(&c.Config, q.Reads) {
+		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
+		if a.commands.Configure(name, q.Offset, &config); c != nil {
+			changed = differences(&c.Config, &config)
+		}
+	}
+	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {
+		a.passLostLocked(c, start)
+	}
+	a.commands.Commit(name, q.Offset, string(q.Metadata))
+	return changed
+}
+
+// lastCommit is the last commit of a consumer at this leader, also if it changed nothing.
+type lastCommit struct {
+	at    time.Time
+	alone bool
+}
+
+const (
+	// aloneMember stands for the clients that commit without a group, among the members of a consumer.
+	aloneMember = "(Kafka)"
+	// aloneFor is for how long after a commit such a client counts as a member.
+	aloneFor = time.Minute
+)
+
+func (a *Partition) noteCommitLocked(name string, alone bool) {
+	if a.commits == nil {
+		a.commits = make(map[string]lastCommit)
+	}
+	a.commits[name] = lastCommit{time.Now(), alone}
+}
+
+func (a *Partition) forgetCommitsLocked(now time.Time) {
+	maps.DeleteFunc(a.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > aloneFor })
+}
+
+// describeCommitLocked adds what the last commit says about the clients of a consumer. The members of a group may be on their way to a new coordinator.
+func (a *Partition) describeCommitLocked(s *State) {
+	switch last, ok := a.commits[s.Name]; {
+	case !ok:
+	case !last.alone:
+		s.Rejoining = s.Rejoining || time.Since(last.at) < rejoinWithin
+	case len(s.Members) == 0 && time.Since(last.at) < aloneFor:
+		s.Members = []string{aloneMember}
+	}
+}

@@ -1,0 +1,227 @@
+package consume
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/tidewire/tidewire/broker/internal/peer"
+	"github.com/tidewire/tidewire/broker/internal/replica"
+	"github.com/tidewire/tidewire/broker/internal/scope"
+	"github.com/tidewire/tidewire/cluster"
+	"github.com/tidewire/tidewire/proto/wire"
+	"github.com/tidewire/tidewire/raft"
+)
+
+// Kafka's clients read partitions by themselves, and are no members there. Any node fetches, commits and removes their offsets for them, at the leaders.
+// An offset is the floor of a consumer with positions that reads the whole stream.
+
+// Offset is the position of a consumer in one partition.
+type Offset struct {
+	Stream    *cluster.Stream
+	Partition uint32
+	Next      uint64 // the first record that the consumer has not finished. A client may commit one that the log does not have
+	Metadata  string
+
+	Found   bool   // the partition had the consumer before the call
+	Changed string // the settings of the consumer that a commit has changed, in words
+	Err     error  // a *wire.Error with CodeConsumerExists says that other clients use the consumer
+}
+
+// MaxMetadataBytes is the limit of Offset.Metadata.
+const MaxMetadataBytes = 4 << 10
+
+// FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that gets an Err.
+func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, offsets, who, nil)
+}
+
+// RemoveOffsets removes a consumer from partitions.
+func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, offsets, who, nil)
+}
+
+// CommitOffsets stores offsets, and returns when each is stored or has an Err. alone says that the client is in no group. Before it makes the consumer in
+// any partition, it calls reserve, once.
+func (cs *Consumers) CommitOffsets(ctx context.Context, name string, alone bool, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
+	decided, reserved := make(map[uint64]error), false // by stream
+	var full error
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset, Alone: alone}, offsets, who, func(ctx context.Context, st *cluster.Stream) error {
+		err, known := decided[st.ID]
+		if !known {
+			err = cs.mayCommitNew(ctx, name, st, who)
+			decided[st.ID] = err
+		}
+		if err != nil {
+			return err
+		}
+		if !reserved {
+			reserved, full = true, reserve(ctx)
+		}
+		return full
+	})
+}
+
+// mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
+func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *cluster.Stream, who Applicant) error {
+	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
+	found, err := cs.elsewhere(ctx, st, q, who)
+	for i := 0; i < len(found) && err == nil; i++ {
+		if err = scope.Authorize(who.May, name, new(found[i].Scope()), nil); err == nil && found[i].Config.Kind != wire.KindPositions {
+			err = errTaken(name)
+		}
+	}
+	return err
+}
+
+// openOffset is an Offset that has no final answer yet.
+type openOffset struct {
+	*Offset
+	judged *scope.Consumer // see offsetRequest
+}
+
+// The wait before the leaders are asked again doubles each time.
+const (
+	firstOffsetPause = 10 * time.Millisecond
+	lastOffsetPause  = 250 * time.Millisecond
+)
+
+// atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that reads the whole stream. If a leader
+// has another one or none, it authorizes the client for that, and asks again. mayMake decides about a new consumer.
+func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, offsets []*Offset, who Applicant, mayMake func(context.Context, *cluster.Stream) error) {
+	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
+	err := wire.ValidConsumerName(r.Name)
+	if err == nil && r.Action == commitOffset {
+		err = cs.AllRead(cluster.FormatCommits)
+	} else if err == nil {
+		err = cs.Catalog.State().AllRead(cluster.FormatCommits)
+	}
+	var open []*openOffset
+	for _, o := range offsets {
+		whole := &scope.Consumer{Reads: o.Stream.AllSubjects()}
+		if o.Err = scope.Authorize(who.May, r.Name, nil, whole); o.Err != nil {
+			continue
+		}
+		if o.Err = err; len(o.Metadata) > MaxMetadataBytes {
+			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: MaxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), MaxMetadataBytes)}
+		}
+		if o.Err == nil {
+			open = append(open, &openOffset{o, whole})
+		}
+	}
+	for pause := time.Duration(0); len(open) > 0; pause = min(max(2*pause, firstOffsetPause), lastOffsetPause) {
+		answers := cs.askLeaders(ctx, r, open)
+		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.settle(ctx, &r, answers[o], who, mayMake) })
+		if len(open) > 0 {
+			select {
+			case <-time.After(pause):
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// settle takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
+func (o *openOffset) settle(ctx context.Context, r *offsetsRequest, a *offsetAnswer, who Applicant, mayMake func(context.Context, *cluster.Stream) error) (final bool) {
+	if o.Found = a.Has != nil; o.Found {
+		has := *a.Has
+		if r.Action == fetchOffset {
+			has = has.ToLook()
+		}
+		if o.Err = scope.Authorize(who.May, r.Name, &has, nil); o.Err != nil {
+			return true
+		}
+	}
+	switch {
+	case a.Err != nil:
+		o.Err = a.Err
+		return a.Err.Bits&wire.ErrorRetriable == 0
+	case a.Done:
+		if o.Err, o.Changed = nil, a.Changed; r.Action == fetchOffset {
+			o.Next, o.Metadata = a.Offset, string(a.Metadata)
+		}
+		return true
+	case !o.Found:
+		if o.Err = mayMake(ctx, o.Stream); o.Err != nil {
+			return true
+		}
+	}
+	o.judged, o.Err = a.Has, filterChanged(r.Name)
+	return false
+}
+
+// askLeaders sends one request to each node that leads some of the partitions. It returns an answer for each partition.
+func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*openOffset) map[*openOffset]*offsetAnswer {
+	streams := make(map[uint64]*cluster.Stream)
+	for _, o := range open {
+		streams[o.Stream.ID] = o.Stream
+	}
+	look, cancel := context.WithTimeout(ctx, peer.StatusTime)
+	looked := cs.replicas.LookAt(look, slices.Collect(maps.Values(streams)), false)
+	cancel()
+	led := make(map[raft.ServerID][]*openOffset) // "": the leader is not known
+	for _, o := range open {
+		group := o.Stream.Partitions[o.Partition].Group
+		s, asked := looked[group]
+		if p := cs.replicas.Partitions.Group(group); p != nil && !asked {
+			s.Leader, _ = p.Raft.Leader()
+		}
+		led[s.Leader] = append(led[s.Leader], o)
+	}
+	answers := make(map[*openOffset]*offsetAnswer, len(open))
+	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []offsetAnswer, err error) {
+		if to == "" {
+			return nil, raft.ErrNotLeader
+		}
+		request := r
+		for _, o := range led[to] {
+			q := offsetRequest{Stream: o.Stream.ID, Partition: o.Partition}
+			if r.Action != fetchOffset {
+				q.Offset, q.Metadata, q.Reads, q.Judged = o.Next, []byte(o.Metadata), o.Stream.AllSubjects(), o.judged
+			}
+			request.Parts = append(request.Parts, q)
+		}
+		if to == cs.Self {
+			return cs.offsetsHere(ctx, request)
+		}
+		err = cs.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
+		return reply, err
+	}) {
+		for i, o := range led[got.From] {
+			a := &offsetAnswer{Err: &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
+				"no leader of stream %q partition %d answers: `tidewire why` shows an administrator the cause", o.Stream.Name, o.Partition)}}
+			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
+				a.Err = cs.WireError(cluster.UnknownStream(o.Stream.Name, "was deleted"))
+			} else if got.Err == nil && i < len(got.Reply) && !got.Reply[i].lacksPartition() {
+				a = &got.Reply[i]
+			}
+			answers[o] = a
+		}
+	}
+	return answers
+}
+
+// WithOffsets returns the names of the consumers with positions whose offsets a client may fetch in some stream. It returns a retriable error if a
+// partition that the client may read does not answer. may writes no refusals to the audit log.
+func (cs *Consumers) WithOffsets(ctx context.Context, may scope.Rights) (names []string, err error) {
+	reads := func(st *cluster.Stream, has *scope.Consumer) bool {
+		return scope.Authorize(may, "", has, &scope.Consumer{Reads: st.AllSubjects()}) == nil
+	}
+	found, silent := cs.Routine(ctx)
+	for _, p := range silent {
+		if reads(p.Stream, nil) {
+			return nil, &raft.NotLeaderError{Group: p.Stream.Partitions[p.Partition].Group}
+		}
+	}
+	for _, c := range found {
+		if c.Config.Kind == wire.KindPositions && c.Stream.Deleted == 0 && reads(c.Stream, new(c.Scope().ToLook())) {
+			names = append(names, c.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
