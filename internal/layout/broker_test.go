@@ -15,7 +15,7 @@ import (
 const brokerParts = module + "/broker/internal/"
 
 // parts are the packages in broker/internal. Each imports only those before it. docs/architecture.md says what they do.
-var parts = []string{"quota", "sys", "filecache", "sniff", "httprules", "roster", "usage", "index", "held", "scope", "external", "base", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine",
+var parts = []string{"quota", "coordinator", "sys", "filecache", "sniff", "httprules", "roster", "usage", "index", "held", "scope", "external", "base", "disk", "access", "peer", "replica", "consume", "upkeep", "placement", "engine",
 	"port", "native", "gateway", "httpapi", "manage", "node", "nodetest", "doors"}
 
 func TestOrderOfBroker(t *testing.T) {

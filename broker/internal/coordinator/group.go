@@ -1,0 +1,176 @@
+package coordinator
+
+import (
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// State is the state of a group, with its name in the protocol.
+type State string
+
+// The states; see the package comment.
+const (
+	Empty               State = "Empty"
+	PreparingRebalance  State = "PreparingRebalance"
+	CompletingRebalance State = "CompletingRebalance"
+	Stable              State = "Stable"
+)
+
+type group struct {
+	name         string
+	state        State
+	generation   int32
+	protocolType string
+	protocol     string  // of the generation
+	leader       *member // of the generation; it may have left
+
+	members []*member // in the order in which they came
+	byID    map[string]*member
+	static  map[string]*member    // by instance
+	invited map[string]invitation // by the id that each has got
+	topics  map[string]int        // how many members subscribe to each
+
+	deadline time.Time // members must have called Join by then, or in the other states Sync
+	gather   time.Time // no generation begins before
+	assigned charge    // for the assignments
+}
+
+type member struct {
+	id      string
+	request JoinRequest // its latest one
+	heard   time.Time
+	charge  charge
+
+	joining    func(Joined, error) // not nil while it waits in Join
+	syncing    func(Synced, error) // not nil while it waits in Sync
+	synced     bool                // it has called Sync in this generation
+	assignment []byte
+}
+
+// invitation is a client that has got its id, and has to join with it. So a client whose requests time out does not leave a member behind each time.
+type invitation struct {
+	until  time.Time
+	charge charge
+}
+
+func newGroup(name string) *group {
+	return &group{name: name, state: Empty, byID: make(map[string]*member), static: make(map[string]*member),
+		invited: make(map[string]invitation), topics: make(map[string]int)}
+}
+
+func (g *group) find(id, instance string) (*member, error) {
+	m := g.byID[id]
+	if instance != "" {
+		if m = g.static[instance]; m != nil && m.id != id {
+			return nil, kerr.FencedInstanceID
+		}
+	}
+	if m == nil {
+		return nil, kerr.UnknownMemberID
+	}
+	return m, nil
+}
+
+// dropInvited forgets an invitation, and reports whether there was one.
+func (g *group) dropInvited(id string) bool {
+	i, ok := g.invited[id]
+	i.charge.release()
+	delete(g.invited, id)
+	return ok
+}
+
+// subscribe counts the topics of a member that comes (1) or goes (-1).
+func (g *group) subscribe(topics []string, change int) {
+	for _, t := range topics {
+		if g.topics[t] += change; g.topics[t] == 0 {
+			delete(g.topics, t)
+		}
+	}
+}
+
+// remove takes a member out. The others have to join again.
+func (g *group) remove(now time.Time, m *member) {
+	m.interrupt(kerr.UnknownMemberID)
+	m.charge.release()
+	g.subscribe(m.request.Topics, -1)
+	delete(g.byID, m.id)
+	delete(g.static, m.request.Instance)
+	g.members = slices.DeleteFunc(g.members, func(other *member) bool { return other == m })
+	if len(g.members) > 0 {
+		g.rebalance(now)
+		return
+	}
+	g.state, g.protocol, g.leader = Empty, "", nil
+	g.assigned.release()
+}
+
+// interrupt ends the call in which the member waits.
+func (m *member) interrupt(err error) {
+	if m.joining != nil {
+		m.joining(Joined{}, err)
+	}
+	if m.syncing != nil {
+		m.syncing(Synced{}, err)
+	}
+	m.joining, m.syncing = nil, nil
+}
+
+// expire removes the members that have been silent for their session, or have missed the deadline. A static member that does not join in time stays for
+// its session: its program may be restarting.
+func (g *group) expire(now time.Time) {
+	for id, i := range g.invited {
+		if !now.Before(i.until) {
+			g.dropInvited(id)
+		}
+	}
+	var gone []*member
+	for _, m := range g.members {
+		owes := !m.synced
+		if g.state == PreparingRebalance {
+			owes = m.request.Instance == ""
+		}
+		if m.joining == nil && m.syncing == nil && (now.Sub(m.heard) >= m.request.Session || owes && !now.Before(g.deadline)) {
+			gone = append(gone, m)
+		}
+	}
+	for _, m := range gone {
+		g.remove(now, m)
+	}
+}
+
+// rebalance has all members join again.
+func (g *group) rebalance(now time.Time) {
+	if g.state == PreparingRebalance {
+		return
+	}
+	g.state = PreparingRebalance
+	g.setDeadline(now)
+	for _, m := range g.members {
+		if m.syncing != nil {
+			m.heard = now
+			m.interrupt(kerr.RebalanceInProgress)
+		}
+	}
+}
+
+func (g *group) setDeadline(now time.Time) {
+	var longest time.Duration
+	for _, m := range g.members {
+		longest = max(longest, m.request.Rebalance)
+	}
+	g.deadline = now.Add(longest)
+}
+
+func (g *group) describeMembers() []Member {
+	all := make([]Member, len(g.members))
+	for i, m := range g.members {
+		r := &m.request
+		all[i] = Member{ID: m.id, Instance: r.Instance, ClientID: r.ClientID, Host: r.Host, Topics: r.Topics, Assignment: m.assignment}
+		if p := r.offer(g.protocol); p != nil {
+			all[i].Metadata = p.Metadata
+		}
+	}
+	return all
+}
