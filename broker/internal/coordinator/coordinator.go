@@ -89,12 +89,9 @@ func (c *Coordinator) Heartbeat(now time.Time, r Ref) error {
 	return nil
 }
 
-// Alone reports whether a commit comes from a client that is in no group.
-func (r Ref) Alone() bool { return r.Generation < 0 && r.Member == "" && r.Instance == "" }
-
 // Commit returns nil if a client may commit offsets now. A client that is no member may do so only while the group has none.
 func (c *Coordinator) Commit(now time.Time, r Ref) error {
-	if g := c.groups[r.Group]; r.Generation < 0 && (g == nil || len(g.members) == 0) {
+	if r.Generation < 0 && !c.HasMembers(r.Group) {
 		return nil
 	}
 	g, m, err := c.current(r)
@@ -163,7 +160,7 @@ func (c *Coordinator) Idle() bool { return len(c.groups) == 0 }
 
 // Groups returns the names of the groups that have members, in order.
 func (c *Coordinator) Groups() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.groups)), func(name string) bool { return len(c.groups[name].members) == 0 })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(c.groups)), func(name string) bool { return !c.HasMembers(name) })
 }
 
 // Topics yields the topics to which some member of a group subscribes.
@@ -173,6 +170,12 @@ func (c *Coordinator) Topics(group string) iter.Seq[string] {
 		topics = g.topics
 	}
 	return maps.Keys(topics)
+}
+
+// HasMembers reports whether a group has any member.
+func (c *Coordinator) HasMembers(group string) bool {
+	g := c.groups[group]
+	return g != nil && len(g.members) > 0
 }
 
 // Has reports whether a group has a member with this id.
@@ -200,9 +203,9 @@ type Member struct {
 
 // Describe describes a group. One that it does not know is Empty.
 func (c *Coordinator) Describe(group string) Description {
-	g := c.groups[group]
-	if g == nil || len(g.members) == 0 {
+	if !c.HasMembers(group) {
 		return Description{State: Empty}
 	}
+	g := c.groups[group]
 	return Description{g.state, g.protocolType, g.protocol, g.describeMembers()}
 }

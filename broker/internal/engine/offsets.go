@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/replica"
 	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -29,6 +30,8 @@ func (c *Caller) FetchOffsets(ctx context.Context, name string, offsets []*consu
 
 // AllOffsets returns the offsets of a consumer that the client may fetch. It returns an error if a partition that may have one does not answer.
 func (c *Caller) AllOffsets(ctx context.Context, name string) ([]*consume.Offset, error) {
+	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
+	defer cancel()
 	if err := c.engine.Catalog.Confirm(ctx); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,78 @@
+package kafka
+
+import (
+	"cmp"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/broker/internal/consume"
+)
+
+// offsetFetch says that a partition has no offset only if its leader confirms that. The client may then skip to the end of the partition.
+func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
+	refusal := c.coordinates(req.Group)
+	if req.Topics == nil && req.Version >= 2 {
+		c.fetchAllOffsets(req.Group, refusal, resp)
+		return
+	}
+	named, asked := c.namedOffsets(), make([][]*consume.Offset, len(req.Topics))
+	for i, t := range req.Topics {
+		for _, partition := range t.Partitions {
+			if refusal != nil {
+				asked[i] = append(asked[i], &consume.Offset{Partition: uint32(partition)})
+			} else if o, repeated := named.of(t.Topic, partition); !repeated {
+				asked[i] = append(asked[i], o)
+			}
+		}
+	}
+	c.caller.FetchOffsets(c.ctx, req.Group, named.open())
+	resp.ErrorCode = c.offsetCode(refusal)
+	for i, t := range req.Topics {
+		told := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
+		for _, o := range asked[i] {
+			p := fetchedOffset(o)
+			switch code := c.offsetCode(o.Err); code {
+			case 0, kerr.UnknownTopicOrPartition.Code: // Kafka too has no offset there
+			case kerr.TopicAuthorizationFailed.Code, kerr.InvalidTopicException.Code:
+				p.ErrorCode = code
+			default: // clients expect the other errors for the whole group
+				resp.ErrorCode = cmp.Or(resp.ErrorCode, code)
+			}
+			told.Partitions = append(told.Partitions, p)
+		}
+		resp.Topics = append(resp.Topics, told)
+	}
+	if resp.ErrorCode == 0 {
+		return
+	}
+	for _, t := range resp.Topics { // version 1 has no code for the group
+		for i, p := range t.Partitions {
+			t.Partitions[i] = fetchedOffset(&consume.Offset{Partition: uint32(p.Partition)})
+			t.Partitions[i].ErrorCode = resp.ErrorCode
+		}
+	}
+}
+
+func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchResponse) {
+	var offsets []*consume.Offset
+	if err == nil {
+		offsets, err = c.caller.AllOffsets(c.ctx, group)
+	}
+	resp.ErrorCode = c.offsetCode(err)
+	for i, o := range offsets {
+		if i == 0 || o.Stream != offsets[i-1].Stream {
+			resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: o.Stream.Name})
+		}
+		t := &resp.Topics[len(resp.Topics)-1]
+		t.Partitions = append(t.Partitions, fetchedOffset(o))
+	}
+}
+
+func fetchedOffset(o *consume.Offset) kmsg.OffsetFetchResponseTopicPartition {
+	p := kmsg.OffsetFetchResponseTopicPartition{Partition: int32(o.Partition), Offset: -1, LeaderEpoch: noEpoch, Metadata: new("")}
+	if o.Found && o.Err == nil {
+		p.Offset, p.Metadata = int64(o.Next), &o.Metadata
+	}
+	return p
+}
