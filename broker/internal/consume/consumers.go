@@ -21,7 +21,7 @@ type Consumers struct {
 	// Forward publishes a dead letter, or a record that was one; see engine.Engine.Forward.
 	Forward          func(ctx context.Context, subject string, key, batch, id []byte) error
 	OnConsumerChange func(stream uint64, name string) // an operator has moved or removed a consumer
-	Readers          func(consumer string) []Reader   // of the groups that this node coordinates; "": of all. It may be nil
+	Readers          func(consumer string) []Reader   // of the groups that this node coordinates; "": of all
 	owners           owners                           // of consumers with positions
 	pumps            chan struct{}                    // holds one item for each queue that reads at present
 	idleSince        atomic.Pointer[time.Time]        // see watchProgress

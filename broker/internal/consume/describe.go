@@ -116,7 +116,7 @@ func (cs *Consumers) consumersAndLeads(_ context.Context, r consumersRequest) ([
 		}
 	}
 	last := State{Leads: leads}
-	if cs.Readers != nil && !r.Settings {
+	if !r.Settings {
 		last.Coordinated = cs.Readers(r.Name)
 	}
 	return append(states, last), err
