@@ -165,6 +165,9 @@ func (a *Partition) commitOffsetLocked(name string, c *consumers.Consumer, q *of
 	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {
 		a.passLostLocked(c, start)
 	}
+	if c != nil && q.Offset < c.Floor { // others count on it that a consumer with one ID never needs a finished record again
+		a.commands.Seek(c.ID, q.Offset)
+	}
 	a.commands.Commit(name, q.Offset, string(q.Metadata))
 	return changed
 }

@@ -28,7 +28,7 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.Find
 	if !d.Catalog.Leads() {
 		leader = d.NodeOf(d.Catalog.Group().Leader())
 	}
-	for _, b := range c.brokers() {
+	for _, b := range c.brokers(map[uint64]bool{leader: true}) {
 		if b.NodeID == int32(leader) {
 			resp.NodeID, resp.Host, resp.Port = b.NodeID, b.Host, b.Port
 			return

@@ -23,8 +23,6 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-func withGroups(c *base.Config) { c.KafkaEnabled = true }
-
 // groupTopic makes a stream with so many records in partition 0.
 func groupTopic(t *testing.T, n *node.Node, name string, records int) *cluster.Stream {
 	t.Helper()
@@ -36,7 +34,7 @@ func groupTopic(t *testing.T, n *node.Node, name string, records int) *cluster.S
 func TestGroupsOnOneNode(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.WarnLevel)
-	n := StartNode(t, t.TempDir(), withGroups, func(c *base.Config) { c.Logger = zap.New(core) })
+	n := StartNode(t, t.TempDir(), withDoor, func(c *base.Config) { c.Logger = zap.New(core) })
 	said := func(t *testing.T, words string) {
 		t.Helper()
 		if logs.FilterField(zap.String("why", words)).Len() == 0 {
@@ -209,6 +207,17 @@ func TestGroupsOnOneNode(t *testing.T) {
 			t.Errorf("the consumer is %v", c)
 		}
 
+		// After a commit beyond the end, a native member begins when the log is that long.
+		late := groupTopic(t, n, "late", 1)
+		g, native = dialGroup(t, n, "ahead"), ConnectConsumer(t, n)
+		g.is(g.commit("late", 0, 3, ""), nil)
+		corr = native.Consume(native.StreamOf("late"), 0, "ahead", "m", Positions(late.Subjects...))
+		native.Owns(corr, wire.OwnershipGranted, 3)
+		Publish(t, n, late, Values("late", 3, "new %d")...)
+		if got := native.Reads(corr, 1); got[0].Value != "new 2" {
+			t.Errorf("the member reads %+v", got)
+		}
+
 		PutConsumer(t, n, orders.ID, "workers", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"*"}})
 		g = dialGroup(t, n, "workers")
 		g.is(g.fetch("orders", 0).ErrorCode, kerr.GroupAuthorizationFailed)
@@ -245,7 +254,7 @@ func TestGroupsOnOneNode(t *testing.T) {
 func TestRightsToGroups(t *testing.T) {
 	t.Parallel()
 	ca, audit := NewCA(t), filepath.Join(t.TempDir(), "audit")
-	n := StartSecure(t, ca, withGroups, func(c *base.Config) { c.AuditLog = audit })
+	n := StartSecure(t, ca, withDoor, func(c *base.Config) { c.AuditLog = audit })
 	orders := CreateOn(t, n, cluster.StreamSpec{Name: "orders", Subjects: []string{"orders"}})
 	CreateOn(t, n, cluster.StreamSpec{Name: "secret", Subjects: []string{"secret"}})
 	AddRules(t, n, Allow("shop", auth.RightRead, "orders"), Allow("shop", auth.RightPublish, "secret"), Allow("bank", auth.RightRead, "secret"))
