@@ -51,10 +51,12 @@ func (a *app) mirrorCommand() *cobra.Command {
 	v := new(mirroring)
 	c := &cobra.Command{
 		Use:   "mirror STREAM --from SOURCE",
-		Short: "Copy a stream from NATS or another cluster, and follow it",
-		Long: `Copy a stream from a NATS server or another Tidewire cluster, and keep the copy up to date
-until you stop the command. The copy has the same name, settings, offsets, times and headers,
-and the consumers with their positions. The offset of a NATS message is its sequence minus 1.
+		Short: "Copy a stream from Kafka, NATS or another cluster, and follow it",
+		Long: `Copy a topic of Kafka, or a stream of a NATS server or another Tidewire cluster, and keep the
+copy up to date until you stop the command. The copy has the same name, settings, offsets, times
+and headers, and the consumers with their positions. The offset of a NATS message is its
+sequence minus 1. From Kafka, the command copies the committed records and the offsets of
+groups; for groups, the target needs the setting kafka.enabled.
 
 The copy takes no publishes until "tidewire mirror promote" ends the mirror. The command
 changes no record and no position at the source. It waits while a side is down. If it is
@@ -65,10 +67,12 @@ until its own retention deletes them. Of a consumer, only the first unfinished r
 copied: it gets the later ones again.
 
 A NATS source gets credentials from the URL, from NATS_USER and NATS_PASSWORD, from NATS_TOKEN,
-or from the --nats flags. --certs and --token-file are for the target.
+or from the --nats flags. A Kafka source gets them from the URL, from KAFKA_USER and
+KAFKA_PASSWORD, or from the --kafka flags. --certs and --token-file are for the target.
 
 The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is copied.`,
-		Example: "  tidewire mirror ORDERS --from nats://old:4222 --to 127.0.0.1:7420 --to-nats 127.0.0.1:4222\n" +
+		Example: "  tidewire mirror orders --from kafka://old1:9092,old2:9092 --to 127.0.0.1:7420\n" +
+			"  tidewire mirror ORDERS --from nats://old:4222 --to 127.0.0.1:7420 --to-nats 127.0.0.1:4222\n" +
 			"  tidewire mirror orders --from production --to standby --json\n  tidewire mirror promote orders --from production --to standby",
 		Args:        cobra.ExactArgs(1),
 		Annotations: map[string]string{countsArguments: "yes"},
@@ -90,7 +94,7 @@ func (v *mirroring) run(c *cobra.Command, stream string) (err error) {
 	a := v.target.app
 	switch {
 	case v.from == "":
-		return usage(c, errors.New("--from is missing: give a nats:// URL, a context, or the address of a node"))
+		return usage(c, errors.New("--from is missing: give a kafka:// or nats:// URL, a context, or the address of a node"))
 	case v.replicas < 0 || v.replicas > 255:
 		return usage(c, fmt.Errorf("--replicas %d is not 1 to 255", v.replicas))
 	case v.interval < time.Millisecond:

@@ -33,6 +33,7 @@ type mirrorSides struct {
 	from, to, toNATS                     string
 	fromCerts, fromTokenFile             string
 	natsCreds, natsCA, natsCert, natsKey string
+	kafka                                kafkaFlags
 	noConsumers                          bool
 
 	closers []func()
@@ -41,7 +42,7 @@ type mirrorSides struct {
 func (a *app) mirrorSides(c *cobra.Command) *mirrorSides {
 	s := &mirrorSides{target: a.connection(c)}
 	f := c.Flags()
-	f.StringVar(&s.from, "from", "", "the `SOURCE`: a nats:// or tls:// URL, a context, or the address of a node")
+	f.StringVar(&s.from, "from", "", "the `SOURCE`: a kafka://, kafka+tls://, nats:// or tls:// URL, a context, or the address of a node")
 	f.StringVar(&s.to, "to", "", "the `TARGET`: a context, or the address of a node; default: as for other commands")
 	f.StringVar(&s.toNATS, "to-nats", "", "`ADDRESS` at which the target serves NATS clients, to create their consumers")
 	f.BoolVar(&s.noConsumers, "no-consumers", false, "copy no consumers")
@@ -51,6 +52,7 @@ func (a *app) mirrorSides(c *cobra.Command) *mirrorSides {
 	f.StringVar(&s.natsCA, "nats-ca", "", "`FILE` with the CA of a NATS source; default: NATS_CA, or those of this machine")
 	f.StringVar(&s.natsCert, "nats-cert", "", "`FILE` with your certificate for a NATS source; default: NATS_CERT")
 	f.StringVar(&s.natsKey, "nats-key", "", "`FILE` with the key of that certificate; default: NATS_KEY")
+	s.kafka.add(f)
 	c.MarkFlagsMutuallyExclusive("to", "server", "context")
 	for _, name := range []string{"from", "to"} {
 		_ = c.RegisterFlagCompletionFunc(name, func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) { // fails for unknown flags alone
@@ -136,10 +138,13 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 		return cn.address(), err
 	}
 	where = withoutSecrets(s.from)
+	if strings.HasPrefix(s.from, "kafka") {
+		return where, s.openKafka(ctx, m, where)
+	}
 	for one := range strings.SplitSeq(s.from, ",") {
 		if u, err := url.Parse(strings.TrimSpace(one)); err != nil || u.Scheme != "nats" && u.Scheme != "tls" || u.Host == "" { // err may have the password
 			return "", &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is no nats:// or tls:// URL", Code: problem.ExitUsage,
-				Todo: "write nats://HOST:PORT, and give a password with special characters as NATS_PASSWORD"}
+				Todo: "write nats://HOST:PORT or kafka://HOST:PORT, and give a password with special characters as NATS_PASSWORD"}
 		}
 	}
 	options := []nats.Option{nats.UserInfo(a.getenv("NATS_USER"), a.getenv("NATS_PASSWORD")), nats.Token(a.getenv("NATS_TOKEN"))}

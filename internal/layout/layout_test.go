@@ -47,7 +47,7 @@ var rooms = map[string][]string{
 	"internal/problem":      {},
 	"internal/units":        {},
 	"internal/localcluster": {"proto/admin/v1"},
-	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/foreign"},
+	"internal/mirror":       {"client/go", "proto/admin/v1", "proto/wire", "internal/foreign", "internal/kafkarecord"},
 	"internal/plan":         {"auth", "broker", "consumers", "proto/admin/v1", "proto/creds", "proto/wire", "internal/yamlfile"}, // of broker, only the parsers in broker/config
 	"internal/yamlfile":     {},
 	"internal/impact":       {"client/go", "proto/admin/v1", "proto/wire"},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -23,7 +24,7 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 	for i := range all {
 		switch err := m.copyConsumer(ctx, &all[i]); {
 		case errors.Is(err, errNotCopied):
-			m.note("consumer "+all[i].Name+err.Error(), "consumer %s %v", all[i].Name, err)
+			m.note("consumer "+all[i].Name+err.Error(), "consumer %s %v", prose.Printable(all[i].Name), err)
 		case err != nil:
 			return atSide("target: consumer "+all[i].Name, err)
 		default:
@@ -37,6 +38,9 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 // copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves none back: a program may
 // already use the target.
 func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
+	if err := wire.ValidConsumerName(c.Name); err != nil { // Kafka allows any name
+		return fmt.Errorf("%w: %v", errNotCopied, err)
+	}
 	has, err := m.Target.consumer(ctx, m.Name, c.Name)
 	if err != nil {
 		return err
@@ -44,7 +48,7 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	isNew := len(has.Positions) == 0
 	var stale error // the consumer exists, with older settings
 	if !has.covers(c) || c.NATS != nil && m.sent[c.Name] != string(c.NATS) && m.TargetNATS != nil {
-		if stale = m.createConsumer(ctx, c); stale != nil && (isNew || !errors.Is(stale, errNotCopied)) {
+		if stale = m.createConsumer(ctx, c, &has); stale != nil && (isNew || !errors.Is(stale, errNotCopied)) {
 			return stale
 		}
 		if has, err = m.Target.consumer(ctx, m.Name, c.Name); err != nil {
@@ -53,6 +57,9 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	}
 	for number, position := range c.Positions {
 		at, exists := has.Positions[number]
+		if !exists && stale != nil {
+			continue
+		}
 		if !exists || number >= len(m.partitions) {
 			return fmt.Errorf("it does not exist in partition %d yet", number)
 		}
@@ -102,8 +109,10 @@ func (c *Consumer) startOf(stream string, number int) uint64 {
 }
 
 // createConsumer creates a consumer at the target as its programs would, but never beyond its position: a kill may come before it is moved.
-func (m *Mirror) createConsumer(ctx context.Context, c *Consumer) error {
+func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	switch {
+	case c.Group:
+		return m.createGroup(ctx, c, has)
 	case c.Native != nil:
 		return m.createNative(ctx, c)
 	case c.NATS == nil:

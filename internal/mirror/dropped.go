@@ -80,14 +80,26 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	return offsets.Set{offsets.Range(want)}.Without(has), nil
 }
 
-// present returns those offsets of a set at which read finds a record. read is Source.Read.
-func present(among offsets.Set, read func(from, end uint64) ([]wire.Run, uint64, error)) (found offsets.Set, err error) {
+// reader reads one partition as Source.Read does.
+type reader func(from, end uint64) (runs []wire.Run, next uint64, err error)
+
+// present returns those offsets of a set at which read finds a record.
+func present(among offsets.Set, read reader) (found offsets.Set, err error) {
+	err = eachRecord(among, read, func(offset uint64, _ *wire.Record) error {
+		found.Append(offsets.Range{Start: offset, End: offset + 1})
+		return nil
+	})
+	return found, err
+}
+
+// eachRecord calls f for the records that read finds at the offsets of a set, until it fails.
+func eachRecord(among offsets.Set, read reader, f func(offset uint64, r *wire.Record) error) error {
 	at, end := uint64(0), among.End()
 	for _, r := range among {
 		for at = max(at, r.Start); at < r.End; {
 			runs, next, err := read(at, end)
 			if err != nil {
-				return nil, err
+				return err
 			}
 			if err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
 				raw, err := b.Raw(nil)
@@ -97,18 +109,20 @@ func present(among offsets.Set, read func(from, end uint64) ([]wire.Run, uint64,
 				it := b.Iterate(raw)
 				for rec := (wire.Record{}); it.Next(&rec); {
 					if offset := one.Base + uint64(rec.OffsetDelta); at <= offset && offset < next && among.Has(offset) {
-						found.Append(offsets.Range{Start: offset, End: offset + 1})
+						if err := f(offset, &rec); err != nil {
+							return err
+						}
 					}
 				}
 				return it.Err()
 			}); err != nil {
-				return nil, err
+				return err
 			}
 			if next <= at {
-				return nil, fmt.Errorf("reading does not get beyond offset %d", at)
+				return fmt.Errorf("reading does not get beyond offset %d", at)
 			}
 			at = next
 		}
 	}
-	return found, nil
+	return nil
 }

@@ -27,7 +27,9 @@ type Mirror struct {
 	Source Source
 	Target Cluster
 	// TargetNATS creates the consumers of NATS clients at the target. Without it, the mirror reports that it cannot.
-	TargetNATS    *JetStream
+	TargetNATS *JetStream
+	// TargetKafka creates the consumers of Kafka's groups at the target. A source from FromKafka needs it.
+	TargetKafka   *Kafka
 	SkipConsumers bool
 	// Note gets each sentence that the user must know of, once.
 	Note func(string)
@@ -37,10 +39,12 @@ type Mirror struct {
 	checked    string            // the session of the source in which the last records were compared; empty after an error
 	sent       map[string]string // by consumer: the settings that the target has got
 	introduced bool
+	fresh      bool       // this Mirror has created the target, and has not finished a round
 	widen      sync.Mutex // guards target while partitions are copied
 
 	mu         sync.Mutex // guards the fields below
 	partitions []partition
+	unstable   uint64 // see Stream.Unstable
 	progress   Progress
 	noted      map[string]bool
 }
@@ -67,6 +71,7 @@ func (m *Mirror) Progress() Progress {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	p := m.progress
+	p.Behind = m.unstable
 	for _, part := range m.partitions {
 		p.Behind += part.want.End - min(max(part.at, part.want.Start), part.want.End)
 	}
@@ -156,7 +161,7 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 		return false, fmt.Errorf("%w: its version of Tidewire has no mirrors: upgrade it first", ErrRefused)
 	}
 	made, err := m.streams().CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), RequestId: rand.Text()})
-	m.target = made.GetStream()
+	m.target, m.fresh = made.GetStream(), true
 	return err == nil, atTarget(err)
 }
 
@@ -258,7 +263,7 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	if err := copying.Wait(); err != nil {
 		return err
 	}
-	m.checked = session
+	m.checked, m.fresh = session, false
 	m.update(func() { m.progress.AsOf = began })
 	if unlisted != nil {
 		return atSource(unlisted)
@@ -280,6 +285,7 @@ func (m *Mirror) look(ctx context.Context) error {
 	}
 	m.source = st
 	m.update(func() {
+		m.unstable = st.Unstable
 		for i, r := range st.Ranges {
 			if i == len(m.partitions) {
 				m.partitions = append(m.partitions, partition{})

@@ -58,6 +58,12 @@ func (m *Mirror) compare(ctx context.Context) error {
 		if i < len(ranges) && ranges[i].Start < r.Start && !m.source.Rollups { // otherwise checkDropped has counted
 			m.note("start", "the source has removed all records below offset %d of partition %d, and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
 		}
+		if i < len(ranges) && ranges[i].Start > r.Start && m.source.topic != nil {
+			m.note("retention", "the retention of the target has removed all records below offset %d of partition %d, and the source may still have them", ranges[i].Start, i)
+		}
+	}
+	if m.source.Unstable > 0 {
+		m.note("unstable", "a transaction is open at the source, so up to %s cannot be copied yet: wait until it ends", prose.Plural(m.source.Unstable, "record"))
 	}
 	if m.SkipConsumers {
 		return nil
@@ -113,7 +119,7 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	case unknown != nil:
 		p.Unknown = unknown
 	default:
-		p.Missing = missing(st.Ranges, ends)
+		p.Missing = missing(st.Ranges, ends) + st.Unstable
 	}
 	return p, nil
 }

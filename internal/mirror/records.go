@@ -2,11 +2,13 @@ package mirror
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/internal/offsets"
 	"github.com/tidewire/tidewire/internal/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 	"github.com/tidewire/tidewire/proto/wire"
@@ -43,7 +45,8 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	start := uint64(0) // where the partition is to begin; 0: where it does
 	if c.at == 0 {
 		start = c.want.Start
-	} else if c.at < c.want.Start && !m.source.Consumed {
+	}
+	if c.at < c.want.Start && !m.source.Consumed && (c.at > 0 || !m.fresh) {
 		m.note(fmt.Sprint("gap ", number), "the source has removed offsets %d to %d of partition %d before the mirror could copy them; later gaps of this kind are not reported",
 			c.at, c.want.Start-1, number)
 	}
@@ -84,6 +87,9 @@ func (c *copier) check(ctx context.Context) error {
 	if c.at <= c.want.Start || c.at > c.want.End {
 		return nil
 	}
+	if c.source.topic != nil {
+		return c.checkRecords(ctx)
+	}
 	theirs, _, err := c.Source.Read(ctx, c.source, c.number, c.at-1, c.at)
 	if err != nil {
 		return atSource(err)
@@ -96,6 +102,36 @@ func (c *copier) check(ctx context.Context) error {
 		return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, c.at-1)
 	}
 	return nil
+}
+
+// checkedOffsets is how many offsets checkRecords compares. The last ones of a partition may be those of transaction markers and aborted records.
+const checkedOffsets = 64
+
+// checkRecords compares the last records that both sides have. Kafka's compaction changes batches, so their marks would differ.
+func (c *copier) checkRecords(ctx context.Context) error {
+	last := offsets.Set{{Start: max(c.want.Start, c.at-min(c.at, checkedOffsets)), End: c.at}}
+	sumOf := func(r *wire.Record) [sha256.Size]byte {
+		return sha256.Sum256(append(fmt.Appendf(nil, "%d %q", r.Time, r.Key), r.Value...))
+	}
+	ours := make(map[uint64][sha256.Size]byte)
+	if err := eachRecord(last, func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := c.Target.read(ctx, c.Name, c.id, c.number, from, end)
+		return runs, next, atTarget(err)
+	}, func(offset uint64, r *wire.Record) error {
+		ours[offset] = sumOf(r)
+		return nil
+	}); err != nil {
+		return err
+	}
+	return eachRecord(last, func(from, end uint64) ([]wire.Run, uint64, error) {
+		runs, next, err := c.Source.Read(ctx, c.source, c.number, from, end)
+		return runs, next, atSource(err)
+	}, func(offset uint64, r *wire.Record) error {
+		if sum, has := ours[offset]; has && sum != sumOf(r) {
+			return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, offset)
+		}
+		return nil
+	})
 }
 
 // mark has what stays the same in a batch if records are removed from it.
@@ -165,7 +201,7 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 			}
 		}
 		message, records, latest, reach = one.AppendTo(message), records+uint64(b.Count), one.Time, end
-		return c.admit(ctx, string(b.Subject))
+		return c.admitAll(ctx, b)
 	})
 	if err != nil {
 		return err
@@ -198,8 +234,21 @@ func (m *Mirror) trim(ctx context.Context) error {
 	return nil
 }
 
-// admit makes the target take records with a subject that the source has captured before. A NATS server does not say which these are. The
-// target remembers few filters, so it gets all subjects with the same first token.
+// admitAll calls admit for the subjects of a batch. A cluster tells all its subjects, so the mirror does not open its mixed batches.
+func (c *copier) admitAll(ctx context.Context, b *wire.Batch) error {
+	if !b.Mixed() || c.source.topic == nil {
+		return c.admit(ctx, string(b.Subject))
+	}
+	raw, err := b.Raw(nil)
+	it := b.Iterate(raw)
+	for r := (wire.Record{}); err == nil && it.Next(&r); {
+		err = c.admit(ctx, string(r.Subject))
+	}
+	return err
+}
+
+// admit makes the target take records with a subject that the source has captured before. A NATS server does not say which these are, and a
+// record of Kafka can name any subject in a header. The target remembers few filters, so it gets all subjects with the same first token.
 func (m *Mirror) admit(ctx context.Context, subject string) error {
 	m.widen.Lock()
 	defer m.widen.Unlock()
@@ -210,7 +259,7 @@ func (m *Mirror) admit(ctx context.Context, subject string) error {
 	if first, _, more := strings.Cut(subject, "."); more {
 		filter = first + ".>"
 	}
-	m.note("former "+filter, "the source has records of %s, which it no longer captures: rights to the whole stream must cover %s", prose.Printable(subject), prose.Printable(filter))
+	m.note("former "+filter, "the source has records of %s, which it does not capture: rights to the whole stream must cover %s", prose.Printable(subject), prose.Printable(filter))
 	return m.change(ctx, &adminv1.Stream{FormerSubjects: []string{filter}}, "former_subjects")
 }
 

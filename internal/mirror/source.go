@@ -1,4 +1,4 @@
-// Package mirror copies a stream of a NATS server or of another cluster into a stream with the same name, and keeps it up to date.
+// Package mirror copies a topic of Kafka, or a stream of a NATS server or of another cluster, into a stream with the same name, and keeps it up to date.
 //
 // A Mirror works in rounds. Each round asks the Source where its partitions end, copies the records up to there with the call RestoreRecords of
 // the admin API, and moves the consumers of the target forward. The package stores nothing. The ends of the target's partitions say what is
@@ -27,7 +27,8 @@ type Source interface {
 	// Describe returns the stream as it is now.
 	Describe(ctx context.Context) (*Stream, error)
 	// Read returns the first records of a partition in [from, end), and the offset at which to go on. Offsets below next without a record
-	// are free. The runs may have further records, and the times may go back. A record is always in the same batch.
+	// are free. The runs may have further records, and the times may go back. A record is always in the same batch,
+	// unless Kafka has removed others from that batch.
 	// st is from Describe: Read fails if the stream is another one by now. Several partitions may be read at once.
 	Read(ctx context.Context, st *Stream, partition int, from, end uint64) (runs []wire.Run, next uint64, err error)
 	// Consumers returns the consumers that outlast their programs.
@@ -47,12 +48,16 @@ type Stream struct {
 	JetStream json.RawMessage
 	Rollups   bool   // it allows rollups, as key-value stores and object stores do; only with JetStream
 	Messages  uint64 // how many it holds; only with JetStream
+	// Unstable is how many offsets follow the ends of the ranges, and cannot be read until a transaction of Kafka ends.
+	Unstable uint64
+
+	topic *topic // nil unless the source is Kafka
 }
 
 // Range has the offsets of a partition: [Start, End).
 type Range struct{ Start, End uint64 }
 
-// Consumer describes a consumer of a source. With neither NATS nor Native, the mirror cannot create it, and moves it only if it exists.
+// Consumer describes a consumer of a source. With none of NATS, Native and Group, the mirror cannot create it, and moves it only if it exists.
 type Consumer struct {
 	Name      string         // in the target's cluster
 	Positions map[int]uint64 // by partition: all records below are finished
@@ -60,6 +65,7 @@ type Consumer struct {
 
 	NATS   json.RawMessage   // the settings of a consumer for NATS clients
 	Native *adminv1.Consumer // those of a consumer for Tidewire's clients
+	Group  bool              // it is a group of Kafka's clients
 }
 
 // Cluster has the connections to a Tidewire cluster. Admin goes to another node if one fails.

@@ -1,0 +1,104 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Consumers returns the groups that have committed an offset in the topic. Kafka lists only those that the user may describe.
+func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error) {
+	t, err := s.locate(ctx)
+	if err != nil {
+		return nil, err
+	}
+	listed, err := kmsg.NewPtrListGroupsRequest().RequestWith(ctx, s)
+	if err == nil {
+		err = codeError(listed.ErrorCode, "the list of groups")
+	}
+	if err != nil {
+		return nil, err
+	}
+	asked := []kmsg.OffsetFetchRequestGroupTopic{{Topic: s.name, TopicID: t.id}}
+	for _, p := range t.partitions {
+		asked[0].Partitions = append(asked[0].Partitions, p.Partition)
+	}
+	request := kmsg.NewPtrOffsetFetchRequest()
+	for _, g := range listed.Groups {
+		if g.ProtocolType != "share" { // a share group has no committed offsets
+			one := kmsg.NewOffsetFetchRequestGroup()
+			one.Group, one.Topics = g.Group, slices.Clone(asked)
+			request.Groups = append(request.Groups, one)
+		}
+	}
+	if len(request.Groups) == 0 {
+		return nil, nil
+	}
+	got, err := request.RequestWith(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range got.Groups {
+		if g.ErrorCode == kerr.GroupIDNotFound.Code { // it was deleted just now
+			continue
+		}
+		if err := codeError(g.ErrorCode, "the offsets of group %.128q", g.Group); err != nil {
+			return nil, err
+		}
+		c := Consumer{Name: g.Group, Positions: make(map[int]uint64), Group: true}
+		for _, answer := range g.Topics {
+			for _, p := range answer.Partitions {
+				if err := codeError(p.ErrorCode, "the offset of group %.128q in partition %d", g.Group, p.Partition); err != nil {
+					return nil, err
+				}
+				if p.Offset >= 0 && p.Partition >= 0 {
+					c.Positions[int(p.Partition)] = uint64(p.Offset)
+				}
+			}
+		}
+		if len(c.Positions) > 0 {
+			all = append(all, c)
+		}
+	}
+	slices.SortFunc(all, func(a, b Consumer) int { return strings.Compare(a.Name, b.Name) })
+	return all, nil
+}
+
+// createGroup commits the offsets of a group at the target, in the partitions in which has, the consumer there, does not exist. So the group
+// has no offset in a partition in which it has none at the source, and it can have offsets in other streams.
+func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
+	request := kmsg.NewPtrOffsetCommitRequest()
+	request.Group, request.Topics = c.Name, []kmsg.OffsetCommitRequestTopic{{Topic: m.Name}}
+	for number := range c.Positions {
+		if _, exists := has.Positions[number]; !exists && number < len(m.partitions) {
+			one := kmsg.NewOffsetCommitRequestTopicPartition()
+			one.Partition, one.Offset = int32(number), int64(m.positionOf(c, number))
+			request.Topics[0].Partitions = append(request.Topics[0].Partitions, one)
+		}
+	}
+	got, err := request.RequestWith(ctx, m.TargetKafka)
+	if _, answered := errors.AsType[*kerr.Error](err); err != nil && !answered {
+		return fmt.Errorf("no answer in Kafka's protocol: set kafka.enabled on all nodes of the target, or give --no-consumers: %w", err)
+	} else if err != nil {
+		return err
+	}
+	for _, answer := range got.Topics {
+		for _, p := range answer.Partitions {
+			switch err := kerr.ErrorForCode(p.ErrorCode); {
+			case err == nil:
+			case errors.Is(err, kerr.UnknownMemberID), errors.Is(err, kerr.IllegalGeneration), errors.Is(err, kerr.RebalanceInProgress):
+				return fmt.Errorf("%w while the group has members at the target: stop them for a moment", errNotCopied)
+			case !kerr.IsRetriable(err):
+				return fmt.Errorf("%w: the target refuses its offsets with %s; `tidewire why` has the reason", errNotCopied, kerr.TypedErrorForCode(p.ErrorCode).Message)
+			default:
+				return fmt.Errorf("partition %d: %w", p.Partition, err)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,151 @@
+package mirror
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/tidewire/tidewire/internal/kafkarecord"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+const (
+	// fetchBytes is how much a fetch asks for. Kafka sends the first batch also if it is larger.
+	fetchBytes = 1 << 20
+	// unpackBytes is how much of a fetch is decompressed before the rest waits for the next one.
+	unpackBytes = 16 << 20
+)
+
+// Read fetches from the leader. The topic's id and the leader's epoch make sure that the log is the one that Describe has seen.
+func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
+	led := &st.topic.partitions[partition]
+	one := kmsg.NewFetchRequestTopicPartition()
+	one.Partition, one.CurrentLeaderEpoch, one.FetchOffset, one.PartitionMaxBytes = led.Partition, led.LeaderEpoch, int64(from), fetchBytes
+	request := kmsg.NewPtrFetchRequest()
+	request.IsolationLevel, request.MinBytes, request.MaxBytes, request.MaxWaitMillis = readCommitted, 1, fetchBytes, 500
+	request.Topics = []kmsg.FetchRequestTopic{{Topic: s.name, TopicID: st.topic.id, Partitions: []kmsg.FetchRequestTopicPartition{one}}}
+	answer, err := s.ask(ctx, s.client.Broker(int(led.Leader)), request)
+	if err != nil {
+		return nil, 0, err
+	}
+	got := answer.(*kmsg.FetchResponse)
+	if err := codeError(got.ErrorCode, "partition %d", partition); err != nil {
+		return nil, 0, err
+	}
+	if len(got.Topics) != 1 || len(got.Topics[0].Partitions) != 1 {
+		return nil, 0, fmt.Errorf("partition %d: the broker has sent nothing; a quota may hold the mirror back", partition)
+	}
+	raw := &got.Topics[0].Partitions[0]
+	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: int64(from), IsolationLevel: kgo.ReadCommitted()}, raw,
+		&rationed{s.decompressor, unpackBytes}, nil)
+	if err := fetched.Err; err != nil && !errors.Is(err, errEnough) { // next may be after a batch that was not read
+		return nil, 0, kafkaError(fmt.Sprintf("partition %d from offset %d", partition, from), err)
+	}
+	p := packer{topic: s.name, now: time.Now().UnixMilli(), batches: raw.RecordBatches}
+	for _, r := range fetched.Records {
+		if uint64(r.Offset) >= end {
+			break
+		}
+		err := p.add(r)
+		if err != nil && uint64(r.Offset) > from { // the target gets all before this record first
+			return p.finish(), uint64(r.Offset), nil
+		} else if err != nil {
+			return nil, 0, fmt.Errorf("the record at offset %d of partition %d: %w: %v; the mirror has all records of the partition before it, "+
+				"and goes on if you delete those below offset %d at the source", r.Offset, partition, ErrRefused, err, r.Offset+1)
+		}
+	}
+	return p.finish(), min(uint64(next), end), nil
+}
+
+var errEnough = errors.New("enough is decompressed")
+
+// rationed is a decompressor that stops after so many bytes, between two batches.
+type rationed struct {
+	kgo.Decompressor
+	left int
+}
+
+func (r *rationed) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+	if r.left <= 0 {
+		return nil, errEnough
+	}
+	out, err := r.Decompressor.Decompress(src, codec)
+	r.left -= len(out)
+	return out, err
+}
+
+// packer makes runs of the records of one fetch. A batch of Kafka becomes one batch, unless it has gaps or is too large.
+//
+// The time of a run is that of its newest record, so that retention deletes no record early, and a seek by time skips none. It is never in
+// the future, because the target's times cannot go back afterwards.
+type packer struct {
+	topic   string
+	now     int64  // Unix ms
+	batches []byte // Kafka's batches that begin after the last record
+	runs    []wire.Run
+
+	builder    wire.Builder
+	open       wire.Run // has no Batches yet
+	count      uint64   // records in open
+	compressed bool
+	converter  kafkarecord.Converter
+	headers    []wire.Header // scratch
+}
+
+// add adds the next record. After an error, the packer has all records before it.
+func (p *packer) add(r *kgo.Record) error {
+	if p.beginsBatch(r.Offset) || uint64(r.Offset) != p.open.Base+p.count {
+		p.finish()
+	}
+	p.headers = p.headers[:0]
+	for _, h := range r.Headers {
+		p.headers = append(p.headers, wire.Header{Name: []byte(h.Key), Value: h.Value})
+	}
+	record := kafkarecord.Record{Time: -1, Key: r.Key, Value: r.Value, Headers: p.headers}
+	if r.Attrs.TimestampType() >= 0 { // the oldest format has no times
+		record.Time = r.Timestamp.UnixMilli()
+	}
+	for {
+		if p.count == 0 {
+			p.builder.Reset(nil, wire.MaxBatch)
+			p.open, p.compressed = wire.Run{Base: uint64(r.Offset)}, r.Attrs.CompressionType() != 0
+		}
+		err := p.converter.Append(&p.builder, p.topic, &record)
+		if err == nil {
+			break
+		} else if !errors.Is(err, wire.ErrFull) {
+			return err
+		}
+		p.finish()
+	}
+	at := record.Time
+	if at < 0 || at > p.now {
+		at = p.now
+	}
+	p.open.Time, p.count = max(p.open.Time, uint64(at)), p.count+1
+	return nil
+}
+
+// beginsBatch reports whether one of Kafka's batches begins after the last record, and at or before this offset.
+func (p *packer) beginsBatch(offset int64) (begins bool) {
+	const head = 8 + 4 // the first offset, and the length of the rest
+	for len(p.batches) >= head && int64(binary.BigEndian.Uint64(p.batches)) <= offset {
+		size := head + uint64(binary.BigEndian.Uint32(p.batches[8:]))
+		p.batches, begins = p.batches[min(size, uint64(len(p.batches))):], true
+	}
+	return begins
+}
+
+// finish ends the open batch, and returns all runs.
+func (p *packer) finish() []wire.Run {
+	if p.count > 0 {
+		p.open.Batches, p.count = p.builder.Finish(0, p.compressed), 0
+		p.runs = append(p.runs, p.open)
+	}
+	return p.runs
+}

@@ -1,0 +1,174 @@
+package mirror
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+)
+
+// kafkaSource is a topic of Kafka. A partition ends at its last stable offset, which is where the oldest open transaction begins.
+type kafkaSource struct {
+	*Kafka
+	name         string
+	decompressor kgo.Decompressor
+}
+
+// FromKafka returns a topic as a source.
+func FromKafka(k *Kafka, topic string) Source {
+	return &kafkaSource{k, topic, kgo.DefaultDecompressor()}
+}
+
+// topic says where the partitions of a topic are.
+type topic struct {
+	cluster    string
+	id         [16]byte                              // zero before Kafka 2.8
+	partitions []kmsg.MetadataResponseTopicPartition // by number
+}
+
+// Values in Kafka's requests.
+const (
+	earliest, latest               = -2, -1 // in place of a time
+	readUncommitted, readCommitted = 0, 1
+)
+
+func (s *kafkaSource) Describe(ctx context.Context) (*Stream, error) {
+	t, err := s.locate(ctx)
+	if err != nil {
+		return nil, err
+	}
+	starts, err := s.offsets(ctx, t, earliest, readUncommitted)
+	if err != nil {
+		return nil, err
+	}
+	stable, err := s.offsets(ctx, t, latest, readCommitted)
+	if err != nil {
+		return nil, err
+	}
+	ends, err := s.offsets(ctx, t, latest, readUncommitted)
+	if err != nil {
+		return nil, err
+	}
+	st := &Stream{Origin: fmt.Sprintf("Kafka cluster %s, topic %x", t.cluster, t.id), topic: t}
+	for i, p := range t.partitions {
+		st.Ranges = append(st.Ranges, Range{min(starts[i], stable[i]), stable[i]})
+		st.Unstable += ends[i] - min(stable[i], ends[i])
+		st.Session += fmt.Sprint(p.Leader, ":", p.LeaderEpoch, " ")
+	}
+	if t.id == [16]byte{} { // only its records can show that the topic is another one
+		st.Session = rand.Text()
+	}
+	st.Settings, err = s.settings(ctx)
+	return st, err
+}
+
+// locate asks for the partitions of the topic and their leaders.
+func (s *kafkaSource) locate(ctx context.Context) (*topic, error) {
+	request := kmsg.NewPtrMetadataRequest()
+	request.Topics = []kmsg.MetadataRequestTopic{{Topic: &s.name}}
+	got, err := request.RequestWith(ctx, s)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(got.Topics) != 1 || got.Topics[0].ErrorCode == kerr.UnknownTopicOrPartition.Code:
+		return nil, errNoStream
+	case got.Topics[0].ErrorCode != 0:
+		return nil, codeError(got.Topics[0].ErrorCode, "topic %s", s.name)
+	}
+	t := &topic{id: got.Topics[0].TopicID, partitions: slices.Clone(got.Topics[0].Partitions)}
+	if got.ClusterID != nil {
+		t.cluster = *got.ClusterID
+	}
+	slices.SortFunc(t.partitions, func(a, b kmsg.MetadataResponseTopicPartition) int { return cmp.Compare(a.Partition, b.Partition) })
+	for i, p := range t.partitions {
+		if int(p.Partition) != i || p.Leader < 0 {
+			return nil, fmt.Errorf("partition %d has no leader", i)
+		}
+	}
+	if len(t.partitions) == 0 {
+		return nil, errors.New("the topic has no partitions yet")
+	}
+	return t, nil
+}
+
+// offsets returns the earliest or the latest offset of each partition.
+func (s *kafkaSource) offsets(ctx context.Context, t *topic, which int64, isolation int8) ([]uint64, error) {
+	request := kmsg.NewPtrListOffsetsRequest()
+	request.IsolationLevel, request.Topics = isolation, []kmsg.ListOffsetsRequestTopic{{Topic: s.name}}
+	for _, p := range t.partitions {
+		one := kmsg.NewListOffsetsRequestTopicPartition()
+		one.Partition, one.Timestamp = p.Partition, which
+		request.Topics[0].Partitions = append(request.Topics[0].Partitions, one)
+	}
+	got, err := request.RequestWith(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	const unknown = math.MaxUint64
+	offsets := slices.Repeat([]uint64{unknown}, len(t.partitions))
+	for _, answer := range got.Topics {
+		for _, p := range answer.Partitions {
+			if err := codeError(p.ErrorCode, "the offsets of partition %d", p.Partition); err != nil {
+				return nil, err
+			}
+			if p.Partition >= 0 && int(p.Partition) < len(offsets) && p.Offset >= 0 {
+				offsets[p.Partition] = uint64(p.Offset)
+			}
+		}
+	}
+	if i := slices.Index(offsets, unknown); i >= 0 {
+		return nil, fmt.Errorf("partition %d does not tell its offsets", i)
+	}
+	return offsets, nil
+}
+
+// settings returns the settings of a stream that keeps what the topic keeps.
+func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
+	request := kmsg.NewPtrDescribeConfigsRequest()
+	request.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: s.name,
+		ConfigNames: []string{"cleanup.policy", "retention.ms", "retention.bytes"}}}
+	got, err := request.RequestWith(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	if len(got.Resources) != 1 {
+		return nil, errors.New("the broker does not tell the settings of the topic")
+	}
+	if err := codeError(got.Resources[0].ErrorCode, "the settings of the topic (DescribeConfigs)"); err != nil {
+		return nil, err
+	}
+	values := make(map[string]string)
+	for _, c := range got.Resources[0].Configs {
+		if c.Value != nil {
+			values[c.Name] = *c.Value
+		}
+	}
+	st, policy := &adminv1.Stream{Subjects: []string{s.name}, Retention: new(adminv1.Retention)}, cmp.Or(values["cleanup.policy"], "delete")
+	if strings.Contains(policy, "compact") {
+		st.KeepLatest = 1
+	}
+	if !strings.Contains(policy, "delete") { // Kafka then ignores the limits
+		return st, nil
+	}
+	// -1 means no limit. Kafka's 0 is the lowest limit, but Tidewire's is none. An age of centuries is no limit either.
+	if ms, err := strconv.ParseInt(values["retention.ms"], 10, 64); err == nil && ms >= 0 && ms <= math.MaxInt64/int64(time.Millisecond) {
+		st.Retention.MaxAge = durationpb.New(time.Duration(max(ms, 1)) * time.Millisecond)
+	}
+	if size, err := strconv.ParseInt(values["retention.bytes"], 10, 64); err == nil && size >= 0 {
+		st.Retention.MaxBytes = uint64(max(size, 1))
+	}
+	return st, nil
+}
