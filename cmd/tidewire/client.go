@@ -47,7 +47,7 @@ func (cn *connection) clients(ctx context.Context, what string, f func(context.C
 type clientJSON struct {
 	ID          string            `json:"id" doc:"id of the connection; the next connection gets another one"`
 	Node        uint64            `json:"node" doc:"node to which the client is connected"`
-	Door        string            `json:"door" doc:"protocol: native, nats, grpc or http"`
+	Door        string            `json:"door" doc:"protocol: native, nats, kafka, grpc or http"`
 	Address     string            `json:"address" doc:"address from which the connection comes"`
 	User        string            `json:"user,omitempty" doc:"name in the client's certificate or token; missing in a node without certificates"`
 	Method      string            `json:"method" doc:"how the client has proved who it is: none, certificate or token"`

@@ -85,7 +85,7 @@ If a node cannot be asked, the command names it on standard error, and lists the
 	f.Uint64Var(&request.Node, "node", 0, "only the clients of the node with this `NUMBER`")
 	f.StringVar(&request.User, "user", "", "only the clients with this `NAME` in their certificate or token")
 	f.StringVar(&request.Stream, "stream", "", "only the clients that have used the stream with this `NAME`, or one of its subjects")
-	choose(c, f, &request.Door, "door", "", []string{"native", "nats", "grpc", "http"}, "only the clients of this `DOOR`: native, nats, grpc, http")
+	choose(c, f, &request.Door, "door", "", []string{"native", "nats", "kafka", "grpc", "http"}, "only the clients of this `DOOR`: native, nats, kafka, grpc, http")
 	orders := slices.Sorted(maps.Keys(clientOrders))
 	choose(c, f, &order, "sort", "", orders, "`ORDER`: "+strings.Join(orders, ", "))
 	cn.completeStreams(c)

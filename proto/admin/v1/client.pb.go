@@ -31,7 +31,7 @@ type Client struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The node to which the client is connected.
 	Node uint64 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
-	// The protocol: "native", "nats", "grpc" or "http".
+	// The protocol: "native", "nats", "kafka", "grpc" or "http".
 	Door string `protobuf:"bytes,3,opt,name=door,proto3" json:"door,omitempty"`
 	// The address from which the connection comes, as host:port.
 	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
@@ -396,7 +396,7 @@ type ListClientsRequest struct {
 	Node uint64 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Only the clients with this user.
 	User string `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
-	// Only the clients of this door: "native", "nats", "grpc" or "http".
+	// Only the clients of this door: "native", "nats", "kafka", "grpc" or "http".
 	Door string `protobuf:"bytes,3,opt,name=door,proto3" json:"door,omitempty"`
 	// Only the clients with a use of this stream or of one of its subjects.
 	Stream string `protobuf:"bytes,4,opt,name=stream,proto3" json:"stream,omitempty"`
