@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/internal/explain"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
@@ -26,6 +27,12 @@ func (s *Server) askClients(ctx context.Context, q *roster.Query) (roster.Answer
 		return roster.Answer{}, &failure{explain.NoCluster, "NO_CLUSTER", codes.FailedPrecondition, "", "this node cannot tell which clients are connected"}
 	}
 	return node.AskClients(ctx, q), nil
+}
+
+// seesClients reports whether the caller may list the clients.
+func (s *Server) seesClients(ctx context.Context) bool {
+	node, ok := s.cfg.Node.(interface{ SeesClients(*auth.Identity) bool })
+	return ok && node.SeesClients(Caller(ctx))
 }
 
 // ListClients implements adminv1.ClientServiceServer. The token of a page is the id of its last client.

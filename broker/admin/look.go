@@ -21,17 +21,18 @@ type look struct {
 
 // viewer says what a caller may see. Only one goroutine at a time may use it.
 type viewer struct {
-	sees  func(*cluster.Stream) bool
-	reads func(filters []string) bool
+	sees    func(*cluster.Stream) bool
+	reads   func(filters []string) bool
+	clients bool // it may see which clients were refused
 }
 
 func (s *Server) viewerOf(ctx context.Context) viewer {
-	return viewer{s.sees(ctx), func(filters []string) bool { return s.cfg.MayRead != nil && s.cfg.MayRead(Caller(ctx), filters) }}
+	return viewer{s.sees(ctx), func(filters []string) bool { return s.cfg.MayRead != nil && s.cfg.MayRead(Caller(ctx), filters) }, s.seesClients(ctx)}
 }
 
 // Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
 func (s *Server) Snapshot(ctx context.Context, list lister) (*diagnose.Snapshot, error) {
-	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }}, list)
+	l, err := s.look(ctx, viewer{func(*cluster.Stream) bool { return true }, func([]string) bool { return false }, false}, list)
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +80,11 @@ func (s *Server) look(ctx context.Context, v viewer, list lister) (*look, error)
 
 	l.Snapshot = diagnose.NewSnapshot(l.state)
 	l.Add(&l.info.Survey)
+	if !v.clients {
+		for _, n := range l.Nodes {
+			n.Refusals = nil
+		}
+	}
 	l.Others, l.Unanswered = l.info.Problems, !inTime || len(read.silent) > 0
 	l.Autopilot = autopilotOf(catalog, &l.info, func(st *cluster.Stream) bool { return seen[st.ID] })
 	hidden := func(name string) bool { st := catalog.Stream(name); return st == nil || !seen[st.ID] }

@@ -44,6 +44,7 @@ func (s *Snapshot) examine(t Target) *Report {
 	}
 	s.examineShared(found)
 	s.examineQuotas(found)
+	s.examineRefusals(found)
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, damaged records and the object store")
 	return r
 }

@@ -22,7 +22,6 @@ type Door struct {
 	port     *port.Port
 
 	converters chan *converter // one for each core, which bounds the memory for unpacked batches
-	logged     logged
 
 	reading     context.Context // ends when the connections shall take no more requests
 	stopReading context.CancelFunc

@@ -24,6 +24,7 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 		s.Certificates = []diagnose.Certificate{{Begins: leaf.NotBefore, Ends: leaf.NotAfter}, {Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true}}
 		s.Reached = mg.reachedQuotas()
 	}
+	s.Refusals = mg.Clients.Refusals.Recent(time.Now())
 	s.Reaches = []uint64{mg.Identity.Node}
 	for _, l := range mg.peers.Links() {
 		if l.Up {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tidewire/tidewire/auth"
+	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/roster"
 	"github.com/tidewire/tidewire/broker/internal/usage"
@@ -24,6 +26,11 @@ func (a *adminNode) Usage() *usage.Book { return &a.manager.Usage }
 
 // Roster is for roster.Of.
 func (a *adminNode) Roster() *roster.Roster { return &a.manager.Clients }
+
+// SeesClients reports whether a caller may list the clients. It leaves no line in the audit log.
+func (a *adminNode) SeesClients(id *auth.Identity) bool {
+	return a.manager.guard.Decide(new(access.Answers), id, auth.DescribeClients, "", nil) == nil
+}
 
 // AskClients asks the nodes that a query concerns, and joins their answers. It serves ClientService.
 func (a *adminNode) AskClients(ctx context.Context, q *roster.Query) roster.Answer {

@@ -35,6 +35,7 @@ type NodeStatus struct {
 	DiskFloor    uint64                 `json:"disk_floor,omitempty"`
 	Certificates []diagnose.Certificate `json:"certificates,omitempty"`
 	Reached      []diagnose.Reached     `json:"reached,omitempty"`
+	Refusals     []diagnose.Refusal     `json:"refusals,omitempty"`
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 

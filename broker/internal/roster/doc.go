@@ -1,4 +1,4 @@
-// Package roster knows the clients that are connected to a node, and what they publish and read. It does no I/O.
+// Package roster knows the clients that are connected to a node, what they publish and read, and which it has refused. It does no I/O.
 //
 // A door adds a client when it knows who the client is, and removes it when the connection ends. The doors do not add other nodes, nor the
 // Go clients inside the node through which NATS and gRPC publish. So each record counts once, at the door through which it came or left.

@@ -17,6 +17,8 @@ import (
 type Roster struct {
 	mu      sync.Mutex         // guards clients. Event loops take it, so it is held only to change or copy the map
 	clients map[string]*Client // by key
+
+	Refusals Refusals
 }
 
 // Of returns the roster of a node. If the node has none, it returns a new one.
@@ -48,7 +50,7 @@ func NodeOf(id string) (node uint64, ok bool) {
 func (r *Roster) Add(door string, id auth.Identity, name string, disconnect func()) *Client {
 	now := time.Now()
 	c := &Client{roster: r, key: strings.ToLower(rand.Text()[:keyLength]), door: door, identity: id, since: now, active: now, disconnect: disconnect,
-		name: strings.Clone(strings.ToValidUTF8(name[:min(len(name), mostName)], ""))}
+		name: shortened(name, mostName)}
 	for i := range c.samples {
 		c.samples[i].at = now
 	}
