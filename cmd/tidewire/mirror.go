@@ -68,7 +68,8 @@ copied: it gets the later ones again.
 
 A NATS source gets credentials from the URL, from NATS_USER and NATS_PASSWORD, from NATS_TOKEN,
 or from the --nats flags. A Kafka source gets them from the URL, from KAFKA_USER and
-KAFKA_PASSWORD, or from the --kafka flags. --certs and --token-file are for the target.
+KAFKA_PASSWORD, or from the --kafka flags; kafka+tls:// or --kafka-ca turns TLS on. --certs and
+--token-file are for the target.
 
 The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is copied.`,
 		Example: "  tidewire mirror orders --from kafka://old1:9092,old2:9092 --to 127.0.0.1:7420\n" +

@@ -42,7 +42,7 @@ type mirrorSides struct {
 func (a *app) mirrorSides(c *cobra.Command) *mirrorSides {
 	s := &mirrorSides{target: a.connection(c)}
 	f := c.Flags()
-	f.StringVar(&s.from, "from", "", "the `SOURCE`: a kafka://, kafka+tls://, nats:// or tls:// URL, a context, or the address of a node")
+	f.StringVar(&s.from, "from", "", "the `SOURCE`: a kafka://, nats:// or tls:// URL, a context, or the address of a node")
 	f.StringVar(&s.to, "to", "", "the `TARGET`: a context, or the address of a node; default: as for other commands")
 	f.StringVar(&s.toNATS, "to-nats", "", "`ADDRESS` at which the target serves NATS clients, to create their consumers")
 	f.BoolVar(&s.noConsumers, "no-consumers", false, "copy no consumers")

@@ -30,7 +30,7 @@ type kafkaFlags struct{ sasl, ca, cert, key string }
 const kafkaMechanisms = "plain, scram-sha-256 or scram-sha-512"
 
 func (k *kafkaFlags) add(f *pflag.FlagSet) {
-	f.StringVar(&k.sasl, "kafka-sasl", "", "`MECHANISM` for the password of a Kafka source: "+kafkaMechanisms+"; default: KAFKA_SASL")
+	f.StringVar(&k.sasl, "kafka-sasl", "", "SASL `MECHANISM`: "+kafkaMechanisms+"; default: KAFKA_SASL")
 	f.StringVar(&k.ca, "kafka-ca", "", "`FILE` with the CA of a Kafka source; default: KAFKA_CA, or those of this machine")
 	f.StringVar(&k.cert, "kafka-cert", "", "`FILE` with your certificate for a Kafka source; default: KAFKA_CERT")
 	f.StringVar(&k.key, "kafka-key", "", "`FILE` with the key of that certificate; default: KAFKA_KEY")
