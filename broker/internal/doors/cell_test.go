@@ -144,6 +144,9 @@ func (c *cell) buildStream() {
 	}
 	if c.hasConsumer() {
 		c.must(c.persist(func(c *cell) ([]string, error) {
+			if c.door == kafkaDoor && c.theirs == "" { // its clients cannot change a queue
+				return nil, dialKafka(admin).commit(c, c.consumer(), outsider, 0)
+			}
 			return nil, dialNATS(admin).durableWith(c, durableName, cmp.Or(c.theirs, c.filtered()))
 		}))
 		s.confirm(t)
@@ -264,7 +267,7 @@ func (c *cell) state() string {
 	found, err := c.persist(func(c *cell) ([]string, error) { return c.admin.get(c, true) })
 	c.must(nil, err)
 	p := ReplicaOn(c.t, c.leader(), st)
-	return fmt.Sprintf("%+v, offsets %d to %d, target %q, %d erasures, other stream %t, consumer %t of %q with lag %d", st.Retention, p.Start(), p.Raft.Log().Bounds().End, found,
+	return fmt.Sprintf("%+v, %d partitions, offsets %d to %d, target %q, %d erasures, other stream %t, consumer %t of %q with lag %d", st.Retention, len(st.Partitions), p.Start(), p.Raft.Log().Bounds().End, found,
 		len(p.Erasures.All()), catalog.State().Stream(c.other()) != nil, consumer != nil, consumer.GetConsumer().GetFilters(), consumer.GetConsumer().GetLag().GetRecords())
 }
 

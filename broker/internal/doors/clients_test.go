@@ -27,7 +27,8 @@ func (c *cell) listedAs() string {
 	if c.op == restore { // a call of the admin API
 		return ""
 	}
-	return map[door]string{nativeDoor: roster.Native, framesDoor: roster.Native, grpcDoor: roster.GRPC, natsDoor: roster.NATS, httpDoor: roster.HTTP}[c.door]
+	return map[door]string{nativeDoor: roster.Native, framesDoor: roster.Native, grpcDoor: roster.GRPC, natsDoor: roster.NATS, kafkaDoor: roster.Kafka,
+		httpDoor: roster.HTTP}[c.door]
 }
 
 // The user is connected to a node that does not lead the stream, so most records pass two nodes and a client inside one of them.
@@ -58,7 +59,7 @@ func countsOnce(c *cell) {
 	case publish, put: // the Go client reads a key before it changes it
 		ok = published == 1 && (delivered == 0 || c.op == put && c.door == nativeDoor) && c.hasUsed(uses, roster.Publish)
 	case read, consume:
-		ok = published == 0 && delivered == 3 && c.hasUsed(uses, roster.Subscribe, roster.Consume)
+		ok = published == 0 && delivered == 3 && (c.hasUsed(uses, roster.Subscribe, roster.Consume) || c.door == kafkaDoor && c.hasUsed(uses, roster.Fetch))
 	default: // a fetch may also return the record after the target, and the node does not note what NATS gets
 		ok = published == 0 && (delivered == 1 || delivered == 2) && (c.door == natsDoor || c.hasUsed(uses, roster.Fetch))
 	}

@@ -1,8 +1,8 @@
-// Package doors has only tests. They run one table of behaviours through every door of a node: the native protocol, gRPC, NATS and the console.
+// Package doors has only tests. They run one table of behaviours through every door of a node: the native protocol, gRPC, NATS, Kafka, HTTP and the console.
 //
 //	table_test.go     the behaviours, and what each operation has to do in them
 //	door_test.go      the operations, and the check that no door and no operation is left out
-//	native_test.go    how a client does each operation; likewise grpc_test.go, nats_test.go and console_test.go
+//	native_test.go    how a client does each operation; likewise grpc_test.go, nats_test.go and so on
 //	clients_test.go   the checks of the list of clients
 //	cell_test.go      the stream and the user of one cell
 //	site_test.go      the clusters and their faults

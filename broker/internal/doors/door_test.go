@@ -57,7 +57,7 @@ type door interface {
 	connect(u *user, way int) func(*cell) ([]string, error)
 }
 
-var doors = []door{nativeDoor, framesDoor, grpcDoor, natsDoor, httpDoor, consoleDoor}
+var doors = []door{nativeDoor, framesDoor, grpcDoor, natsDoor, kafkaDoor, httpDoor, consoleDoor}
 
 // description says how the requests of a protocol belong to the operations.
 type description struct {

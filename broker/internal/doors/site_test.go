@@ -53,6 +53,7 @@ var sites = map[string]func(*testing.T) *site{
 
 func openDoors(c *base.Config) {
 	ServeNATS(c)
+	c.KafkaEnabled = true
 	c.ConsoleMode, c.SegmentBytes = base.ConsoleWrite, 64<<10
 	c.HandshakeTimeout = Patience // many cells connect at the same time
 	c.Dev = c.Certs == ""         // otherwise a publish creates its stream

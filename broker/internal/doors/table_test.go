@@ -412,6 +412,10 @@ func refusesWhenFull(c *cell) {
 }
 
 func goesOnWhenFull(c *cell) {
+	if c.door.describe().ways[c.way].name == "CreatePartitions" { // they need room, as a new stream does
+		refusesWhenFull(c)
+		return
+	}
 	c.fillDisk()
 	c.succeeds()
 }
