@@ -2,10 +2,12 @@ package kafka
 
 import (
 	"context"
+	"crypto/rand"
 	"sync"
 
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base"
+	"github.com/tidewire/tidewire/broker/internal/coordinator"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/peer"
 	"github.com/tidewire/tidewire/broker/internal/port"
@@ -22,6 +24,7 @@ type Door struct {
 	port     *port.Port
 
 	converters chan *converter // one for each core, which bounds the memory for unpacked batches
+	groups     groups
 
 	reading     context.Context // ends when the connections shall take no more requests
 	stopReading context.CancelFunc
@@ -37,6 +40,7 @@ func New(env *base.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, 
 	for range port.Cores {
 		d.converters <- new(converter)
 	}
+	d.groups.all = coordinator.New(&env.Memory.State, rand.Text)
 	d.open, d.closeAll = context.WithCancel(env.Ctx)
 	d.reading, d.stopReading = context.WithCancel(d.open)
 	return d

@@ -28,6 +28,18 @@ func init() {
 		kmsg.Fetch:          serves(4, 12, (*conn).fetch),
 		kmsg.ListOffsets:    serves(1, 6, (*conn).listOffsets),
 
+		kmsg.FindCoordinator: serves(0, 3, (*conn).findCoordinator),
+		kmsg.JoinGroup:       serves(0, 7, (*conn).joinGroup),
+		kmsg.SyncGroup:       serves(0, 5, (*conn).syncGroup),
+		kmsg.Heartbeat:       serves(0, 4, (*conn).heartbeat),
+		kmsg.LeaveGroup:      serves(0, 4, (*conn).leaveGroup),
+		kmsg.OffsetCommit:    serves(2, 8, (*conn).offsetCommit),
+		kmsg.OffsetFetch:     serves(1, 7, (*conn).offsetFetch),
+		kmsg.OffsetDelete:    serves(0, 0, (*conn).offsetDelete),
+		kmsg.ListGroups:      serves(0, 4, (*conn).listGroups),
+		kmsg.DescribeGroups:  serves(0, 5, (*conn).describeGroups),
+		kmsg.DeleteGroups:    serves(0, 2, (*conn).deleteGroups),
+
 		kmsg.CreateTopics:            serves(0, 6, (*conn).createTopics),
 		kmsg.DeleteTopics:            serves(0, 5, (*conn).deleteTopics),
 		kmsg.CreatePartitions:        serves(0, 3, (*conn).createPartitions),
