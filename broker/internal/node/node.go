@@ -88,6 +88,7 @@ func build(cfg base.Config, built string) *Node {
 		},
 	}
 	n.Consumers.OnConsumerChange, n.Consumers.Forward = n.Gateways.ConsumerChanged, n.Engine.Forward
+	n.Consumers.Readers = n.Kafka.Readers
 	n.Keeper.Settle = n.Gateways.Settle
 	n.Port.Door = n.Server
 	return n
