@@ -473,6 +473,9 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 func changeAll(ctx context.Context, all Consumers, change ConsumerChange, found []ConsumerState) ([]ConsumerState, error) {
 	partitions := len(found)
 	for _, c := range found {
+		if c.Readers {
+			return nil, &failure{explain.GroupInUse, "GROUP_IN_USE", codes.FailedPrecondition, "", "Kafka clients are members of the group " + c.Name + ", and their next commit would undo the change"}
+		}
 		if !slices.Contains(change.Streams, c.Stream.ID) {
 			change.Streams = append(change.Streams, c.Stream.ID)
 		}

@@ -17,6 +17,7 @@ const (
 	UnsafeChange    ID = 4113
 	UnknownClient   ID = 4114
 	ClientsUnlisted ID = 4115
+	GroupInUse      ID = 4116
 )
 
 var adminEntries = []Entry{
@@ -73,4 +74,7 @@ var adminEntries = []Entry{
 	{ClientsUnlisted, "a node cannot be asked about its clients",
 		"Only the node to which a client is connected knows it. That node does not answer, or runs a version that cannot list its clients.",
 		"`tidewire cluster status -o wide` shows the nodes and their versions. Start or update the node, and repeat the command."},
+	{GroupInUse, "a Kafka group has members",
+		"Kafka clients keep their positions in memory. So nobody can move or remove the consumer of a group while the group has members that read its streams.",
+		"Stop the programs of the group, and repeat the command. A program that was killed stays a member for its `session.timeout.ms`."},
 }

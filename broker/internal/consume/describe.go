@@ -254,9 +254,6 @@ func (cs *Consumers) ChangeConsumer(ctx context.Context, change admin.ConsumerCh
 			return nil, err
 		}
 	}
-	if err := cs.refuseReaders(ctx, &change); err != nil {
-		return nil, err
-	}
 	changed, _, err := cs.everywhere(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	return changed, err
 }

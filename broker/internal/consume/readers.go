@@ -1,12 +1,9 @@
 package consume
 
 import (
-	"context"
-	"fmt"
 	"slices"
 
 	"github.com/tidewire/tidewire/broker/admin"
-	"github.com/tidewire/tidewire/cluster"
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
@@ -34,17 +31,4 @@ func addReaders(states []admin.ConsumerState, readers []Reader) {
 			}
 		}
 	}
-}
-
-// refuseReaders returns an error if a change concerns a consumer with readers. They keep their positions in memory, so their next commit would undo it.
-func (cs *Consumers) refuseReaders(ctx context.Context, c *admin.ConsumerChange) error {
-	if c.Reject != nil || !cs.Catalog.State().Uses(cluster.FormatCommits) {
-		return nil
-	}
-	found, _ := cs.describe(ctx, consumersRequest{Name: c.Name, Routine: true})
-	if !slices.ContainsFunc(found, func(s admin.ConsumerState) bool { return s.Readers && slices.Contains(c.Streams, s.Stream.ID) }) {
-		return nil
-	}
-	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-		"Kafka clients are members of the group %s, and their next commit would undo the change: stop them first", c.Name)}
 }

@@ -30,7 +30,12 @@ func (c *Caller) May(action auth.Action, resource string, subjects ...string) er
 
 // Could reports whether May would allow something. That it would not is no refusal.
 func (c *Caller) Could(action auth.Action, resource string, subjects ...string) bool {
-	return c.engine.guard.Decide(&c.known, &c.id, action, resource, subjects) == nil
+	return c.MayUnaudited(action, resource, subjects...) == nil
+}
+
+// MayUnaudited is May for a list, which is no attempt to use what it leaves out. It writes no refusal to the audit log.
+func (c *Caller) MayUnaudited(action auth.Action, resource string, subjects ...string) error {
+	return c.engine.guard.Decide(&c.known, &c.id, action, resource, subjects)
 }
 
 // Acted writes an act with its outcome to the audit log. details has no part of a record. It may wait for the log, so no event loop calls it.

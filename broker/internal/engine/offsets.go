@@ -18,11 +18,6 @@ func (c *Caller) Applicant() consume.Applicant {
 	return consume.Applicant{May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll()}
 }
 
-// Allowed is May for a list, which is no attempt to use what it leaves out. It writes no refusal to the audit log.
-func (c *Caller) Allowed(action auth.Action, resource string, subjects ...string) error {
-	return c.engine.guard.Decide(&c.known, &c.id, action, resource, subjects)
-}
-
 // FetchOffsets is consume.Consumers.FetchOffsets for the client.
 func (c *Caller) FetchOffsets(ctx context.Context, name string, offsets []*consume.Offset) {
 	c.engine.consumers.FetchOffsets(ctx, name, offsets, c.Applicant())
@@ -41,7 +36,7 @@ func (c *Caller) AllOffsets(ctx context.Context, name string) ([]*consume.Offset
 			all = append(all, &consume.Offset{Stream: st, Partition: uint32(i)})
 		}
 	}
-	c.engine.consumers.FetchOffsets(ctx, name, all, consume.Applicant{May: c.Allowed})
+	c.engine.consumers.FetchOffsets(ctx, name, all, consume.Applicant{May: c.MayUnaudited})
 	for _, o := range all {
 		if o.Err == nil {
 			continue
@@ -55,7 +50,7 @@ func (c *Caller) AllOffsets(ctx context.Context, name string) ([]*consume.Offset
 
 // WithOffsets is consume.Consumers.WithOffsets for the client.
 func (c *Caller) WithOffsets(ctx context.Context) ([]string, error) {
-	return c.engine.consumers.WithOffsets(ctx, c.Allowed)
+	return c.engine.consumers.WithOffsets(ctx, c.MayUnaudited)
 }
 
 // CommitOffsets is consume.Consumers.CommitOffsets for the client. A new consumer counts for its quotas.

@@ -39,6 +39,11 @@ func FuzzRequests(f *testing.F) {
 	for _, req := range []kmsg.Request{old, produceRequest("a", sealed(batchOf(valued("x")...)), nil), fetchRequest("a", 0), &kmsg.MetadataRequest{Version: 9},
 		&kmsg.ListOffsetsRequest{Version: 1, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "a", Partitions: make([]kmsg.ListOffsetsRequestTopicPartition, 1)}}},
 		&kmsg.SASLHandshakeRequest{Mechanism: "PLAIN"}, &kmsg.ApiVersionsRequest{Version: 4},
+		&kmsg.OffsetCommitRequest{Version: 8, Group: "h", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{{Topic: "a", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 2)}}},
+		&kmsg.OffsetFetchRequest{Version: 7, Group: "h"}, &kmsg.DescribeGroupsRequest{Groups: []string{"g", "h"}}, &kmsg.DeleteGroupsRequest{Groups: []string{"h"}},
+		&kmsg.SyncGroupRequest{Version: 5, Group: "g"}, &kmsg.LeaveGroupRequest{Version: 4, Group: "g", Members: make([]kmsg.LeaveGroupRequestMember, 1)},
+		&kmsg.JoinGroupRequest{Group: "g", ProtocolType: "consumer", SessionTimeoutMillis: 1000,
+			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: (&kmsg.ConsumerMemberMetadata{Topics: []string{"a"}}).AppendTo(nil)}}},
 		&kmsg.JoinGroupRequest{Version: 5, Group: "g", ProtocolType: "consumer", SessionTimeoutMillis: 6000, Protocols: make([]kmsg.JoinGroupRequestProtocol, 1)}} {
 		f.Add(encodeRequest(req))
 	}

@@ -120,7 +120,7 @@ func (c *conn) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
 
 // seesGroup reports whether a group has members, and the client may know of them.
 func (c *conn) seesGroup(all *coordinator.Coordinator, group string) bool {
-	return all.HasMembers(group) && c.readsTopics(c.caller.Allowed, all.Topics(group)) == nil
+	return all.HasMembers(group) && c.readsTopics(c.caller.MayUnaudited, all.Topics(group)) == nil
 }
 
 var errGroupName = refused(kerr.InvalidGroupID, "%v", errTopicName)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+	"google.golang.org/grpc/codes"
 
 	"github.com/tidewire/tidewire/auth"
 	"github.com/tidewire/tidewire/broker/internal/base"
@@ -164,9 +165,7 @@ func TestGroupsOnOneNode(t *testing.T) {
 		_, seek := service.SeekConsumer(api.Ctx, &adminv1.SeekConsumerRequest{Consumer: "seen", To: &adminv1.SeekConsumerRequest_Offset{Offset: 1}})
 		_, remove := service.DeleteConsumer(api.Ctx, &adminv1.DeleteConsumerRequest{Consumer: "seen"})
 		for _, err := range []error{seek, remove} {
-			if !strings.Contains(fmt.Sprint(err), "stop them first") {
-				t.Errorf("a change under a member: %v", err)
-			}
+			api.Refused(err, codes.FailedPrecondition, "GROUP_IN_USE")
 		}
 		g.is(g.leave(), nil)
 		api.SeekTo("seen", 1)
