@@ -71,7 +71,7 @@ var table = finish([]Setting{
 	{Key: "kafka.enabled", Kind: Bool, field: func(c *Config) any { return &c.KafkaEnabled },
 		Doc: "serve Kafka clients at the node's own address. Set it on all nodes"},
 	{Key: "kafka.listen", Kind: Text, None: true, field: func(c *Config) any { return &c.KafkaAddress },
-		Doc: "one more `ADDRESS` at which Kafka clients can begin, such as 127.0.0.1:9092. It counts only with kafka.enabled"},
+		Doc: "one more `ADDRESS` for Kafka clients. They learn the own addresses of the nodes there. It counts only with kafka.enabled"},
 	{Key: "data", Kind: Text, Path: true, field: func(c *Config) any { return &c.DataDir },
 		Doc: "`DIR` for the node's data; the node creates it if it does not exist"},
 	{Key: "insecure", Kind: Bool, field: func(c *Config) any { return &c.Insecure },

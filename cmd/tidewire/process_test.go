@@ -303,7 +303,7 @@ func TestDevHangsUp(t *testing.T) {
 }
 
 func TestDev(t *testing.T) {
-	p := spawn(t, "", "dev", "--temp", "--listen", "127.0.0.1:0", "--nats-listen", "127.0.0.1:0")
+	p := spawn(t, "", "dev", "--temp", "--listen", "127.0.0.1:0", "--nats-listen", "127.0.0.1:0", "--kafka-listen", "127.0.0.1:0")
 	var story strings.Builder
 	var address, dir string
 	for !strings.HasPrefix(story.String(), "Tidewire is ready.") || !strings.Contains(story.String(), "Ctrl-C stops the node.") {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -59,9 +60,9 @@ type conn struct {
 
 // answer is a request that waits for its turn at the writer.
 type answer struct {
-	// finish serves the request, or waits for its outcome. It appends the frame of the response, if there is one. If it returns false, the
-	// connection ends after that frame.
-	finish func(dst []byte) (frame []byte, goOn bool)
+	// finish serves the request, or waits for its outcome. It returns the frame of the response, if there is one, in a buffer of the pool. If it
+	// returns false, the connection ends after that frame.
+	finish func() (frame []byte, goOn bool)
 	held   *quota.Account
 	done   chan struct{} // if not nil, it is closed after the answer
 }
@@ -157,22 +158,20 @@ func (c *conn) take(bytes int) error {
 	}
 }
 
-// frames are the buffers of responses, and of batches that have arrived.
-var frames = sync.Pool{New: func() any { return new([]byte) }}
-
 // write sends the answers. It finishes them also if the client has gone, because they count what they have stored.
 func (c *conn) write() {
 	for a := range c.answers {
-		buf, goOn := frames.Get().(*[]byte), false
+		var frame []byte
+		goOn := false
 		err := c.door.Guarded(func() error {
-			*buf, goOn = a.finish((*buf)[:0])
-			a.held.Set(int64(len(*buf)))
-			return c.send(*buf)
+			frame, goOn = a.finish()
+			a.held.Set(int64(len(frame)))
+			return c.send(frame)
 		})
 		if err != nil || !goOn {
 			c.hangUp()
 		}
-		frames.Put(buf)
+		byteslice.Put(frame)
 		a.held.Close()
 		c.waiting.Add(-1)
 		if a.done != nil {
@@ -196,13 +195,22 @@ func (c *conn) send(frame []byte) error {
 	return nil
 }
 
-// appendResponse appends the frame of a response.
-func appendResponse(dst []byte, correlation int32, resp kmsg.Response) []byte {
-	dst = binary.BigEndian.AppendUint32(append(dst, 0, 0, 0, 0), uint32(correlation))
-	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // a client reads that one before it knows the versions
-		dst = append(dst, 0) // no tags
+// encode returns the frame of a response. It gives the batches of a Fetch back to the pool.
+func encode(correlation int32, resp kmsg.Response) []byte {
+	size := 512
+	if fetch, is := resp.(*kmsg.FetchResponse); is {
+		for _, t := range fetch.Topics {
+			for _, p := range t.Partitions {
+				size += len(t.Topic) + len(p.RecordBatches) + 64
+				defer byteslice.Put(p.RecordBatches)
+			}
+		}
 	}
-	dst = resp.AppendTo(dst)
-	binary.BigEndian.PutUint32(dst, uint32(len(dst)-4))
-	return dst
+	frame := binary.BigEndian.AppendUint32(byteslice.Get(size)[:4], uint32(correlation))
+	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // a client reads that one before it knows the versions
+		frame = append(frame, 0) // no tags
+	}
+	frame = resp.AppendTo(frame)
+	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
+	return frame
 }

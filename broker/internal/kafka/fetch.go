@@ -212,9 +212,6 @@ func (f *fetching) reserve() error {
 func (f *fetching) read(s *source, high uint64) error {
 	reader := s.part.Reader(s.next)
 	defer reader.Close()
-	if s.batch.b == nil {
-		s.batch.b = (*frames.Get().(*[]byte))[:0]
-	}
 	room, full := min(s.room, f.room), false
 	defer func() { f.room -= len(s.batch.b) }()
 	visit := func(r *replica.Record) bool {
@@ -262,18 +259,5 @@ func (f *fetching) tell(s *source) {
 		s.part.Count.Delivered.Add(1, uint64(records), uint64(size))
 		f.client.Read(records, size)
 		f.meter.Charge(usage.Read, records, size)
-	}
-}
-
-// recycle lets later requests use the buffers of a response that is encoded.
-func recycle(resp kmsg.Response) {
-	if fetch, is := resp.(*kmsg.FetchResponse); is {
-		for _, t := range fetch.Topics {
-			for _, p := range t.Partitions {
-				if cap(p.RecordBatches) > 0 {
-					frames.Put(&p.RecordBatches)
-				}
-			}
-		}
 	}
 }

@@ -6,13 +6,15 @@ import (
 	"math"
 	"math/bits"
 
+	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
+
 	"github.com/tidewire/tidewire/internal/kafkarecord"
 )
 
 // fetched is the batch that a partition gets in a response to Fetch; see batch.go. It is not compressed, because several clients lack zstd.
 // Offsets may have no record, as after Kafka's compaction. The zero value is empty.
 type fetched struct {
-	b                 []byte
+	b                 []byte // from the pool
 	base              uint64 // offset
 	baseTime, maxTime int64
 	count             int
@@ -32,6 +34,10 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 		return false
 	}
 	b := f.b
+	if need := len(b) + batchHeader + binary.MaxVarintLen32 + size; need > cap(b) {
+		b = append(byteslice.Get(2 * need)[:0], b...)
+		byteslice.Put(f.b)
+	}
 	if f.count == 0 {
 		b = append(b, make([]byte, batchHeader)...)
 	}

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
+	"github.com/panjf2000/gnet/v2/pkg/pool/byteslice"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -65,12 +65,16 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 	f.tags()
 	f.skip(f.left)
 	meter := c.meter
-	finish := func(dst []byte) ([]byte, bool) {
+	finish := func() ([]byte, bool) {
 		defer cancel()
-		if ok := p.await(meter); acks == 0 || f.err != nil {
-			return dst, ok // a client that gets no answers notices an error by the end of its connection
+		failed := p.await(meter)
+		if acks == 0 && failed != nil { // a client that gets no answers notices an error only by the end of its connection
+			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode), "A producer with acks=0 may have lost records: "+*failed.ErrorMessage)
 		}
-		return appendResponse(dst, correlation, &p.resp), true
+		if acks == 0 || f.err != nil {
+			return nil, failed == nil
+		}
+		return encode(correlation, &p.resp), true
 	}
 	if f.err != nil { // the batches before the error are on their way, and have to be counted
 		c.waiting.Add(1)
@@ -113,13 +117,12 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 		return storing{err: cmp.Or(s.err, f.err)}
 	}
 	defer p.held.Add(-int64(size))
-	buf := frames.Get().(*[]byte)
-	defer frames.Put(buf)
-	*buf = f.fill(slices.Grow((*buf)[:0], size)[:size])
+	packed := f.fill(byteslice.Get(size))
+	defer byteslice.Put(packed)
 	if f.err != nil {
 		return storing{err: f.err}
 	}
-	if s.err = p.store(&s, topic, number, *buf); s.err != nil {
+	if s.err = p.store(&s, topic, number, packed); s.err != nil {
 		if _, own := errors.AsType[*refusal](s.err); !own {
 			p.door.port.Counts().RefusedBatch(p.door.CodeOf(s.err), int64(size))
 		}
@@ -191,9 +194,9 @@ func (p *producing) explain(err error, producer *engine.Producer, st *cluster.St
 	return err
 }
 
-// await fills in the outcome of each batch. It reports whether all are stored.
-func (p *producing) await(meter *usage.Meter) (ok bool) {
-	ok, stored := true, p.stored
+// await fills in the outcome of each batch. It returns one that has an error, or nil.
+func (p *producing) await(meter *usage.Meter) (failed *kmsg.ProduceResponseTopicPartition) {
+	stored := p.stored
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
 			s, told := &stored[0], &t.Partitions[i]
@@ -203,11 +206,12 @@ func (p *producing) await(meter *usage.Meter) (ok bool) {
 			if s.err == nil {
 				told.BaseOffset, told.LogStartOffset = int64(s.pub.Offset), int64(s.producer.Partition().Start())
 			}
-			told.ErrorCode, told.ErrorMessage = p.failure(s.err)
-			ok = ok && s.err == nil
+			if told.ErrorCode, told.ErrorMessage = p.failure(s.err); s.err != nil {
+				failed = told
+			}
 		}
 	}
-	return ok
+	return failed
 }
 
 // outcome waits for a batch that the log has taken. After any error the batch may be stored, and only REQUEST_TIMED_OUT tells a client that.

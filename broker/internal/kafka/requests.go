@@ -106,12 +106,10 @@ func (c *conn) next() (answer, error) {
 	if err := c.decode(f, req); err != nil {
 		return answer{}, err
 	}
-	return answer{done: make(chan struct{}), finish: func(dst []byte) ([]byte, bool) {
+	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
 		resp := req.ResponseKind()
 		kind.serve(c, req, resp)
-		dst = appendResponse(dst, correlation, resp)
-		recycle(resp)
-		return dst, !c.last
+		return encode(correlation, resp), !c.last
 	}}, nil
 }
 

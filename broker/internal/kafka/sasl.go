@@ -56,11 +56,11 @@ func (c *conn) bareToken(f *frame) (answer, error) {
 		return answer{}, f.err
 	}
 	message := f.fill(make([]byte, f.left))
-	return answer{done: make(chan struct{}), finish: func(dst []byte) ([]byte, bool) {
+	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
 		if c.last = c.code(c.plain(message)) != 0; c.last {
-			return dst, false
+			return nil, false
 		}
-		return append(dst, 0, 0, 0, 0), true
+		return make([]byte, 4), true
 	}}, f.err
 }
 
