@@ -116,7 +116,7 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	case c.Native != nil:
 		return m.createNative(ctx, c)
 	case c.NATS == nil:
-		return fmt.Errorf("%w: its settings are those of a NATS client: give the NATS address of the source as --from, or create it at the target", errNotCopied)
+		return fmt.Errorf("%w: its settings are those of a NATS or Kafka client: give the nats:// or kafka:// URL of the source as --from, or create it at the target", errNotCopied)
 	case m.TargetNATS == nil:
 		return fmt.Errorf("%w: it needs --to-nats", errNotCopied)
 	}

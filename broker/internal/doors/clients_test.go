@@ -95,3 +95,21 @@ func goesOnAfterDisconnect(c *cell) {
 		return err == nil
 	})
 }
+
+// whyHasRefusal checks that `tidewire why` tells the administrator why the user was refused, after the user has gone. It tells the user nothing.
+func (c *cell) whyHasRefusal() {
+	refusals := func(asking *rpc) []*adminv1.Finding {
+		got, err := asking.Examine(c.ctx, new(adminv1.ExamineRequest))
+		c.must(nil, err)
+		return slices.DeleteFunc(got.Report.Findings, func(f *adminv1.Finding) bool { return f.Kind != "client-refused" })
+	}
+	c.must(failure(c.admin.DisconnectClients(c.ctx, &adminv1.DisconnectClientsRequest{User: c.name})))
+	Eventually(c.t, "why has the refusal", func() bool {
+		return slices.ContainsFunc(refusals(c.admin), func(f *adminv1.Finding) bool {
+			return strings.Contains(f.What, "at 127.0.0.1 (user "+c.name+")") && strings.Contains(f.Why, c.name+" may not")
+		})
+	})
+	if got := refusals(dialGRPC(c.user)); len(got) > 0 {
+		c.t.Errorf("a user who may not see clients gets %v", got)
+	}
+}

@@ -143,6 +143,7 @@ type rpc struct {
 	adminv1.StreamServiceClient
 	adminv1.ConsumerServiceClient
 	adminv1.ClientServiceClient
+	adminv1.FindingServiceClient
 }
 
 func dialGRPC(u *user) *rpc {
@@ -155,7 +156,8 @@ func dialGRPC(u *user) *rpc {
 		u.t.Fatal(err)
 	}
 	u.t.Cleanup(func() { _ = conn.Close() })
-	return &rpc{logv1.NewLogServiceClient(conn), adminv1.NewStreamServiceClient(conn), adminv1.NewConsumerServiceClient(conn), adminv1.NewClientServiceClient(conn)}
+	return &rpc{logv1.NewLogServiceClient(conn), adminv1.NewStreamServiceClient(conn), adminv1.NewConsumerServiceClient(conn), adminv1.NewClientServiceClient(conn),
+		adminv1.NewFindingServiceClient(conn)}
 }
 
 func messageOf(m client.Message) *logv1.Message {

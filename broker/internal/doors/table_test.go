@@ -3,12 +3,15 @@ package doors_test
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/tidewire/tidewire/auth"
 	. "github.com/tidewire/tidewire/broker/internal/nodetest"
@@ -188,7 +191,11 @@ func (b behaviour) run(t *testing.T, s *site) {
 func leavesOneLine(c *cell) {
 	c.build()
 	c.succeeds()
-	c.audits("ok")
+	if c.door == kafkaDoor && c.op == seekConsumer { // a commit is the daily work of a consumer
+		c.audits()
+	} else {
+		c.audits("ok")
+	}
 }
 
 func leavesNoLine(c *cell) {
@@ -229,8 +236,23 @@ func isDenied(c *cell) {
 	}
 	c.rules = append(c.rules, auth.Rule{Effect: auth.Deny, Who: c.name, Rights: auth.Rights, Subject: denied})
 	c.build()
+	c.lacksRight()
+}
+
+// lacksRight checks the refusal, and its line in the audit log.
+func (c *cell) lacksRight() {
+	c.t.Helper()
+	if c.door == kafkaDoor && c.op == removeConsumer { // the door hides a group whose offsets the user may not fetch
+		if err := c.refused(); !errors.Is(err, kerr.GroupIDNotFound) {
+			c.t.Errorf("the refusal is %q", err)
+		}
+		return
+	}
 	c.refusedWith(wire.CodeDenied)
 	c.audits("refused")
+	if c.door == kafkaDoor {
+		c.whyHasRefusal()
+	}
 }
 
 // The user may read a part of the stream, and gives the name of a consumer that reads all of it.
@@ -238,16 +260,18 @@ func keepsWiderConsumer(c *cell) {
 	c.theirs, c.wanted = c.filtered(), c.name+".last"
 	c.rules = c.allow(auth.Rights, c.wanted)
 	c.build()
-	c.refusedWith(wire.CodeDenied)
-	c.audits("refused")
+	c.lacksRight()
 }
 
 // The user may do everything with the stream, but may not publish where the consumer pushes its records.
 func keepsPushingConsumer(c *cell) {
 	c.theirs = c.filtered() + `,"deliver_subject":"elsewhere"`
 	c.build()
-	c.refusedWith(wire.CodeDenied)
-	c.audits("refused")
+	if c.door == kafkaDoor && c.op == consume { // no group can use a queue, whatever its rights are
+		c.refusedWith(wire.CodeDenied)
+	} else {
+		c.lacksRight()
+	}
 }
 
 // Admission.

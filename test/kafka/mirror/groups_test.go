@@ -103,3 +103,18 @@ func TestGuide(t *testing.T) {
 		t.Errorf("the next record gets the offset %s", got)
 	}
 }
+
+// A second cluster gets the groups of a Tidewire cluster through Kafka's protocol too.
+func TestTidewireAsSource(t *testing.T) {
+	m := newMoving(t, 1, nil)
+	m.ownNode(true)
+	m.from, m.to = m.to, shared
+	m.connect()
+	_, err := m.admin.CreateTopic(m.ctx, 2, -1, nil, m.topic)
+	m.must(err)
+	m.produce(numbered(1, "record", 5)...)
+	m.commit("standby-"+m.topic, map[int32]int64{1: 3})
+	m.once("copied 5 records and 1 consumer")
+	m.same(5)
+	m.hasOffsets("standby-"+m.topic, map[int32]int64{1: 3})
+}
