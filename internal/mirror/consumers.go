@@ -38,6 +38,9 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 // copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves none back: a program may
 // already use the target.
 func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
+	if c.Hidden {
+		return fmt.Errorf("%w: if it reads this topic, you need the right Describe on that group at the source", errNotCopied)
+	}
 	if err := wire.ValidConsumerName(c.Name); err != nil { // Kafka allows any name
 		return fmt.Errorf("%w: %v", errNotCopied, err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Consumers returns the groups that have committed an offset in the topic. Kafka lists only those that the user may describe.
+// Consumers returns the groups that have committed an offset in the topic. Kafka may list only those that the user may describe.
 func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error) {
 	t, err := s.locate(ctx)
 	if err != nil {
@@ -39,34 +39,51 @@ func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error)
 	if len(request.Groups) == 0 {
 		return nil, nil
 	}
-	got, err := request.RequestWith(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	for _, g := range got.Groups {
-		if g.ErrorCode == kerr.GroupIDNotFound.Code { // it was deleted just now
-			continue
-		}
-		if err := codeError(g.ErrorCode, "the offsets of group %.128q", g.Group); err != nil {
-			return nil, err
-		}
-		c := Consumer{Name: g.Group, Positions: make(map[int]uint64), Group: true}
-		for _, answer := range g.Topics {
-			for _, p := range answer.Partitions {
-				if err := codeError(p.ErrorCode, "the offset of group %.128q in partition %d", g.Group, p.Partition); err != nil {
-					return nil, err
-				}
-				if p.Offset >= 0 && p.Partition >= 0 {
-					c.Positions[int(p.Partition)] = uint64(p.Offset)
-				}
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	for _, shard := range s.client.RequestSharded(ctx, request) {
+		var groups []kmsg.OffsetFetchResponseGroup
+		switch {
+		case errors.Is(shard.Err, kerr.GroupAuthorizationFailed): // their coordinators are not told
+			for _, g := range shard.Req.(*kmsg.OffsetFetchRequest).Groups {
+				groups = append(groups, kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: kerr.GroupAuthorizationFailed.Code})
 			}
+		case shard.Err != nil:
+			return nil, kafkaError("the offsets of the groups", shard.Err)
+		default:
+			groups = shard.Resp.(*kmsg.OffsetFetchResponse).Groups
 		}
-		if len(c.Positions) > 0 {
-			all = append(all, c)
+		for i := range groups {
+			c, err := consumerOf(&groups[i])
+			if err != nil {
+				return nil, err
+			}
+			if len(c.Positions) > 0 || c.Hidden {
+				all = append(all, c)
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b Consumer) int { return strings.Compare(a.Name, b.Name) })
 	return all, nil
+}
+
+// consumerOf returns a group with the offsets that it has committed.
+func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
+	c := Consumer{Name: g.Group, Positions: make(map[int]uint64), Group: true, Hidden: g.ErrorCode == kerr.GroupAuthorizationFailed.Code}
+	if c.Hidden || g.ErrorCode == kerr.GroupIDNotFound.Code { // it may have been deleted just now
+		return c, nil
+	}
+	for _, answer := range g.Topics {
+		for _, p := range answer.Partitions {
+			if err := codeError(p.ErrorCode, "the offset of group %.128q in partition %d", g.Group, p.Partition); err != nil {
+				return c, err
+			}
+			if p.Offset >= 0 && p.Partition >= 0 {
+				c.Positions[int(p.Partition)] = uint64(p.Offset)
+			}
+		}
+	}
+	return c, codeError(g.ErrorCode, "the offsets of group %.128q", g.Group)
 }
 
 // createGroup commits the offsets of a group at the target, in the partitions in which has, the consumer there, does not exist. So the group

@@ -66,6 +66,7 @@ type Consumer struct {
 	NATS   json.RawMessage   // the settings of a consumer for NATS clients
 	Native *adminv1.Consumer // those of a consumer for Tidewire's clients
 	Group  bool              // it is a group of Kafka's clients
+	Hidden bool              // the user may not see its positions, so it may have none in this stream
 }
 
 // Cluster has the connections to a Tidewire cluster. Admin goes to another node if one fails.

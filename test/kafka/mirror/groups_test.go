@@ -8,7 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestOffsetsOfGroups(t *testing.T) {
@@ -41,6 +44,19 @@ func TestOffsetsOfGroups(t *testing.T) {
 	m.hasOffsets(group, map[int32]int64{0: 1})
 	m.topic = first
 	m.hasOffsets(group, map[int32]int64{0: 4, 1: 5, 2: 0})
+}
+
+// Kafka lists all groups to a user who may describe the cluster, and refuses to tell more of some.
+func TestGroupsOfOthers(t *testing.T) {
+	m := newMoving(t, 1, nil)
+	m.produce(numbered(0, "record", 5)...)
+	for _, group := range []string{"ours-" + m.topic, "theirs", "others"} {
+		m.commit(group, map[int32]int64{0: 2})
+	}
+	m.kafka.Fault(kfake.Fault{Group: "theirs", Err: kerr.GroupAuthorizationFailed, Count: -1, Keys: []kmsg.Key{kmsg.FindCoordinator}},
+		kfake.Fault{Group: "others", Err: kerr.GroupAuthorizationFailed, Count: -1, Keys: []kmsg.Key{kmsg.OffsetFetch}})
+	m.once("and 1 consumer", "consumer theirs is not copied", "consumer others is not copied")
+	m.hasOffsets("ours-"+m.topic, map[int32]int64{0: 2})
 }
 
 func TestTargetWithoutKafka(t *testing.T) {

@@ -181,6 +181,26 @@ func TestRecordsThatTheSourceHasDropped(t *testing.T) {
 	m.once("copied 1 record", "the source has removed offsets 0 to 1 of partition 1")
 }
 
+func TestRetentionOfTheTarget(t *testing.T) {
+	m := newMoving(t, 1, map[string]string{"retention.ms": "3600000"})
+	m.produce(&kgo.Record{Timestamp: time.Now().Add(-2 * time.Hour)})
+	m.once("copied 1 record")
+	m.soon("the target has dropped the record", func() bool { return m.stream().Partitions[0].First == 1 })
+	m.produce(&kgo.Record{})
+	m.ends(m.promote(), 0, "the retention of the target has removed all records below offset 1 of partition 0", "no record is missing")
+}
+
+func TestSourceIsLost(t *testing.T) {
+	m := newMoving(t, 1, nil)
+	m.produce(numbered(0, "record", 5)...)
+	follower := m.mirror()
+	m.soon("the mirror is up to date", func() bool { return strings.Contains(follower.output(), "up to date") })
+	m.kafka.Close()
+	m.soon("the mirror says why it is behind", func() bool { return strings.Contains(follower.output(), "behind; trying again: source: ") })
+	m.ends(m.promote(), 0, "it is not known how many records are missing")
+	m.ends(follower, 0, "was promoted")
+}
+
 func TestAnotherTopic(t *testing.T) {
 	// Kafka 2.7 has no ids of topics, so a new topic looks like one that has lost its newest records.
 	old := []kfake.Opt{kfake.MaxVersions(kversion.V2_7_0())}

@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	}
 	defer os.RemoveAll(dir)
 	var stop func()
-	if shared, stop, err = startNode(dir, true); err != nil {
+	if shared, stop, err = startNode(dir, true, "--streams-keep-interval", "200ms"); err != nil {
 		panic(err)
 	}
 	defer stop()
@@ -221,7 +221,8 @@ type stream struct {
 	KeepLatest int     `json:"keep_latest"`
 	Source     string  `json:"mirror_of"`
 	Partitions []struct {
-		Next int64 `json:"next_offset"`
+		First int64 `json:"first_offset"`
+		Next  int64 `json:"next_offset"`
 	}
 }
 

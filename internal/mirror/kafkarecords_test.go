@@ -1,0 +1,35 @@
+package mirror
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/tidewire/tidewire/internal/offsets"
+	"github.com/tidewire/tidewire/proto/wire"
+)
+
+// Whatever the headers of Kafka's batches say, each record keeps its offset. Each byte of steps is the gap before a record, and sets its size.
+func FuzzPacker(f *testing.F) {
+	f.Add([]byte("\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01x\x00\x00\x00\x00\x00\x00\x00\x02\xff\xff\xff\xff"), []byte{0, 0, 0, 1, 252, 252, 252, 252, 252, 3})
+	f.Fuzz(func(t *testing.T, batches, steps []byte) {
+		p := packer{topic: "orders", now: 100, batches: batches}
+		var want, got []uint64
+		next := uint64(0)
+		for _, step := range steps[:min(len(steps), 32)] {
+			next += uint64(step % 4)
+			if err := p.add(&kgo.Record{Offset: int64(next), Value: make([]byte, int(step)<<10), Timestamp: time.UnixMilli(int64(step))}); err != nil {
+				t.Fatal(err)
+			}
+			want, next = append(want, next), next+1
+		}
+		runs := p.finish()
+		err := eachRecord(offsets.Set{{End: next}}, func(_, end uint64) ([]wire.Run, uint64, error) { return runs, end, nil },
+			func(offset uint64, _ *wire.Record) error { got = append(got, offset); return nil })
+		if err != nil || !slices.Equal(got, want) || slices.ContainsFunc(runs, func(r wire.Run) bool { return r.Time > 100 }) {
+			t.Errorf("the offsets are %v, want %v: %v", got, want, err)
+		}
+	})
+}
