@@ -38,6 +38,9 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 // copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves none back: a program may
 // already use the target.
 func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
+	if c.Hidden {
+		return fmt.Errorf("%w: if it reads this topic, you need the right Describe on that group at the source", errNotCopied)
+	}
 	if err := wire.ValidConsumerName(c.Name); err != nil { // Kafka allows any name
 		return fmt.Errorf("%w: %v", errNotCopied, err)
 	}
@@ -116,7 +119,7 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	case c.Native != nil:
 		return m.createNative(ctx, c)
 	case c.NATS == nil:
-		return fmt.Errorf("%w: its settings are those of a NATS client: give the NATS address of the source as --from, or create it at the target", errNotCopied)
+		return fmt.Errorf("%w: its settings are those of a NATS or Kafka client: give the nats:// or kafka:// URL of the source as --from, or create it at the target", errNotCopied)
 	case m.TargetNATS == nil:
 		return fmt.Errorf("%w: it needs --to-nats", errNotCopied)
 	}

@@ -8,7 +8,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestOffsetsOfGroups(t *testing.T) {
@@ -41,6 +44,19 @@ func TestOffsetsOfGroups(t *testing.T) {
 	m.hasOffsets(group, map[int32]int64{0: 1})
 	m.topic = first
 	m.hasOffsets(group, map[int32]int64{0: 4, 1: 5, 2: 0})
+}
+
+// Kafka lists all groups to a user who may describe the cluster, and refuses to tell more of some.
+func TestGroupsOfOthers(t *testing.T) {
+	m := newMoving(t, 1, nil)
+	m.produce(numbered(0, "record", 5)...)
+	for _, group := range []string{"ours-" + m.topic, "theirs", "others"} {
+		m.commit(group, map[int32]int64{0: 2})
+	}
+	m.kafka.Fault(kfake.Fault{Group: "theirs", Err: kerr.GroupAuthorizationFailed, Count: -1, Keys: []kmsg.Key{kmsg.FindCoordinator}},
+		kfake.Fault{Group: "others", Err: kerr.GroupAuthorizationFailed, Count: -1, Keys: []kmsg.Key{kmsg.OffsetFetch}})
+	m.once("and 1 consumer", "consumer theirs is not copied", "consumer others is not copied")
+	m.hasOffsets("ours-"+m.topic, map[int32]int64{0: 2})
 }
 
 func TestTargetWithoutKafka(t *testing.T) {
@@ -102,4 +118,19 @@ func TestGuide(t *testing.T) {
 	if got := fmt.Sprint(r.Offset, err); got != "509 <nil>" {
 		t.Errorf("the next record gets the offset %s", got)
 	}
+}
+
+// A second cluster gets the groups of a Tidewire cluster through Kafka's protocol too.
+func TestTidewireAsSource(t *testing.T) {
+	m := newMoving(t, 1, nil)
+	m.ownNode(true)
+	m.from, m.to = m.to, shared
+	m.connect()
+	_, err := m.admin.CreateTopic(m.ctx, 2, -1, nil, m.topic)
+	m.must(err)
+	m.produce(numbered(1, "record", 5)...)
+	m.commit("standby-"+m.topic, map[int32]int64{1: 3})
+	m.once("copied 5 records and 1 consumer")
+	m.same(5)
+	m.hasOffsets("standby-"+m.topic, map[int32]int64{1: 3})
 }
