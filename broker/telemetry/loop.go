@@ -47,7 +47,7 @@ type Loop struct {
 	Accepted        atomic.Uint64
 
 	// Gauges.
-	Wire, Sessions, Producers, Subscriptions, Credit atomic.Int64
+	Wire, Kafka, Sessions, Producers, Subscriptions, Credit atomic.Int64
 
 	_ [64]byte // keeps the next Loop out of this one's cache lines
 }

@@ -33,11 +33,11 @@ type State struct {
 	Node, Cluster string
 	Ready         bool
 
-	Connections, HTTP1, HTTP2, Kafka, ConnectionsLimit int64
-	Dropped                                            []Tally
-	Handshakes                                         []Tally // TLS handshakes by result; nil in a node without certificates
-	Certificates                                       []Certificate
-	Memory                                             []Budget
+	Connections, HTTP1, HTTP2, ConnectionsLimit int64
+	Dropped                                     []Tally
+	Handshakes                                  []Tally // TLS handshakes by result; nil in a node without certificates
+	Certificates                                []Certificate
+	Memory                                      []Budget
 
 	DiskFree, DiskTotal, DiskFloor int64
 	DiskFull                       bool

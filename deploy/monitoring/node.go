@@ -54,7 +54,7 @@ var nodeDashboard = dashboard{
 				{"limit", `process_max_fds{NODES}`}}},
 		}},
 		{"Clients", []panel{
-			{title: "Connections by protocol", unit: "short", help: "Open connections. tidewire: clients. http1 and http2: probes, metrics, gRPC and the commands of tidewire.",
+			{title: "Connections by protocol", unit: "short", help: "Open connections. tidewire and kafka: clients. http1 and http2: probes, metrics, gRPC and the commands of tidewire.",
 				queries: []query{{"{{protocol}}", `tidewire_connections{NODES}`}}},
 			{title: "Closed connections", unit: "ops", help: "Connections that the node ended, by the code or reason. consumer: a client did not read what it had requested. vanished: its machine or network failed.", queries: []query{
 				{"refused: {{code}}", `rate(tidewire_refused_connections_total{NODES}[$__rate_interval]) > 0`},

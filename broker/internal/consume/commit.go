@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -51,7 +52,7 @@ type offsetAnswer struct {
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
 	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged
-	Changed  string          `json:",omitempty"` // the settings that a commit has changed, in words
+	Changed  string          `json:",omitempty"` // see commitOffsetLocked
 	Err      *wire.Error     `json:",omitempty"`
 }
 
@@ -108,7 +109,7 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 		case a.groups[r.Name] != nil: // a member has joined meanwhile
 			refused = errTaken(r.Name)
 		case r.Action == commitOffset:
-			answer.Changed = a.commitOffsetLocked(r.Name, c, q)
+			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q)
 		case c != nil:
 			out.Remove(c.ID)
 		}
@@ -154,8 +155,9 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 	return c.Expire == 0 && base.CoversFilters(c.Filters, reads)
 }
 
-// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns the settings that change, in words.
-func (a *Partition) commitOffsetLocked(name string, c *consumers.Consumer, q *offsetRequest) (changed string) {
+// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit log must say: the
+// settings that change, and a move back by a client that is in no group, which is how operators reset one.
+func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest) (changed string) {
 	if c == nil || !fitsCommit(&c.Config, q.Reads) {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
 		if a.commands.Configure(name, q.Offset, &config); c != nil {
@@ -167,6 +169,9 @@ func (a *Partition) commitOffsetLocked(name string, c *consumers.Consumer, q *of
 	}
 	if c != nil && q.Offset < c.Floor { // others count on it that a consumer with one ID never needs a finished record again
 		a.commands.Seek(c.ID, q.Offset)
+		if alone {
+			changed = strings.TrimSuffix(fmt.Sprintf("offset %d back to %d, %s", c.Floor, q.Offset, changed), ", ")
+		}
 	}
 	a.commands.Commit(name, q.Offset, string(q.Metadata))
 	return changed

@@ -26,7 +26,7 @@ type Offset struct {
 	Metadata  string
 
 	Found   bool   // the partition had the consumer before the call
-	Changed string // the settings of the consumer that a commit has changed, in words
+	Changed string // what the audit log must say of a commit; mostly nothing
 	Err     error  // a *wire.Error with CodeConsumerExists says that other clients use the consumer
 }
 

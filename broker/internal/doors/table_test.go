@@ -191,11 +191,13 @@ func (b behaviour) run(t *testing.T, s *site) {
 func leavesOneLine(c *cell) {
 	c.build()
 	c.succeeds()
-	if c.door == kafkaDoor && c.op == seekConsumer { // a commit is the daily work of a consumer
+	if c.door == kafkaDoor && c.op == seekConsumer { // a commit forward is the daily work of a consumer
 		c.audits()
-	} else {
-		c.audits("ok")
+		if err := dialKafka(c.user).commit(c, c.consumer(), outsider, 0); err != nil {
+			c.t.Fatal(err)
+		}
 	}
+	c.audits("ok")
 }
 
 func leavesNoLine(c *cell) {

@@ -76,6 +76,8 @@ func (d *Door) serve(socket *port.Detached) {
 		cancel()
 		_ = socket.Close()
 	}
+	d.port.Counts().Kafka.Add(1)
+	defer d.port.Counts().Kafka.Add(-1)
 	defer c.account.Close()
 	defer func() { c.leave() }()
 	defer c.hangUp()

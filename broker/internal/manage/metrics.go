@@ -54,7 +54,7 @@ func (mg *Manager) Measure() telemetry.State {
 	cfg := mg.Config()
 	s := telemetry.State{
 		Node: strconv.FormatUint(mg.Identity.Node, 10), Cluster: mg.Identity.ClusterHex,
-		Connections: mg.Connections.Load(), HTTP1: mg.port.HTTP1.Open.Load(), HTTP2: mg.port.HTTP2.Open.Load(), Kafka: mg.port.Kafka.Open.Load(),
+		Connections: mg.Connections.Load(), HTTP1: mg.port.HTTP1.Open.Load(), HTTP2: mg.port.HTTP2.Open.Load(),
 		ConnectionsLimit: int64(cfg.MaxConnections),
 		Memory: []telemetry.Budget{
 			{Name: "publish", Used: mg.disk.Budget.Used(), Limit: mg.disk.Budget.Limit()},
