@@ -28,7 +28,7 @@ func TestOrderOfBroker(t *testing.T) {
 		for _, imported := range p.Imports {
 			other, ours := strings.CutPrefix(imported, brokerParts)
 			switch {
-			case strings.Contains(imported, "/gnet") && name != "native":
+			case strings.Contains(imported, "/gnet") && !strings.HasSuffix(imported, "/pool/byteslice") && name != "native":
 				t.Errorf("%s imports %s: only native runs event loops", p.ImportPath, imported)
 			case !ours:
 			case other == "nodetest":
